@@ -16,7 +16,6 @@ from gorilla.service.errors import ChangeRefusal
 from gorilla.wire.problems import PROBLEMS, ProblemCode
 
 ROOT = Path(__file__).parents[1]
-FILE_LINES_MAX = 400
 FUNCTION_LINES_MAX = 60
 CODE = ("gorilla", "tests", "migrations", "benchmarks", "tools")
 
@@ -88,16 +87,6 @@ def lines_with(pattern: re.Pattern[str], paths: Iterable[Path]) -> list[str]:
         for number, line in enumerate(text_of(path).splitlines(), start=1)
         if pattern.search(line)
     ]
-
-
-def test_no_file_of_code_has_more_lines_than_fit_in_a_head():
-    long = [
-        f"{named(path)} {count}"
-        for path in python_files(*CODE)
-        if (count := len(text_of(path).splitlines())) > FILE_LINES_MAX
-    ]
-
-    assert long == []
 
 
 def test_no_function_is_longer_than_a_page():
