@@ -48,8 +48,9 @@ def _run() -> "NoReturn":
 
 def _not_installed(package: str) -> int:
     from gorilla.cli.failures import Exit  # noqa: PLC0415 - not on the way of a command
+    from gorilla.extras import install_command  # noqa: PLC0415
 
-    sys.stderr.write(f"gorilla: {package} is not installed: pip install 'gorilla-lock[cli]'\n")
+    sys.stderr.write(f"gorilla: {package} is not installed: {install_command('cli')}\n")
     return int(Exit.USAGE)
 
 

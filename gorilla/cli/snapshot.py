@@ -19,6 +19,7 @@ from gorilla.cli.app import Cli
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.options import WAIT, Noun
 from gorilla.cli.terminal.tables import Cell, Column, View
+from gorilla.extras import install_command
 from gorilla.wire.problems import ProblemCode
 
 if TYPE_CHECKING:
@@ -223,8 +224,8 @@ def drill(  # noqa: PLR0913 - one argument an option
     ]
     if gorillad() is None:
         raise CommandError(
-            f"{PROGRAM}, which runs the scratch cluster, is not installed here: pip install "
-            "'gorilla-lock[server]'",
+            f"{PROGRAM}, which runs the scratch cluster, is not installed here: "
+            f"{install_command('server')}",
             Exit.NOT_COMMAND,
         )
     _become(["snapshots", "drill", *_settings(config, env_file), *more, "--", snapshot_id])

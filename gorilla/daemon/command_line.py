@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from gorilla.config import ConfigError
 from gorilla.daemon.arguments import parser
 from gorilla.daemon.failures import CommandError, Exit
+from gorilla.extras import install_command
 from gorilla.service.errors import GorillaError
 
 _log = logging.getLogger(__name__)
@@ -20,7 +21,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     except ModuleNotFoundError as error:
         if error.name in sys.stdlib_module_names or (error.name or "").startswith("gorilla"):
             raise
-        needed = f"{error.name} is not installed: pip install 'gorilla-lock[server]'"
+        needed = f"{error.name} is not installed: {install_command('server')}"
         return _fail(needed, Exit.USAGE)
     arguments = parser().parse_args(argv)
     if arguments.incomplete is not None:

@@ -33,4 +33,4 @@ def file_of(path: str) -> Path:
     for place in (here / "examples" / Path(path).name, here.parent.parent / path):
         if place.is_file():
             return place
-    raise CommandError(f"there is no {path} beside {here}: reinstall gorilla-lock")
+    raise CommandError(f"there is no {path} beside {here}: install Gorilla again from its source")

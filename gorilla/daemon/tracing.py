@@ -6,6 +6,8 @@ import os
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
+from gorilla.extras import install_command
+
 if TYPE_CHECKING:
     from gorilla.daemon.spans import Spans
 
@@ -31,7 +33,7 @@ def tracing_notes(environment: Mapping[str, str]) -> Iterator[str]:
     if not _is_installed():
         yield (
             "the variables OTEL_... ask for traces, and the packages for them are missing, so none "
-            "are sent: pip install 'gorilla-lock[tracing]'"
+            f"are sent: {install_command('tracing')}"
         )
     endpoint = _first(environment, *_ENDPOINTS)
     if endpoint and not endpoint.lower().startswith(("http://", "https://")):

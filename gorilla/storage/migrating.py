@@ -90,7 +90,9 @@ def migrations_directory() -> Path:
     for place in (here / "migrations", here.parent.parent / "migrations"):
         if (place / "env.py").is_file():
             return place
-    raise ArchiveError(f"there are no migrations beside {here}: reinstall gorilla-lock")
+    raise ArchiveError(
+        f"there are no migrations beside {here}: install Gorilla again from its source"
+    )
 
 
 def configuration(connection: Connection | None = None) -> Config:

@@ -20,6 +20,10 @@ class EmbeddedPostgresError(GorillaError):
     """The embedded server can't be started or stopped; the message says what to do."""
 
 
+class PostgresNotInstalledError(EmbeddedPostgresError):
+    """There is no server on this machine, and no data that would need one."""
+
+
 class EmbeddedPostgresInUseError(EmbeddedPostgresError):
     """Another process holds the directory; its server may be running already."""
 

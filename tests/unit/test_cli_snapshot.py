@@ -3,6 +3,7 @@
 import sys
 
 from gorilla.cli import snapshot
+from gorilla.extras import install_command
 from tests.support.cli import gorilla
 
 
@@ -55,7 +56,7 @@ def test_a_drill_says_what_to_install(monkeypatch):
     ran = gorilla("snapshot", "drill", PATH="")
 
     assert ran.code == 127
-    assert ran.err.endswith("is not installed here: pip install 'gorilla-lock[server]'\n")
+    assert ran.err.endswith(f"is not installed here: {install_command('server')}\n")
 
 
 def test_sizes_are_told_for_people():

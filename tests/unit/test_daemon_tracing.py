@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from gorilla.daemon.tracing import is_asked_for, start_tracing, take_over, tracing_notes
+from gorilla.extras import install_command
 
 ENDPOINT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}
 
@@ -48,7 +49,7 @@ def test_without_the_packages_a_node_says_what_to_install_and_sends_nothing(monk
 
     (note,) = tracing_notes(ENDPOINT)
 
-    assert note.endswith("pip install 'gorilla-lock[tracing]'")
+    assert note.endswith(install_command("tracing"))
     assert list(tracing_notes({})) == []
     assert start_tracing("n1", "1.0.0", int) is None
 

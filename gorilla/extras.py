@@ -1,0 +1,57 @@
+"""The command that adds an extra to this installation, for messages about missing packages.
+
+Gorilla is not on PyPI, so a command that names it would fail, or fetch whatever somebody else
+publishes under its name. The command names the extra's own requirements instead.
+"""
+
+import re
+import shlex
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+DISTRIBUTION: Final = "gorilla-lock"
+
+
+def install_command(extra: str) -> str:
+    """Return a shell command that installs the packages of ``extra`` for the running Python."""
+    from importlib import metadata  # noqa: PLC0415 - slow to load, and rarely needed
+
+    try:
+        declared = metadata.requires(DISTRIBUTION) or []
+    except metadata.PackageNotFoundError:
+        declared = []
+    # Without metadata, this is a checkout that was never installed.
+    checkout = f"{Path(__file__).resolve().parents[1]}[{extra}]"
+    wanted = list(dict.fromkeys(_requirements(declared, extra))) or [checkout]
+    return f"{_installer()} {shlex.join(wanted)}"
+
+
+def _requirements(declared: Sequence[str], extra: str) -> Iterator[str]:
+    """Yield the requirements of ``extra`` among the ``Requires-Dist`` lines of the metadata."""
+    for line in declared:
+        found = re.fullmatch(rf"(.+?) *; *(?:(.+) and )?extra == ['\"]{extra}['\"]", line)
+        if found is None:
+            continue
+        requirement, marker = found.groups()
+        if own := re.match(rf"{DISTRIBUTION}\[(.+)\]", requirement):
+            for included in own[1].split(","):
+                yield from _requirements(declared, included.strip())
+        elif marker:
+            yield f"{requirement}; {marker}".replace("'", '"')  # easier to read in a shell's quotes
+        else:
+            yield requirement
+
+
+def _installer() -> str:
+    """Return the start of the command. The environments that uv makes have no pip."""
+    import importlib.util  # noqa: PLC0415 - as above
+    import shutil  # noqa: PLC0415
+
+    python = shlex.quote(sys.executable)
+    if importlib.util.find_spec("pip") is not None:
+        return f"{python} -m pip install"
+    if shutil.which("uv"):
+        return f"uv pip install --python {python}"
+    return f"{python} -m ensurepip && {python} -m pip install"
