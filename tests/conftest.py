@@ -1,12 +1,15 @@
 """Tests run as from a terminal, whatever started them, and close servers at any moment."""
 
+import os
 import signal
 
 from hypothesis import HealthCheck, settings
 
-from tests.support import accepting
+from tests.support import accepting, forking
+from tools.programs import search_path
 
 accepting.mend()
+os.environ["PATH"] = search_path()
 
 # How long data takes to make tells how busy the machine is.
 settings.register_profile("any machine", suppress_health_check=[HealthCheck.too_slow])
@@ -29,9 +32,13 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "long: left to `make ci-long`")
+    if not config.getoption("--long"):
+        forking.enable()
 
 
 def pytest_collection_modifyitems(config, items):
     if not config.getoption("--long"):
-        config.hook.pytest_deselected(items=[one for one in items if one.get_closest_marker("long")])
+        config.hook.pytest_deselected(
+            items=[one for one in items if one.get_closest_marker("long")]
+        )
         items[:] = [one for one in items if not one.get_closest_marker("long")]

@@ -30,7 +30,7 @@ async def test_the_example_for_browsers_goes_on_without_a_gap_when_its_node_come
         await nodes.until_ready()
         url = nodes.url("n1")
         await asyncio.to_thread(acquire, url, "first")
-        async with browser_page(tmp_path) as page:
+        async with browser_page() as page:
             await page.open(f"{url}/")
             await page.until("first", "#view")
             await page.evaluate(f"{RECORDING}{script}; 0")

@@ -82,7 +82,7 @@ async def test_a_page_that_came_over_plain_http_takes_extends_and_releases_locks
     try:
         nodes.start()
         await nodes.until_ready()
-        async with site(nodes.url("n1")) as port, browser_page(tmp_path, rules) as page:
+        async with site(nodes.url("n1")) as port, browser_page(rules) as page:
             await page.open(f"http://{HOST}:{port}/")
             await page.until("over")
 

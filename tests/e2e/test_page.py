@@ -123,7 +123,7 @@ async def test_the_page_of_every_node_tells_that_the_history_fails(tmp_path, ser
         await nodes.until_ready()
         leader = nodes.leader()
         follower = next(name for name in nodes.names if name != leader)
-        async with browser_page(tmp_path) as page:
+        async with browser_page() as page:
             for name in (leader, follower):
                 await page.open(f"{nodes.url(name)}/")
                 await page.until("up to date", "#health", within_s=30)
@@ -156,7 +156,7 @@ async def test_the_page_tells_of_a_certificate_that_ends_or_cannot_be_renewed(tm
     with contextlib.closing(Nodes(tmp_path, 1, **files)) as nodes:
         nodes.start()
         await nodes.until_ready()
-        async with browser_page(tmp_path) as page:
+        async with browser_page() as page:
             await page.open(f"{nodes.url('n1')}/")
             await page.until("The certificate of this node expires on 20", "#banner")
             cert.write_text("nothing")

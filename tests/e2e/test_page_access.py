@@ -67,7 +67,7 @@ def faults(page: Page) -> list[str]:
 
 
 async def test_whoever_signs_in_sees_the_locks_that_its_token_allows(nodes, tmp_path):
-    async with browser_page(tmp_path) as page:
+    async with browser_page() as page:
         await page.send("Network.enable")
         await page.open(f"{nodes.url('n1')}/")
         await page.until("Access token", FORM)
@@ -113,7 +113,7 @@ async def test_whoever_signs_in_sees_the_locks_that_its_token_allows(nodes, tmp_
 
 async def test_a_token_stays_in_its_tab_and_its_headers(nodes, tmp_path):
     token = nodes.tokens["operator"]
-    async with browser_page(tmp_path) as page:
+    async with browser_page() as page:
         await page.send("Network.enable")
         await page.open(f"{nodes.url('n1')}/")
         await page.until("Access token", FORM)
@@ -140,7 +140,7 @@ async def test_a_token_stays_in_its_tab_and_its_headers(nodes, tmp_path):
 
 
 async def test_a_revoked_token_ends_what_the_page_shows(nodes, tmp_path):
-    async with browser_page(tmp_path) as page:
+    async with browser_page() as page:
         await page.open(f"{nodes.url('n1')}/")
         await page.until("Access token", FORM)
         await sign_in(page, nodes.tokens["ci-shop"])
@@ -157,7 +157,7 @@ async def test_a_revoked_token_ends_what_the_page_shows(nodes, tmp_path):
 
 
 async def test_nobody_has_to_sign_in_where_requests_need_no_token(nodes, tmp_path):
-    async with browser_page(tmp_path) as page:
+    async with browser_page() as page:
         await page.open(f"{nodes.url('n3')}/")
         await page.until("payroll", "#view")
         assert await page.text(FORM) == ""
@@ -180,7 +180,7 @@ async def test_nobody_has_to_sign_in_where_requests_need_no_token(nodes, tmp_pat
 
 
 async def test_the_page_has_the_alarm_of_open_access(nodes, tmp_path):
-    async with browser_page(tmp_path) as page:
+    async with browser_page() as page:
         await page.open(f"{nodes.url('n3')}/")
         await page.until("payroll", "#view")
         assert await page.text("#banner") == ""

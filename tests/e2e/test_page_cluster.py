@@ -76,7 +76,7 @@ async def test_a_node_in_no_cluster_says_so_and_how_to_take_it_in(tmp_path):
     try:
         nodes.start("n1")
         await asyncio.to_thread(until, lambda: nodes.ask("n1", "/_health"), "it answers")
-        async with browser_page(tmp_path) as page:
+        async with browser_page() as page:
             await page.open(f"{nodes.url('n1')}/#/cluster")
             await page.until("This node belongs to no cluster yet.", "#banner")
             await page.until("Add it: gorilla cluster replace n1", "table[aria-label=Findings]")
@@ -88,7 +88,7 @@ async def test_a_node_in_no_cluster_says_so_and_how_to_take_it_in(tmp_path):
 async def test_the_cluster_view_says_who_may_do_what_to_those_who_may_know(tmp_path):
     nodes, tokens = await asyncio.to_thread(guarded, tmp_path, "enforce")
     try:
-        async with browser_page(tmp_path) as page:
+        async with browser_page() as page:
             await page.send("Network.enable")
             await page.open(f"{nodes.url('n1')}/#/cluster")
             await page.until("Access token", "#entrance:not([hidden])")
@@ -119,7 +119,7 @@ async def test_the_cluster_view_says_who_may_do_what_to_those_who_may_know(tmp_p
 async def test_nobody_has_to_sign_in_for_the_cluster_view_while_access_is_tried_out(tmp_path):
     nodes, _tokens = await asyncio.to_thread(guarded, tmp_path, "warn")
     try:
-        async with browser_page(tmp_path) as page:
+        async with browser_page() as page:
             await page.open(f"{nodes.url('n1')}/#/cluster")
             await page.until("Sign in to see who may do what.", "#view")
             assert await page.text("#entrance:not([hidden])") == ""

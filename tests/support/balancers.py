@@ -1,11 +1,11 @@
 """The load balancers that a configuration is shipped for, and how that is run with other ports."""
 
 import os
-import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support import needs
 from tests.support.local_cluster import ROOT
 
 FRONT = "127.0.0.1:4080"
@@ -33,7 +33,7 @@ class Shipped:
 
     def command(self, path: Path) -> list[str]:
         """Return how it runs in the foreground, until SIGTERM."""
-        program = shutil.which(self.program) or f"/usr/sbin/{self.program}"
+        program = needs.program(self.program)
         if self is HAPROXY:
             return [program, "-db", "-q", "-f", str(path)]
         user = "user root; " if os.geteuid() == 0 else ""  # its workers must get to the files

@@ -1,20 +1,23 @@
 """A real browser without a window, spoken to over its debugging protocol."""
 
 import asyncio
+import atexit
 import base64
 import contextlib
+import functools
 import itertools
 import json
-import shutil
 import subprocess
+import tempfile
 import time
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 
-PROGRAMS = ("chromium", "chromium-browser", "google-chrome")
+from tests.support import needs
+
 OPTIONS = (
     "--headless",
     "--no-sandbox",
@@ -37,9 +40,12 @@ POLL_S = 0.05
 class Page:
     """One page of the browser."""
 
-    def __init__(self, socket: aiohttp.ClientWebSocketResponse, address: str) -> None:
+    def __init__(
+        self, socket: aiohttp.ClientWebSocketResponse, tab: "Callable[[], Tab] | None" = None
+    ) -> None:
         self._socket = socket
-        self._address = address
+        self.other_tab = tab
+        """Opens another tab with the same profile."""
         self._numbers = itertools.count(1)
         self.complaints: list[str] = []
         """What the page's console and its security policy complained of."""
@@ -68,13 +74,6 @@ class Page:
         for domain in ("Page", "Runtime", "Log"):
             await self.send(f"{domain}.enable")
         await self.send("Page.navigate", url=url)
-
-    @contextlib.asynccontextmanager
-    async def other_tab(self) -> "AsyncIterator[Page]":
-        """Open another tab of the same browser."""
-        made = await self.send("Target.createTarget", url="about:blank")
-        async with _connected(f"{self._address.rpartition('/')[0]}/{made['targetId']}") as page:
-            yield page
 
     async def evaluate(self, expression: str) -> Any:
         """Value of a JavaScript expression in the page."""
@@ -129,56 +128,63 @@ class Page:
         await asyncio.to_thread(path.write_bytes, base64.b64decode(shot["data"]))
 
 
-@contextlib.contextmanager
-def _browser(directory: Path, options: Sequence[str]) -> Iterator[int]:
-    """Run the browser with a fresh profile; gives its debugging port."""
-    program = next(found for name in PROGRAMS if (found := shutil.which(name)))
-    profile = directory / "profile"
-    with (directory / "browser.log").open("wb") as log:
-        process = subprocess.Popen(
-            [program, *OPTIONS, *options, f"--user-data-dir={profile}", "about:blank"],
-            stdin=subprocess.DEVNULL,
-            stdout=log,
-            stderr=log,
-        )
-    try:
-        yield _port(process, profile / "DevToolsActivePort")
-    finally:
-        process.terminate()
-        try:
-            process.wait(10)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
+Tab = contextlib.AbstractAsyncContextManager[Page]
 
 
-def _port(process: "subprocess.Popen[bytes]", file: Path) -> int:
+@functools.cache
+def _browser(*options: str) -> str:
+    """Start a browser that runs until this process ends; return its debugging address."""
+    program = needs.program("chromium")
+    profile = tempfile.TemporaryDirectory(prefix="gorilla-browser-", ignore_cleanup_errors=True)
+    process = subprocess.Popen(
+        [program, *OPTIONS, *options, f"--user-data-dir={profile.name}", "about:blank"],
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+    )
+    atexit.register(profile.cleanup)
+    atexit.register(_end, process)
+    file = Path(profile.name, "DevToolsActivePort")
     deadline_s = time.monotonic() + START_S_MAX
     while time.monotonic() < deadline_s:
         assert process.poll() is None, "the browser ended"
-        if file.exists() and (lines := file.read_text().split()):
-            return int(lines[0])
+        if file.exists() and len(lines := file.read_text().split()) == 2:
+            return "ws://127.0.0.1:{}{}".format(*lines)
         time.sleep(POLL_S)
     raise AssertionError("the browser did not start")
 
 
+def _end(process: "subprocess.Popen[bytes]") -> None:
+    process.terminate()
+    try:
+        process.wait(10)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()
+
+
 @contextlib.asynccontextmanager
-async def browser_page(directory: Path, *options: str) -> AsyncIterator[Page]:
-    """Start the browser, its files in ``directory``; end it whatever happened."""
-    with _browser(directory, options) as port:
-        async with (
-            aiohttp.ClientSession() as session,
-            session.get(f"http://127.0.0.1:{port}/json/list") as answer,
-        ):
-            pages = [one for one in await answer.json() if one["type"] == "page"]
-        async with _connected(pages[0]["webSocketDebuggerUrl"]) as page:
+async def browser_page(*options: str) -> AsyncIterator[Page]:
+    """Open a tab with a profile of its own, in the browser that tests share."""
+    address = await asyncio.to_thread(_browser, *options)
+    async with _connected(address) as browser:
+        profile = await browser.send("Target.createBrowserContext", disposeOnDetach=True)
+
+        @contextlib.asynccontextmanager
+        async def tab() -> AsyncIterator[Page]:
+            made = await browser.send("Target.createTarget", url="about:blank", **profile)
+            tabs = address.partition("/browser/")[0]
+            async with _connected(f"{tabs}/page/{made['targetId']}", tab) as page:
+                yield page
+
+        async with tab() as page:
             yield page
 
 
 @contextlib.asynccontextmanager
-async def _connected(address: str) -> AsyncIterator[Page]:
+async def _connected(address: str, tab: Callable[[], Tab] | None = None) -> AsyncIterator[Page]:
     async with (
         aiohttp.ClientSession() as session,
         session.ws_connect(address, max_msg_size=64 * 1024 * 1024) as socket,
     ):
-        yield Page(socket, address)
+        yield Page(socket, tab)

@@ -13,6 +13,7 @@ import urllib.request
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tests.support import forking
 from tests.support.balancers import HAPROXY, Shipped
 from tests.support.local_cluster import ROOT, free_ports
 
@@ -41,7 +42,7 @@ class Nodes:
         """What a node with TLS is asked with; the others are asked without."""
         self.module = "gorilla.daemon"
         """The program that the nodes run."""
-        self.processes: dict[str, subprocess.Popen[bytes]] = {}
+        self.processes: dict[str, forking.Forked | subprocess.Popen[bytes]] = {}
         members = ",".join(
             f"{n}=127.0.0.1:{self.http[n]}/127.0.0.1:{self.peer[n]}" for n in self.names
         )
@@ -59,15 +60,11 @@ class Nodes:
         for name in names or self.names:
             if self.is_running(name):
                 continue
-            with (self.directory / f"{name}.log").open("ab") as log:
-                self.processes[name] = subprocess.Popen(
-                    self.command(name),
-                    cwd=self.builds.get(name, ROOT),
-                    env=self.environment | self.own.get(name, {}),
-                    stdout=log,
-                    stderr=log,
-                    stdin=subprocess.DEVNULL,
-                )
+            log = self.directory / f"{name}.log"
+            environment = self.environment | self.own.get(name, {})
+            self.processes[name] = forking.start(
+                self.command(name), self.builds.get(name, ROOT), environment, log, log
+            )
 
     def command(self, name: str) -> list[str]:
         """The command that runs a node."""
@@ -113,15 +110,7 @@ class Nodes:
 
     def gorillad(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run another command with the same configuration."""
-        return subprocess.run(
-            [sys.executable, "-m", "gorilla.daemon", *arguments],
-            cwd=ROOT,
-            env=self.environment,
-            capture_output=True,
-            text=True,
-            timeout=START_S_MAX,
-            check=False,
-        )
+        return forking.run([*forking.GORILLAD, *arguments], ROOT, self.environment, START_S_MAX)
 
     # -- looking
 

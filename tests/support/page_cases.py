@@ -29,7 +29,7 @@ async def running_page(
     with contextlib.closing(Nodes(directory, count, **settings)) as nodes:
         nodes.start()
         await nodes.until_ready()
-        async with browser_page(directory) as page:
+        async with browser_page() as page:
             yield nodes, page
 
 
