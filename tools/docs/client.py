@@ -2,7 +2,6 @@
 
 import inspect
 import types
-import typing
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
@@ -44,6 +43,21 @@ more](#asyncclient).
 
 Every method that asks the cluster may raise `RequestRefused`, `Unavailable` or `OutcomeUnknown`, or
 a [kind of them](#errors). Lengths of time are seconds.
+
+## What is public
+
+Import everything from `gorilla.client`: the clients, their options and errors, and every type that
+they return or pass to a callback, down to the [bodies](#answers) inside an answer.
+
+```python
+from gorilla.client import Client, ClusterBody, HeldLock, Lock
+```
+
+These names, and their members on this page, keep working in later releases. `import *` leaves out
+`Lock` and `Session`, which other libraries have too. The modules below `gorilla.client` and
+`gorilla.wire` are internal. An import path of an earlier release, such as
+`gorilla.wire.bodies.ClusterBody`, still gives the same object, but a type checker knows only the
+present one.
 """
 
 ASYNC_TEXT: Final = """\
@@ -55,7 +69,8 @@ is a task. Locks and elections take one more option:
 ANSWERS_TEXT: Final = """\
 Answers are the bodies of the API, with names in Python's way (`fencing_token` for `fencingToken`).
 A field with `?` is `msgspec.UNSET`, which is false, when it does not apply. What each field means:
-`/openapi.json`.
+`/openapi.json`. `StreamBody` is the union of all that a stream of events yields, `EventBody` that
+of the events themselves, and `EntryBody` that of the entries of the history.
 """
 
 MADE: Final = frozenset({Client, FencingGuard})
@@ -218,9 +233,7 @@ def _errors() -> Iterator[str]:
 
 def exported_errors() -> list[type[errors.GorillaError]]:
     """Return every error that a program may see, in the order of where it is defined."""
-    found = [
-        getattr(gorilla.client, name) for name in gorilla.client.__all__ if name != "AsyncClient"
-    ]
+    found = vars(gorilla.client).values()
     kinds = [one for one in found if inspect.isclass(one) and issubclass(one, errors.GorillaError)]
     return sorted(kinds, key=lambda kind: (kind.__module__, inspect.getsourcelines(kind)[1]))
 
@@ -245,16 +258,10 @@ def _attributes(kind: type) -> Iterator[str]:
 
 
 def _answers() -> Iterator[str]:
-    found: dict[str, type[msgspec.Struct]] = {}
-    for section in SECTIONS:
-        for part in section.parts:
-            for _, member in _members(part):
-                function = member.fget if isinstance(member, property) else member
-                hints = typing.get_type_hints(function)
-                _note_structs(hints.get("return"), found)
     rows = (
         (f"`{name}`", ", ".join(_field(one) for one in msgspec.structs.fields(kind)))
-        for name, kind in sorted(found.items())
+        for name, kind in sorted(vars(gorilla.client).items())
+        if inspect.isclass(kind) and issubclass(kind, msgspec.Struct)
     )
     yield "## Answers"
     yield ANSWERS_TEXT
@@ -263,13 +270,3 @@ def _answers() -> Iterator[str]:
 
 def _field(one: msgspec.structs.FieldInfo) -> str:
     return f"`{one.name}`" + ("?" if one.default is msgspec.UNSET else "")
-
-
-def _note_structs(hint: object, found: dict[str, type[msgspec.Struct]]) -> None:
-    """Note every body that a type is made of, and those that they are made of."""
-    if inspect.isclass(hint) and issubclass(hint, msgspec.Struct) and hint.__name__ not in found:
-        found[hint.__name__] = hint
-        for one in msgspec.structs.fields(hint):
-            _note_structs(one.type, found)
-    for part in typing.get_args(hint):
-        _note_structs(part, found)

@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcon
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from gorilla.client.core.acquire import let_go
 from gorilla.client.core.cleanup import ERRAND_S, about
@@ -35,7 +35,8 @@ _MAY_BE_LEFT: Final = frozenset({LossReason.EXPIRED, LossReason.LIFETIME, LossRe
 """After these, the cluster may still hold one of several locks, or all for a moment longer."""
 
 OnLost = Callable[[LockLost], object]
-OnExtended = Callable[["HoldBase"], object]
+OnExtended = Callable[[Any], object]
+"""Gets the ``HeldLock`` or ``HeldGroup`` of either face, and may be annotated as such."""
 Registered = Registry["HoldBase"]
 
 

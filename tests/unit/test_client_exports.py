@@ -1,0 +1,78 @@
+"""Every type that a program gets from a client can be imported from ``gorilla.client``."""
+
+import ast
+import inspect
+import subprocess
+import sys
+import typing
+from collections.abc import Iterator
+from pathlib import Path
+
+import gorilla.client
+from gorilla.client import AsyncClient, Client, GorillaError
+
+INTERNAL = {"hold", "adopt"}
+"""Members by which a session and its locks work together."""
+
+
+def annotations(kind: type) -> Iterator[object]:
+    """Yield the types of a class's fields and results, and of the options that it takes."""
+    if not hasattr(kind, "semaphore"):  # those have private fields only
+        fields = typing.get_type_hints(kind)
+        is_options = typing.is_typeddict(kind)  # a program passes these in
+        yield from (
+            hint
+            for name, hint in fields.items()
+            if not name.startswith("_") and (not is_options or name.startswith("on_"))
+        )
+    for name, member in inspect.getmembers_static(kind):
+        function = getattr(member, "fget", None) or getattr(member, "__func__", member)
+        is_private = name.startswith("_") and not name.endswith("__")
+        if not inspect.isfunction(function) or is_private or name in INTERNAL:
+            continue
+        if name != "__init__" or issubclass(kind, GorillaError):
+            yield from typing.get_type_hints(function).values()
+
+
+def reached(hint: object, found: set[type]) -> None:
+    for part in hint if isinstance(hint, list) else typing.get_args(hint):
+        reached(part, found)
+    kind = typing.get_origin(hint) or hint
+    if inspect.isclass(kind) and kind.__module__.startswith("gorilla.") and kind not in found:
+        found.add(kind)
+        reached(list(annotations(kind)), found)
+
+
+def test_every_type_that_a_client_returns_or_passes_to_a_callback_is_exported():
+    clients = [Client("http://127.0.0.1:1"), AsyncClient("http://127.0.0.1:1")]
+    areas = [type(one) for each in clients for name, one in vars(each).items() if name[0] != "_"]
+    clients[0].close()
+    found: set[type] = set()
+
+    reached([*areas, *(getattr(gorilla.client, name) for name in gorilla.client.__all__)], found)
+
+    missing = {kind for kind in found if getattr(gorilla.client, kind.__name__, None) is not kind}
+    assert missing == set()
+    names = {kind.__name__ for kind in found}
+    assert names - set(gorilla.client.__all__) == {"Lock", "Session"}
+    assert {"AsyncTokens", "HeldSession", "LeaderBody", "GapEventBody", "FieldError"} <= names
+
+
+def test_a_type_checker_sees_every_export():
+    tree = ast.parse(Path(gorilla.client.__file__).read_text())
+    aliases = [node for node in ast.walk(tree) if isinstance(node, ast.alias)]
+
+    assert set(gorilla.client.__all__) <= {alias.name for alias in aliases}
+    assert {"Lock", "Session"} <= {alias.asname for alias in aliases}
+
+
+def test_the_async_face_is_loaded_on_first_use_and_a_star_leaves_the_programs_lock_alone():
+    program = (
+        "import sys, threading, gorilla.client\n"
+        "assert not [name for name in sys.modules if '_async.' in name or name == 'aiohttp']\n"
+        "from threading import Lock\n"
+        "from gorilla.client import *\n"
+        "assert Lock is threading.Lock and HeldLock and AsyncHeldLock\n"
+    )
+
+    subprocess.run([sys.executable, "-W", "error", "-c", program], timeout=60, check=True)
