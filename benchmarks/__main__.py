@@ -1,7 +1,8 @@
 """Acquires a second, latency and processor time of three durable nodes on this machine.
 
-It starts three real nodes with their data in ``.gorilla``, one load process that keeps one request
-under way on each connection (the connections go round the nodes), and measures two things:
+It starts three real nodes and a PostgreSQL for their history, as ``make run`` does, with their data
+in ``.gorilla``. One load process keeps one request under way on each connection (the connections go
+round the nodes), and measures two things:
 
 ``acquire``  every request acquires a name that nobody has used: one write each.
 ``pair``     acquire, then release what was acquired: two writes, counted and timed as one.
@@ -34,9 +35,10 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
+from benchmarks.history import History, default_cluster
 from benchmarks.load import MODES, WARM_UP_S, Figures
 from benchmarks.machine import cpu_s, description, fdatasync_ms
-from benchmarks.started import run_in_directory, say, started_nodes, undisturbed
+from benchmarks.started import run_in_directory, say, undisturbed
 from tests.support.local_cluster import ROOT
 from tests.support.nodes import Nodes
 
@@ -74,12 +76,14 @@ def measure(connections: list[int], seconds: float, directory: Path) -> None:
     print(f"{description()}; fdatasync {fdatasync_ms(directory):.2f} ms (median)\n", flush=True)
     ceilings = measure_ceiling(connections, seconds)
     rows = [HEADINGS]
-    with started_nodes(directory) as nodes:
+    with default_cluster(directory) as (nodes, _):
+        history = History(nodes)
         for mode in MODES:
             for count in connections:
                 say(f"three nodes: {mode}, {count} connections, {seconds:g} s")
                 rows.append(row(nodes, mode, count, seconds, ceilings[mode, count]))
-    print(table(rows), flush=True)
+                history.catch_up()
+        print(f"{table(rows)}\n\n{history.summary()}", flush=True)
 
 
 def measure_ceiling(connections: list[int], seconds: float) -> dict[tuple[str, int], Figures]:

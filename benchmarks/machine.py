@@ -1,8 +1,13 @@
 """What the machine itself does: its disk, its processors."""
 
+import contextlib
 import os
+import platform
+import re
 import statistics
+import sysconfig
 import time
+from collections.abc import Collection
 from pathlib import Path
 
 SYNCS = 200
@@ -32,9 +37,40 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / TICKS_A_SECOND
 
 
+def family_cpu_s(pids: Collection[int]) -> float:
+    """Processor time of these processes and their children, living or ended (seconds)."""
+    ticks = 0
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has just ended
+            fields = (process / "stat").read_text().rpartition(")")[2].split()
+            if int(process.name) in pids or int(fields[1]) in pids:
+                ticks += sum(map(int, fields[11:15]))
+    return ticks / TICKS_A_SECOND
+
+
+def processor() -> str:
+    """The model, where the kernel names it; otherwise the architecture."""
+    with contextlib.suppress(OSError):
+        if found := re.search(r"(?m)^model name\s*: (.+)", Path("/proc/cpuinfo").read_text()):
+            return found[1]
+    return platform.machine()
+
+
+def python() -> str:
+    """The interpreter, and whether it was built with the options that make it faster."""
+    options = " ".join(
+        str(sysconfig.get_config_var(name)) for name in ("CONFIG_ARGS", "PY_CFLAGS_NODIST")
+    )
+    signs = {"PGO": "--enable-optimizations|-fprofile-(instr-)?use", "LTO": "--with-lto|-flto"}
+    build = ", ".join(
+        name if re.search(sign, options) else f"no {name}" for name, sign in signs.items()
+    )
+    return f"{platform.python_implementation()} {platform.python_version()} ({build})"
+
+
 def description() -> str:
-    """Processors, and how busy they are without us."""
+    """Processors, how busy they are without us, and the interpreter."""
     cores = os.cpu_count() or 1
     load = os.getloadavg()[0]
     busy = "  (busy: the figures say less)" if load > 0.5 * cores else ""
-    return f"{cores} processors, load {load:.1f} before the start{busy}"
+    return f"{cores} cores of {processor()}, load {load:.1f} before the start{busy}; {python()}"

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import os
 import shutil
 import signal
 import sys
@@ -18,7 +19,8 @@ def working_directory() -> Iterator[Path]:
     """A directory on the disk where ``make run`` keeps its data, gone afterwards."""
     parent = ROOT / ".gorilla"
     parent.mkdir(exist_ok=True)
-    made = Path(tempfile.mkdtemp(prefix="bench-", dir=parent))
+    made = Path(tempfile.mkdtemp(prefix=f"bench-{os.getpid()}-", dir=parent))
+    made.chmod(0o755)  # for root, PostgreSQL runs under another account
     try:
         yield made
     finally:
@@ -57,7 +59,10 @@ def started_nodes(
     prepare: Callable[[Nodes], None] = lambda _nodes: None,
     **settings: str,
 ) -> Iterator[Nodes]:
-    """Nodes of this tree, or of another one; ``prepare`` may give them data before they start."""
+    """Nodes of this tree, or of another one; ``prepare`` may give them data before they start.
+
+    They have no database, and so no history, unless ``settings`` name one.
+    """
     nodes = Nodes(directory, count, **settings)
     nodes.builds = dict.fromkeys(nodes.names, tree or ROOT)
     try:

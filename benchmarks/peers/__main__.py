@@ -1,108 +1,189 @@
 """Acquires and releases a second beside etcd and ZooKeeper, three durable nodes of each.
 
-Every round starts the services one after the other, so that each has the machine to itself and a
-slow minute hits them all; the table has the median of the rounds. The load is a small C program
-that speaks each service's own protocol: REST to Gorilla and to the JSON gateway of etcd, and to
-ZooKeeper the recipe of its manual. The leases of etcd and the sessions of ZooKeeper are opened
-before, and kept.
+Gorilla runs as under ``make run``: with a durable PostgreSQL, to which it writes the history. The
+load is a small C program that speaks each service's own protocol: REST to Gorilla and to the JSON
+gateway of etcd, and to ZooKeeper the recipe of its manual. The leases of etcd and the sessions of
+ZooKeeper are opened before a run and closed after it.
+
+Each service is started once and loaded in windows of ten seconds, with own locks and with one lock,
+until both rates are steady: the last three windows are at most 5 % faster and 10 % slower than the
+three before. Then the services take turns, so that a slow minute hits them all. The others are idle
+meanwhile, not paused, which would cost them their leader. A turn ends when the history is written
+and the service has come to rest. The default run takes about eleven minutes.
+
+Figures are medians of the rounds, with the smallest and the largest in brackets.
 
 ``one lock``  all clients want the same one, and wait for it; otherwise each has its own.
 ``/s``        cycles (acquire, then release) a second, each client beginning the next one at once.
-``p99``       milliseconds for a cycle at half the rate of the slowest service, as the first round
-              found it, counted from when the cycle was due: whoever stands still is charged for all
-              that had to wait. Measured from the second round on.
-``ratio``     to etcd's rate in the same rounds.
+``to …``      the rate divided by that service's in the same round.
+``p99``       milliseconds for a cycle at half the rate of the slowest service in the round, counted
+              from when the cycle was due: whoever stands still is charged for all that had to wait.
+``others``    the share of one processor that the idle services took during these runs.
 """
 
 import argparse
+import contextlib
 import json
 import statistics
 import subprocess
 import sys
-import tempfile
-from collections.abc import Callable
+import time
+from collections import defaultdict
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
 from benchmarks.__main__ import counts, table
 from benchmarks.load import Figures
-from benchmarks.machine import description, fdatasync_ms
-from benchmarks.peers.clusters import etcd, gorilla, zookeeper
+from benchmarks.machine import description, family_cpu_s, fdatasync_ms
+from benchmarks.peers.clusters import Service, etcd, gorilla, zookeeper
+from benchmarks.peers.warm_up import warm_up
 from benchmarks.programs import compiled
 from benchmarks.started import run_in_directory, say
 
 SOURCES = Path(__file__).parent
 LOAD_S_MAX = 60.0
 RATE_PART = 0.5
-BASE = "etcd"
+PEERS = ("etcd", "zookeeper")
 
-Start = Callable[[Path], AbstractContextManager[list[int]]]
+Start = Callable[[Path], AbstractContextManager[Service]]
 Case = tuple[int, str]
 """How many clients there are, and whether they want ``ONE`` lock or their ``OWN``."""
 
+WINDOW_S = 10.0
+WINDOW: dict[Case, float] = {(64, "OWN"): 0.65, (16, "ONE"): 0.35}
+"""The loads of a window of the warm-up, and their shares of it."""
+RAMP_S = 0.25
+"""What load.c runs before it counts."""
+
+REST_S = 0.2
+REST_CPU_PART = 0.15
+REST_S_MAX = 5.0
+
+
+@dataclass
+class Cell:
+    """What the rounds gave for one service in one case."""
+
+    rates: list[float] = field(default_factory=list)
+    p99_ms: list[float] = field(default_factory=list)
+    errors: int = 0
+    seconds: float = 0.0
+    others_cpu_s: float = 0.0
+
 
 class Bench:
-    """Rounds of all services, and what they gave."""
+    """Running services, and what their rounds gave."""
 
-    def __init__(self, directory: Path, seconds: float) -> None:
-        self.directory = directory
+    def __init__(self, program: Path, services: dict[str, Service], seconds: float) -> None:
+        self.program = program
+        self.services = services
         self.seconds = seconds
-        self.program = compiled(directory / "load", sorted(SOURCES.glob("*.c")))
-        self.rates: dict[tuple[str, Case], list[float]] = {}
-        self.p99_ms: dict[tuple[str, Case], list[float]] = {}
-        self.errors: dict[tuple[str, Case], int] = {}
+        self.cells: dict[tuple[str, Case], Cell] = defaultdict(Cell)
 
-    def round(self, services: dict[str, Start], cases: list[Case]) -> None:
-        """Start each service once and load it in all ways."""
-        for name, start in services.items():
-            made = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.directory))
-            with start(made) as ports:
-                for case in cases:
-                    self.look(name, case, ports)
+    def warm(self, name: str, seconds_max: float) -> str:
+        """Load a service until it is steady; return a line on how that went."""
+        window_s = min(WINDOW_S, seconds_max)
 
-    def look(self, name: str, case: Case, ports: list[int]) -> None:
-        """Measure the rate of one case, and its time at a rate that all services bear."""
-        say(f"{name}: {case[0]} clients, {case[1].lower()} lock")
-        key = name, case
-        figures = self.load(name, case, 0.0, ports)
-        self.errors[key] = self.errors.get(key, 0) + figures.errors
-        known = self.rates.setdefault(key, [])
-        if known:
-            slowest = min(rates[0] for (_, other), rates in self.rates.items() if other == case)
-            due = self.load(name, case, slowest * RATE_PART, ports)
-            self.p99_ms.setdefault(key, []).append(due.p99_ms)
-            self.errors[key] += due.errors
-        known.append(figures.count / figures.seconds)
+        def window() -> list[float]:
+            runs = [
+                self.load(name, case, window_s * part - RAMP_S) for case, part in WINDOW.items()
+            ]
+            rates = [run.count / run.seconds for run in runs]
+            say(f"{name} warms up: {' and '.join(f'{rate:,.0f}' for rate in rates)} a second")
+            return rates
 
-    def load(self, name: str, case: Case, rate: float, ports: list[int]) -> Figures:
+        found = warm_up(window, int(seconds_max / window_s))
+        self.rest(name)
+        rates = "; ".join(
+            f"{label(case)}: from {one[0]:,.0f} to {one[-1]:,.0f}/s"
+            for case, one in zip(WINDOW, found.rates, strict=True)
+        )
+        verdict = "steady" if found.is_steady else "NOT steady"
+        version = self.services[name].version
+        return f"{name} {version}: {verdict} after {found.windows * window_s:g} s ({rates})"
+
+    def round(self, cases: list[Case]) -> None:
+        """Measure the rate of each case, and its time at a rate that all services bear."""
+        for case in cases:
+            say(f"clients: {label(case)}")
+            cells = {name: self.cells[name, case] for name in self.services}
+            for name, cell in cells.items():
+                figures = self.turn(name, case)
+                cell.rates.append(figures.count / figures.seconds)
+            rate = RATE_PART * min(cell.rates[-1] for cell in cells.values())
+            for name, cell in cells.items():
+                cell.p99_ms.append(self.turn(name, case, rate).p99_ms)
+
+    def turn(self, name: str, case: Case, rate: float = 0.0) -> Figures:
+        """Load one service, and note what the others did meanwhile."""
+        cell = self.cells[name, case]
+        others = [pid for other, one in self.services.items() if other != name for pid in one.pids]
+        before_s, began_s = family_cpu_s(others), time.monotonic()
+        figures = self.load(name, case, self.seconds, rate)
+        cell.others_cpu_s += family_cpu_s(others) - before_s
+        cell.seconds += time.monotonic() - began_s
+        cell.errors += figures.errors
+        self.rest(name)
+        if not figures.count:
+            raise SystemExit(f"{name} completed no cycle: use a quiet machine, or more --seconds")
+        return figures
+
+    def rest(self, name: str) -> None:
+        """Wait until a service has done what a load left it: that must not slow down the next."""
+        service = self.services[name]
+        if service.history is not None:
+            service.history.catch_up()
+        until_s = time.monotonic() + REST_S_MAX
+        while time.monotonic() < until_s:
+            before_s = family_cpu_s(service.pids)
+            time.sleep(REST_S)
+            if family_cpu_s(service.pids) - before_s <= REST_S * REST_CPU_PART:
+                return
+
+    def load(self, name: str, case: Case, seconds: float, rate: float = 0.0) -> Figures:
         """Run the load program to its end."""
         clients, lock = case
-        protocol = name.partition(" ")[0].lower()
+        protocol = name.partition(" ")[0]
         ended = subprocess.run(
-            [self.program, protocol, str(clients), str(self.seconds), f"{rate:.3f}", lock]
-            + [str(port) for port in ports],
+            [self.program, protocol, str(clients), str(seconds), f"{rate:.3f}", lock]
+            + [str(port) for port in self.services[name].ports],
             check=True,
-            capture_output=True,
+            stdout=subprocess.PIPE,
             text=True,
-            timeout=self.seconds + LOAD_S_MAX,
+            timeout=seconds + LOAD_S_MAX,
         )
         return Figures(**json.loads(ended.stdout))
 
-    def rows(self, names: list[str], cases: list[Case]) -> list[tuple[str, ...]]:
+    def rows(self, cases: list[Case]) -> list[tuple[str, ...]]:
         """Return the table."""
-        found = [("", "clients", "/s", "ratio", "p99", "errors")]
-        for clients, lock in cases:
-            for name in names:
-                key = name, (clients, lock)
-                rate = statistics.median(self.rates[key])
-                base = self.rates.get((BASE, key[1]))
-                ratio = f"{rate / statistics.median(base):.2f}" if base else "-"
-                p99_ms = self.p99_ms.get(key)
-                p99 = f"{statistics.median(p99_ms):.1f}" if p99_ms else "-"
-                told = f"{clients} on one lock" if lock == "ONE" else str(clients)
-                found.append((name, told, f"{rate:,.0f}", ratio, p99, str(self.errors[key])))
+        peers = [peer for peer in PEERS if peer in self.services]
+        found = [("", "clients", "/s", *(f"to {p}" for p in peers), "p99", "errors", "others")]
+        for case in cases:
+            for name in self.services:
+                cell = self.cells[name, case]
+                ratios = [
+                    "-" if peer == name else ratio(cell, self.cells[peer, case]) for peer in peers
+                ]
+                rate, p99 = spread(cell.rates, ",.0f"), spread(cell.p99_ms, ".1f")
+                others = f"{cell.others_cpu_s / cell.seconds:.0%}"
+                found.append((name, label(case), rate, *ratios, p99, str(cell.errors), others))
         return found
+
+
+def label(case: Case) -> str:
+    clients, lock = case
+    return f"{clients} on one lock" if lock == "ONE" else str(clients)
+
+
+def spread(values: Sequence[float], form: str) -> str:
+    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
+
+
+def ratio(cell: Cell, base: Cell) -> str:
+    return spread([one / other for one, other in zip(cell.rates, base.rates, strict=True)], ".2f")
 
 
 def main() -> int:
@@ -111,18 +192,30 @@ def main() -> int:
 
 
 def measure(arguments: argparse.Namespace, directory: Path) -> None:
-    services: dict[str, Start] = {"etcd": etcd, "gorilla": gorilla, "zookeeper": zookeeper}
+    starts: dict[str, Start] = {"etcd": etcd, "zookeeper": zookeeper, "gorilla": gorilla}
     if arguments.before:
-        services["gorilla before"] = partial(gorilla, tree=arguments.before.resolve())
-    chosen = {name: start for name, start in services.items() if name not in arguments.without}
+        starts["gorilla before"] = partial(gorilla, tree=arguments.before.resolve())
     cases = [(clients, "OWN") for clients in arguments.clients]
     cases += [(clients, "ONE") for clients in arguments.contenders]
     print(f"{description()}; fdatasync {fdatasync_ms(directory):.2f} ms (median)\n", flush=True)
-    bench = Bench(directory, arguments.seconds)
-    for number in range(arguments.rounds):
-        say(f"round {number + 1} of {arguments.rounds}")
-        bench.round(chosen, cases)
-    print(table(bench.rows(list(chosen), cases)), flush=True)
+    program = compiled(directory / "load", sorted(SOURCES.glob("*.c")))
+    with contextlib.ExitStack() as stack:
+        services = {}
+        for name, start in starts.items():
+            if name not in arguments.without:
+                place = directory / name.replace(" ", "-")
+                place.mkdir()
+                services[name] = stack.enter_context(start(place))
+        bench = Bench(program, services, arguments.seconds)
+        for name in services:
+            print(bench.warm(name, arguments.warm_up_max), flush=True)
+        for number in range(arguments.rounds):
+            say(f"round {number + 1} of {arguments.rounds}")
+            bench.round(cases)
+        print(f"\n{table(bench.rows(cases))}\n", flush=True)
+        for name, service in services.items():
+            if service.history is not None:
+                print(f"{name}: {service.history.summary()}", flush=True)
 
 
 def parse() -> argparse.Namespace:
@@ -134,10 +227,24 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--clients", type=counts, default=[1, 8, 64, 256], help="1,8,64,256")
     parser.add_argument("--contenders", type=counts, default=[16], help="on one lock: 16")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=4.0, help="length of a run (default 4)")
+    parser.add_argument("--seconds", type=float, default=3.0, help="length of a run (default 3)")
+    parser.add_argument(
+        "--warm-up-max", type=float, default=180.0, help="seconds for each service (default 180)"
+    )
     parser.add_argument("--before", type=Path, help="another tree of Gorilla, to compare with")
-    parser.add_argument("--without", action="append", default=[], help="leave a service out")
-    return parser.parse_args()
+    parser.add_argument(
+        "--without",
+        action="append",
+        default=[],
+        choices=[*PEERS, "gorilla"],
+        help="leave a service out",
+    )
+    arguments = parser.parse_args()
+    if arguments.rounds < 1 or arguments.seconds <= 0 or arguments.warm_up_max < 1:
+        parser.error("--rounds and --warm-up-max must be 1 or more, and --seconds more than 0")
+    if {*PEERS, "gorilla"} <= set(arguments.without) and not arguments.before:
+        parser.error("--without leaves no service to measure")
+    return arguments
 
 
 if __name__ == "__main__":

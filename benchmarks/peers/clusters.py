@@ -2,16 +2,19 @@
 
 import contextlib
 import os
+import re
 import shutil
 import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
+from benchmarks.history import History, default_cluster
 from benchmarks.programs import MissingError
-from benchmarks.started import started_nodes, undisturbed
-from tests.support.local_cluster import free_ports
+from benchmarks.started import undisturbed
+from tests.support.local_cluster import ROOT, free_ports
 
 NODES = 3
 READY_S_MAX = 60.0
@@ -19,21 +22,35 @@ ETCD_SETTINGS = {"ETCD_UNSUPPORTED_ARCH": "arm64"} if os.uname().machine == "aar
 ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
 
 
-@contextlib.contextmanager
-def gorilla(directory: Path, tree: Path | None = None) -> Iterator[list[int]]:
-    """Start nodes of this tree, or of another one; give their ports."""
-    with started_nodes(directory, NODES, tree=tree) as nodes:
-        yield list(nodes.http.values())
+@dataclass(frozen=True)
+class Service:
+    """A running cluster: where it takes requests, and the processes that work for it."""
+
+    version: str
+    ports: list[int]
+    pids: list[int]
+    history: History | None = None
 
 
 @contextlib.contextmanager
-def etcd(directory: Path) -> Iterator[list[int]]:
+def gorilla(directory: Path, tree: Path | None = None) -> Iterator[Service]:
+    """Start nodes of this tree, or of another one, as ``make run`` does."""
+    with default_cluster(directory, tree) as (nodes, database):
+        pids = [process.pid for process in nodes.processes.values()]
+        pids.append(int((database.data / "postmaster.pid").read_text().split()[0]))
+        version = version_in(printed([*nodes.command("n1")[:3], "--version"], tree or ROOT))
+        yield Service(version, list(nodes.http.values()), pids, History(nodes))
+
+
+@contextlib.contextmanager
+def etcd(directory: Path) -> Iterator[Service]:
     """Start etcd with what it comes with."""
     commands, ports = etcd_commands(directory)
-    with processes(commands, directory, ETCD_SETTINGS):
+    with processes(commands, directory, ETCD_SETTINGS) as pids:
         for port in ports:
             until(lambda port=port: b'"true"' in http(port, "/health"))
-        yield ports
+        version = version_in(http(ports[0], "/version").decode().partition("etcdserver")[2])
+        yield Service(version, ports, pids)
 
 
 def etcd_commands(directory: Path) -> tuple[list[list[str]], list[int]]:
@@ -58,7 +75,7 @@ def etcd_commands(directory: Path) -> tuple[list[list[str]], list[int]]:
 
 
 @contextlib.contextmanager
-def zookeeper(directory: Path) -> Iterator[list[int]]:
+def zookeeper(directory: Path) -> Iterator[Service]:
     """Start ZooKeeper with the settings of its manual."""
     java = shutil.which("java")
     if java is None or not ZOOKEEPER.exists():
@@ -80,17 +97,19 @@ def zookeeper(directory: Path) -> Iterator[list[int]]:
         )
         main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
         commands.append([java, "-Xmx1g", "-cp", str(ZOOKEEPER), main, str(settings)])
-    with processes(commands, directory, {}):
+    with processes(commands, directory, {}) as pids:
         for port in clients:
             until(lambda port=port: b"Mode: " in asked(port, b"srvr"))
-        yield clients
+        version = version_in(asked(clients[0], b"srvr").decode())
+        runtime = version_in(printed([java, "--version"], directory))
+        yield Service(f"{version} on Java {runtime}", clients, pids)
 
 
 @contextlib.contextmanager
 def processes(
     commands: list[list[str]], directory: Path, settings: dict[str, str]
-) -> Iterator[None]:
-    """Run commands until the block ends."""
+) -> Iterator[list[int]]:
+    """Run commands until the block ends; give their process ids."""
     started: list[subprocess.Popen[bytes]] = []
     try:
         with (directory / "log").open("ab") as log, undisturbed():
@@ -104,12 +123,21 @@ def processes(
                     stderr=log,
                 )
                 started.append(made)
-        yield
+        yield [process.pid for process in started]
     finally:
         for process in started:
             process.kill()
         for process in started:
             process.wait()
+
+
+def printed(command: list[str], directory: Path) -> str:
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=True).stdout
+
+
+def version_in(text: str) -> str:
+    found = re.search(r"\d+(\.\w+)*", text)
+    return found[0] if found else "of unknown version"
 
 
 def http(port: int, path: str) -> bytes:

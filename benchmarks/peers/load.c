@@ -20,7 +20,7 @@
 #include <time.h>
 #include <unistd.h>
 
-static const double WARM_UP_S = 0.5, LATE_S_MAX = 10.0;
+static const double RAMP_S = 0.25, LATE_S_MAX = 10.0;
 enum { SAMPLES_MAX = 1 << 22, EVENTS_MAX = 256 };
 
 int is_contended;
@@ -142,7 +142,7 @@ static void run(const struct dialog *dialog, struct client *clients, int count, 
         }
         double now = now_s();
         if (begins_s == 0.0) {
-            begins_s = now + WARM_UP_S;
+            begins_s = now + RAMP_S;
             schedule = (struct schedule){now, begins_s + seconds, rate > 0.0 ? 1.0 / rate : 0.0};
         }
         while (idle_count && is_due(&schedule, now)) {
@@ -157,6 +157,17 @@ static void run(const struct dialog *dialog, struct client *clients, int count, 
         }
     }
     free(idle);
+}
+
+static void close_sessions(const struct dialog *dialog, struct client *clients, int count) {
+    for (int i = 0; i < count; i++) {
+        dialog->close(&clients[i]);
+    }
+    for (int i = 0; i < count; i++) {
+        if (recv(clients[i].fd, clients[i].in, BUFFER_MAX, 0) < 0) {
+            errors++;
+        }
+    }
 }
 
 int main(int argc, char **argv) {
@@ -181,6 +192,9 @@ int main(int argc, char **argv) {
     }
     double seconds = atof(argv[3]);
     run(dialog, clients, count, seconds, atof(argv[4]));
+    if (dialog->close) {
+        close_sessions(dialog, clients, count);
+    }
     qsort(samples_s, sample_count, sizeof *samples_s, by_size);
     printf("{\"count\": %zu, \"errors\": %ld, \"seconds\": %g, \"p50_ms\": %.3f, \"p99_ms\": %.3f, "
            "\"max_ms\": %.3f}\n",

@@ -28,6 +28,8 @@ struct dialog {
     void (*begin)(struct client *);
     /* Takes what has come; says how far the client is with its cycle. */
     enum progress (*hear)(struct client *);
+    /* Ends its session, which would otherwise expire in another service's turn; may be NULL. */
+    void (*close)(struct client *);
 };
 
 extern const struct dialog gorilla, etcd, zookeeper;

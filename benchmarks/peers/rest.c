@@ -84,7 +84,7 @@ static enum progress hear_gorilla(struct client *client) {
     return GOES_ON;
 }
 
-const struct dialog gorilla = {"gorilla", open_gorilla, acquire_from_gorilla, hear_gorilla};
+const struct dialog gorilla = {"gorilla", open_gorilla, acquire_from_gorilla, hear_gorilla, NULL};
 
 /* The name of a lock in base64: six digits make eight characters, without padding. */
 static void encode(int number, char *into) {
@@ -138,4 +138,10 @@ static enum progress hear_etcd(struct client *client) {
     return GOES_ON;
 }
 
-const struct dialog etcd = {"etcd", open_etcd, acquire_from_etcd, hear_etcd};
+static void close_etcd(struct client *client) {
+    char body[2 * TEXT_MAX];
+    snprintf(body, sizeof body, "{\"ID\":\"%s\"}", client->session);
+    ask(client, "POST", "/v3/lease/revoke", body);
+}
+
+const struct dialog etcd = {"etcd", open_etcd, acquire_from_etcd, hear_etcd, close_etcd};

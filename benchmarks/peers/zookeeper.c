@@ -9,7 +9,7 @@
 #include <string.h>
 
 enum { CONNECTING, PREPARING, CREATING, LOOKING, WATCHING, DELETING };
-enum { CREATE = 1, DELETE = 2, EXISTS = 3, CHILDREN = 8 };
+enum { CREATE = 1, DELETE = 2, EXISTS = 3, CHILDREN = 8, CLOSE = -11 };
 enum { EPHEMERAL_SEQUENTIAL = 3, PERMISSIONS_ALL = 31, TIMEOUT_MS = 60000 };
 enum { WATCH_XID = -1, NODE_EXISTS = -110, NO_NODE = -101 };
 enum { HEADER = 4 + 16 }; /* length, xid, zxid, error */
@@ -203,4 +203,11 @@ static enum progress hear(struct client *client) {
     return progress;
 }
 
-const struct dialog zookeeper = {"zookeeper", open_session, begin, hear};
+static void close_session(struct client *client) {
+    struct packet packet = {.size = 4};
+    put(&packet, ++client->xid);
+    put(&packet, CLOSE);
+    finish(client, &packet);
+}
+
+const struct dialog zookeeper = {"zookeeper", open_session, begin, hear, close_session};

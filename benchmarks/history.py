@@ -1,0 +1,76 @@
+"""The PostgreSQL that ``make run`` gives its nodes, and what they have written to it."""
+
+import contextlib
+import shutil
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from benchmarks.started import say, started_nodes
+from gorilla.storage import migrating
+from gorilla.storage.embedded import EmbeddedPostgres
+from tests.support.nodes import Nodes
+from tests.support.postgres import execute
+from tests.support.real_cluster import until
+
+CATCH_UP_S_MAX = 120.0
+ANSWER_S_MAX = 30.0
+
+
+class History:
+    """Follows the history of a cluster from one load to the next."""
+
+    def __init__(self, nodes: Nodes) -> None:
+        self.nodes = nodes
+        self.url = nodes.environment["GORILLA_DATABASE_URL"]
+        self.behind_max = 0
+        self.catch_up_s_max = 0.0
+
+    def behind(self) -> int:
+        """Return how many events the database lacks; only this route asks the database itself."""
+        answer = self.nodes.ask(self.nodes.names[0], "/api/v1/history?limit=1", ANSWER_S_MAX)
+        if answer is None:
+            raise SystemExit(f"the history can't be read:\n{self.nodes.log('n1')[-2000:]}")
+        return int(answer["completeUpTo"]["behind"])
+
+    def catch_up(self) -> None:
+        """Note how far behind a load has left it, and wait until all is written."""
+        began_s = time.monotonic()
+        self.behind_max = max(self.behind_max, self.behind())
+        until(lambda: self.behind() == 0, "the history catches up", CATCH_UP_S_MAX)
+        self.catch_up_s_max = max(self.catch_up_s_max, time.monotonic() - began_s)
+
+    def summary(self) -> str:
+        """Say what is in the database; ends the program if nothing is."""
+        [(holds, missing, version, fsync, commit)] = execute(
+            self.url,
+            "SELECT (SELECT count(*) FROM history_holds),"
+            " (SELECT coalesce(sum(last_number - first_number + 1), 0) FROM history_gaps),"
+            " split_part(current_setting('server_version'), ' ', 1),"
+            " current_setting('fsync'), current_setting('synchronous_commit')",
+        )
+        if not holds:
+            raise SystemExit("the nodes wrote no history, so these are not the default's figures")
+        return (
+            f"history in PostgreSQL {version} (fsync {fsync}, synchronous_commit {commit}): "
+            f"{holds:,} holds written, {missing:,} events missing; at most {self.behind_max:,} "
+            f"events behind after a load, caught up within {self.catch_up_s_max:.1f} s"
+        )
+
+
+@contextlib.contextmanager
+def default_cluster(
+    directory: Path, tree: Path | None = None
+) -> Iterator[tuple[Nodes, EmbeddedPostgres]]:
+    """Three nodes and a durable PostgreSQL on the same disk, all with their default settings."""
+    server = EmbeddedPostgres(directory / "postgres")
+    try:
+        say("PostgreSQL starts")
+        url = server.start()
+        migrating.upgrade(url)
+        with started_nodes(directory, tree=tree, GORILLA_DATABASE_URL=url) as nodes:
+            yield nodes, server
+    finally:
+        server.stop()
+        # It is elsewhere if the server's account can't enter the tree.
+        shutil.rmtree(server.directory, ignore_errors=True)
