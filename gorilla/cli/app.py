@@ -14,7 +14,7 @@ from click.shell_completion import shell_complete
 from typing_extensions import override
 
 from gorilla.cli import contexts
-from gorilla.cli.failures import CommandError, Exit, Failure, OutputClosed, explained
+from gorilla.cli.failures import OTHER_NODES, CommandError, Exit, Failure, OutputClosed, explained
 from gorilla.cli.options import Noun
 from gorilla.cli.terminal.output import Output, close_quietly
 from gorilla.cli.terminal.signals import INTERRUPTS
@@ -158,6 +158,13 @@ class Cli:
         if not click.confirm(visible(text), err=True):
             raise CommandError("Nothing was done.", Exit.CONFLICT)
 
+    def advised(self, failure: Failure) -> Failure:
+        """Return ``failure`` with how to name other nodes, if only the default one was asked."""
+        is_default = self._settings and self._settings.values["endpoints"].source == "default"
+        if failure.code is Exit.UNAVAILABLE and is_default:
+            return failure._replace(sentence=f"{failure.sentence} {OTHER_NODES}")
+        return failure
+
     @property
     def _color(self) -> bool | None:
         return False if self.given.no_color else None
@@ -209,8 +216,9 @@ class Root(Noun):
         sys.exit(self._ended_with(sys.argv[1:] if args is None else list(args), name))
 
     def _ended_with(self, args: list[str], name: str) -> int:
+        cli = Cli()
         try:
-            with self.make_context(name, args) as context:
+            with self.make_context(name, args, obj=cli) as context:
                 result = self.invoke(context)
                 # Nothing has to be released any more, so an interrupted clean-up does no harm.
                 INTERRUPTS.is_over = True
@@ -221,7 +229,9 @@ class Root(Noun):
         except SystemExit:
             raise
         except BaseException as error:  # the last resort: no exception gets past it
-            return _report(_failure_of(error), color=False if "--no-color" in args else None)
+            return _report(
+                cli.advised(_failure_of(error)), color=False if "--no-color" in args else None
+            )
         return int(result) if isinstance(result, int) else Exit.OK
 
 

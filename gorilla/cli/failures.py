@@ -70,6 +70,11 @@ _MEANINGS: Final = {
     Exit.CLOSED_PIPE: "The reader of the output closed it (`gorilla lock list | head -1`).",
 }
 
+OTHER_NODES: Final = (
+    "Only the default address was asked. To use other nodes, name them all: export "
+    "GORILLA_ENDPOINTS=URL,URL,URL (gorillad up and make run print this line)."
+)
+
 
 class CommandError(Exception):
     """A command can't continue; the message says why and what to do."""

@@ -12,6 +12,7 @@ from gorilla.wire.bodies import HolderBody
 from gorilla.wire.lock_views import ExplanationBody, LinkBody
 from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import PROBLEMS, FieldError, ProblemCode
+from tests.support.cli import DEAD, gorilla
 
 STAMP = "2025-05-04T10:11:12"
 
@@ -175,3 +176,18 @@ def test_a_holder_in_the_answer_is_no_trouble():
     holder = HolderBody(owner="b", expire_at=STAMP, fencing_token=3)
 
     assert explained(raised(refusal(ProblemCode.LOCK_HELD, holder=holder))).code is Exit.CONFLICT
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_where_only_the_default_address_was_asked_it_is_said_how_to_name_others(
+    monkeypatch, is_named
+):
+    monkeypatch.setattr("gorilla.cli.contexts.ENDPOINT_DEFAULT", DEAD)
+    named = {"GORILLA_ENDPOINTS": DEAD} if is_named else {}
+
+    listed = gorilla("lock", "list", "--deadline", "0.1", **named)
+    examined = gorilla("doctor", "--deadline", "0.1", "-o", "json", **named)
+
+    assert listed.code == Exit.UNAVAILABLE
+    assert ("export GORILLA_ENDPOINTS=" in listed.err) is not is_named
+    assert ("export GORILLA_ENDPOINTS=" in examined.out) is not is_named

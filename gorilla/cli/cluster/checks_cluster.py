@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from gorilla.cli.cluster.evidence import Address, Evidence
+from gorilla.cli.failures import OTHER_NODES
 from gorilla.diagnosis.cluster import check_lag, check_quorum, check_view, until_up
 from gorilla.diagnosis.findings import Check, Finding, bad, ok, warning
 from gorilla.diagnosis.members import is_up
@@ -33,13 +34,13 @@ def _reachable(evidence: Evidence) -> Iterator[Finding]:
         if one.looks:
             yield ok(Check.REACHABLE, one.label, f"{one.url} answers in {_answer_ms(one):.1f} ms.")
         elif one.member is None:
+            is_default = evidence.settings.source.startswith("default")
+            repair = "Start it, repair the network to it, or remove it from the endpoints."
             yield bad(
                 Check.REACHABLE,
                 one.label,
                 f"No node answers at {one.url}: {one.failure}.",
-                _remedy(
-                    one, "Start it, repair the network to it, or remove it from the endpoints."
-                ),
+                _remedy(one, f"Start it. {OTHER_NODES}" if is_default else repair),
             )
         elif one.member in linked:
             if one.member in reached:
