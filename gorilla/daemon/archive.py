@@ -12,7 +12,7 @@ from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.daemon.database import database_url
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.local_client import LocalClient, UnreachableError
-from gorilla.daemon.settings import Settings
+from gorilla.daemon.settings import Local, Settings
 
 if TYPE_CHECKING:
     from gorilla.service.snapshots import StoredSnapshot
@@ -37,7 +37,7 @@ def snapshots(arguments: argparse.Namespace) -> int:
         "take": _take,
         "verify": _verify,
     }
-    return actions[arguments.action](arguments, Settings(arguments))
+    return actions[arguments.action](arguments, Settings(arguments, local=Local.IF_CREATED))
 
 
 def with_archive(

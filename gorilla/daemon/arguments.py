@@ -23,6 +23,12 @@ exit codes: 0 success, 1 the command failed, 2 the command line or the configura
 its cluster
 """
 
+UP_EPILOG: Final = """\
+Without a configuration, it runs three nodes on the ports 4000 to 4002, with their data in .gorilla.
+If no PostgreSQL is configured or installed, they run without snapshots and history. SIGUSR1 starts
+the nodes that have ended again.
+"""
+
 DRILL_S_MAX: Final = 86_400.0
 DRILL_EPILOG: Final = """\
 It changes nothing in the database and in the real cluster, and removes the scratch cluster at the
@@ -88,11 +94,12 @@ def _add_nodes(commands: Commands) -> None:
     _add_node(run)
     # For the supervisor: its end of our stdin closes when it dies, and this node then stops.
     run.add_argument("--stop-with-stdin", action="store_true", help=argparse.SUPPRESS)
-    _command(
+    up = _command(
         commands,
         "up",
         "run all nodes on this machine, with a PostgreSQL if none is configured",
     )
+    up.epilog = UP_EPILOG
 
 
 def _add_init(commands: Commands) -> None:

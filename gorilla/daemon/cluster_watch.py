@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from shlex import quote
 from typing import Final
 
@@ -13,9 +13,6 @@ from gorilla.daemon.local_client import LocalClient, url_of
 
 POLL_S: Final = 0.5
 ANSWER_TIMEOUT_S: Final = 2.0
-ASKED_ANYWAY: Final = "http://127.0.0.1:4000"
-"""The address that clients use by default."""
-
 LEADERLESS_S: Final = 15.0
 """Time without a leader after which this is reported (seconds)."""
 
@@ -32,7 +29,10 @@ class _Cluster(msgspec.Struct, frozen=True):
 
 
 async def watch_cluster(
-    config: ClusterConfig, tell: Callable[[str], None], stop: asyncio.Event
+    config: ClusterConfig,
+    tell: Callable[[str], None],
+    stop: asyncio.Event,
+    pids: Callable[[], Mapping[str, int]] = dict,
 ) -> None:
     """Report the first leader (with the addresses to open) and each later one, until ``stop``."""
     loop = asyncio.get_running_loop()
@@ -44,7 +44,7 @@ async def watch_cluster(
         if seen is not None:
             heard_s = loop.time()
             if known is None:
-                welcome(config, seen, tell)
+                welcome(config, seen, tell, pids())
             elif seen != known:
                 tell(f"{seen[0]} leads now (term {seen[1]})")
             known = seen
@@ -67,15 +67,22 @@ async def _leader(clients: Sequence[LocalClient]) -> tuple[str, int] | None:
     return name, term
 
 
-def welcome(config: ClusterConfig, leader: tuple[str, int], tell: Callable[[str], None]) -> None:
-    """Report the first leader and the addresses to open."""
+def welcome(
+    config: ClusterConfig,
+    leader: tuple[str, int],
+    tell: Callable[[str], None],
+    pids: Mapping[str, int] | None = None,
+) -> None:
+    """Report the first leader, the addresses to open, and the process of each running node."""
     members = config.members
     urls = [url_of(config, member) for member in members]
     tell(f"ready: {leader[0]} leads {len(members)} nodes (term {leader[1]})")
+    width = max(len(member.name) for member in members)
     for member, url in zip(members, urls, strict=True):
-        tell(f"  {member.name:<8} {url}/")
-    if ASKED_ANYWAY not in urls:
-        tell(f"in other terminals: export GORILLA_ENDPOINTS={quote(','.join(urls))}")
+        process = f"   pid {pids[member.name]}" if pids and member.name in pids else ""
+        tell(f"  {member.name:<{width}}   {url}/{process}")
+    # Clients ask only the first node by default: they can't know that the others belong to it.
+    tell(f"in other terminals: export GORILLA_ENDPOINTS={quote(','.join(urls))}")
     if config.tls.required:
         tell("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
     tell(f"try: curl -X POST {urls[0]}/api/v1/locks/demo -H 'Content-Type: application/json' \\")

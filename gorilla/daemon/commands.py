@@ -7,6 +7,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Iterable
+from pathlib import Path
 from typing import Final
 
 from gorilla.daemon.addresses import check_addresses_free
@@ -18,9 +19,13 @@ from gorilla.daemon.database import database_url
 from gorilla.daemon.examples import example_config
 from gorilla.daemon.failures import Exit
 from gorilla.daemon.restore import restore
-from gorilla.daemon.settings import Settings
+from gorilla.daemon.settings import Local, Settings
 from gorilla.daemon.supervisor import Supervisor
 from gorilla.daemon.tracing import take_over
+
+BUILT_IN: Final = (
+    "built in, three nodes on this machine (to change it: gorillad example-config > cluster.toml)"
+)
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -48,7 +53,7 @@ def _stop_with_stdin() -> None:
 
 def up(arguments: argparse.Namespace) -> int:
     """Run all nodes on this machine under one supervisor."""
-    settings = Settings(arguments)
+    settings = Settings(arguments, local=Local.ALWAYS)
     _note(settings.altered)
     same = settings.for_children()
 
@@ -56,6 +61,9 @@ def up(arguments: argparse.Namespace) -> int:
         return gorillad("run", *same, "--node", name, "--stop-with-stdin")
 
     supervisor = Supervisor(settings.config, settings.environment, node_command, _upgrade)
+    source = BUILT_IN if settings.is_local else settings.path or "the environment"
+    supervisor.say(f"configuration: {source}")
+    supervisor.say(f"data: {Path(settings.config.node.data_dir).absolute()}")
     return asyncio.run(supervisor.run())
 
 
@@ -68,7 +76,7 @@ def doctor(arguments: argparse.Namespace) -> int:
 
 def migrate(arguments: argparse.Namespace) -> int:
     """Bring the tables of the database up to date."""
-    settings = Settings(arguments)
+    settings = Settings(arguments, local=Local.IF_CREATED)
     _note(settings.altered)
     with database_url(settings.config, make=True) as url:
         _upgrade(url)

@@ -12,7 +12,7 @@ EMBEDDED_DIRECTORY: Final = "postgresql"
 
 NO_DATABASE: Final = (
     "no database is configured, and `gorillad up` has not created one here: set "
-    "GORILLA_DATABASE_URL (or database.url)"
+    "GORILLA_DATABASE_URL (or database.url), or start `gorillad up` with a PostgreSQL installed"
 )
 
 

@@ -17,7 +17,7 @@ from gorilla.consensus.journal.records import FRAME_BYTES_MAX
 from gorilla.consensus.remedies import remedy_for
 from gorilla.daemon.doctor_history import examine_history
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.daemon.settings import Settings
+from gorilla.daemon.settings import Local, Settings
 from gorilla.domain.table import LockTable
 
 FREE_BYTES_MIN: Final = 4 * FRAME_BYTES_MAX
@@ -74,7 +74,7 @@ def _target(arguments: argparse.Namespace) -> tuple[Settings | None, Path, str |
     """Return settings, directory and node name; for a named directory, no settings are read."""
     if arguments.directory is not None:
         return None, arguments.directory, None
-    settings = Settings(arguments)
+    settings = Settings(arguments, local=Local.IF_CREATED)
     name = settings.member(arguments.node).name
     return settings, settings.config.data_dir(name), name
 

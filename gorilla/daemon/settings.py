@@ -2,6 +2,7 @@
 
 import argparse
 import os
+from enum import Enum, auto
 from pathlib import Path
 
 from gorilla.config import (
@@ -9,10 +10,12 @@ from gorilla.config import (
     ClusterConfig,
     EnvFile,
     MemberConfig,
+    NodeSection,
     Secret,
     read_env_file,
     understood,
 )
+from gorilla.daemon.examples import EXAMPLES, file_of
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.tracing import tracing_notes
 
@@ -20,6 +23,19 @@ DEFAULT_CONFIG = Path("cluster.toml")
 
 NO_MEMBERS = "nobody=127.0.0.1:1/127.0.0.1:2"
 """Stands for the members where a command needs none, and none are configured."""
+
+LOCAL_NODES = ("n1", "n2", "n3")
+"""The members of the local cluster, which the example configuration describes."""
+
+
+class Local(Enum):
+    """When a command that is given no configuration uses that of the local cluster."""
+
+    NEVER = auto()
+    """For what creates or runs a single node: it must not become a member of the wrong cluster."""
+    IF_CREATED = auto()
+    """If the data of all its nodes is here, as after ``gorillad up``."""
+    ALWAYS = auto()
 
 
 class Settings:
@@ -33,16 +49,24 @@ class Settings:
         notes: Remarks on unusual variables, which are no reason to refuse them.
         altered: The notes on secrets in the env file, which only this process can report.
         has_members: Whether the cluster's members are known.
+        is_local: Whether nothing names the members, so that they are those of the local cluster.
 
     """
 
-    def __init__(self, arguments: argparse.Namespace, *, needs_members: bool = True) -> None:
+    def __init__(
+        self,
+        arguments: argparse.Namespace,
+        *,
+        needs_members: bool = True,
+        local: Local = Local.NEVER,
+    ) -> None:
         """Read the configuration.
 
         Args:
             arguments: The parsed command line.
             needs_members: Whether a configuration must name the members. Without them, the
                 variables that the command needs are enough.
+            local: When the local cluster takes the place of a configuration.
 
         Raises:
             ConfigError: The configuration is invalid.
@@ -51,8 +75,10 @@ class Settings:
         env_file: Path | None = arguments.env_file
         given = EnvFile() if env_file is None else read_env_file(_at_home(env_file), os.environ)
         self.environment = {**given, **{k: v for k, v in os.environ.items() if v or k not in given}}
-        self.path = self._config_path(arguments)
-        self.has_members = needs_members or self._is_configured(arguments)
+        is_configured = self._is_configured(arguments)
+        self.is_local = not is_configured and self._may_be_local(local)
+        self.path = file_of(EXAMPLES["cluster"]) if self.is_local else self._config_path(arguments)
+        self.has_members = needs_members or is_configured
         if not self.has_members:
             self.path = None
             self.environment["GORILLA_MEMBERS"] = NO_MEMBERS
@@ -74,7 +100,15 @@ class Settings:
         """Return whether a file or a variable is to name the members."""
         names = ("GORILLA_CONFIG", "GORILLA_MEMBERS")
         is_named = any(self.environment.get(name, "").strip() for name in names)
-        return arguments.config is not None or is_named or DEFAULT_CONFIG.exists()
+        # A link whose target is missing is a configuration that can't be read.
+        return arguments.config is not None or is_named or os.path.lexists(DEFAULT_CONFIG)
+
+    def _may_be_local(self, local: Local) -> bool:
+        if local is not Local.IF_CREATED:
+            return local is Local.ALWAYS
+        named = self.environment.get("GORILLA_NODE_DATA_DIR", "").strip()
+        data = _at_home(Path(named or NodeSection().data_dir))
+        return all((data / name).is_dir() for name in LOCAL_NODES)
 
     def _config_path(self, arguments: argparse.Namespace) -> Path | None:
         chosen: Path | None = arguments.config

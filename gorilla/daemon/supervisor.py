@@ -1,12 +1,13 @@
 """``gorillad up``: runs a whole cluster on this machine under one process.
 
 It checks that the ports are free and that the database answers, migrates its tables and starts the
-nodes. It stops them in reverse order. If a node ends by itself, this is reported, but the node is
-not restarted: in production, that is the task of the machine's service manager.
+nodes. It stops them in reverse order. If a node ends, this is reported, and the node stays down
+until SIGUSR1: whoever kills a node here wants to see the cluster without it.
 """
 
 import asyncio
 import contextlib
+import os
 import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -16,8 +17,9 @@ from gorilla.config import ClusterConfig
 from gorilla.daemon.addresses import check_addresses_free
 from gorilla.daemon.children import Child, describe_end
 from gorilla.daemon.cluster_watch import watch_cluster
-from gorilla.daemon.database import database_url, embedded_note
+from gorilla.daemon.database import database_url, embedded_directory, embedded_note
 from gorilla.daemon.failures import Exit
+from gorilla.storage.server_account import PostgresNotInstalledError
 
 NAME: Final = "gorilla"
 STOP_MARGIN_S: Final = 5.0
@@ -49,84 +51,123 @@ class Supervisor:
 
         """
         self._config = config
-        self._environment = dict(environment)
+        self._environment = {**environment, "PYTHONUNBUFFERED": "1"}
         self._node_command = node_command
         self._migrate = migrate
         self._out = out
         self._width = max(len(NAME), *(len(member.name) for member in config.members))
         self._stop = asyncio.Event()
         self._hurry = asyncio.Event()
+        self._restart = asyncio.Event()
         self._children: dict[asyncio.Task[int], Child] = {}
+        self._down: list[str] = []  # nodes that have ended and can be started again
         self._failed = False
 
     async def run(self) -> Exit:
         """Run the cluster until SIGINT or SIGTERM, or until no node is left.
 
         Raises:
-            CommandError: A port is taken, or there is no database.
+            CommandError: A port is taken.
             GorillaError: The database can't be used.
 
         """
         check_addresses_free(list(self._config.members))
         with self._signals():
             async with contextlib.AsyncExitStack() as stack:
-                url = await self._open_database(stack)
+                await self._open_database(stack)
                 if not self._stop.is_set():
-                    await self._run_nodes(url)
-        self._say("stopped")
-        return Exit.FAILED if self._failed else Exit.DONE
+                    await self._run_nodes()
+        self.say("stopped")
+        return Exit.FAILED if self._failed or self._down else Exit.DONE
 
-    async def _open_database(self, stack: contextlib.AsyncExitStack) -> str:
-        if not self._config.database.url:
-            self._say("starting an embedded PostgreSQL for the snapshots")
+    async def _open_database(self, stack: contextlib.AsyncExitStack) -> None:
+        """Give the nodes the configured database, the embedded one, or none if there is neither."""
         database = database_url(self._config, make=True)
-        url = await asyncio.to_thread(database.__enter__)
+        try:
+            url = await asyncio.to_thread(database.__enter__)
+        except PostgresNotInstalledError as error:
+            self.say("database: none, so there are no snapshots and no history; locks need neither")
+            self.say(f"  {error}, then start again")
+            return
 
         async def close(*_: object) -> None:
             await asyncio.to_thread(database.__exit__, None, None, None)
 
         stack.push_async_exit(close)
+        if self._config.database.url:
+            self.say("database: the configured one (database.url)")
+        else:
+            directory = embedded_directory(self._config).absolute()
+            self.say(f"database: an embedded PostgreSQL in {directory}")
         if note := embedded_note(self._config):
-            self._say(note)
+            self.say(note)
         await asyncio.to_thread(self._migrate, url)
-        return url
+        self._environment["GORILLA_DATABASE_URL"] = url
 
-    async def _run_nodes(self, url: str) -> None:
-        environment = {**self._environment, "GORILLA_DATABASE_URL": url, "PYTHONUNBUFFERED": "1"}
-        watching = asyncio.create_task(watch_cluster(self._config, self._say, self._stop))
+    async def _run_nodes(self) -> None:
+        watching = asyncio.create_task(
+            watch_cluster(self._config, self.say, self._stop, self._pids)
+        )
         try:
             for member in self._config.members:
-                command = self._node_command(member.name)
-                child = await Child.start(member.name, command, environment, self._tell)
-                self._children[asyncio.create_task(child.wait())] = child
+                await self._start(member.name)
             await self._until_stop()
         finally:
             self._stop.set()
             await self._stop_nodes()
             await watching
 
+    async def _start(self, name: str) -> Child:
+        child = await Child.start(name, self._node_command(name), self._environment, self._tell)
+        self._children[asyncio.create_task(child.wait())] = child
+        return child
+
+    def _pids(self) -> dict[str, int]:
+        return {child.name: child.pid for child in self._children.values() if child.is_running}
+
     async def _until_stop(self) -> None:
-        """Return after a signal, or when the last node has ended."""
-        stop = asyncio.create_task(self._stop.wait())
-        try:
-            while self._children and not self._stop.is_set():
-                await asyncio.wait({stop, *self._children}, return_when=asyncio.FIRST_COMPLETED)
-                for task, child in self._ended():
-                    self._say(
-                        f"{child.name} {describe_end(task.result())}; its log lines above say why. "
-                        "The other nodes keep running. To start it again, stop everything and "
-                        "run make run"
-                    )
-                    self._failed = True
-        finally:
-            stop.cancel()
+        """Return after a signal to stop, or when the last node has ended."""
+        while self._children and not self._stop.is_set():
+            asked = [asyncio.create_task(event.wait()) for event in (self._stop, self._restart)]
+            try:
+                await asyncio.wait({*asked, *self._children}, return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                for task in asked:
+                    task.cancel()
+            self._report_ends()
+            if self._restart.is_set() and not self._stop.is_set():
+                await self._start_again()
         if not self._children:
-            self._say("no node is running any more")
+            self.say("no node is running any more")
+
+    def _report_ends(self) -> None:
+        ended = [(child.name, task.result()) for task, child in self._ended()]
+        for name, code in ended:
+            why = "; its log lines above say why" if code > 0 else ""
+            self.say(f"{name} {describe_end(code)}{why}")
+            if code == Exit.REMOVED:
+                self._failed = True
+            else:
+                self._down.append(name)
+        if ended and self._children:
+            running = ", ".join(sorted(child.name for child in self._children.values()))
+            self.say(f"still running: {running}")
+            if self._down:
+                down = " and ".join(sorted(self._down))
+                self.say(f"to start {down} again: kill -USR1 {os.getpid()}")
+
+    async def _start_again(self) -> None:
+        self._restart.clear()
+        if not self._down:
+            self.say("there is no node to start again")
+        while self._down:
+            child = await self._start(self._down.pop(0))
+            self.say(f"{child.name} is starting again, pid {child.pid}")
 
     async def _stop_nodes(self) -> None:
         """Ask every node to stop. Kill those left at the deadline, or at a second signal."""
         if self._children:
-            self._say("stopping the nodes (a second Ctrl-C kills them)")
+            self.say("stopping the nodes (a second Ctrl-C kills them)")
         for child in self._children.values():
             child.terminate()
         hurry = asyncio.create_task(self._hurry.wait())
@@ -147,12 +188,12 @@ class Supervisor:
         for task, child in self._ended():
             # SIGTERM itself ends a node that is still loading, which has not begun anything.
             if task.result() not in {Exit.DONE, -signal.SIGTERM}:
-                self._say(f"{child.name} {describe_end(task.result())}")
+                self.say(f"{child.name} {describe_end(task.result())}")
                 self._failed = True
 
     async def _kill_nodes(self) -> None:
         for child in self._children.values():
-            self._say(f"{child.name} did not stop in time: it is killed")
+            self.say(f"{child.name} did not stop in time: it is killed")
             self._failed = True
             child.kill()
         if self._children:
@@ -166,13 +207,17 @@ class Supervisor:
     @contextlib.contextmanager
     def _signals(self) -> Iterator[None]:
         loop = asyncio.get_running_loop()
-        numbers = (signal.SIGINT, signal.SIGTERM)
-        for number in numbers:
-            loop.add_signal_handler(number, self._on_signal)
+        handlers = {
+            signal.SIGINT: self._on_signal,
+            signal.SIGTERM: self._on_signal,
+            signal.SIGUSR1: self._restart.set,
+        }
+        for number, handler in handlers.items():
+            loop.add_signal_handler(number, handler)
         try:
             yield
         finally:
-            for number in numbers:
+            for number in handlers:
                 loop.remove_signal_handler(number)
 
     def _on_signal(self) -> None:
@@ -180,7 +225,8 @@ class Supervisor:
             self._hurry.set()
         self._stop.set()
 
-    def _say(self, line: str) -> None:
+    def say(self, line: str) -> None:
+        """Write a line of the supervisor itself."""
         self._tell(NAME, line)
 
     def _tell(self, name: str, line: str) -> None:

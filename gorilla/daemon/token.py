@@ -10,7 +10,7 @@ import msgspec
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.local_client import LocalClient, RefusedError, UnreachableError
 from gorilla.daemon.local_operator import load_key
-from gorilla.daemon.settings import Settings
+from gorilla.daemon.settings import Local, Settings
 
 NAME_DEFAULT: Final = "operator"
 
@@ -24,7 +24,7 @@ class _Made(msgspec.Struct, frozen=True):
 
 def bootstrap(arguments: argparse.Namespace) -> int:
     """Create a token that may do everything, and print it alone on stdout."""
-    settings = Settings(arguments)
+    settings = Settings(arguments, local=Local.IF_CREATED)
     member = settings.member(arguments.node)
     directory = settings.config.data_dir(member.name)
     try:

@@ -1,14 +1,19 @@
-"""What ``make run`` starts, from the outside: it stops whole, and finds its locks again."""
+"""What ``make run`` and ``gorillad up`` start, from the outside, here without a configuration."""
 
 import json
+import os
+import re
 import signal
 import socket
+import subprocess
 import time
+import urllib.error
 import urllib.request
 
 import pytest
 
 from tests.support.certificates import Certificates
+from tests.support.cli import process
 from tests.support.local_cluster import LocalCluster
 from tests.support.postgres import reachable_directory
 
@@ -18,7 +23,7 @@ pytestmark = pytest.mark.e2e
 @pytest.fixture
 def cluster():
     with reachable_directory() as directory:
-        made = LocalCluster(directory)
+        made = LocalCluster(directory, is_configured=False)
         yield made
         if made.is_running:
             made.stop()
@@ -41,24 +46,67 @@ def is_listening(address):
         return probe.connect_ex((host, int(port))) == 0
 
 
-def test_a_second_start_finds_the_locks_of_the_first(cluster):
-    cluster.start()
-    lock = call(cluster.http[0], "POST", "/api/v1/locks/a", {"owner": "me", "timeout": 600})
+def until(condition, complaint):
+    deadline_s = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline_s, complaint
+        time.sleep(0.05)
 
+
+def is_ready(address):
+    try:
+        with urllib.request.urlopen(f"http://{address}/_ready", timeout=10):
+            return True
+    except urllib.error.HTTPError as refused:
+        refused.close()
+    except OSError:
+        pass
+    return False
+
+
+def test_a_killed_node_is_not_missed_and_the_printed_command_starts_it_again(cluster):
+    cluster.start()
+    endpoints = cluster.wait_for("export GORILLA_ENDPOINTS=").rpartition("=")[2]
+    pid = int(cluster.wait_for(r"\|   n1 .* pid \d+$").rpartition(" ")[2])
     assert not [line for line in cluster.lines if " warning " in line or " error " in line]
+    chosen = r"configuration: built in.*\n.*data: .*/\.gorilla\n.*database: an embedded PostgreSQL"
+    assert re.search(chosen, cluster.told())
 
-    first = cluster.stop(signal.SIGINT)
-    cluster.start()
-    seen = call(cluster.http[1], "GET", f"/api/v1/locks/a/{lock['token']}")
-    second = cluster.stop(signal.SIGTERM)
+    os.kill(pid, signal.SIGKILL)
+    again = cluster.wait_for("to start n1 again: ").rpartition(": ")[2]
+    ran = process("run", "job", "--", "echo", "done", GORILLA_ENDPOINTS=endpoints)
+    subprocess.run(again, shell=True, check=True)
+    until(lambda: is_ready(cluster.http[0]), "n1 is not ready again")
 
-    assert (first, second) == (0, 0), cluster.told()
-    assert (seen["id"], seen["owner"]) == (lock["id"], "me")
+    assert (ran.code, ran.out) == (0, "done\n"), ran.err
+    call(cluster.http[0], "POST", "/api/v1/locks/a", {"owner": "me", "timeout": 600})
+    assert call(cluster.http[0], "GET", "/api/v1/history"), "n1 has the database again"
+    taken = cluster.gorillad("snapshots", "take")
+    listed = cluster.gorillad("snapshots", "list")
+    verified = cluster.gorillad("snapshots", "verify", "latest")
+    assert (taken.returncode, taken.stderr) == (0, "")
+    assert "1 locks" in taken.stdout
+    assert listed.stdout.startswith("ID")
+    assert "is intact: 1 locks" in verified.stdout
+
+    assert cluster.stop(signal.SIGINT) == 0, cluster.told()
     assert cluster.lines[-1].endswith("| stopped")
     assert not any(is_listening(address) for address in cluster.http)
 
 
-def test_it_runs_with_tls_and_every_command_finds_the_nodes(cluster):
+def test_locks_outlast_a_stop_and_a_killed_supervisor_and_a_change_to_tls(cluster):
+    """Three starts show it all, since each takes seconds."""
+    cluster.start()
+    lock = call(cluster.http[0], "POST", "/api/v1/locks/a", {"owner": "me", "timeout": 600})
+    assert cluster.stop(signal.SIGINT) == 0, cluster.told()
+
+    cluster.start()
+    seen = call(cluster.http[1], "GET", f"/api/v1/locks/a/{lock['token']}")
+    assert (seen["id"], seen["owner"]) == (lock["id"], "me")
+
+    cluster.kill()
+    until(lambda: not any(map(is_listening, cluster.http)), "a node outlives its supervisor")
+
     cert, key = map(str, Certificates(cluster.directory / "tls").issue("n1"))
     cluster.environment |= {
         "GORILLA_TLS_CERT_FILE": cert,
@@ -66,38 +114,12 @@ def test_it_runs_with_tls_and_every_command_finds_the_nodes(cluster):
         "GORILLA_TLS_REQUIRED": "true",
     }
     cluster.start()
-
     taken = cluster.gorillad("snapshots", "take")
     told = cluster.gorillad("doctor", "--node", "n1")
 
     assert taken.returncode == 0, taken.stderr
+    assert "1 locks" in taken.stdout
     assert "events behind: 0" in told.stdout
     assert any(f"https://{cluster.http[0]}/" in line for line in cluster.lines)
-    assert cluster.stop() == 0
-
-
-def test_nodes_do_not_outlive_a_supervisor_that_was_killed(cluster):
-    cluster.start()
-
-    cluster.kill()
-
-    deadline_s = time.monotonic() + 30
-    while any(is_listening(address) for address in cluster.http):
-        assert time.monotonic() < deadline_s, "a node goes on without its supervisor"
-        time.sleep(0.05)
-    cluster.start()
-    assert cluster.stop() == 0
-
-
-def test_snapshots_are_taken_listed_and_verified_by_command(cluster):
-    cluster.start()
-    call(cluster.http[0], "POST", "/api/v1/locks/a", {"owner": "me", "timeout": 600})
-
-    taken = cluster.gorillad("snapshots", "take")
-    listed = cluster.gorillad("snapshots", "list")
-    verified = cluster.gorillad("snapshots", "verify", "latest")
-
-    assert (taken.returncode, taken.stderr) == (0, "")
-    assert "1 locks" in taken.stdout
-    assert listed.stdout.startswith("ID")
-    assert "is intact: 1 locks" in verified.stdout
+    assert cluster.stop(signal.SIGTERM) == 0, cluster.told()
+    assert not any(is_listening(address) for address in cluster.http)

@@ -44,18 +44,28 @@ def free_ports(count: int) -> list[int]:
 class LocalCluster:
     """One supervisor process; ``stop`` and ``start`` it as often as needed."""
 
-    def __init__(self, directory: Path) -> None:
-        """Keep the data in ``directory``; the server account of PostgreSQL must reach it."""
+    def __init__(self, directory: Path, *, is_configured: bool = True) -> None:
+        """Keep the data in ``directory``; the server account of PostgreSQL must reach it.
+
+        If it is not configured, it is the built-in cluster with other ports, started there.
+        """
         ports = free_ports(2 * len(NAMES))
         self.directory = directory
         self.http = [f"127.0.0.1:{port}" for port in ports[: len(NAMES)]]
         peers = [f"127.0.0.1:{port}" for port in ports[len(NAMES) :]]
-        members = zip(NAMES, self.http, peers, strict=True)
-        self.environment = {
-            **{k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")},
-            "GORILLA_MEMBERS": ",".join(f"{n}={http}/{peer}" for n, http, peer in members),
-            "GORILLA_NODE_DATA_DIR": str(directory / "data"),
-        }
+        members = list(zip(NAMES, self.http, peers, strict=True))
+        self.environment = {k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")}
+        self._cwd = ROOT if is_configured else directory
+        if is_configured:
+            self.environment |= {
+                "GORILLA_MEMBERS": ",".join(f"{n}={http}/{peer}" for n, http, peer in members),
+                "GORILLA_NODE_DATA_DIR": str(directory / "data"),
+            }
+        else:
+            self.environment["PYTHONPATH"] = str(ROOT)
+            for name, http, peer in members:
+                self.environment[f"GORILLA_MEMBER_{name.upper()}_HTTP"] = http
+                self.environment[f"GORILLA_MEMBER_{name.upper()}_PEER"] = peer
         self.lines: list[str] = []
         self._process: subprocess.Popen[str] | None = None
         self._reader = threading.Thread()
@@ -69,7 +79,7 @@ class LocalCluster:
         """Run another command with the same configuration."""
         return subprocess.run(
             [sys.executable, "-m", "gorilla.daemon", *arguments],
-            cwd=ROOT,
+            cwd=self._cwd,
             env=self.environment,
             capture_output=True,
             text=True,
@@ -82,7 +92,7 @@ class LocalCluster:
         self.lines = []
         self._process = subprocess.Popen(
             [sys.executable, "-m", "gorilla.daemon", "up"],
-            cwd=ROOT,
+            cwd=self._cwd,
             env=self.environment,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -15,6 +15,7 @@ from gorilla.config import ClusterConfig, load_config
 from gorilla.daemon.cluster_watch import welcome
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.supervisor import Supervisor
+from gorilla.storage.server_account import EmbeddedPostgresError
 from tests.support.local_cluster import free_ports
 
 DEADLINE_S = 20
@@ -136,6 +137,68 @@ async def test_a_node_that_ends_is_told_of_and_the_others_go_on():
     assert "n2      | n2 stops in order" in lines.getvalue()
 
 
+async def test_the_printed_command_starts_a_node_that_ended_and_no_other():
+    programs = {"n1": FAILS}
+    task, lines = supervise(two_members(), programs)
+    await lines.until(f"to start n1 again: kill -USR1 {os.getpid()}\n", "n2 is up")
+    programs["n1"] = NODE
+
+    send(signal.SIGUSR1)
+    await lines.until("n1 is up")
+    send(signal.SIGUSR1)
+    await lines.until("there is no node to start again")
+    send()
+
+    assert await finished(task) == Exit.DONE
+    assert lines.getvalue().count(" is up") == 2
+    assert "n1      | n1 stops in order" in lines.getvalue()
+
+
+async def test_a_node_that_was_removed_from_its_cluster_is_not_started_again():
+    task, lines = supervise(two_members(), {"n1": f"raise SystemExit({Exit.REMOVED:d})"})
+    await lines.until("n1 ended with exit code 71", "n2 is up")
+
+    send(signal.SIGUSR1)
+    await lines.until("there is no node to start again")
+    send()
+
+    assert await finished(task) == Exit.FAILED
+    assert "kill -USR1" not in lines.getvalue()
+
+
+@pytest.fixture
+def without_postgresql(monkeypatch, tmp_path):
+    monkeypatch.setattr("gorilla.storage.server_programs.installed", lambda _: {})
+    monkeypatch.setattr("gorilla.storage.server_programs.of_wheel", dict)
+    members = CLOSED_PORTS.format(*free_ports(4))
+    return load_config(None, {"GORILLA_MEMBERS": members, "GORILLA_NODE_DATA_DIR": str(tmp_path)})
+
+
+async def test_without_any_postgresql_the_nodes_run_and_the_loss_is_told(without_postgresql):
+    migrated = []
+    task, lines = supervise(without_postgresql, {}, migrated)
+    await lines.until("n1 is up", "n2 is up")
+
+    send()
+
+    assert await finished(task) == Exit.DONE
+    assert migrated == []
+    assert "database: none, so there are no snapshots and no history" in lines.getvalue()
+    assert "apt-get install postgresql" in lines.getvalue()
+
+
+async def test_snapshots_that_no_postgresql_can_open_stop_the_start(without_postgresql, tmp_path):
+    data = tmp_path / "postgresql" / "data"
+    data.mkdir(parents=True)
+    (data / "PG_VERSION").write_text("16\n")
+    task, lines = supervise(without_postgresql, {})
+
+    with pytest.raises(EmbeddedPostgresError, match="written by PostgreSQL 16"):
+        await finished(task)
+
+    assert "is up" not in lines.getvalue()
+
+
 async def test_when_no_node_is_left_the_supervisor_ends_by_itself():
     task, lines = supervise(two_members(), {"n1": FAILS, "n2": FAILS})
 
@@ -233,10 +296,13 @@ async def test_the_first_leader_is_shown_with_where_to_look_and_later_ones_too()
     await runner.cleanup()
 
 
-def test_nodes_that_clients_ask_anyway_need_no_variable():
+def test_the_welcome_names_every_node_for_clients_and_its_process():
     config, told = two_members(ports=[4000, 4100, 4001, 4101]), []
 
-    welcome(config, ("n1", 1), told.append)
+    welcome(config, ("n1", 1), told.append, {"n1": 1234})
 
-    assert ENDPOINT_DEFAULT in "".join(told)
-    assert "export" not in "".join(told)
+    assert told[1:4] == [
+        "  n1   http://127.0.0.1:4000/   pid 1234",
+        "  n2   http://127.0.0.1:4001/",
+        f"in other terminals: export GORILLA_ENDPOINTS={ENDPOINT_DEFAULT},http://127.0.0.1:4001",
+    ]

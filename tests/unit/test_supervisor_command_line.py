@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from gorilla.config import load_config
 from gorilla.daemon.__main__ import main
 from gorilla.daemon.arguments import parser
 from gorilla.daemon.commands import COMMANDS
@@ -178,6 +179,33 @@ def test_a_wrong_configuration_is_a_document_where_one_is_wanted(capsys, monkeyp
 
     (problem,) = json.loads(capsys.readouterr().out)["problems"]
     assert "there is no such file" in problem["remedy"]
+
+
+@pytest.mark.parametrize("how", ["option", "variable", "link"])
+def test_up_does_not_replace_a_missing_file_with_the_local_cluster(capsys, monkeypatch, how):
+    if how == "variable":
+        monkeypatch.setenv("GORILLA_CONFIG", "none.toml")
+    if how == "link":
+        Path("cluster.toml").symlink_to("none.toml")
+
+    assert main(["up", *(["--config", "none.toml"] if how == "option" else [])]) == 2
+
+    assert "there is no such file" in capsys.readouterr().err
+
+
+def test_commands_find_the_local_cluster_only_where_it_has_its_data(capsys):
+    Path(".gorilla/n1").mkdir(parents=True)  # as of a single node of some other cluster
+    assert main(["snapshots", "list"]) == 2
+    assert "cluster.toml: there is no such file" in capsys.readouterr().err
+
+    for member in load_config(Path(EXAMPLE), {}).members:
+        Path(".gorilla", member.name).mkdir(exist_ok=True)
+
+    assert main(["snapshots", "list"]) == 1
+    assert "start `gorillad up` with a PostgreSQL installed" in capsys.readouterr().err
+    for command in ("run", "restore"):
+        assert main([command, "--node", "n1"]) == 2
+        assert "cluster.toml: there is no such file" in capsys.readouterr().err
 
 
 def test_an_env_file_gives_way_to_the_environment(capsys, monkeypatch, tmp_path):
