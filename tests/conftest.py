@@ -3,17 +3,14 @@
 import os
 import signal
 
+import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support import accepting, forking
+from tests.support import accepting, forking, needs, selection
 from tools.programs import search_path
 
 accepting.mend()
 os.environ["PATH"] = search_path()
-
-# How long data takes to make tells how busy the machine is.
-settings.register_profile("any machine", suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("any machine")
 
 # A shell without job control starts what it puts in the background with SIGINT and SIGQUIT ignored,
 # nohup ignores SIGHUP, and every process that a test starts would inherit that.
@@ -27,18 +24,47 @@ for _number, _usual in (
 
 
 def pytest_addoption(parser):
-    parser.addoption("--long", action="store_true", help="also run the tests marked `long`")
+    parser.addoption("--long", action="store_true", help="run the tests of `make ci-long`, too")
 
 
 def pytest_configure(config):
-    config.addinivalue_line("markers", "long: left to `make ci-long`")
-    if not config.getoption("--long"):
+    for marker in (
+        "long: runs only in `make ci-long`",
+        "in_turn(parameter): `make ci` runs each case with one value of this parameter",
+        "needs(program): is skipped where this program of tools/programs.py is missing",
+    ):
+        config.addinivalue_line("markers", marker)
+    is_long = config.getoption("--long")
+    if is_long:
+        os.environ[selection.LONG] = "1"
+    else:
         forking.enable()
+    settings.register_profile(
+        "any machine",
+        # How long an example takes tells how busy the machine is.
+        deadline=None,
+        suppress_health_check=[HealthCheck.too_slow],
+        derandomize=not is_long,
+        max_examples=selection.examples(100),
+    )
+    settings.load_profile("any machine")
 
 
+@pytest.hookimpl(tryfirst=True)  # whose turn it is does not depend on -k
 def pytest_collection_modifyitems(config, items):
     if not config.getoption("--long"):
-        config.hook.pytest_deselected(
-            items=[one for one in items if one.get_closest_marker("long")]
-        )
-        items[:] = [one for one in items if not one.get_closest_marker("long")]
+        left_out = selection.left_out(items)
+        config.hook.pytest_deselected(items=list(left_out))
+        items[:] = [one for one in items if one not in left_out]
+
+
+def pytest_runtest_setup(item):
+    for mark in item.iter_markers("needs"):
+        for name in mark.args:
+            needs.program(name)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_terminal_summary(terminalreporter):
+    for line in needs.summary(terminalreporter.stats.get("skipped", ())):
+        terminalreporter.write_line(line, yellow=True)

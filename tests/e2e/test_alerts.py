@@ -27,7 +27,7 @@ from tests.support.nodes import Nodes
 from tests.support.postgres import FAST, reachable_directory
 from tests.support.real_cluster import acquire, call, running_nodes, until
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("promtool")]
 
 LOOKS = 10
 LOOK_EVERY_S = 1.0

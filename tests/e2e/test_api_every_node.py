@@ -1,13 +1,14 @@
 """The documented API on a real cluster: through every node, and through the load balancers."""
 
+import contextlib
+import functools
 import urllib.request
 
 import aiohttp
 import pytest
 
 from tests.support.api_cases import CASES, Case
-from tests.support.balancers import HAPROXY, NGINX
-from tests.support.nodes import Balancer, Nodes
+from tests.support.balancers import HAPROXY, NGINX, Shipped
 from tests.support.real_cluster import CALL_S_MAX, acquire, call, running_balancer, running_nodes
 
 pytestmark = pytest.mark.e2e
@@ -22,11 +23,11 @@ NOT_THROUGH = {
     # It refuses such paths by itself, with 400 and a page of its own.
     NGINX: OF_ONE_NODE | {"paths_that_can_not_be_decoded_are_refused"},
 }
-THROUGH_BALANCER = [
-    pytest.param(shipped, case, id=f"{shipped.program}-{case.__name__}")
-    for shipped, left_out in NOT_THROUGH.items()
+WAYS = [
+    pytest.param(case, way, id=f"{case.__name__}-{getattr(way, 'program', way)}")
     for case in CASES
-    if case.__name__ not in left_out
+    for way in (*NAMES, HAPROXY, NGINX)
+    if case.__name__ not in NOT_THROUGH.get(way, ())
 ]
 
 
@@ -36,32 +37,40 @@ def nodes(tmp_path_factory):
         yield running
 
 
-@pytest.fixture(scope="module", params=[HAPROXY, NGINX], ids=lambda shipped: shipped.program)
-def balancer(nodes, request):
-    with running_balancer(nodes, request.param) as running:
-        yield running
+@pytest.fixture(scope="module")
+def url_of(nodes):
+    """The address of a node, or of a load balancer, which starts when it is first asked for."""
+    with contextlib.ExitStack() as stack:
+
+        @functools.cache
+        def url(way: str | Shipped) -> str:
+            if isinstance(way, Shipped):
+                return stack.enter_context(running_balancer(nodes, way)).url
+            return nodes.url(way)
+
+        yield url
 
 
-@pytest.mark.parametrize("through", NAMES)
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case.__name__)
-async def test_documented_at_every_node(case: Case, through: str, nodes: Nodes) -> None:
+@pytest.fixture
+def url(url_of, way):
+    return url_of(way)
+
+
+@pytest.mark.in_turn("way")
+@pytest.mark.parametrize(("case", "way"), WAYS)
+async def test_documented_at_every_node_and_through_the_balancers(case: Case, url: str) -> None:
     async with aiohttp.ClientSession() as session:
-        await case(session, nodes.url(through))
+        await case(session, url)
 
 
-@pytest.mark.parametrize(("balancer", "case"), THROUGH_BALANCER, indirect=["balancer"])
-async def test_documented_through_the_balancer(case: Case, balancer: Balancer) -> None:
-    async with aiohttp.ClientSession() as session:
-        await case(session, balancer.url)
-
-
-def test_the_balancer_has_the_pages_but_no_metrics(balancer):
-    with urllib.request.urlopen(f"{balancer.url}/", timeout=CALL_S_MAX) as page:
+@pytest.mark.parametrize("way", [HAPROXY, NGINX], ids=lambda shipped: shipped.program)
+def test_the_balancer_has_the_pages_but_no_metrics(url):
+    with urllib.request.urlopen(f"{url}/", timeout=CALL_S_MAX) as page:
         kind = page.headers["Content-Type"]
 
     assert kind.startswith("text/html")
-    assert call(balancer.url, "GET", "/openapi.json").status == 200
-    refused = call(balancer.url, "GET", "/metrics")
+    assert call(url, "GET", "/openapi.json").status == 200
+    refused = call(url, "GET", "/metrics")
     assert (refused.status, refused.body["code"]) == (404, "not_found")
     assert refused.headers["X-Request-Id"] == refused.body["requestId"]
 

@@ -16,9 +16,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.local_cluster import ROOT
+from tests.support.namespaces import need_network
 from tests.support.real_cluster import until
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("haproxy")]
 
 BUG = "early-expiry"
 NEMESES = ["kill leader", "isolate leader", "mute leader", "wall clock jumps"]
@@ -29,6 +30,7 @@ RUN_S_MAX = 240
 
 def chaos(directory: Path, *arguments: str) -> subprocess.Popen[str]:
     """Start a run in a session of its own; everything of it is below ``directory``."""
+    need_network()
     command = [sys.executable, "-m", "tests.support.chaos", "--report", str(directory / "report")]
     return subprocess.Popen(
         [*command, *arguments],

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import needs
 from tests.support.cli import DEAD, Terminal, clean, gorilla, process
 from tests.support.cli_shell import Shell
 from tests.support.real_cluster import running_nodes
@@ -37,11 +38,11 @@ def home(tmp_path):
 def bash(home: Path, *lines: str, **environment: str) -> Terminal:
     """Start an interactive bash with completion for ``gorilla``; its prompt is ``>>``."""
     rc = home / "bashrc"
-    script = process("completion", "bash").out
+    script = gorilla("completion", "bash").out
     rc.write_text(f"{script}\nPS1='>> '\nbind 'set enable-bracketed-paste off'\n")
     path = f"{PROGRAMS}:{os.environ['PATH']}"
     terminal = Terminal(
-        "/bin/bash", "--noprofile", "--rcfile", str(rc), "-i", columns=120,
+        needs.program("bash"), "--noprofile", "--rcfile", str(rc), "-i", columns=120,
         PATH=path, XDG_CONFIG_HOME=str(home), **environment,
     )  # fmt: skip
     terminal.wait_for(">> ")

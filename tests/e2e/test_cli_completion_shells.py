@@ -3,13 +3,13 @@
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from tests.support import needs
 from tests.support.cli import DEAD, Terminal, clean, gorilla, process
 from tests.support.cli_shell import Shell
 from tests.support.real_cluster import running_nodes
@@ -82,9 +82,7 @@ def settings(home: Path) -> dict[str, str]:
 
 def check(name: str, home: Path, typed: str, whole: str, **environment: str) -> None:
     """Type, press TAB, and see what stands in the line."""
-    program = shutil.which(name)
-    assert program is not None, "deploy/tools.sh says what the tests need"
-    terminal = Terminal(program, "-i", columns=120, **settings(home), **environment)
+    terminal = Terminal(needs.program(name), "-i", columns=120, **settings(home), **environment)
     terminal.wait_for(">> ")
     terminal.type(f"{typed}\t\x10")
     terminal.wait_for(re.escape(f"<<{whole}>>"))
@@ -108,6 +106,7 @@ def check(name: str, home: Path, typed: str, whole: str, **environment: str) -> 
         ("true; gorilla lo", "true; gorilla lock "),
     ],
 )
+@pytest.mark.in_turn("name")
 def test_commands_options_and_contexts_are_completed(name, home, typed, whole):
     check(name, home, typed, whole)
 
@@ -133,19 +132,21 @@ def test_commands_options_and_contexts_are_completed(name, home, typed, whole):
         ("list --prefix rep", "list --prefix reports/weekly "),
     ],
 )
+@pytest.mark.in_turn("name")
 def test_names_of_locks_are_completed(name, home, shell, typed, whole):
     check(name, home, f"gorilla lock {typed}", f"gorilla lock {whole}", **shell.environment)
 
 
 @pytest.mark.parametrize("name", SHELLS)
 @pytest.mark.parametrize("name_of_lock", NAMES[2:])
+@pytest.mark.in_turn("name")
 def test_what_is_completed_is_the_name_that_the_command_gets(
     name, home, shell, name_of_lock, tmp_path
 ):
     """Whatever it is quoted like: the shell itself says what the program is given."""
     beginning = name_of_lock[:1] if name_of_lock.startswith(("ü", "a", "b")) else name_of_lock[:-1]
     terminal = Terminal(
-        str(shutil.which(name)), "-i", columns=120, **settings(home), **shell.environment
+        needs.program(name), "-i", columns=120, **settings(home), **shell.environment
     )
     terminal.wait_for(">> ")
     quoted = "'" + beginning.replace("\\", "\\\\" if name == "fish" else "\\")
@@ -162,7 +163,7 @@ def test_what_is_completed_is_the_name_that_the_command_gets(
 def fish(home: Path, words: str, **environment: str) -> list[str]:
     """Ask fish what it would offer, without a terminal."""
     done = subprocess.run(
-        ["fish", "-c", "complete -C $argv[1]", words],
+        [needs.program("fish"), "-c", "complete -C $argv[1]", words],
         capture_output=True,
         text=True,
         env=clean({**settings(home), **environment}, home),
@@ -188,7 +189,9 @@ def test_zsh_lists_all_that_there_is_with_a_word_on_it(home, shell):
         ("gorilla context use pr", r"preview +prod"),
         ("gorilla completion ", r"zsh +-- Print the script for zsh"),
     ):
-        terminal = Terminal("/bin/zsh", "-i", columns=120, **settings(home), **shell.environment)
+        terminal = Terminal(
+            needs.program("zsh"), "-i", columns=120, **settings(home), **shell.environment
+        )
         terminal.wait_for(">> ")
         terminal.type(f"{typed}\t")
         terminal.wait_for(listed)

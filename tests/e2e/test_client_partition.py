@@ -13,6 +13,7 @@ import pytest
 
 from tests.support.client_e2e import face
 from tests.support.local_cluster import ROOT
+from tests.support.namespaces import need_network
 
 __all__ = ["face"]
 pytestmark = pytest.mark.e2e
@@ -23,6 +24,7 @@ RUN_S_MAX = 120.0
 @pytest.fixture(scope="module")
 def seen() -> dict[str, dict[str, Any]]:
     """What clients of both faces saw, in namespaces of their own."""
+    need_network()
     command = [sys.executable, "-m", "tests.support.client_e2e_partition"]
     done = subprocess.run(
         command, cwd=ROOT, capture_output=True, text=True, timeout=RUN_S_MAX, check=False

@@ -12,8 +12,9 @@ from typing import Any
 import pytest
 
 from tests.support.local_cluster import ROOT
+from tests.support.namespaces import need_network
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("bwrap")]
 
 RUN_S_MAX = 240.0
 
@@ -21,6 +22,7 @@ RUN_S_MAX = 240.0
 @pytest.fixture(scope="module", params=["compose", "kubernetes"])
 def seen(request: pytest.FixtureRequest) -> dict[str, Any]:
     """What was seen of three nodes of which the leader was replaced under load."""
+    need_network()
     command = [sys.executable, "-m", "tests.support.container_run", request.param]
     done = subprocess.run(
         command, cwd=ROOT, capture_output=True, text=True, timeout=RUN_S_MAX, check=False

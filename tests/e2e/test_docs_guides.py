@@ -9,7 +9,7 @@ from tests.support.object_store import running_object_store
 from tests.support.pages import run_shell_of
 from tests.support.real_cluster import running_nodes
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
 PAGES = sorted(
     page.stem

@@ -1,5 +1,6 @@
 """The examples of ``docs/operations/history.md``, run as they stand."""
 
+import os
 import subprocess
 
 import pytest
@@ -7,7 +8,7 @@ import pytest
 from tests.e2e.test_docs_quickstart import BLOCKS, DEADLINE_S, ROOT
 from tests.support.real_cluster import running_nodes
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
 
 def test_who_held_the_nightly_report_and_who_led_is_answered_as_the_page_says(tmp_path, database):
@@ -19,7 +20,7 @@ def test_who_held_the_nightly_report_and_who_led_is_answered_as_the_page_says(tm
         ran = subprocess.run(
             ["/bin/sh"],
             input=f"set -eu\n{script}",
-            env={"PATH": "/usr/local/bin:/usr/bin:/bin", "GORILLA": nodes.url("n2")},
+            env={"PATH": os.environ["PATH"], "GORILLA": nodes.url("n2")},
             cwd=tmp_path,
             capture_output=True,
             text=True,

@@ -12,7 +12,7 @@ from tests.support.local_cluster import ROOT
 from tests.support.page_runs import is_as_told, run_page
 from tests.support.real_cluster import running_nodes
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
 DOCS = ROOT / "docs"
 CI = {"howto/github-actions", "howto/gitlab-ci"}

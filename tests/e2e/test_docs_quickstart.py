@@ -1,5 +1,6 @@
 """``docs/quickstart.md`` run as it stands: every ``sh`` block, and the output printed below it."""
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -8,6 +9,8 @@ import pytest
 
 from tests.support.local_cluster import running_cluster
 from tests.support.postgres import reachable_directory
+
+pytestmark = pytest.mark.needs("curl")
 
 ROOT = Path(__file__).parents[2]
 BLOCKS = re.compile(r"```sh\n(?P<sh>.*?)```(?:\n\n```text\n(?P<text>.*?)```)?", re.DOTALL)
@@ -25,7 +28,7 @@ def test_every_command_of_the_quick_start_does_what_the_page_says(tmp_path):
         ran = subprocess.run(
             ["/bin/sh"],
             input=script,
-            env={"PATH": "/usr/local/bin:/usr/bin:/bin", "GORILLA": f"http://{cluster.http[0]}"},
+            env={"PATH": os.environ["PATH"], "GORILLA": f"http://{cluster.http[0]}"},
             cwd=tmp_path,
             capture_output=True,
             text=True,

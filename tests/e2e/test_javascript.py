@@ -3,6 +3,7 @@
 The cases are in ``javascript/gorilla.test.mjs``; each is run by itself. The last one kills a node.
 """
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -12,7 +13,7 @@ import pytest
 from tests.support.local_cluster import free_ports
 from tests.support.real_cluster import running_nodes
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("node")]
 
 CASES = Path(__file__).parent / "javascript" / "gorilla.test.mjs"
 NAMES = re.findall(r'(?m)^test\("([^"]+)"', CASES.read_text(encoding="utf-8"))
@@ -23,7 +24,7 @@ DEADLINE_S = 60
 def environment(tmp_path_factory):
     with running_nodes(tmp_path_factory.mktemp("cluster")) as nodes:
         yield {
-            "PATH": "/usr/local/bin:/usr/bin:/bin",
+            "PATH": os.environ["PATH"],
             "NODES": ",".join(map(nodes.url, nodes.names)),
             "PIDS": ",".join(str(nodes.processes[name].pid) for name in nodes.names),
             "DEAD": f"http://127.0.0.1:{free_ports(1)[0]}",

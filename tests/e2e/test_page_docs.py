@@ -12,7 +12,7 @@ from tests.support.page_cases import faults, running_page
 from tests.support.path_proxy import below_a_path
 from tests.support.real_cluster import running_nodes
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
 
 def run(command: str, **variables: str) -> dict:

@@ -14,7 +14,7 @@ from tests.support.nodes import Nodes
 from tests.support.page_cases import SIZES, ask, faults, running_page
 from tests.support.person import Person
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
 
 async def take_the_first_lock(page: Page, url: str) -> None:

@@ -11,7 +11,7 @@ from tests.support.page_cases import ask, faults, look, on_a_thread, queueing, r
 from tests.support.path_proxy import below_a_path
 from tests.support.real_cluster import call
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
 
 async def test_now_shows_what_is_waited_for_and_finds_locks_by_owner_and_reason(tmp_path):

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import needs
 from tests.support.certificates import Certificates
 from tests.support.cli import PROGRAM
 from tests.support.local_cluster import ROOT
@@ -217,7 +218,7 @@ def test_secrets_are_nowhere_but_in_the_answers_that_give_them(setting):
     for path in ("/api/v1/cluster", "/metrics", "/api/v1/locks", "/api/v1/history"):
         setting.read[path] = json.dumps(setting.ask("GET", path))
     setting.read["audit"] = json.dumps(setting.ask("GET", "/api/v1/access/audit?limit=1000"))
-    listed = ["ps", "-ww", "-o", "args", "-p", str(setting.pid)]
+    listed = [needs.program("ps"), "-ww", "-o", "args", "-p", str(setting.pid)]
     setting.read["ps"] = subprocess.check_output(listed, text=True)
     setting.nodes.stop()
     setting.read["log"] = setting.nodes.log("n1")

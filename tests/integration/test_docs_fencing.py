@@ -5,6 +5,7 @@ the page; one has them do what the page warns of, and sees it go wrong.
 """
 
 import asyncio
+import os
 import re
 import sqlite3
 import subprocess
@@ -257,7 +258,7 @@ def test_holders_who_publish_at_the_same_moment_leave_the_pointer_with_the_newes
                 for token in range(1 + own, 30, 3)
             )
             shell = subprocess.Popen(["/bin/sh", "-euc", recipe.code + calls], cwd=directory,
-                                     env={"PATH": "/usr/bin:/bin", "S3": store.url},
+                                     env={"PATH": os.environ["PATH"], "S3": store.url},
                                      stdout=subprocess.PIPE, text=True)  # fmt: skip
             lives.append(shell)
         told = [shell.communicate(timeout=WITHIN_S)[0] for shell in lives]

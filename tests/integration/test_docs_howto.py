@@ -5,6 +5,7 @@ None of the first three is run: their commands are, with the variables that they
 
 import asyncio
 import configparser
+import os
 import re
 import shlex
 import subprocess
@@ -44,7 +45,7 @@ class Place:
 
     @property
     def environment(self) -> dict[str, str]:
-        return {"PATH": f"{PROGRAMS}:/usr/bin:/bin", "HOME": str(self.directory)}
+        return {"PATH": f"{PROGRAMS}:{os.environ['PATH']}", "HOME": str(self.directory)}
 
     @property
     def ran(self) -> list[str]:

@@ -10,6 +10,7 @@ import pytest
 from gorilla.config.database_url import read_database_url
 from gorilla.storage.embedded import EmbeddedPostgres, running_url
 from gorilla.storage.server_account import EmbeddedPostgresError, first_closed
+from tests.support import needs
 from tests.support.postgres import FAST, execute, reachable_directory
 
 pytestmark = pytest.mark.integration
@@ -28,7 +29,10 @@ def server(directory: Path) -> EmbeddedPostgres:
 def server_processes(directory: Path) -> list[int]:
     """Processes whose command line names our data directory, and their children."""
     table = subprocess.run(
-        ["ps", "-ww", "-eo", "pid=,ppid=,args="], check=True, capture_output=True, text=True
+        [needs.program("ps"), "-ww", "-eo", "pid=,ppid=,args="],
+        check=True,
+        capture_output=True,
+        text=True,
     ).stdout.splitlines()
     rows = [line.split(None, 2) for line in table]
     masters = {int(row[0]) for row in rows if f"-D {directory}/data" in row[2]}

@@ -18,6 +18,7 @@ from typing import Literal
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from tests.support import needs
 from tests.support.local_cluster import ROOT
 from tests.support.nodes import Nodes
 
@@ -189,5 +190,9 @@ def evaluate(
 def promtool(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Run the program of Prometheus that checks its files."""
     return subprocess.run(
-        ["promtool", *arguments], capture_output=True, text=True, timeout=120, check=False
+        [needs.program("promtool"), *arguments],
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
     )

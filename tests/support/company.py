@@ -3,6 +3,8 @@
 import subprocess
 from pathlib import Path
 
+from tests.support import needs
+
 _CA = "basicConstraints=critical,CA:TRUE"
 
 
@@ -39,7 +41,11 @@ class Company:
 
 def _openssl(*arguments: str, directory: Path) -> str:
     done = subprocess.run(
-        ["openssl", *arguments], cwd=directory, capture_output=True, text=True, check=False
+        [needs.program("openssl"), *arguments],
+        cwd=directory,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.returncode == 0, done.stderr
     return done.stdout

@@ -1,23 +1,37 @@
 """Mounts that only one process sees: no test leaves one behind, and the machine sees none."""
 
 import functools
-import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+
+from tests.support import needs
 
 
 @functools.cache
 def _unshare() -> tuple[str, ...]:
     """Start a program with mounts of its own: as root, or where users may have namespaces."""
-    program = shutil.which("unshare") or "/usr/bin/unshare"
+    program = needs.program("unshare")
+    needs.program("mount")
     for options in (["--mount"], ["--map-root-user", "--mount"]):
         try:
             subprocess.run([program, *options, "true"], check=True, capture_output=True)
         except (OSError, subprocess.CalledProcessError):
             continue
         return program, *options
-    raise RuntimeError("this needs unshare, and root or unprivileged user namespaces")
+    return needs.lacks("mount namespaces", "run as root, or allow unprivileged user namespaces")
+
+
+def need_network() -> None:
+    """Skip a test unless it can join network namespaces with the switch of ``chaos``."""
+    for name in ("cc", "nsenter"):
+        needs.program(name)
+    network = [*_unshare(), "--net", "--pid", "--fork", "--mount-proc"]
+    tried = subprocess.run(
+        [*network, "sh", "-c", ": <>/dev/net/tun"], capture_output=True, check=False
+    )
+    if tried.returncode != 0:
+        needs.lacks("network namespaces with /dev/net/tun", "run as root, outside a container")
 
 
 def with_mounts(script: str) -> Sequence[str]:

@@ -1,6 +1,10 @@
 """What a test needs of the machine. Without it, the test is skipped, and the last lines say why."""
 
 import os
+import textwrap
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import NoReturn
 
 import pytest
@@ -19,4 +23,17 @@ def lacks(what: str, remedy: str) -> NoReturn:
 
 def program(name: str) -> str:
     """Return the path of a program of ``tools/programs.py``."""
-    return find(name) or lacks(name, f"install it (Debian: apt-get install {PROGRAMS[name].debian})")
+    return find(name) or lacks(
+        name, f"install it (Debian: apt-get install {PROGRAMS[name].debian})"
+    )
+
+
+def summary(skipped: Iterable[pytest.TestReport]) -> Iterator[str]:
+    """Yield, for each reason to skip, how many tests of which files it concerns."""
+    files = defaultdict(Counter)
+    for report in skipped:
+        files[report.longrepr[2].removeprefix("Skipped: ")][report.nodeid.partition("::")[0]] += 1
+    for reason, counts in sorted(files.items()):
+        yield f"{counts.total()} skipped, because {reason}"
+        names = ", ".join(f"{Path(name).name} ({count})" for name, count in sorted(counts.items()))
+        yield textwrap.fill(names, 100, initial_indent="    ", subsequent_indent="    ")

@@ -112,7 +112,7 @@ def run_page(page: str, settings: Mapping[str, str], directory: Path) -> list[Bl
 
     """
     environment = {
-        "PATH": f"{PROGRAMS}:/usr/local/bin:/usr/bin:/bin",
+        "PATH": f"{PROGRAMS}:{os.environ['PATH']}",
         "HOME": str(directory),
         "USER": "anna",
         "LOGNAME": "anna",

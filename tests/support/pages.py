@@ -1,5 +1,6 @@
 """Pages of ``docs`` as they are run: their blocks of code, by language and heading."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -56,7 +57,7 @@ def run_shell_of(page: str, environment: Mapping[str, str], directory: Path) -> 
     ran = subprocess.run(
         ["/bin/sh"],
         input=script,
-        env={"PATH": "/usr/local/bin:/usr/bin:/bin", **environment},
+        env={"PATH": os.environ["PATH"], **environment},
         cwd=directory,
         capture_output=True,
         text=True,

@@ -1,9 +1,9 @@
 """Certificates for tests, and the real HAProxy with one in front of nodes."""
 
-import shutil
 import subprocess
 from pathlib import Path
 
+from tests.support import needs
 from tests.support.local_cluster import free_ports
 from tests.support.nodes import Nodes
 from tests.support.real_cluster import until
@@ -29,7 +29,8 @@ def make_certificate(directory: Path, name: str, days: int, *more: str) -> Path:
     path = directory / f"{name}.pem"
     subprocess.run(
         [
-            "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1",
+            needs.program("openssl"), "req", "-x509",
+            "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1",
             "-nodes", "-keyout", str(directory / f"{name}.key"), "-out", str(path),
             "-days", str(days), "-subj", "/CN=gorilla",
             "-addext", "subjectAltName=IP:127.0.0.1", *more,
@@ -58,7 +59,7 @@ class TlsBalancer:
         self.process: subprocess.Popen[bytes] | None = None
 
     def __enter__(self) -> "TlsBalancer":
-        program = shutil.which("haproxy") or "/usr/sbin/haproxy"
+        program = needs.program("haproxy")
         self.process = subprocess.Popen(
             [program, "-q", "-db", "-f", str(self.path)],
             stdin=subprocess.DEVNULL,

@@ -21,6 +21,7 @@ from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody, AskedSeconds
 from gorilla.wire.problem_body import ProblemBody
 from tests.support.api import dependencies
 from tests.support.membership import MemoryMembership
+from tests.support.selection import examples
 from tests.support.service import Node
 
 Schema = dict[str, Any]
@@ -66,7 +67,7 @@ def nodes(schema: Any, where: str = "") -> Iterator[tuple[str, Schema]]:
 
 
 @given(value=VALUES)
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=examples(500))
 def test_a_plain_schema_takes_the_same_values_as_the_one_it_was_made_of(value: object):
     for shape in (AskedSeconds, Wait, Seconds, Mode, Mode | None, tuple[Mode, ...], ReadyBody):
         (schema,), named = msgspec.json.schema_components([shape], ref_template="#/$defs/{name}")
@@ -83,7 +84,7 @@ BODIES = [AcquireBody, AcquireAllBody, ExtendBody, HistoryBody, LockBody, Member
     data=st.data(),
     body=st.sampled_from(BODIES),
 )
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 def test_the_plain_schema_of_a_body_takes_the_same_bodies(data: st.DataObject, body: type):
     names = [field.encode_name for field in msgspec.structs.fields(body)]
     value = data.draw(st.dictionaries(st.sampled_from(names), VALUES, min_size=1, max_size=4))
@@ -127,20 +128,20 @@ def test_the_document_knows_what_the_shape_of_a_request_cannot_say(asked: Schema
 
 def test_every_example_of_a_request_is_a_good_one():
     whole = document()
-    examples = 0
+    count = 0
     for methods in whole["paths"].values():
         for operation in methods.values():
             if "requestBody" in operation:
                 content = operation["requestBody"]["content"]["application/json"]
-                examples += 1
+                count += 1
                 assert jsonschema_rs.is_valid({**whole, **content["schema"]}, content["example"])
             for answer in operation["responses"].values():
                 problem = answer.get("content", {}).get("application/problem+json", {})
                 for example in problem.get("examples", {}).values():
-                    examples += 1
+                    count += 1
                     assert jsonschema_rs.is_valid({**whole, **problem["schema"]}, example["value"])
 
-    assert examples > 100
+    assert count > 100
 
 
 def test_what_generators_stumble_over_is_nowhere_in_the_document():

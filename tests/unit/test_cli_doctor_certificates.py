@@ -8,6 +8,8 @@ import pytest
 
 from gorilla.cli.cluster.certificates import CertificateError, end_of, end_of_pem
 
+pytestmark = pytest.mark.needs("openssl")
+
 
 def made(directory, *more, name="cert", days=9):
     """A certificate that signs itself, in PEM."""

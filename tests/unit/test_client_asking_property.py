@@ -24,6 +24,7 @@ from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import AcquireBody
 from gorilla.wire.problems import PROBLEMS, ProblemCode as Code
 from tests.support.scripted import Outcome, ScriptedIo, Step, lost, ok, page, problem, refused
+from tests.support.selection import examples
 from tests.unit.test_client_asking_waits import LOCK
 
 COMMON: list[Outcome] = [
@@ -85,7 +86,7 @@ def what_became_of(script: list[Step], io: ScriptedIo) -> list[Outcome]:
     return became
 
 
-@settings(max_examples=500, deadline=None)
+@settings(max_examples=examples(500))
 @given(
     script=st.lists(steps, min_size=1, max_size=25),
     kind=st.sampled_from(["acquire", "own key", "change", "drain", "read"]),

@@ -25,6 +25,7 @@ from hypothesis import given, settings, strategies as st
 
 from gorilla.client.errors import GorillaError
 from gorilla.client.fencing import FencingGuard, OlderHolderActing, StaleFencingToken
+from tests.support.selection import examples
 from tests.support.service import on_virtual_time
 
 RESOURCES = "abcdef"
@@ -52,7 +53,7 @@ class Model:
     bound=st.integers(1, 4),
     steps=st.lists(st.tuples(st.sampled_from(RESOURCES), st.integers(0, 4)), max_size=80),
 )
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 def test_nothing_older_gets_in_and_who_holds_a_lock_is_refused_only_when_many_others_came(
     bound: int, steps: list[tuple[str, int]]
 ):

@@ -15,6 +15,7 @@ from hypothesis import given, settings, strategies as st
 from gorilla.client._async.locks import AsyncHeldLock
 from gorilla.client.errors import GorillaError, LockLost
 from tests.support.client_memory import Fate, MemoryClient
+from tests.support.selection import examples
 from tests.support.service import Node, on_virtual_time
 
 FATES = [Fate.NOT_SENT, Fate.LOST, Fate.UNANSWERED, Fate.SILENT, Fate.SLOW, Fate.LATE]
@@ -79,7 +80,7 @@ async def program(
             holders.now.pop(number, None)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60))
 @given(
     seed=st.integers(0, 2**32),
     share=st.floats(0, 0.9),

@@ -18,6 +18,7 @@ from gorilla.domain.commands import (
 )
 from gorilla.domain.table import LockTable
 from tests.support.domain import acquire, batch, over_the_wire, release, reloaded, renew
+from tests.support.selection import examples
 
 GOLDEN_ENTRY = Entry(
     1,
@@ -77,19 +78,19 @@ def test_the_bytes_of_an_entry_of_version_1_never_change():
     assert codec.decode_entry(EARLIER_BYTES) == GOLDEN_ENTRY
 
 
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=examples(50))
 @given(entries)
 def test_an_entry_comes_out_of_the_log_as_it_was_joined(entry: Entry):
     assert over_the_wire(entry) == entry
 
 
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=examples(50))
 @given(batches)
 def test_a_batch_comes_over_the_wire_as_it_was_sent(asked: Batch):
     assert codec.decode_batch(codec.encode_batch(asked)) == asked
 
 
-@settings(max_examples=50, deadline=None)
+@settings(max_examples=examples(50))
 @given(entries)
 def test_joining_encoded_batches_gives_what_encoding_the_entry_would(entry: Entry):
     parts = [codec.encode_batch(each) for each in entry.batches]
@@ -98,7 +99,7 @@ def test_joining_encoded_batches_gives_what_encoding_the_entry_would(entry: Entr
     assert codec.join_entry(entry.stamp, parts, 2) == msgspec.msgpack.encode(raising)
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40))
 @given(st.lists(entries, max_size=6))
 def test_no_entry_that_can_be_read_makes_the_table_raise_or_its_state_unreadable(
     log: list[Entry],

@@ -52,6 +52,7 @@ from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from tests.support.domain import entry, over_the_wire, reloaded
 from tests.support.lock_model import BOUNDS, Happened, Model, shown_ms
+from tests.support.selection import examples
 
 LOCKS = ["a", "a/b", "a/c", "b", "é", "z"]
 HOLDERS = ["ann", "bob", "cay"]
@@ -236,5 +237,5 @@ class Replicas(RuleBasedStateMachine):
         assert frozen.digest() == digest_then
 
 
-Replicas.TestCase.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)
+Replicas.TestCase.settings = settings(max_examples=examples(100), stateful_step_count=40)
 TestReplicas = Replicas.TestCase

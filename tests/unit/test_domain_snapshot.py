@@ -21,6 +21,7 @@ from tests.support.domain import (
     reloaded,
     renew,
 )
+from tests.support.selection import examples
 
 EARLIER_BYTES = bytes.fromhex(
     "0000003694ad676f72696c6c612d7461626c650197021ecf0000018bcfe56800030500c4101e9b0002adbf9c"
@@ -151,7 +152,7 @@ def test_a_frozen_table_does_not_change_when_the_table_moves_on():
     assert table.digest() != before
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=examples(30))
 @given(st.integers(1, 700))
 def test_a_snapshot_is_read_however_its_bytes_are_cut(size: int):
     data = whole(small_table())

@@ -6,6 +6,7 @@ from hypothesis import given, settings, strategies as st
 
 from gorilla.consensus.identity import GENESIS_FILE
 from tests.support.forming import World, stored
+from tests.support.selection import examples
 
 NAMES = ("n1", "n2", "n3")
 STATE = b"the restored lock table"
@@ -47,7 +48,7 @@ def blunder(world, random):
         world.restart(process, names)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(st.integers(0, 2**32), st.sampled_from([0.0, 0.01, 0.05, 0.2]), st.integers(0, 300))
 def test_no_two_clusters_share_a_directory_whatever_happens(seed, carelessness, steps):
     random = Random(seed)
@@ -64,7 +65,7 @@ def test_no_two_clusters_share_a_directory_whatever_happens(seed, carelessness, 
         world.check(stored(process))
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150))
 @given(st.integers(0, 2**32), st.integers(0, 200), st.booleans())
 def test_after_any_crashes_and_cuts_all_nodes_end_in_one_cluster(seed, steps, restored):
     random = Random(seed)

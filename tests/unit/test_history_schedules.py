@@ -11,6 +11,7 @@ from gorilla.service.history_records import EndedBy, Retention
 from gorilla.service.snapshots import StorageUnavailableError
 from tests.support.history import MemoryHistory
 from tests.support.history_events import EventMaker, HistoryNode
+from tests.support.selection import examples
 from tests.support.service import LoopClock, VirtualTimeLoop, turns
 
 KEEP = Retention(days=30, rows=1_000_000)
@@ -154,7 +155,7 @@ def numbers_of(runs: Sequence[tuple[int, int]]) -> list[int]:
     return [number for first, last in runs for number in range(first, last + 1)]
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(st.lists(ACTIONS, min_size=10, max_size=60))
 def test_two_writers_give_the_rows_of_one(actions: Actions) -> None:
     async def check() -> None:
@@ -170,7 +171,7 @@ def test_two_writers_give_the_rows_of_one(actions: Actions) -> None:
         runner.run(check())
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(st.lists(ACTIONS, min_size=10, max_size=80), st.integers(1, 6))
 def test_with_a_short_memory_each_event_is_a_row_or_in_a_gap_and_no_hold_is_told_wrongly(
     actions: Actions, kept: int

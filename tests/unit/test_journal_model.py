@@ -17,6 +17,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from gorilla.consensus.journal import Entry, Journal, JournalFailedError
 from tests.support.journals import Killed, kill_at, open_journal
+from tests.support.selection import examples
 from tests.support.simdisk import SimDisk
 
 
@@ -213,7 +214,7 @@ class JournalMachine(RuleBasedStateMachine):
 
 
 JournalMachine.TestCase.settings = settings(
-    max_examples=150,
+    max_examples=examples(150),
     stateful_step_count=40,
     deadline=None,
 )

@@ -17,6 +17,7 @@ from gorilla.domain.events import Acquired, Event
 from gorilla.domain.outcomes import Granted
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
 from gorilla.service.pending import ProposalLimits
+from tests.support.selection import examples
 from tests.support.service import Fate, Node, VirtualTimeLoop, member, turns
 
 STEPS = st.one_of(
@@ -130,7 +131,7 @@ class Run:
         assert set(proposals._agenda._due_s) <= {0}
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300))
 @given(st.lists(STEPS, max_size=40))
 def test_no_schedule_applies_a_command_twice_or_fails_one_definitely_that_was_applied(steps):
     async def scenario() -> None:

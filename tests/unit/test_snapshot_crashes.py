@@ -9,6 +9,7 @@ from hypothesis import given, settings, strategies as st
 from gorilla.consensus.ports import Disk
 from gorilla.consensus.snapshots import SnapshotStore
 from tests.support.journals import Killed, disk_with, kill_at
+from tests.support.selection import examples
 from tests.support.simdisk import SimDisk
 from tests.support.snapshot_files import STATE, file_of, meta_of, name_of, ship, write
 
@@ -63,7 +64,7 @@ def test_a_published_snapshot_survives_a_power_loss():
         assert SnapshotStore(disk).latest().meta.index == 9
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(40))
 @given(st.sampled_from(["write", "sync", "sync_directory"]), st.integers(1, 8))
 def test_an_error_of_the_disk_is_raised_and_leaves_the_present_snapshot(operation, nth):
     disk = disk_with({name_of(4): file_of(4)})

@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
+from tests.support import needs
 from tests.support.browser import Page
 
 HERE: Final = Path(__file__).parent
@@ -20,6 +21,7 @@ axe.run().then(({ violations }) => violations.flatMap(({ id, help, nodes }) =>
 
 def install_axe(directory: Path) -> str:
     """Install it below ``directory``, and return its source."""
+    needs.program("npm")
     for name in ("package.json", "package-lock.json"):
         shutil.copy(HERE / name, directory)
     ran = subprocess.run(

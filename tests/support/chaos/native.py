@@ -2,19 +2,18 @@
 
 import enum
 import mmap
-import shutil
 import struct
 import subprocess
 from pathlib import Path
+
+from tests.support import needs
 
 HERE = Path(__file__).parent
 
 
 def compiled(name: str, directory: Path) -> Path:
     """Compile ``name`` (``switch`` or ``shim``) into ``directory``."""
-    compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None:
-        raise RuntimeError("a C compiler is needed (Debian: apt-get install gcc libc6-dev)")
+    compiler = needs.program("cc")
     target = directory / name
     as_library = ["-shared", "-fPIC"] if name == "shim" else []
     command = [compiler, "-O2", *as_library, "-o", str(target), str(HERE / f"{name}.c"), "-ldl"]

@@ -6,11 +6,12 @@
 
 import functools
 import mmap
-import shutil
 import struct
 import subprocess
 import time
 from pathlib import Path
+
+from tests.support import needs
 
 _RATE = struct.Struct("qqq")  # since, gained, ppm
 _CURRENT = struct.Struct("q")
@@ -23,9 +24,7 @@ SLEWED_PPM = 100_000
 @functools.cache
 def compiled(directory: Path) -> Path:
     """Compile the library that is preloaded."""
-    compiler = shutil.which("cc") or shutil.which("gcc")
-    if compiler is None:
-        raise RuntimeError("a C compiler is needed (Debian: apt-get install gcc libc6-dev)")
+    compiler = needs.program("cc")
     source, target = Path(__file__).with_name("shim.c"), directory / "slewing.so"
     command = [compiler, "-O2", "-shared", "-fPIC", "-o", str(target), str(source), "-ldl"]
     subprocess.run(command, check=True, timeout=60)

@@ -1,0 +1,46 @@
+"""What ``make ci`` leaves to ``make ci-long`` (``pytest --long``): repetitions and cross products.
+
+``@pytest.mark.long`` leaves out a test. ``@pytest.mark.in_turn("shell")`` runs each case with one
+value of that parameter, and the next case with the next value. :func:`sized` makes a test smaller.
+"""
+
+import os
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import TypeVar
+
+import pytest
+
+LONG = "GORILLA_TEST_LONG"
+"""Set by ``--long``; modules read it as they are collected."""
+
+T = TypeVar("T")
+
+
+def sized(short: T, long: T) -> T:
+    """Return the first for ``make ci``, the second for ``make ci-long``."""
+    return long if os.environ.get(LONG) else short
+
+
+def examples(count: int) -> int:
+    """Return how many examples a property test tries that has ``count`` in ``make ci-long``."""
+    return sized(max(count // 5, 10), count)
+
+
+def left_out(items: Sequence[pytest.Item]) -> set[pytest.Item]:
+    """Return the tests that ``make ci`` does not run."""
+    long = {item for item in items if item.get_closest_marker("long")}
+    return long | set(_not_their_turn([item for item in items if item not in long]))
+
+
+def _not_their_turn(items: Sequence[pytest.Item]) -> Iterator[pytest.Item]:
+    files = defaultdict(lambda: defaultdict(list))
+    for item in items:
+        mark = item.get_closest_marker("in_turn")
+        values = item.callspec.params if hasattr(item, "callspec") else {}
+        if mark and values.keys() & set(mark.args):
+            case = tuple(id(value) for name, value in values.items() if name not in mark.args)
+            files[item.path][item.originalname, case].append(item)
+    for cases in files.values():
+        for number, variants in enumerate(cases.values()):
+            yield from (one for one in variants if one is not variants[number % len(variants)])
