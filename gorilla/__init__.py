@@ -1,1 +1,58 @@
-"""Gorilla: a distributed lock service that a team sets up in minutes."""
+"""Gorilla: a distributed lock service that a team sets up in minutes.
+
+Import paths of earlier releases keep working: the two hooks here consult :mod:`gorilla.moved` when
+a module or a name is not found. This module is loaded before ``own_modules_first``, so it imports
+only what the interpreter has loaded anyway.
+"""
+
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from importlib.machinery import ModuleSpec
+
+
+def keep_old_names(module: str) -> None:
+    """Let a module give out the names and submodules that have left it; call it at its end."""
+    own = vars(sys.modules[module])
+    former = own.get("__getattr__")
+
+    def missing(name: str) -> object:
+        if name != "__all__" and (name.startswith("__") or not name.isidentifier()):
+            raise AttributeError(f"module {module!r} has no attribute {name!r}")
+        if former is not None:
+            try:
+                return former(name)
+            except AttributeError:
+                return _moved_attribute(module, name)
+        return _moved_attribute(module, name)
+
+    own["__getattr__"] = missing
+
+
+def _moved_attribute(module: str, name: str) -> object:
+    # `from package import module` asks here first, and must not load the table.
+    if "__path__" in vars(sys.modules[module]):
+        try:
+            __import__(f"{module}.{name}")
+            return sys.modules[f"{module}.{name}"]
+        except ModuleNotFoundError as error:
+            if error.name != f"{module}.{name}":
+                raise
+    from gorilla.moved import attribute  # noqa: PLC0415 - only for an old name
+
+    return attribute(module, name)
+
+
+class _MovedModules:
+    """The last finder of ``sys.meta_path``: it is asked only for modules that don't exist."""
+
+    def find_spec(self, name: str, path: object, target: object = None) -> "ModuleSpec | None":  # noqa: ARG002
+        if not name.startswith("gorilla."):
+            return None
+        from gorilla.moved import spec_of  # noqa: PLC0415 - only for an old name
+
+        return spec_of(name)
+
+
+sys.meta_path.append(_MovedModules())

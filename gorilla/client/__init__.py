@@ -10,6 +10,7 @@ this package are not.
 import importlib
 from typing import TYPE_CHECKING
 
+from gorilla import keep_old_names
 from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots, Tokens
 from gorilla.client._sync.client import Client
 from gorilla.client._sync.events import Events
@@ -321,3 +322,6 @@ def __getattr__(name: str) -> object:
             name=error.name,
         ) from error
     return getattr(module, name)
+
+
+keep_old_names(__name__)

@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
+from gorilla import keep_old_names
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 HOLDERS_MAX: Final = 1_024
@@ -228,3 +229,6 @@ class HolderBody(WireBody, frozen=True, kw_only=True):
     expire_at: Timestamp
     expire_at_ms: Milliseconds | UnsetType = UNSET
     fencing_token: FencingToken
+
+
+keep_old_names(__name__)

@@ -6,6 +6,7 @@ from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, UnsetType
 
+from gorilla import keep_old_names
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, WireBody
 from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, name_of, one_of, string_of
 
@@ -147,3 +148,6 @@ def seconds_of(low: float, high: float) -> Callable[[str], float]:
         raise FieldRuleError(f"must be a number of seconds from {low:g} to {high:g}")
 
     return rule
+
+
+keep_old_names(__name__)

@@ -6,14 +6,22 @@ import shutil
 import subprocess
 import tarfile
 from pathlib import Path
+from typing import NamedTuple
 
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.local_cluster import ROOT
 
 NEXT_LEVEL = FEATURE_LEVEL + 1
 
-FIRST_RELEASE = "091d486"
-"""The commit that release 0.1.0 was built from."""
+
+class Release(NamedTuple):
+    commit: str
+    level: int
+    """The highest cluster version that it supports."""
+
+
+RELEASES = {"0.1.0": Release("091d486", 1), "0.2.0": Release("8a8a290", 2)}
+"""Each also has a sample of its data and a list of its import paths in ``tests/released``."""
 
 NOOP = "noop"
 """Whoever releases a lock of this name at the next build sends the command that is new in it."""
@@ -57,7 +65,10 @@ def released_build(directory: Path) -> Path:
     """Write the first release below ``directory``, from the history; returns where it is run."""
     place = directory / "released"
     packed = subprocess.run(
-        ["git", "archive", FIRST_RELEASE, "gorilla"], cwd=ROOT, capture_output=True, check=False
+        ["git", "archive", RELEASES["0.1.0"].commit, "gorilla"],
+        cwd=ROOT,
+        capture_output=True,
+        check=False,
     )
     why = "the history of this checkout lacks the first release: git fetch --unshallow"
     assert packed.returncode == 0, f"{why} ({packed.stderr.decode().strip()})"
