@@ -1,4 +1,4 @@
-"""The commands of the README, run as they stand on a real cluster, one after the other."""
+"""The examples of the README, run as they stand on one real cluster, one after the other."""
 
 import re
 import subprocess
@@ -6,57 +6,89 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.local_cluster import ROOT
+from gorilla.client import Client
+from tests.support.local_cluster import ROOT, LocalCluster, running_cluster
 from tests.support.page_runs import PROGRAMS, is_as_told
-from tests.support.real_cluster import running_nodes
+from tests.support.pages import blocks_of
+from tests.support.postgres import reachable_directory
+from tests.support.real_cluster import call, until
 
 pytestmark = pytest.mark.e2e
 
-TOKEN = "pb2n…"
-"""How the README writes the token of its lock."""
-
-BLOCKS = re.compile(r"(?ms)^```console\n(.*?)^```")
 COMMAND = re.compile(r"(?m)^\$ ((?:.*\\\n)*.*)\n((?:[^$\n].*\n)*)")
 """A command, which backslashes continue, and the output below it."""
+ENDED = re.compile(r"\n=== exit code (\d+)\n")
+
+PAUSE = "& sleep 3"
+UNTIL_HELD = """& JOB=$!
+trap 'kill $JOB; wait' EXIT
+until curl -s http://127.0.0.1:4000/api/v1/locks/nightly-backup | grep -q '"held":true'
+do kill -0 $JOB || exit; sleep 0.05; done"""
+"""Stands in for the reader's pause, which is too long for one machine and too short for another."""
 
 
-def output_of(command: str, endpoint: str, home: Path) -> str:
-    environment = {
-        "PATH": f"{PROGRAMS}:/usr/local/bin:/usr/bin:/bin",
-        "HOME": str(home),
-        "GORILLA_ENDPOINTS": endpoint,
-    }
+def on(cluster: LocalCluster, text: str) -> str:
+    return re.sub(r"127\.0\.0\.1:400(\d)", lambda port: cluster.http[int(port[1])], text)
+
+
+def follow(commands: list[tuple[str, str]], cluster: LocalCluster, home: Path) -> None:
+    """Type commands into one shell: each prints what is told, and only a refusal fails."""
+    script = "".join(
+        f"{command.replace(PAUSE, UNTIL_HELD)}\nprintf '\\n=== exit code %d\\n' $?\n"
+        for command, _ in commands
+    )
     ran = subprocess.run(
-        ["/bin/sh", "-c", command],
-        env=environment,
-        capture_output=True,
+        ["/bin/sh", "-c", on(cluster, script)],
+        cwd=home,
+        env={"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": str(home), "USER": "anna"},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         text=True,
-        timeout=60,
+        timeout=120,
         check=False,
     )
-    assert ran.returncode == 0, f"{command}\n{ran.stdout}\n{ran.stderr}"
-    return ran.stdout
+    parts = ENDED.split(ran.stdout)
+    assert len(parts) == 2 * len(commands) + 1, ran.stdout
+    for (command, told), output, code in zip(commands, parts[:-1:2], parts[1::2], strict=True):
+        assert int(code) == (1 if told.startswith("gorilla:") else 0), f"{command}\n{output}"
+        assert not told or is_as_told(told, output), f"{command}\n{output}"
 
 
 def test_a_reader_of_the_readme_sees_what_it_shows(tmp_path):
-    [started, shell, http, *_] = BLOCKS.findall((ROOT / "README.md").read_text(encoding="utf-8"))
-    commands = COMMAND.findall(shell + http)
-    assert "$ make run" in started
-    assert [told for _, told in commands if TOKEN in told]
+    start, *before, after = blocks_of("../README", "console")
+    [program] = blocks_of("../README", "python")
+    assert start.code == "$ make run\n"
+    assert after.heading == "Kill a node"
+    assert "--no-wait" in before[0].code
+    (tmp_path / ".venv").mkdir()
+    (tmp_path / ".venv" / "bin").symlink_to(PROGRAMS)
 
-    token = ""
-    with running_nodes(tmp_path) as nodes:
-        for command, told in commands:
-            text = command.replace(TOKEN, token)
-            for number, name in enumerate(nodes.names):
-                text = text.replace(f"http://127.0.0.1:{4000 + number}", nodes.url(name))
-            output = output_of(text, nodes.url("n1"), tmp_path)
+    with reachable_directory() as directory, running_cluster(directory) as cluster:
+        first, second, _ = (f"http://{address}" for address in cluster.http)
+        pid = cluster.wait_for(r" n1 .* pid \d+$").split()[-1]
+        commands = [command for block in before for command in COMMAND.findall(block.code)]
+        follow([*commands, (f"kill -9 {pid}", ""), *COMMAND.findall(after.code)], cluster, tmp_path)
+        assert call(second, "GET", "/api/v1/locks/report").body["held"] is False
 
-            if told:
-                expected = re.sub(r'("id"|"fencingToken"):\d+', r"\1:…", told.replace(TOKEN, "…"))
-                assert is_as_told(expected, output), f"{text}\n{output}"
-            if found := re.search(r'"token":"([^"]+)"', output):
-                token = found[1]
+        printed = []
+        with Client(second) as witness:
+            names = {"print": lambda *said: printed.append((said, witness.show("invoices").held))}
+            exec(on(cluster, program.code), names)
+            names["client"].close()
+            assert not witness.show("invoices").held
+        [((_, fencing_token), is_held)] = printed
+        assert fencing_token > 0
+        assert is_held
 
-        lock = output_of(f"curl -s {nodes.url('n3')}/api/v1/locks/nightly-backup", "", tmp_path)
-        assert '"held":false' in lock
+        advice = cluster.wait_for("to start n1 again").partition("| ")[2]
+        assert re.sub(r"\d+$", "…", advice) in (ROOT / "README.md").read_text(encoding="utf-8")
+        subprocess.run(["/bin/sh", "-c", advice.partition(": ")[2]], check=True)
+        until(lambda: is_ready(first), "the first node is back")
+
+
+def is_ready(url: str) -> bool:
+    try:
+        return call(url, "GET", "/_ready").status == 200
+    except OSError:
+        return False
