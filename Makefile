@@ -1,14 +1,21 @@
-# Everything that is done with this tree; `make` lists it. The settings are in
+# Everything that is done with this tree; `make help` lists it. The settings are in
 # cluster.example.toml, and in .env when there is one (.env.example shows all).
-.DEFAULT_GOAL := help
+.DEFAULT_GOAL := overview
 MAKEFLAGS += --no-print-directory
+# With it, every process would compile everything again.
+unexport PYTHONDONTWRITEBYTECODE
 
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+RUNTIME_STAMP := $(VENV)/.installed-runtime
+INSTALLED_FROM := deploy/lock/dev.txt deploy/lock/runtime.txt pyproject.toml deploy/deps.sh \
+	tools/install/packages.py
 CONFIG ?= cluster.example.toml
 SETTINGS := --config $(CONFIG) $(if $(wildcard .env),--env-file .env)
 PYTEST := $(BIN)/pytest -q
+# pytest finds the programs of `make programs` by itself.
+WITH_PROGRAMS := PATH="$$($(BIN)/python -m tools.programs --path)"
 # Mostly they wait, for leases to end and for what a page shows.
 PATIENT_TESTS := $(sort $(wildcard tests/e2e/test_client_*.py tests/e2e/test_cli_*.py) \
 	$(wildcard tests/e2e/test_javascript.py tests/e2e/test_docs_[ghp]*.py))
@@ -21,34 +28,55 @@ LOCK := $(HASH) pyproject.toml deploy/lock/build.in
 ##@ To run it
 
 .PHONY: run
-run: deps ## Start three nodes (and a PostgreSQL, if none is configured); Ctrl-C stops them
+run: $(RUNTIME_STAMP) ## Start three nodes (and a PostgreSQL, if none is configured); Ctrl-C stops them
+	@$(BIN)/python -m tools.install.postgresql $(SETTINGS)
 	@$(BIN)/gorillad up $(SETTINGS)
 
 .PHONY: migrate
-migrate: deps ## Bring the tables of the configured database up to date
+migrate: $(RUNTIME_STAMP) ## Bring the tables of the configured database up to date
+	@$(BIN)/python -m tools.install.postgresql $(SETTINGS)
 	@$(BIN)/gorillad migrate $(SETTINGS)
 
 .PHONY: deps
-deps: $(STAMP) ## Make the environment .venv from the lock file (at once when it is there)
+deps: $(STAMP) ## Install everything for development in .venv (at once when it is there)
 	@:
 
-$(STAMP): deploy/lock/dev.txt deploy/lock/embedded.txt deploy/lock/conda.txt \
-		pyproject.toml deploy/deps.sh deploy/conda_postgresql.py
-	@deploy/deps.sh $(VENV) deploy/lock/dev.txt
+$(RUNTIME_STAMP): $(INSTALLED_FROM)
+	@deploy/deps.sh $(VENV) deploy/lock/runtime.txt
 	@touch $@
+
+$(STAMP): $(INSTALLED_FROM)
+	@deploy/deps.sh $(VENV) deploy/lock/dev.txt
+	@touch $@ $(RUNTIME_STAMP)
 
 ##@ To check it
 
 .PHONY: ci
-ci: check test-integration test-e2e ## Everything that CI runs
+ci: programs ## Everything that CI runs: lint and the tests, with the programs that they need
+	@$(MAKE) lint
+	$(PYTEST) tests
+
+.PHONY: ci-long
+ci-long: programs ## The same with the tests marked `long`, then the long hunts; takes hours
+	@$(MAKE) lint
+	$(PYTEST) --long tests
+	@$(MAKE) -j1 --keep-going test-lowest sim-long sim-mutants fuzz test-chaos test-kill-all \
+		test-run-safety test-client-hunt test-client-interrupts test-client-soak
 
 .PHONY: check
-check: deps ## Format, lint, types, import rule and the fast tests; five minutes on two cores
+check: lint ## Lint and the fast tests, which need no other program
+	$(PYTEST) -n auto tests/test_tidy.py tests/unit tests/simulation
+
+.PHONY: lint
+lint: deps ## Format, lint, types and the import rules
 	$(BIN)/ruff format --check --quiet .
 	$(BIN)/ruff check --quiet .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
-	$(PYTEST) -n auto tests/test_tidy.py tests/unit tests/simulation
+
+.PHONY: programs
+programs: deps ## Install the programs for tests that this machine lacks, in .venv
+	@$(BIN)/python -m tools.install.programs
 
 .PHONY: test-unit
 test-unit: deps ## Pure logic: no socket, no database
@@ -59,35 +87,32 @@ test-simulation: deps ## Whole clusters over simulated network, disk and clock
 	$(PYTEST) -n auto tests/simulation
 
 .PHONY: test-integration
-test-integration: deps ## Real sockets, files and PostgreSQL
-	@deploy/tools.sh --or-fail
+test-integration: programs ## Real sockets, files and PostgreSQL
 	$(PYTEST) tests/integration $(patsubst %,--ignore='%',$(CLIENT_TESTS))
 	$(PYTEST) -n 2 $(CLIENT_TESTS)
 
 .PHONY: test-e2e
-test-e2e: deps ## Real nodes behind a real load balancer
-	@deploy/tools.sh --or-fail
+test-e2e: programs ## Real nodes behind a real load balancer
 	$(PYTEST) tests/e2e $(patsubst %,--ignore='%',$(PATIENT_TESTS))
 	$(PYTEST) -n 2 --dist loadfile $(PATIENT_TESTS)
 
 .PHONY: test-kill-all
 test-kill-all: deps ## Kill all nodes while they are written to, many times: make test-kill-all ROUNDS=50
-	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) -s tests/e2e/test_kill_all.py
+	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) --long -s tests/e2e/test_kill_all.py
 
 .PHONY: test-run-safety
 test-run-safety: deps ## Is a command over before a rival has its lock? make test-run-safety ROUNDS=100
-	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),100) $(PYTEST) -s tests/e2e/test_cli_run_safety.py
+	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),100) $(PYTEST) --long -s tests/e2e/test_cli_run_safety.py
 
 .PHONY: test-chaos
-test-chaos: deps ## Faults on real processes, with a report: make test-chaos MINUTES=10 NODES=3
-	@deploy/tools.sh --or-fail
-	@$(BIN)/python -m tests.support.chaos --minutes $(or $(MINUTES),10) --nodes $(or $(NODES),3) \
-		--nemeses "$(or $(NEMESES),all)" --report $(or $(REPORT),chaos-report) \
-		$(if $(SEED),--seed $(SEED))
+test-chaos: programs ## Faults on real processes, with a report: make test-chaos MINUTES=10 NODES=3
+	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.chaos --minutes $(or $(MINUTES),10) \
+		--nodes $(or $(NODES),3) --nemeses "$(or $(NEMESES),all)" \
+		--report $(or $(REPORT),chaos-report) $(if $(SEED),--seed $(SEED))
 
 .PHONY: test-client-hunt
 test-client-hunt: deps ## Programs contend for locks while everything fails: SECONDS=60 SEED=1
-	@$(BIN)/python -m tests.support.client_e2e_hunt --seconds $(or $(SECONDS),60) \
+	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.client_e2e_hunt --seconds $(or $(SECONDS),60) \
 		--seed $(or $(SEED),1)
 
 .PHONY: test-client-interrupts
@@ -102,6 +127,10 @@ test-client-soak: deps ## Thousands of holds of each client, and what is left of
 .PHONY: test-pythons
 test-pythons: deps ## The clients on other Pythons: make test-pythons PYTHONS="3.12 3.13"
 	@$(BIN)/python -m tests.support.client_e2e_pythons $(or $(PYTHONS),3.11 3.12 3.13)
+
+.PHONY: test-lowest
+test-lowest: programs ## Tests with the lowest versions that pyproject.toml allows: PARTS="client server"
+	@$(BIN)/python -m tests.support.lowest $(PARTS)
 
 .PHONY: fuzz
 fuzz: deps ## Damaged input for what strangers reach, under a cap on memory: INPUTS=1000000 SEED=1
@@ -216,8 +245,12 @@ clean: ## Remove the environment, caches and the data of `make run` (its locks a
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 .PHONY: help
-help: ## This list
+help: ## List all commands
 	@awk 'BEGIN { FS = ":.*## " } \
 		/^##@/ { printf "\n%s\n", substr($$0, 5) } \
 		/^[a-z0-9-]+:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo
+
+.PHONY: overview
+overview: ## List the commands that you need first
+	@for first in run ci check clean help; do $(MAKE) help | grep "^  make $$first "; done

@@ -1,5 +1,8 @@
 """The programs that the tests need besides Python, and where each comes from.
 
+``python -m tools.programs`` prints the Debian packages of the missing ones, or with ``--path`` the
+PATH of the tests.
+
 This module imports only Python's own: ``.ci/run`` uses it before there is an environment.
 """
 
@@ -12,43 +15,65 @@ from typing import Final, NamedTuple
 OWN: Final = Path(sys.prefix, "programs", "bin")
 """Where ``make ci`` puts the programs that the machine lacks."""
 
+_FOR_ADMINISTRATORS: Final = ("/usr/sbin", "/sbin")
+"""Debian keeps servers here, and leaves this out of the PATH of everybody but root."""
+
 
 class Program(NamedTuple):
-    """The packages that have a program, and its other names."""
+    """Where a program comes from.
+
+    Attributes:
+        debian: Its packages in Debian.
+        conda: Its package in conda-forge, if there is one.
+        aliases: Its other names.
+        unpacks: Whether Debian's package is small, and works when it is only unpacked.
+
+    """
 
     debian: str
     conda: str | None = None
     aliases: tuple[str, ...] = ()
+    unpacks: bool = False
 
 
 PROGRAMS: Final = {
-    "bash": Program("bash"),
-    "bwrap": Program("bubblewrap"),
-    "cc": Program("gcc libc6-dev", aliases=("gcc",)),
+    "bash": Program("bash", "bash"),
+    "bwrap": Program("bubblewrap", "bubblewrap"),
+    "cc": Program("gcc libc6-dev", "gcc", aliases=("gcc",)),
     "chromium": Program("chromium", aliases=("chromium-browser", "google-chrome")),
-    "curl": Program("curl"),
-    "fish": Program("fish"),
-    "git": Program("git"),
-    "haproxy": Program("haproxy"),
-    "mount": Program("mount"),
-    "nginx": Program("nginx"),
-    "node": Program("nodejs"),
-    "npm": Program("npm"),
-    "nsenter": Program("util-linux"),
-    "openssl": Program("openssl"),
-    "promtool": Program("prometheus"),
-    "ps": Program("procps"),
-    "unshare": Program("util-linux"),
-    "zsh": Program("zsh"),
+    "curl": Program("curl", "curl"),
+    "fish": Program("fish", "fish"),
+    "git": Program("git", "git"),
+    "haproxy": Program("haproxy", unpacks=True),
+    "mount": Program("mount", "util-linux"),
+    "nginx": Program("nginx", "nginx"),
+    "node": Program("nodejs", "nodejs"),
+    "npm": Program("npm", "nodejs"),
+    "nsenter": Program("util-linux", "util-linux"),
+    "openssl": Program("openssl", "openssl"),
+    "promtool": Program("prometheus", "prometheus"),
+    "ps": Program("procps", "procps-ng"),
+    "unshare": Program("util-linux", "util-linux"),
+    "zsh": Program("zsh", "zsh"),
 }
 
 
 def search_path() -> str:
-    """Return the PATH of the tests: the user's, then our own programs."""
-    return os.pathsep.join(dict.fromkeys([*os.get_exec_path(), str(OWN)]))
+    """Return the PATH of the tests: the user's, the system's servers, then our own programs."""
+    return os.pathsep.join(dict.fromkeys([*os.get_exec_path(), *_FOR_ADMINISTRATORS, str(OWN)]))
 
 
 def find(name: str) -> str | None:
     """Return the path of a program, or None if it is not here."""
     found = (shutil.which(one, path=search_path()) for one in (name, *PROGRAMS[name].aliases))
     return next(filter(None, found), None)
+
+
+def missing() -> list[str]:
+    """Return the names of the programs that are not here."""
+    return [name for name in PROGRAMS if find(name) is None]
+
+
+if __name__ == "__main__":
+    _packages = " ".join(dict.fromkeys(PROGRAMS[name].debian for name in missing()))
+    sys.stdout.write(f"{search_path() if sys.argv[1:] == ['--path'] else _packages}\n")

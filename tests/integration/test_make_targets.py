@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tools.programs import PROGRAMS
+
 ROOT = Path(__file__).parents[2]
 DEADLINE_S = 30
 
@@ -21,6 +23,7 @@ if sys.argv[1] == "up":
     signal.sigwait({{signal.SIGTERM}})
     print("stopped in order", flush=True)
 """
+PYTHON = '#!/bin/sh\necho "$* [${PYTHONDONTWRITEBYTECODE:-}]" >> python.log\n'
 
 
 @pytest.fixture
@@ -28,20 +31,24 @@ def tree(tmp_path):
     """A checkout with an environment whose ``gorillad`` only tells its arguments."""
     shutil.copy(ROOT / "Makefile", tmp_path)
     shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
+    shutil.copytree(ROOT / "tools" / "install", tmp_path / "tools" / "install")
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     program = tmp_path / ".venv" / "bin" / "gorillad"
     program.parent.mkdir(parents=True)
     program.write_text(GORILLAD.format(python=sys.executable))
     program.chmod(0o755)
+    program.with_name("python").write_text(PYTHON)
+    program.with_name("python").chmod(0o755)
     (tmp_path / ".venv" / ".installed").touch()
+    (tmp_path / ".venv" / ".installed-runtime").touch()
     return tmp_path
 
 
-def make(tree, *targets):
+def make(tree, *targets, **variables):
     return subprocess.run(
         ["make", *targets],
         cwd=tree,
-        env=plain_environment(),
+        env=plain_environment(**variables),
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,
@@ -55,10 +62,16 @@ def plain_environment(**changes):
     return {**kept, **changes}
 
 
-def test_make_alone_lists_every_command_with_what_it_does(tree):
+def test_make_alone_lists_the_first_commands_and_the_way_to_all(tree):
+    listed = re.findall(r"(?m)^  make (\S+) +\S", make(tree).stdout)
+
+    assert listed == ["run", "ci", "check", "clean", "help"]
+
+
+def test_make_help_lists_every_command_with_what_it_does(tree):
     targets = re.findall(r"(?m)^\.PHONY: (\S+)$", (ROOT / "Makefile").read_text())
 
-    listed = make(tree).stdout
+    listed = make(tree, "help").stdout
 
     assert {"run", "ci", "deps", "migrate", "check", "clean"} <= set(targets)
     for target in targets:
@@ -87,6 +100,32 @@ def test_deps_are_made_again_when_the_lock_file_has_changed(tree):
     tried = make(tree, "--dry-run", "deps")
 
     assert "deploy/deps.sh .venv deploy/lock/dev.txt" in tried.stdout
+
+
+@pytest.mark.parametrize("target", ["run", "migrate"])
+def test_only_what_runs_is_installed_to_run_it(tree, target):
+    shutil.rmtree(tree / ".venv")
+
+    told = make(tree, "--dry-run", target).stdout
+
+    assert re.findall(r"deploy/lock/\S+", told) == ["deploy/lock/runtime.txt"]
+
+
+def test_an_existing_environment_gets_the_postgresql_of_the_settings_and_writes_bytecode(tree):
+    (tree / ".env").touch()
+
+    make(tree, "migrate", "CONFIG=other.toml", PYTHONDONTWRITEBYTECODE="1")
+
+    assert (tree / "python.log").read_text() == (
+        "-m tools.install.postgresql --config other.toml --env-file .env []\n"
+    )
+
+
+@pytest.mark.parametrize("target", ["ci", "ci-long", "test-integration", "test-e2e", "test-chaos"])
+def test_programs_are_installed_before_anything_else(tree, target):
+    told = make(tree, "--dry-run", target).stdout
+
+    assert told.splitlines()[:2] == [":", ".venv/bin/python -m tools.install.programs"]
 
 
 def test_run_uses_the_example_file_and_no_env_file_where_there_is_none(tree):
@@ -165,46 +204,35 @@ def test_a_python_that_will_not_do_is_told_in_a_line_that_says_what_to_install(
     assert not (tmp_path / ".venv").exists()
 
 
-def test_ci_says_what_is_missing_where_nothing_can_install_it(tmp_path):
-    (tmp_path / "dirname").symlink_to(shutil.which("dirname") or "/usr/bin/dirname")
-
-    tried = subprocess.run(
+def ci_with(directory, *programs):
+    """Run ``.ci/run`` where there is no apt-get, and ``make`` only tells how it was called."""
+    (directory / "dirname").symlink_to(shutil.which("dirname"))
+    scripts = {
+        "python3": f'exec {sys.executable} -S "$@"',  # -S: without this environment's programs
+        "make": 'echo make "$@" strict=$GORILLA_TEST_STRICT',
+        **dict.fromkeys(programs, ""),
+    }
+    for name, script in scripts.items():
+        (directory / name).write_text(f"#!/bin/sh\n{script}\n")
+        (directory / name).chmod(0o755)
+    return subprocess.run(
         ["/bin/sh", ROOT / ".ci" / "run"],
-        env={"PATH": str(tmp_path)},
+        env={"PATH": str(directory)},
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,
         check=False,
     )
 
-    assert tried.returncode == 1
-    # These are also looked for where Debian puts them, which may not be on the PATH.
-    of_debian = "(haproxy )?(nginx )?"
-    packages = (
-        f"make {of_debian}curl procps util-linux mount bubblewrap gcc libc6-dev zsh fish nodejs "
-        "npm prometheus "
-        "chromium"
-    )
-    wanted = f"no apt-get here to install them: {packages}"
-    assert re.search(wanted, tried.stderr), tried.stderr
 
-
-def test_a_tool_that_the_tests_need_and_is_not_here_is_told_in_one_line(tmp_path):
-    here = "make haproxy nginx curl ps unshare mount bwrap cc zsh fish node npm promtool postgres"
-    for name in here.split():
-        (tmp_path / name).symlink_to("/bin/sh")
-
-    tried = subprocess.run(
-        ["/bin/sh", ROOT / "deploy" / "tools.sh", "--or-fail"],
-        env={"PATH": str(tmp_path)},
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
+def test_ci_says_what_is_missing_where_nothing_can_install_it(tmp_path):
+    tried = ci_with(tmp_path, "postgres", *PROGRAMS.keys() - {"cc", "promtool"})
 
     assert tried.returncode == 1
-    assert tried.stderr == (
-        "gorilla: these tests need programs that are not installed here "
-        "(Debian: apt-get install chromium; .ci/run does it)\n"
-    )
+    assert tried.stderr.endswith("no apt-get here to install them: gcc libc6-dev prometheus\n")
+
+
+def test_in_ci_no_test_may_be_skipped_for_a_program(tmp_path):
+    tried = ci_with(tmp_path, "postgres", *PROGRAMS)
+
+    assert tried.stdout == "make ci strict=1\n"

@@ -1,0 +1,91 @@
+"""What ``make`` installs besides PostgreSQL: packages as pip would, and programs for tests."""
+
+import os
+
+import pytest
+
+from tools import programs as table
+from tools.install import InstallError, conda, programs
+from tools.install.packages import uv_variables
+
+
+def test_uv_gets_the_settings_of_pip_in_their_order():
+    listed = (
+        ":env:.index-url='https://me:secret@first.example/simple'\n"
+        "download.index-url='https://other-command.example'\n"
+        "global.cert='/company.pem'\n"
+        "global.find-links='\\n/a\\n/b'\n"
+        "global.index-url='https://overridden.example'\n"
+        "global.progress-bar='off'\n"
+    )
+
+    assert uv_variables(listed) == {
+        "UV_INDEX_URL": "https://me:secret@first.example/simple",
+        "SSL_CERT_FILE": "/company.pem",
+        "UV_FIND_LINKS": "/a,/b",
+    }
+
+
+def test_pip_installs_everything_if_it_has_a_setting_that_uv_lacks():
+    assert uv_variables("install.no-index='true'\n") is None
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"), [("# why\ntorch<3", {}), ("PyJWT<2", None), ("-c more.txt", None)]
+)
+def test_pip_installs_everything_if_constraints_may_concern_it(tmp_path, lines, expected):
+    (tmp_path / "constraints.txt").write_text(lines)
+
+    assert uv_variables(f"global.constraint='{tmp_path}/constraints.txt'\n") == expected
+
+
+@pytest.fixture
+def asked(tmp_path, monkeypatch):
+    """A machine without five programs. fish can't be had, and the zsh that comes does not run."""
+    own = tmp_path / "programs" / "bin"
+    calls = []
+
+    def install(_self, wanted, target):
+        calls.append(wanted)
+        if wanted == "fish":
+            raise InstallError("the download broke off")
+        (target / "bin").mkdir(parents=True)
+        for name, code in {"node": 0, "npm": 0, "python": 0, "zsh": 127}.items():
+            (target / "bin" / name).write_text(f"#!/bin/sh\nexit {code}\n")
+            (target / "bin" / name).chmod(0o755)
+
+    lacking = {name: table.PROGRAMS[name] for name in ("chromium", "fish", "node", "npm", "zsh")}
+    monkeypatch.setattr(table, "PROGRAMS", lacking)
+    monkeypatch.setattr(table, "OWN", own)
+    monkeypatch.setattr(programs, "OWN", own)
+    monkeypatch.setattr(programs, "FAILURES", own.with_name("failed"))
+    monkeypatch.setattr(programs, "has_server", lambda _data: True)
+    monkeypatch.setattr(conda.CondaForge, "install", install)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    return calls
+
+
+def test_a_program_that_cannot_be_had_does_not_cost_the_others(asked, capsys):
+    programs.main()
+
+    assert {path.name for path in table.OWN.iterdir()} == {"node", "npm"}
+    assert table.missing() == ["chromium", "fish", "zsh"]
+    told = capsys.readouterr().out
+    assert "the download broke off" in told
+    assert "no zsh that runs here" in told
+    assert "apt-get install chromium" in told
+
+
+def test_what_has_failed_is_tried_again_on_another_day_only(asked):
+    programs.main()
+    programs.main()
+    (programs.FAILURES / "fish").write_text("2001-01-01: offline")
+    programs.main()
+
+    assert asked == ["fish", "nodejs", "zsh", "fish"]
+
+
+def test_servers_are_found_where_debian_keeps_them(monkeypatch):
+    monkeypatch.setenv("PATH", "/mine")
+
+    assert table.search_path().split(os.pathsep)[:2] == ["/mine", "/usr/sbin"]

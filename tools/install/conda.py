@@ -1,0 +1,89 @@
+"""Installs packages of conda-forge without conda, by its library py-rattler."""
+
+import asyncio
+import contextlib
+import importlib
+import shutil
+import ssl
+import sys
+import tempfile
+import urllib.request
+from pathlib import Path
+from typing import Final
+
+from tools.install import InstallError
+from tools.install.packages import LOCKS, install_locked
+
+INDEX: Final = "https://conda.anaconda.org/conda-forge/noarch/repodata.json.zst"
+ANSWER_S_MAX: Final = 5.0
+PACKAGE_S_MAX: Final = 600.0
+
+
+class CondaForge(contextlib.ExitStack):
+    """The installer. It is fetched when first needed, and removed with its downloads at the end."""
+
+    def __init__(self, environment: Path) -> None:
+        super().__init__()
+        self._environment = environment
+        self._scratch: str | None = None
+        self._failure: InstallError | None = None
+
+    def install(self, wanted: str, target: Path) -> None:
+        """Install a package, such as ``postgresql=18``, with its libraries in its own directory.
+
+        Raises:
+            InstallError: This failed, and nothing is left of it.
+
+        """
+        scratch = self._prepared()
+        for is_last in (False, True):  # a download may break off
+            shutil.rmtree(target, ignore_errors=True)
+            try:
+                asyncio.run(asyncio.wait_for(_install(wanted, target, scratch), PACKAGE_S_MAX))
+            except Exception as error:  # those of py-rattler have no common class
+                if is_last or isinstance(error, TimeoutError):
+                    shutil.rmtree(target, ignore_errors=True)
+                    said = " ".join(str(error).split()) or "it took too long"
+                    raise InstallError(f"conda-forge: {said}") from error
+            else:
+                return
+
+    def _prepared(self) -> str:
+        if self._failure is not None:
+            raise self._failure
+        if self._scratch is None:
+            try:
+                _check_reachable()
+                scratch = self.enter_context(tempfile.TemporaryDirectory(dir=self._environment))
+                install_locked(LOCKS / "conda.txt", "--quiet", "--target", scratch)
+            except InstallError as error:
+                self._failure = error
+                raise
+            sys.path.insert(0, scratch)
+            self.callback(sys.path.remove, scratch)
+            self._scratch = scratch
+        return self._scratch
+
+
+def _check_reachable() -> None:
+    """Fail at once where py-rattler would try for minutes."""
+    request = urllib.request.Request(INDEX, method="HEAD")
+    try:
+        urllib.request.urlopen(request, timeout=ANSWER_S_MAX).close()  # noqa: S310 - it is https
+    except OSError as error:
+        reason = getattr(error, "reason", error)
+        # Any answer will do, and py-rattler may trust other authorities than Python does.
+        if isinstance(reason, OSError) and not isinstance(reason, ssl.SSLError):
+            raise InstallError(f"conda-forge can't be reached: {reason}") from error
+
+
+async def _install(wanted: str, target: Path, scratch: str) -> None:
+    rattler = importlib.import_module("rattler")
+    packages = await rattler.solve(
+        ["conda-forge"],
+        [wanted],
+        gateway=rattler.Gateway(cache_dir=Path(scratch, "index")),
+        platforms=[rattler.Platform.current(), "noarch"],
+        virtual_packages=rattler.VirtualPackage.detect(),
+    )
+    await rattler.install(packages, target, cache_dir=Path(scratch, "files"), show_progress=False)

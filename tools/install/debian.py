@@ -1,0 +1,53 @@
+"""Unpacks a package of Debian or Ubuntu into a directory, which needs no root."""
+
+import re
+import shlex
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import Final
+
+from tools.install import InstallError
+
+STEP_S_MAX: Final = 120.0
+
+
+def unpack(package: str, program: str, target: Path) -> None:
+    """Unpack a package and the libraries that the machine lacks; ``target/bin/program`` runs it.
+
+    Raises:
+        InstallError: This failed.
+
+    """
+    if shutil.which("apt-get") is None:
+        raise InstallError("conda-forge does not have it, and there is no apt-get here")
+    shutil.rmtree(target, ignore_errors=True)
+    with tempfile.TemporaryDirectory() as scratch:
+        # Lists of our own: those of the machine may be old or absent, and only root updates them.
+        Path(scratch, "lists", "partial").mkdir(parents=True)
+        apt = ["apt-get", "-q", f"-oDir::State::Lists={scratch}/lists", f"-oDir::Cache={scratch}"]
+        _run([*apt, "-oAcquire::Languages=none", "-oAcquire::Retries=0", "update"], scratch)
+        plan = _run([*apt, "--simulate", "--no-install-recommends", "install", package], scratch)
+        _run([*apt, "download", *{package, *re.findall(r"(?m)^Inst (lib\S+)", plan)}], scratch)
+        for archive in Path(scratch).glob("*.deb"):
+            _run(["dpkg", "--extract", str(archive), str(target)], scratch)
+    libraries = ":".join(sorted({str(path.parent) for path in target.rglob("lib*.so*")}))
+    setting = f"LD_LIBRARY_PATH={shlex.quote(libraries)} " if libraries else ""
+    for real in target.glob(f"usr/*bin/{program}"):
+        script = target / "bin" / program
+        script.parent.mkdir(exist_ok=True)
+        script.write_text(f'#!/bin/sh\n{setting}exec {shlex.quote(str(real))} "$@"\n')
+        script.chmod(0o755)
+
+
+def _run(command: list[str], directory: str) -> str:
+    try:
+        ran = subprocess.run(  # noqa: S603 - apt-get or dpkg
+            command, cwd=directory, capture_output=True, text=True, timeout=STEP_S_MAX, check=False
+        )
+    except subprocess.TimeoutExpired as error:
+        raise InstallError(f"{command[0]} took too long") from error
+    if ran.returncode != 0:
+        raise InstallError(f"{command[0]}: {ran.stderr.strip().rpartition(chr(10))[2]}")
+    return ran.stdout

@@ -1,0 +1,192 @@
+"""Installs the packages of a lock file, and the project, into the environment that runs this.
+
+    .venv/bin/python -m tools.install.packages deploy/lock/runtime.txt
+
+pip needs most of a minute to read the index pages of these packages, and uv a second. So pip
+installs only uv, which then gets pip's settings. Both check the hashes (docs/adr/0020).
+"""
+
+import ast
+import compileall
+import functools
+import importlib.util
+import os
+import re
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import zipfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final
+
+from tools.install import InstallError, say
+
+ROOT: Final = Path(__file__).parents[2]
+LOCKS: Final = ROOT / "deploy" / "lock"
+UV: Final = Path(sys.executable).with_name("uv")
+
+_PIP: Final = (sys.executable, "-m", "pip", "--disable-pip-version-check")
+_UV_VARIABLES: Final = {
+    "cert": "SSL_CERT_FILE",
+    "client-cert": "SSL_CLIENT_CERT",
+    "default-timeout": "UV_HTTP_TIMEOUT",
+    "extra-index-url": "UV_EXTRA_INDEX_URL",
+    "find-links": "UV_FIND_LINKS",
+    "index-url": "UV_INDEX_URL",
+    "no-cache-dir": "UV_NO_CACHE",
+    "proxy": "HTTPS_PROXY HTTP_PROXY",
+    "retries": "UV_HTTP_RETRIES",
+    "timeout": "UV_HTTP_TIMEOUT",
+    "trusted-host": "UV_INSECURE_HOST",
+}
+"""The settings of pip that uv has, too. Variables, because a URL may contain a password."""
+_WITHOUT_EFFECT: Final = {
+    "break-system-packages",
+    "cache-dir",
+    "disable-pip-version-check",
+    "no-input",
+    "progress-bar",
+    "require-virtualenv",
+    "root-user-action",
+}
+_SEPARATORS: Final = {"extra-index-url": " ", "find-links": ",", "trusted-host": " "}
+_OF_THE_COMMAND_LINE: Final = ("gorilla", "click", "msgspec", "rich", "urllib3", "yaml")
+
+
+def main(lock: Path) -> None:
+    """Make the environment ready."""
+    wheel = _unpack_pip()
+    if not UV.exists():
+        say("installing uv, which installs the rest")
+        _install_uv()
+    say(f"installing the packages of {lock}")
+    install_locked(lock)
+    say("installing Gorilla")
+    # Installed properly, the unpacked pip also gets its command.
+    also = ["--force-reinstall", str(wheel)] if wheel else []
+    _install("--quiet", "--no-build-isolation", "--editable", str(ROOT), *also)
+    _compile_command_line()
+
+
+def install_locked(lock: Path, *options: str) -> None:
+    """Install the packages of a lock file.
+
+    Raises:
+        InstallError: Neither uv nor pip could do it.
+
+    """
+    _install("--require-hashes", "--requirement", str(lock), *options)
+
+
+def uv_variables(listed: str) -> dict[str, str] | None:
+    """Translate the output of ``pip config list``; None if uv lacks one of the settings."""
+    found = re.findall(r"(?m)^(global|install|:env:)\.([\w-]+)=(.*)$", listed)
+    found.sort(key=lambda one: ("global", "install", ":env:").index(one[0]))
+    variables = {}
+    for _, name, text in found:
+        value = ast.literal_eval(text)
+        if name in _WITHOUT_EFFECT or not value:
+            continue
+        if name == "constraint" and not any(map(_constrains_ours, value.split())):
+            continue
+        if name not in _UV_VARIABLES:
+            return None
+        if name in _SEPARATORS:
+            value = _SEPARATORS[name].join(value.split())
+        variables |= dict.fromkeys(_UV_VARIABLES[name].split(), value)
+    return variables
+
+
+def _constrains_ours(file: str) -> bool:
+    """Return whether constraints may concern a locked package: uv can't join them with hashes."""
+    try:
+        lines = Path(file).read_text().lower().replace("_", "-")
+    except (OSError, ValueError):
+        return True
+    names = set(re.findall(r"(?m)^\s*([\w.-]+)", lines))
+    locked = "".join(lock.read_text() for lock in LOCKS.glob("*.txt"))
+    return any(name.startswith("-") or f"\n{name}==" in locked for name in names)
+
+
+@functools.cache
+def uv_environment() -> Mapping[str, str] | None:
+    """Return the environment in which uv acts as pip would; None if there is no such one."""
+    listed = subprocess.run([*_PIP, "config", "list"], capture_output=True, text=True, check=False)  # noqa: S603
+    variables = uv_variables(listed.stdout)
+    if listed.returncode != 0 or variables is None:
+        return None
+    return {
+        **{name: value for name, value in os.environ.items() if not name.startswith("UV_")},
+        "UV_NO_CONFIG": "1",
+        "UV_SYSTEM_CERTS": "1",
+        "UV_INDEX_STRATEGY": "unsafe-best-match",  # all indexes count alike, as for pip
+        "UV_LINK_MODE": "copy",  # the cache may be on another file system
+        **variables,
+    }
+
+
+def _install(*arguments: str) -> None:
+    environment = uv_environment() if UV.exists() else None
+    if environment is not None:
+        command = [str(UV), "pip", "install", "--python", sys.executable, "--no-deps", *arguments]
+        if subprocess.run(command, env=environment, check=False).returncode == 0:  # noqa: S603
+            return
+        say("uv has failed, so pip tries it")
+    _pip_install(*arguments)
+
+
+def _pip_install(*arguments: str) -> None:
+    command = [*_PIP, "install", "--no-deps", "--no-compile", *arguments]
+    if subprocess.run(command, check=False).returncode != 0:  # noqa: S603
+        raise InstallError(
+            "the packages could not be installed; see pip's messages above (is the package index "
+            "reachable?)"
+        )
+
+
+def _install_uv() -> None:
+    [entry] = re.findall(r"(?m)^uv==.*\n(?: .*\n)*", (LOCKS / "dev.txt").read_text())
+    with tempfile.NamedTemporaryFile("w", suffix=".txt") as lock:
+        lock.write(entry)
+        lock.flush()
+        try:
+            _pip_install("--quiet", "--only-binary=uv", "--require-hashes", "-r", lock.name)
+        except InstallError:
+            say("uv can't be installed, so pip installs the rest")
+
+
+def _unpack_pip() -> Path | None:
+    """Give a new environment Python's own pip; return its wheel if that was only unpacked.
+
+    ``ensurepip`` takes seconds, because it compiles all of pip and setuptools.
+    """
+    if importlib.util.find_spec("pip"):
+        return None
+    bundled = Path(sysconfig.get_path("stdlib"), "ensurepip", "_bundled")
+    # Linux distributions keep the wheel elsewhere.
+    for place in filter(None, (sysconfig.get_config_var("WHEEL_PKG_DIR"), bundled)):
+        for wheel in Path(place).glob("pip-*.whl"):
+            with zipfile.ZipFile(wheel) as archive:
+                archive.extractall(sysconfig.get_path("purelib"))
+            return wheel
+    subprocess.run([sys.executable, "-m", "ensurepip", "--default-pip"], check=True)
+    return None
+
+
+def _compile_command_line() -> None:
+    """Compile what ``gorilla`` imports: it runs outside make, where Python may write no bytecode.
+
+    Everything else is compiled when it is first imported, which most modules never are.
+    """
+    for name in _OF_THE_COMMAND_LINE:
+        top = ROOT if name == "gorilla" else Path(sysconfig.get_path("purelib"))
+        compileall.compile_dir(top / name, quiet=2, workers=0)
+
+
+if __name__ == "__main__":
+    try:
+        main(Path(sys.argv[1]))
+    except InstallError as error:
+        sys.exit(f"gorilla: {error}.")

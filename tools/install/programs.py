@@ -1,0 +1,100 @@
+"""Installs the programs for tests that the machine lacks into the environment: ``make programs``.
+
+A program that can't be had stops nothing: its tests are skipped.
+"""
+
+import contextlib
+import functools
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from datetime import date
+from pathlib import Path
+from typing import Final
+
+from gorilla.storage.server_account import EmbeddedPostgresError
+from tools.install import InstallError, debian, say
+from tools.install.conda import CondaForge
+from tools.install.postgresql import has_server, install_server
+from tools.programs import OWN, PROGRAMS, missing, search_path
+
+FAILURES: Final = OWN.with_name("failed")
+"""A file for each package that could not be installed, with the day and the reason."""
+
+_CANNOT_RUN: Final = (126, 127)
+
+
+def main() -> None:
+    """Install what is missing."""
+    FAILURES.mkdir(parents=True, exist_ok=True)
+    wanted: dict[str, list[str]] = {}
+    for name in missing():
+        program = PROGRAMS[name]
+        if program.conda or program.unpacks:
+            wanted.setdefault(program.conda or program.debian, []).append(name)
+        else:
+            say(f"tests that need {name} are skipped (Debian: apt-get install {program.debian})")
+    with CondaForge(Path(sys.prefix)) as conda:
+        no_data = OWN.with_name("no-data")
+        with contextlib.suppress(EmbeddedPostgresError):  # the tests report it
+            if not has_server(no_data):
+                _once_a_day("postgresql", functools.partial(install_server, no_data, conda))
+        for package, names in wanted.items():
+            _once_a_day(package, functools.partial(_install, package, names, conda))
+
+
+def _once_a_day(package: str, install: Callable[[], None]) -> None:
+    """Install a package, unless this has already failed today."""
+    failure = FAILURES / package
+    today = date.today().isoformat()  # noqa: DTZ011 - the user's day
+    if not (failure.exists() and failure.read_text().startswith(today)):
+        try:
+            install()
+        except (InstallError, OSError) as error:
+            failure.write_text(f"{today}: {error}")
+        else:
+            failure.unlink(missing_ok=True)
+            return
+    say(f"{package} could not be installed on {failure.read_text()} (to try again: rm {failure})")
+
+
+def _install(package: str, names: Sequence[str], conda: CondaForge) -> None:
+    """Install a package in a directory of its own, and link only the programs that are wanted."""
+    target = OWN.with_name("packages") / package
+    if PROGRAMS[names[0]].conda:
+        say(f"installing {', '.join(names)} from conda-forge in {OWN}")
+        conda.install(package, target)
+    else:
+        say(f"unpacking this system's package {package} for {OWN}")
+        debian.unpack(package, names[0], target)
+    OWN.mkdir(exist_ok=True)
+    absent = []
+    for name in names:
+        paths = (target / "bin" / one for one in (name, *PROGRAMS[name].aliases))
+        (OWN / name).unlink(missing_ok=True)
+        if path := next(filter(_runs, paths), None):
+            (OWN / name).symlink_to(path)
+        else:
+            absent.append(name)
+    if absent:
+        raise InstallError(f"it has no {' or '.join(absent)} that runs here")
+
+
+def _runs(path: Path) -> bool:
+    """Return whether a program starts. It need not know the option."""
+    try:
+        ran = subprocess.run(  # noqa: S603 - what was just installed
+            [path, "--version"],
+            env={"PATH": f"{path.parent}:{search_path()}"},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=30,
+            check=False,
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return False
+    return ran.returncode >= 0 and ran.returncode not in _CANNOT_RUN
+
+
+if __name__ == "__main__":
+    main()
