@@ -11,7 +11,7 @@ from tests.support.local_cluster import ROOT
 from tests.support.nodes import Nodes
 from tests.support.real_cluster import acquire, call
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 LOCKS = "/api/v1/locks"
 COMPOSED = "büro"
@@ -38,8 +38,10 @@ def path(name: str, *more: str) -> str:
     return "/".join((LOCKS, quote(name, safe=""), *more))
 
 
-def test_a_lock_that_was_held_before_the_upgrade_is_looked_at_extended_and_released(node, tmp_path):
-    url = start(node, released_build(tmp_path))
+def test_a_lock_that_was_held_before_the_upgrade_is_looked_at_extended_and_released(
+    node, tmp_path_factory
+):
+    url = start(node, released_build("0.1.0", tmp_path_factory))
     tokens = {name: acquire(url, quote(name))["token"] for name in (*UNSEEN, APART)}
     assert call(url, "POST", path("nightly-backup"), BERT).status == 200
     assert node.stop("n1") == [0]

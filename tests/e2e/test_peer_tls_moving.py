@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from tests.support.builds import released_build
+from tests.support.builds import RELEASES, released_build
 from tests.support.certificates import Certificates
 from tests.support.clients import Clients
 from tests.support.filled import fill
@@ -144,12 +144,16 @@ async def taken_up(nodes, change):
         await asyncio.sleep(POLL_S)
 
 
-async def test_a_cluster_of_the_first_release_moves_to_tls_and_another_secret_under_load(
-    nodes, tmp_path
+@pytest.mark.alone
+@pytest.mark.parametrize(
+    "release", ["this", *(pytest.param(version, marks=pytest.mark.long) for version in RELEASES)]
+)
+async def test_a_cluster_moves_to_tls_and_another_secret_under_load(
+    release, nodes, tmp_path, tmp_path_factory
 ):
     old, new = (Certificates(tmp_path / name, name) for name in ("old", "new"))
     secrets = {"GORILLA_CLUSTER_SECRET": NEW, "GORILLA_CLUSTER_SECRET_PREVIOUS": OLD}
-    first = released_build(tmp_path)
+    first = released_build(release, tmp_path_factory) if release in RELEASES else ROOT
     nodes.builds = dict.fromkeys(nodes.names, first)
     nodes.start()
     await nodes.until_ready()

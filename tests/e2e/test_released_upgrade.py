@@ -1,15 +1,20 @@
-"""Real nodes of release 0.1.0 are upgraded to this one, one by one, and that is finalised."""
+"""Real nodes of each release are upgraded to this build under load, rolled back, and finalised."""
 
 import asyncio
+import importlib.metadata
+import itertools
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from tests.support.builds import released_build
+from gorilla.domain.versions import FEATURE_LEVEL
+from tests.support import forking
+from tests.support.builds import RELEASES, released_build
+from tests.support.clients import Clients
 from tests.support.local_cluster import ROOT
-from tests.support.nodes import Nodes
+from tests.support.nodes import START_S_MAX, Nodes
+from tests.support.postgres import execute
 from tests.support.real_cluster import acquire, call, until, until_equal
 
 pytestmark = pytest.mark.e2e
@@ -17,12 +22,13 @@ pytestmark = pytest.mark.e2e
 LOCKS = "/api/v1/locks"
 POLICIES = "/api/v1/policies"
 LIFTING = {"owner": "anna", "reason": "the run failed"}
+THIS = importlib.metadata.version("gorilla-lock")
 
 
 @pytest.fixture
-def nodes(tmp_path, database):
+def nodes(tmp_path, empty_database):
     settings = {
-        "GORILLA_DATABASE_URL": database,
+        "GORILLA_DATABASE_URL": empty_database,
         "GORILLA_SNAPSHOTS_INTERVAL_S": "3600",
         "GORILLA_JOURNAL_COMPACT_ENTRIES": "100",
         "GORILLA_JOURNAL_RETAIN_ENTRIES": "5",
@@ -32,13 +38,46 @@ def nodes(tmp_path, database):
     made.close()
 
 
-def roll(nodes: Nodes, build, *names: str) -> None:
-    """Stop nodes one by one, and start each as ``build``."""
-    for name in names:
-        assert nodes.stop(name) == [0]
-        nodes.builds[name] = build
-        nodes.start(name)
-        asyncio.run(nodes.until_ready(name))
+class Load(Clients):
+    """Clients that ask all nodes in turn, while nodes are being replaced."""
+
+    def __init__(self, nodes: Nodes) -> None:
+        super().__init__("", count=3)
+        self.nodes = nodes
+        self._urls = itertools.cycle([nodes.url(name) for name in nodes.names])
+        self._going = asyncio.Event()
+
+    async def call(self, method: str, path: str, body: object = None) -> tuple[int, dict]:
+        await self._going.wait()
+        self.url = next(self._urls)
+        return await super().call(method, path, body)
+
+    async def __aexit__(self, *error: object) -> None:
+        self._going.set()
+        await super().__aexit__(*error)
+
+    async def roll(self, build: Path, version: str, *names: str) -> None:
+        """Start nodes as ``build``, one by one; then all must have the same table."""
+        nodes = self.nodes
+        self._going.set()
+        for name in names or nodes.names:
+            assert await asyncio.to_thread(nodes.stop, name) == [0]
+            nodes.builds[name] = build
+            nodes.start(name)
+            await nodes.until_ready(name)
+            assert await asyncio.to_thread(version_of, nodes, name) == version
+            await self._grants(3)
+        self._going.clear()
+        await until_equal(nodes)
+
+    async def _grants(self, count: int) -> None:
+        wanted = len(self.holds) + count
+        await asyncio.to_thread(until, lambda: len(self.holds) >= wanted, "locks are granted")
+
+
+def version_of(nodes: Nodes, name: str) -> str:
+    members = call(nodes.url(name), "GET", "/api/v1/cluster").body["members"]
+    return next(member["version"] for member in members if member["name"] == name)
 
 
 def versions(nodes: Nodes) -> set[int | None]:
@@ -63,15 +102,25 @@ def stored(nodes: Nodes) -> str:
     return str(taken.body["id"])
 
 
-def verified(nodes: Nodes, build, snapshot: str) -> subprocess.CompletedProcess[str]:
+def gorillad(nodes: Nodes, build: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return forking.run([*forking.GORILLAD, *arguments], build, nodes.environment, START_S_MAX)
+
+
+def verified(nodes: Nodes, build: Path, snapshot: str) -> subprocess.CompletedProcess[str]:
     """Let a release look whether it can restore a snapshot of the database."""
-    command = [sys.executable, "-m", "gorilla.daemon", "snapshots", "verify", snapshot]
-    return subprocess.run(
-        command, cwd=build, env=nodes.environment, capture_output=True, text=True, check=False
-    )
+    return gorillad(nodes, build, "snapshots", "verify", snapshot)
 
 
-def refuses_what_is_new(nodes: Nodes, kept: dict) -> None:
+def migrated(nodes: Nodes, build: Path) -> None:
+    """Let a build migrate the database, which then has that build's last revision."""
+    done = gorillad(nodes, build, "migrate")
+    assert done.returncode == 0, done
+    last = max(path.name[:4] for path in (build / "migrations" / "versions").glob("0*.py"))
+    url = nodes.environment["GORILLA_DATABASE_URL"]
+    assert execute(url, "SELECT version_num FROM alembic_version") == [(last,)]
+
+
+def refuses_level_2(nodes: Nodes, kept: dict) -> None:
     """Ask the first two nodes, of this release, and the third, of the former one."""
     first, second, third = map(nodes.url, nodes.names)
     force = f"{LOCKS}/kept?reason=why&fencingToken={kept['id']}"
@@ -85,20 +134,33 @@ def refuses_what_is_new(nodes: Nodes, kept: dict) -> None:
     assert call(third, "DELETE", force).status == 400
 
 
-def does_what_is_new(nodes: Nodes) -> None:
-    first, second, _ = map(nodes.url, nodes.names)
-    assert code_of(second, "dropped") is None  # its policy is gone, and now the gap with it
-    ran(second, "lifted")
+def does_level_2(nodes: Nodes) -> None:
+    first, _, third = map(nodes.url, nodes.names)
+    assert code_of(third, "dropped") is None  # its policy is gone, and now the gap with it
+    ran(third, "lifted")
     assert code_of(first, "lifted") == "cooling_down"
     assert call(first, "POST", f"{LOCKS}/lifted/lift-gap", LIFTING).status == 204
     assert code_of(first, "lifted") is None
+
+
+def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
+    """The first two nodes are of this build, the third of the release."""
+    first, _, third = map(nodes.url, nodes.names)
+    ran(first, "by-new")
+    ran(third, "by-old")
+    assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
+    if level == 1:
+        assert {code_of(nodes.url(name), "dropped") for name in nodes.names} == {"cooling_down"}
+        refuses_level_2(nodes, kept)
+    else:
+        does_level_2(nodes)
 
 
 def has_no_way_back(nodes: Nodes, old: Path) -> None:
     """The former release says why: of a snapshot in the database, and of a data directory."""
     verdict = verified(nodes, old, stored(nodes))
     assert verdict.returncode != 0
-    assert "the cluster version is 2" in verdict.stderr + verdict.stdout
+    assert f"the cluster version is {FEATURE_LEVEL}" in verdict.stderr + verdict.stdout
     assert list(nodes.data("n2").glob("snapshot-*"))
     assert nodes.stop("n2") == [0]
     before = len(nodes.log("n2"))
@@ -106,44 +168,68 @@ def has_no_way_back(nodes: Nodes, old: Path) -> None:
     nodes.start("n2")
     assert nodes.processes["n2"].wait(30) not in {0, None}
     log = nodes.log("n2")[before:]
-    assert "start a release on this node that supports level 2" in log
+    assert f"start a release on this node that supports level {FEATURE_LEVEL}" in log
     assert "Traceback" not in log
 
 
-def test_a_cluster_of_the_first_release_is_upgraded_and_finalised(nodes, tmp_path):
-    old = released_build(tmp_path)
-    nodes.builds = dict.fromkeys(nodes.names, old)
-    nodes.start()
-    asyncio.run(nodes.until_ready())
-    first, _, third = map(nodes.url, nodes.names)
-    kept = acquire(first, "kept")
-    ran(first, "dropped")
-    of_old = stored(nodes)
+def still_holds(nodes: Nodes, kept: dict) -> None:
+    seen = call(nodes.url("n1"), "GET", f"{LOCKS}/kept/{kept['token']}")
+    assert seen.body["id"] == kept["id"]
 
-    # Mixed: whoever is asked, all members compute the same table.
-    roll(nodes, ROOT, "n1", "n2")
-    ran(first, "by-new")
-    ran(third, "by-old")
-    assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
-    assert {code_of(nodes.url(name), "dropped") for name in nodes.names} == {"cooling_down"}
-    refuses_what_is_new(nodes, kept)
-    asyncio.run(until_equal(nodes))
 
-    # All are new, and nothing is raised without the operator's word.
-    roll(nodes, ROOT, "n3")
-    assert versions(nodes) == {1}
-    nodes.environment["GORILLA_CLUSTER_FINALISE_LEVEL"] = "2"
-    roll(nodes, ROOT, *nodes.names)
-    until(lambda: versions(nodes) == {2}, "the upgrade is finalised")
-
-    does_what_is_new(nodes)
-    assert call(first, "GET", f"{LOCKS}/kept/{kept['token']}").body["id"] == kept["id"]
-    assert "is intact" in verified(nodes, ROOT, of_old).stdout
-    for number in range(120):
-        acquire(first, f"more-{number}")
-    asyncio.run(until_equal(nodes))
+async def finalise(load: Load, old: Path, level: int) -> None:
+    """Upgrade with the operator's word: the version is raised once the last node has come."""
+    nodes = load.nodes
+    nodes.environment["GORILLA_CLUSTER_FINALISE_LEVEL"] = str(FEATURE_LEVEL)
+    await load.roll(ROOT, THIS, "n1", "n2")
+    assert versions(nodes) == {level}
+    await load.roll(ROOT, THIS, "n3")
+    until(lambda: versions(nodes) == {FEATURE_LEVEL}, "the upgrade is finalised")
+    if level == 1:
+        does_level_2(nodes)
+    for number in range(120):  # so that every node has a snapshot of the new version
+        acquire(nodes.url("n1"), f"more-{number}")
+    await until_equal(nodes)
     has_no_way_back(nodes, old)
     nodes.builds["n2"] = ROOT
     nodes.start("n2")
-    asyncio.run(nodes.until_ready("n2"))
-    asyncio.run(until_equal(nodes))
+    await nodes.until_ready("n2")
+    await until_equal(nodes)
+
+
+@pytest.mark.parametrize("version", RELEASES)
+async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
+    version, nodes, tmp_path_factory
+):
+    old, level = released_build(version, tmp_path_factory), RELEASES[version].level
+    migrated(nodes, old)
+    nodes.builds = dict.fromkeys(nodes.names, old)
+    nodes.start()
+    await nodes.until_ready()
+    until(lambda: versions(nodes) == {level}, "the cluster has the version of its release")
+    assert {version_of(nodes, name) for name in nodes.names} == {version}
+    kept = acquire(nodes.url("n1"), "kept")
+    ran(nodes.url("n1"), "dropped")
+    of_old = stored(nodes)
+
+    async with Load(nodes) as load:
+        await load.roll(ROOT, THIS, "n1", "n2")
+        serves_mixed(nodes, level, kept)
+        await until_equal(nodes)
+
+        # All are new, and nothing is raised without the operator's word.
+        await load.roll(ROOT, THIS, "n3")
+        migrated(nodes, ROOT)
+        assert versions(nodes) == {level}
+        assert "is intact" in verified(nodes, ROOT, of_old).stdout
+        of_new = stored(nodes)
+
+        await load.roll(old, version)
+        assert verified(nodes, old, of_new).returncode == 0
+        still_holds(nodes, kept)
+
+        if level < FEATURE_LEVEL:
+            await finalise(load, old, level)
+            still_holds(nodes, kept)
+
+    assert load.check() == []

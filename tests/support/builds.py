@@ -1,6 +1,9 @@
-"""Other builds of the project: a released one, and what the next would be, as upgrades see it."""
+"""Other builds of the project: the releases, and what the next would be, as upgrades see it."""
 
+import compileall
+import fcntl
 import io
+import os
 import re
 import shutil
 import subprocess
@@ -8,8 +11,12 @@ import tarfile
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
+
 from gorilla.domain.versions import FEATURE_LEVEL
+from tests.support import needs
 from tests.support.local_cluster import ROOT
+from tools import programs
 
 NEXT_LEVEL = FEATURE_LEVEL + 1
 
@@ -20,8 +27,14 @@ class Release(NamedTuple):
     """The highest cluster version that it supports."""
 
 
-RELEASES = {"0.1.0": Release("091d486", 1), "0.2.0": Release("8a8a290", 2)}
+RELEASES = {
+    "0.1.0": Release("091d486d44d87d041ccb16ede3fd6370cd146536", 1),
+    "0.2.0": Release("8a8a290b9c0ee6ae95c852d09ddfa3956c8c241a", 2),
+}
 """Each also has a sample of its data and a list of its import paths in ``tests/released``."""
+
+_PLAIN_FILES = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
+"""Python has the filter since 3.11.4; Debian 12 has 3.11.2."""
 
 NOOP = "noop"
 """Whoever releases a lock of this name at the next build sends the command that is new in it."""
@@ -61,28 +74,42 @@ _CHANGES: tuple[tuple[str, str, str], ...] = (
 )
 
 
-def released_build(directory: Path) -> Path:
-    """Write the first release below ``directory``, from the history; returns where it is run."""
-    place = directory / "released"
-    packed = subprocess.run(
-        ["git", "archive", RELEASES["0.1.0"].commit, "gorilla"],
-        cwd=ROOT,
-        capture_output=True,
-        check=False,
-    )
-    why = "the history of this checkout lacks the first release: git fetch --unshallow"
-    assert packed.returncode == 0, f"{why} ({packed.stderr.decode().strip()})"
-    with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as files:
-        files.extractall(place, filter="data")
+def released_build(version: str, temporary: pytest.TempPathFactory) -> Path:
+    """Return where a release is run; it is unpacked from the history once for a run of tests."""
+    shared = temporary.getbasetemp()
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        shared = shared.parent
+    place = shared / f"release-{version}"
+    # Without this, a node would report the version that is installed. It is written last.
+    metadata = place / f"gorilla_lock-{version}.dist-info" / "METADATA"
+    with (shared / f"release-{version}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not metadata.exists():
+            with tarfile.open(fileobj=io.BytesIO(_archive(version))) as files:
+                files.extractall(place, **_PLAIN_FILES)
+            compileall.compile_dir(place, rx=re.compile("/gorilla/(cli|client)/"), quiet=1)
+            metadata.parent.mkdir(exist_ok=True)
+            metadata.write_text(f"Metadata-Version: 2.1\nName: gorilla-lock\nVersion: {version}\n")
     return place
+
+
+def _archive(version: str) -> bytes:
+    if git := programs.find("git"):
+        command = [git, "archive", RELEASES[version].commit, "gorilla", "migrations"]
+        packed = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+        if packed.returncode == 0:
+            return packed.stdout
+    return needs.lacks(
+        f"the history of this repository with release {version}",
+        "git fetch --unshallow, or clone it",
+    )
 
 
 def next_build(directory: Path) -> Path:
     """Write a build of the next feature level below ``directory``; returns where it is run."""
     place = directory / "next"
-    shutil.copytree(
-        ROOT / "gorilla", place / "gorilla", ignore=shutil.ignore_patterns("__pycache__")
-    )
+    # The byte code is copied too, except for files that another process is just writing.
+    shutil.copytree(ROOT / "gorilla", place / "gorilla", ignore=shutil.ignore_patterns("*.pyc.*"))
     for name, pattern, text in _CHANGES:
         path = place / "gorilla" / name
         changed, count = re.subn(pattern, text, path.read_text(), flags=re.MULTILINE)

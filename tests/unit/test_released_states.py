@@ -1,9 +1,12 @@
-"""What release 0.1.0 wrote: its logs give the state that they gave there, and its snapshots open.
+"""What each release wrote: its logs give the state that they gave there, and its snapshots open.
 
-``tests/released/0.1.0.bin`` holds logs drawn as in ``test_domain_queue_model``, each with the
-running digest and the snapshot that this release made of it.
+``tests/released/VERSION.bin`` holds logs drawn as in ``test_domain_queue_model``, each with the
+running digest and the snapshot that the release's own code made of it. Those of 0.2.0 also have
+access tokens and holders with an identity. The files never change: if a test here fails, the change
+needs a new feature level.
 """
 
+import typing
 import zlib
 from pathlib import Path
 
@@ -11,7 +14,7 @@ import msgspec
 import pytest
 
 from gorilla.domain import codec, snapshot_format
-from gorilla.domain.commands import DropPolicy, ForceOne, LiftGap, Policy, SetPolicy
+from gorilla.domain.commands import Command, DropPolicy, ForceOne, LiftGap, Policy, SetPolicy
 from gorilla.domain.events import (
     Acquired,
     Expired,
@@ -27,10 +30,11 @@ from gorilla.domain.events import (
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Done, Held
 from gorilla.domain.table import LockTable
-from gorilla.domain.versions import ClusterVersionError
+from gorilla.domain.versions import COMMAND_LEVELS, FIRST_LEVEL, ClusterVersionError
+from tests.support.builds import RELEASES
 from tests.support.domain import Caller, acquire, raising, release, reloaded
 
-FILE = Path(__file__).parents[1] / "released" / "0.1.0.bin"
+RELEASED = Path(__file__).parents[1] / "released"
 
 
 class Kept(msgspec.Struct):
@@ -39,24 +43,47 @@ class Kept(msgspec.Struct):
     """The entries of a log, and the running digest and the snapshot after them."""
 
 
-def kept() -> Kept:
-    return msgspec.msgpack.decode(zlib.decompress(FILE.read_bytes()), type=Kept)
+def kept(version: str) -> Kept:
+    packed = (RELEASED / f"{version}.bin").read_bytes()
+    return msgspec.msgpack.decode(zlib.decompress(packed), type=Kept)
 
 
-def test_a_log_of_the_former_release_gives_the_state_that_it_gave_there():
-    released = kept()
+@pytest.mark.parametrize("version", RELEASES)
+def test_a_log_of_a_release_gives_the_state_that_it_gave_there(version):
+    released = kept(version)
     assert len(released.runs) == 16
 
     for entries, chain, snapshot in released.runs:
         table = LockTable(bounds=released.bounds)
         for data in entries:
             table.apply(codec.decode_entry(data))
+        assert table.cluster_version == RELEASES[version].level
         assert table.chain == chain
         assert b"".join(table.freeze().chunks()) == snapshot
 
 
-def test_a_snapshot_of_the_former_release_opens_whole():
-    released = kept()
+@pytest.mark.parametrize("version", RELEASES)
+def test_entries_are_written_as_a_release_wrote_them(version):
+    for entries, _, _ in kept(version).runs:
+        for data in entries:
+            entry = codec.decode_entry(data)
+            batches = [codec.encode_batch(batch) for batch in entry.batches]
+            assert codec.join_entry(entry.stamp, batches, entry.raises_to) == data
+
+
+def test_no_command_is_added_to_a_released_cluster_version():
+    version, release = list(RELEASES.items())[-1]
+    entries = [codec.decode_entry(data) for log, _, _ in kept(version).runs for data in log]
+
+    written = {type(one) for e in entries for batch in e.batches for _, one in batch.commands}
+
+    levels = {kind: COMMAND_LEVELS.get(kind, FIRST_LEVEL) for kind in typing.get_args(Command)}
+    assert {kind for kind, level in levels.items() if level <= release.level} == written
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_a_snapshot_of_a_release_opens_whole(version):
+    released = kept(version)
 
     for _, chain, snapshot in released.runs:
         table = LockTable.load([snapshot], released.bounds)
@@ -64,7 +91,7 @@ def test_a_snapshot_of_the_former_release_opens_whole():
         assert b"".join(table.freeze().chunks()) == snapshot
 
 
-def test_the_former_release_refuses_a_later_snapshot_by_its_cluster_version(monkeypatch):
+def test_the_first_release_refuses_a_later_snapshot_by_its_cluster_version(monkeypatch):
     table = LockTable()
     table.apply(raising(1, 2))
     caller = Caller(table)
