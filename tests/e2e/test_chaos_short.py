@@ -1,4 +1,4 @@
-"""A minute of faults on real processes behind HAProxy, as ``make test-chaos`` has them for longer.
+"""Faults on real processes behind HAProxy, as ``make test-chaos`` has them for longer.
 
 No answer may contradict another one, none may come from a node without a majority, and gaps in
 service are bounded, unless the machine was busy with other things. A fault that could not prove
@@ -18,13 +18,15 @@ import pytest
 from tests.support.local_cluster import ROOT
 from tests.support.namespaces import need_network
 from tests.support.real_cluster import until
+from tests.support.selection import sized
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("haproxy")]
 
 BUG = "early-expiry"
 NEMESES = ["kill leader", "isolate leader", "mute leader", "wall clock jumps"]
 SHORTEST = "pause all"
-MINUTES = 0.5
+MINUTES = sized(0.01, 0.5)
+"""A round that has begun is finished."""
 RUN_S_MAX = 240
 
 
@@ -66,6 +68,7 @@ def test_faults_that_prove_they_acted_break_no_promise(tmp_path):
     assert sum(one["operations"] for one in report["rounds"]) > 100
 
 
+@pytest.mark.long
 def test_a_bug_in_the_nodes_is_found(tmp_path):
     run = chaos(tmp_path, "--minutes", "0.1", "--nemeses", "rolling restart", "--plant", BUG)
     told, _ = run.communicate(timeout=RUN_S_MAX)
@@ -77,6 +80,7 @@ def test_a_bug_in_the_nodes_is_found(tmp_path):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+@pytest.mark.long
 def test_nothing_is_left_of_a_run_that_was_interrupted(number, tmp_path):
     run = chaos(tmp_path, "--minutes", "5", "--nemeses", SHORTEST)
     assert run.stdout is not None

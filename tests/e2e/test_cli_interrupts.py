@@ -11,10 +11,13 @@ from gorilla.cli.failures import Exit
 from tests.support.cli import Terminal
 from tests.support.cli_shell import Shell
 from tests.support.real_cluster import running_nodes
+from tests.support.selection import sized
 
 pytestmark = pytest.mark.e2e
 
 MOMENTS_MS = range(0, 620, 30)
+EVERY = sized(7, 1)
+"""Each command is tried at every n-th moment, and the next command at other ones."""
 AT_A_TIME = 2
 BEGUN_S = 3.0
 ENDED = {Exit.INTERRUPTED, -signal.SIGINT}
@@ -82,9 +85,11 @@ def interrupted(arguments: tuple[str, ...], shell: Shell, moment_ms: int) -> tup
 
 
 def check(arguments: tuple[str, ...], shell: Shell, allowed: set[int]) -> None:
+    turn = [*ENDLESS.values(), *ENDING.values()].index(arguments)
+    moments_ms = MOMENTS_MS[turn % EVERY :: EVERY]
     with ThreadPoolExecutor(AT_A_TIME) as pool:
-        ends = list(pool.map(lambda ms: interrupted(arguments, shell, ms), MOMENTS_MS))
-    for moment_ms, (code, text, raw) in zip(MOMENTS_MS, ends, strict=True):
+        ends = list(pool.map(lambda ms: interrupted(arguments, shell, ms), moments_ms))
+    for moment_ms, (code, text, raw) in zip(moments_ms, ends, strict=True):
         said = f"{' '.join(arguments)} after {moment_ms} ms: {code}\n{text}"
         assert code in allowed, said
         assert "Traceback" not in text, said

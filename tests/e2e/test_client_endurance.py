@@ -15,12 +15,13 @@ from tests.support.client_e2e import Place, cluster, eventually, extended, face,
 from tests.support.client_e2e_hunt import Certain, falling, hunt, overlaps
 from tests.support.client_e2e_interrupts import hunt as hunt_interrupts
 from tests.support.client_e2e_soak import FACES, leaks
+from tests.support.selection import sized
 
 __all__ = ["cluster", "face", "place"]
 pytestmark = pytest.mark.e2e
 
-HUNT_S = 12.0
-INTERRUPTS_S = 6.0
+HUNT_S = sized(8.0, 12.0)
+INTERRUPTS_S = sized(3.0, 6.0)
 CYCLES = 300
 
 

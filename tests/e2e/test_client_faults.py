@@ -24,7 +24,7 @@ from tests.support.client_e2e import (
 )
 
 __all__ = ["cluster", "face", "place", "program"]
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]
 
 LEASE_S = 3.0
 """Long enough that a failover, on a busy machine too, is over before two thirds of it are."""

@@ -38,7 +38,7 @@ from tests.support.client_e2e_lines import State
 from tests.support.client_e2e_scripts import Script
 
 __all__ = ["cluster", "face", "place", "program"]
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]
 
 LEASE_S = 3.0
 FAILOVER_S_MAX = 5.0

@@ -29,7 +29,7 @@ from tests.support.client_e2e_lines import State
 from tests.support.client_e2e_scripts import Script
 
 __all__ = ["cluster", "face", "place", "program"]
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]
 
 PROMPT_S = 5.0
 """Within which what is done at once is done, on a busy machine too."""

@@ -28,7 +28,7 @@ from tests.support.client_e2e import (
 from tests.support.nodes import Balancer
 
 __all__ = ["cluster", "face", "place", "program"]
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]
 
 LEASE_S = 10.0
 SILENT_S_MAX = 3

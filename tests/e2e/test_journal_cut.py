@@ -21,6 +21,7 @@ from gorilla.consensus.journal.records import (
 from tests.support.journals import disk_with, open_journal
 from tests.support.nodes import Nodes
 from tests.support.real_cluster import acquire, call, running_nodes, until_equal
+from tests.support.selection import sized
 from tests.support.writers import Account, Session, Writers, lost, missing_from_lists
 
 pytestmark = pytest.mark.e2e
@@ -28,7 +29,7 @@ pytestmark = pytest.mark.e2e
 SEED = secrets.token_hex(4)
 CUT_BYTES = 2048
 CUTS_ON_DISK = 12
-ROUNDS = 2
+ROUNDS = sized(1, 2)
 PREFIX = "journal-"
 
 
@@ -78,7 +79,7 @@ def test_a_cut_at_any_byte_of_the_last_records_costs_nothing_before_it(stopped_n
     assert len(data) > CUT_BYTES
     assert len(whole) > 25
 
-    for cut in range(len(data) - 1, len(data) - CUT_BYTES, -1):
+    for cut in range(len(data) - 1, len(data) - CUT_BYTES, -sized(7, 1)):
         index = max(index for end, index in ends if end <= cut)
         journal = open_journal(disk_with({**files, newest: data[:cut]}), node=node, must_exist=True)
         assert entries(journal) == [entry for entry in whole if entry[1] <= index], cut

@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.clients import fencing_faults
 from tests.support.nodes import Nodes
+from tests.support.selection import sized
 from tests.support.writers import (
     Account,
     Session,
@@ -26,7 +27,7 @@ from tests.support.writers import (
 
 pytestmark = pytest.mark.e2e
 
-ROUNDS = int(os.environ.get("GORILLA_TEST_ROUNDS", "4"))
+ROUNDS = int(os.environ.get("GORILLA_TEST_ROUNDS", sized(2, 4)))
 SEED = os.environ.get("GORILLA_TEST_SEED") or secrets.token_hex(4)
 CLIENTS = 16
 WRITING_S = (0.2, 1.0)

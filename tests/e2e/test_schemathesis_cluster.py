@@ -13,7 +13,7 @@ import pytest
 from tests.support.local_cluster import ROOT
 from tests.support.real_cluster import running_nodes
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 EXAMPLES_MAX = int(os.environ.get("GORILLA_SCHEMATHESIS_CLUSTER_EXAMPLES", "8"))
 """Examples for each operation; more of them at night."""

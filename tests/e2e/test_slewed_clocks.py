@@ -42,6 +42,7 @@ def safety(tmp_path):
 
 
 @pytest.mark.parametrize("holder_ppm", [-SLEWED_PPM, 0, SLEWED_PPM])
+@pytest.mark.in_turn("holder_ppm")
 def test_nobody_gets_a_lock_while_its_holders_check_passes(holder_ppm, safety):
     clocks = safety.stage.clocks
     clocks.slew(SLEWED_PPM, holder_ppm)

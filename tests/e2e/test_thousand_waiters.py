@@ -15,11 +15,12 @@ import pytest
 
 from tests.support.nodes import Nodes
 from tests.support.real_cluster import acquire, call
+from tests.support.selection import sized
 
 pytestmark = pytest.mark.e2e
 
-WAITERS = 1_000
-KILLS = 3
+WAITERS = sized(200, 1_000)
+KILLS = sized(1, 3)
 LOCK = "/api/v1/locks/contended"
 AGAIN_S = 0.02
 TIME_S_MAX = 240.0

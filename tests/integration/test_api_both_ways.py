@@ -95,6 +95,7 @@ async def compared(dice: random.Random) -> set[int]:
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.in_turn("seed")
 def test_generated_requests_get_the_same_answers_both_ways(seed) -> None:
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         assert runner.run(compared(random.Random(seed))) >= {200, 204, 400, 404, 405, 409, 415}

@@ -16,9 +16,10 @@ from tests.support.api import Snapshots, changeable_api
 from tests.support.history import MemoryHistory
 from tests.support.history_api import history_of
 from tests.support.membership import MemoryMembership
+from tests.support.selection import sized
 from tests.support.service import Node
 
-EXAMPLES_MAX = int(os.environ.get("GORILLA_SCHEMATHESIS_EXAMPLES", "30"))
+EXAMPLES_MAX = int(os.environ.get("GORILLA_SCHEMATHESIS_EXAMPLES", sized(3, 30)))
 """Examples for each operation; more of them at night."""
 
 SEED = os.environ.get("GORILLA_SCHEMATHESIS_SEED", "1")

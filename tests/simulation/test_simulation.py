@@ -65,6 +65,11 @@ RUNS = [(profile, seed) for profile, count in SEEDS.items() for seed in range(1,
 RUNS += ONCE_BROKEN
 
 
+def is_short(profile: str, seed: int) -> bool:
+    """Each profile has one seed in ``make ci``, and one of them with five nodes too."""
+    return seed == 1 and (not profile.endswith("5") or profile == "everything5")
+
+
 @pytest.fixture(autouse=True)
 def _quiet() -> Iterator[None]:
     logging.disable(logging.CRITICAL)
@@ -79,7 +84,10 @@ def test_every_profile_is_run_with_three_nodes_or_five():
     }
 
 
-@pytest.mark.parametrize(("profile", "seed"), RUNS)
+@pytest.mark.parametrize(
+    ("profile", "seed"),
+    [pytest.param(*run, marks=() if is_short(*run) else pytest.mark.long) for run in RUNS],
+)
 def test_a_cluster_keeps_its_promises(profile: str, seed: int):
     outcome = World(PROFILES[profile], seed).run()
 

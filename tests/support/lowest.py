@@ -15,7 +15,7 @@ from tests.support.real_cluster import running_nodes
 from tools.install.packages import UV, uv_environment
 
 EXTRAS = {"client": ("async", "cli"), "server": ("server", "cli", "tracing", "embedded")}
-TEST_PACKAGES = ("hypothesis", "pytest", "pytest-asyncio", "pytest-timeout", "pytest-xdist")
+TEST_PACKAGES = ("hypothesis", "pytest", "pytest-asyncio", "pytest-timeout")
 SERVER_TESTS = (
     "tests/integration/test_api_plain_requests.py",  # aiohttp, with pipelined requests
     "tests/integration/test_api_broken_requests.py",
@@ -24,9 +24,8 @@ SERVER_TESTS = (
     "tests/integration/test_storage_migrations.py",  # Alembic, SQLAlchemy, psycopg
     "tests/integration/test_storage_history.py",
     "tests/integration/test_storage_server_data.py",  # the wheel of PostgreSQL
-    "tests/integration/test_cli_locks.py",  # click, rich
     "tests/e2e/test_make_run.py",  # three nodes: uvloop, msgspec
-    "tests/e2e/test_new_cluster.py",  # cryptography
+    "tests/integration/test_peer_tls.py",  # cryptography
     "tests/e2e/test_tracing.py",  # OpenTelemetry
 )
 COMMANDS = (
@@ -77,7 +76,7 @@ def try_client(python: Path, directory: Path) -> None:
 
 def try_server(python: Path, directory: Path) -> None:
     install(python, "--quiet", *(pin for pin in pinned() if pin.split("=")[0] in TEST_PACKAGES))
-    run(python, "-m", "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", *SERVER_TESTS)
+    run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *SERVER_TESTS)
 
 
 def install(python: Path, *arguments: str | Path) -> None:

@@ -30,9 +30,10 @@ from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL
 from gorilla.domain.waiters import Waiter, Waiters
 from tests.support.domain import Caller, outcomes, raised
+from tests.support.selection import sized
 from tests.support.wait_graphs import played, steps
 
-EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", "300"))
+EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(150, 300)))
 
 TOO_LARGE = Full("deadlock_steps_max")
 

@@ -18,8 +18,9 @@ from tests.support.domain import Caller, acquire, outcomes, pulse, raised, reloa
 from tests.support.queue_commands import Draw
 from tests.support.queue_model import Model, gist
 from tests.support.queue_state import BOUNDS
+from tests.support.selection import sized
 
-EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", "200"))
+EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(40, 200)))
 MANY = 10 * ENTRY_ENDS_MAX
 
 

@@ -12,8 +12,9 @@ from gorilla.domain.usage import Used
 from tests.support.queue_commands import Draw
 from tests.support.queue_replicas import Replicas
 from tests.support.queue_state import BOUNDS
+from tests.support.selection import sized
 
-RUNS, ENTRIES = 60, 50
+RUNS, ENTRIES = sized(12, 60), 50
 IDENTITY = "shop"
 
 

@@ -21,8 +21,9 @@ from tests.support.domain import Caller, over_the_wire, pulse, raised, reloaded
 from tests.support.queue_commands import Draw
 from tests.support.queue_state import BOUNDS
 from tests.support.queue_view import view
+from tests.support.selection import sized
 
-RUNS = int(os.environ.get("GORILLA_TEST_EXAMPLES", "200")) // 8
+RUNS = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(80, 200))) // 8
 
 
 @pytest.fixture

@@ -14,8 +14,9 @@ from collections import Counter
 
 from tests.support.queue_commands import Draw
 from tests.support.queue_replicas import Replicas
+from tests.support.selection import sized
 
-EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", "200"))
+EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(40, 200)))
 ENTRIES = 50
 
 

@@ -14,6 +14,8 @@ from gorilla.domain.lock_records import FrozenRecords
 from gorilla.service.ports import Role
 from tests.support.engines import Cluster, fill
 
+pytestmark = pytest.mark.in_turn("seed")
+
 PER_ENTRY = 50
 PORTION = 200
 SMALL = EngineSettings(turn_commands=PORTION, compact_entries=10**9)

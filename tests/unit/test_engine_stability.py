@@ -10,6 +10,8 @@ from gorilla.domain.outcomes import Granted
 from gorilla.service.ports import Role
 from tests.support.engines import SETTINGS, Cluster
 
+pytestmark = pytest.mark.in_turn("seed")
+
 STEP_S = 0.02
 FAILOVER_S = 3.0
 

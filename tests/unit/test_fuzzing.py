@@ -7,10 +7,19 @@ import pytest
 
 from tests.support.fuzz.hunt import FaultError, damaged, hunt, memory_cap
 from tests.support.local_cluster import ROOT
+from tests.support.selection import sized
 
 
 def test_nothing_that_strangers_send_does_harm():
-    command = [sys.executable, "-m", "tests.support.fuzz", "--inputs", "5000", "--seed", "1"]
+    command = [
+        sys.executable,
+        "-m",
+        "tests.support.fuzz",
+        "--inputs",
+        sized("500", "5000"),
+        "--seed",
+        "1",
+    ]
 
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 

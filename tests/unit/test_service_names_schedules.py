@@ -16,6 +16,7 @@ from gorilla.service.moments import ReadPoints
 from gorilla.service.replica import LockReplica
 from gorilla.service.submission import Submitter
 from tests.support.old_names import APART, COMPOSED, OldNode
+from tests.support.selection import sized
 from tests.support.service import Node, on_virtual_time, turns
 
 OWNERS = ("ann", "bob", "cid")
@@ -73,7 +74,7 @@ class Town:
                 one.catch_up()
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(sized(10, 40)))
 @on_virtual_time
 async def test_a_lock_has_one_holder_whatever_its_name_is_written_like(seed: int):
     node = Node()

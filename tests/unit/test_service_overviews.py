@@ -14,8 +14,9 @@ from tests.support.queue_commands import Draw
 from tests.support.queue_model import Model
 from tests.support.queue_state import BOUNDS
 from tests.support.replicas import OURS, HandClock, Stand, acquire
+from tests.support.selection import sized
 
-RUNS = 40
+RUNS = sized(10, 40)
 ENTRIES = 60
 SCOPES = [("",), ("a",), ("a/",), ("a/b", "p", "q"), ("b", "p"), ()]
 
@@ -109,7 +110,7 @@ NAMES = [f"{part}{end}" for part in ("a/", "a/b/", "b:", "b", "é/", "") for end
 
 
 @pytest.mark.usefixtures("_small")
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(sized(3, 10)))
 def test_beginnings_of_names_are_counted_as_locks_come_and_go(seed):
     chance, stand = random.Random(seed), Stand()
     stand.replica.lead(1)
