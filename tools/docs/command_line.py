@@ -16,7 +16,7 @@ HEAD: Final = """\
 
 Written from `gorilla/cli/` by `make docs`; change it there.
 
-`pip install 'gorilla-lock[cli]'` brings `gorilla`. Data goes to stdout, talk to stderr: what
+The [extra](../install.md) `cli` brings `gorilla`. Data goes to stdout, talk to stderr: what
 `-o json` and `-o yaml` print is what the [API](api-problems.md) answers, in full. Tables are for
 people: on a terminal they fit its width, in a pipe every row is one line.
 
