@@ -317,8 +317,10 @@ def __getattr__(name: str) -> object:
     except ModuleNotFoundError as error:
         if error.name not in {"aiohttp", "yarl"}:
             raise
+        from gorilla.extras import install_command  # noqa: PLC0415  not a name of this package
+
         raise ModuleNotFoundError(
-            f"AsyncClient needs {error.name}: pip install 'gorilla-lock[async]'",
+            f"AsyncClient needs {error.name}: {install_command('async')}",
             name=error.name,
         ) from error
     return getattr(module, name)

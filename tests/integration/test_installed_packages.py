@@ -1,6 +1,7 @@
 """The wheel as it is installed: what each extra brings, and what is said where one is missing."""
 
 import asyncio
+import shlex
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -8,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.api import NODE_NAME, running_api
-from tests.support.installing import built_wheel, environment_with
+from tests.support.installing import built_wheel, declared, environment_with, name_of
 from tests.support.local_cluster import ROOT
 
 pytestmark = pytest.mark.integration
@@ -67,6 +68,13 @@ class Installed:
             return await asyncio.to_thread(self.run, program, *arguments, **endpoint)
 
 
+def installed_by(message: str, installed: Installed) -> set[str]:
+    """Return the packages that the command at the end of a message installs into ``installed``."""
+    installer, _, requirements = message.rpartition(" install ")
+    assert str(installed.programs / "python") in installer
+    return {name_of(one) for one in shlex.split(requirements)}
+
+
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory) -> Path:
     return built_wheel(tmp_path_factory.mktemp("wheel"))
@@ -97,9 +105,9 @@ def test_what_an_async_client_lacks_is_said_when_it_is_imported(client_alone: In
     code, _, err = client_alone.run("python", "-c", "from gorilla.client import AsyncClient")
 
     assert code == 1
-    assert err.splitlines()[-1] == (
-        "ModuleNotFoundError: AsyncClient needs aiohttp: pip install 'gorilla-lock[async]'"
-    )
+    said = err.splitlines()[-1]
+    assert said.startswith("ModuleNotFoundError: AsyncClient needs aiohttp: ")
+    assert installed_by(said, client_alone) == declared("async")
 
 
 @pytest.mark.parametrize(
@@ -113,11 +121,11 @@ def test_what_an_async_client_lacks_is_said_when_it_is_imported(client_alone: In
 def test_a_program_without_its_extra_says_in_one_sentence_what_to_install(
     client_alone: Installed, program: str, arguments: tuple[str, ...], extra: str, package: str
 ):
-    assert client_alone.run(program, *arguments) == (
-        2,
-        "",
-        f"{program}: {package} is not installed: pip install 'gorilla-lock[{extra}]'\n",
-    )
+    code, out, err = client_alone.run(program, *arguments)
+
+    assert (code, out, err.count("\n")) == (2, "", 1)
+    assert err.startswith(f"{program}: {package} is not installed: ")
+    assert installed_by(err, client_alone) == declared(extra)
 
 
 async def test_the_async_extra_brings_what_an_async_client_needs(wheel: Path, tmp_path: Path):
@@ -183,7 +191,8 @@ def test_a_node_that_is_to_send_traces_says_which_extra_it_lacks(server: Install
     code, out, err = server.run("gorillad", "check-config", "--config", example, **collector)
 
     assert (code, err) == (0, "")
-    assert "none are sent: pip install 'gorilla-lock[tracing]'\n" in out
+    [note] = [line for line in out.splitlines() if "none are sent: " in line]
+    assert installed_by(note, server) == declared("tracing")
 
 
 @pytest.mark.parametrize("page", ["man1/gorilla.1", "man8/gorillad.8"])

@@ -37,15 +37,15 @@ def environment_with(wheel: Path, directory: Path, *extras: str) -> Path:
 
 def wanted(*extras: str) -> set[str]:
     """Return everything that an installation with these extras brings, but for itself."""
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    project = _project()
     todo = list(project["dependencies"])
     for extra in extras:
         todo += project["optional-dependencies"][extra]
     found: set[str] = set()
     while todo:
-        name, _, marker = todo.pop().partition(";")
-        name = re.sub(r"[-_.]+", "-", re.split(r"[\[<>=~! (]", name.strip())[0]).lower()
-        if "extra ==" in marker or name in found or name == OWN:
+        requirement = todo.pop()
+        name = name_of(requirement)
+        if "extra ==" in requirement or name in found or name == OWN:
             continue
         try:
             todo += distribution(name).requires or []
@@ -53,6 +53,24 @@ def wanted(*extras: str) -> set[str]:
             continue  # for another system, or another Python
         found.add(name)
     return found
+
+
+def declared(extra: str) -> set[str]:
+    """Return the packages that an extra names, with those of the extras that it includes."""
+    found: set[str] = set()
+    for requirement in _project()["optional-dependencies"][extra]:
+        own = re.fullmatch(rf"{OWN}\[(.+)\]", requirement)
+        found.update(*(map(declared, own[1].split(",")) if own else [{name_of(requirement)}]))
+    return found
+
+
+def name_of(requirement: str) -> str:
+    """Return the normalized name of the package that a requirement asks for."""
+    return re.sub(r"[-_.]+", "-", re.split(r"[\[<>=~! (;]", requirement.strip())[0]).lower()
+
+
+def _project() -> dict:
+    return tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
 
 
 def _copy(name: str, packages: Path) -> None:

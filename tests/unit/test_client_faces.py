@@ -19,6 +19,7 @@ from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots
 from gorilla.client._sync.events import Events
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock
 from gorilla.client.core.events import Following
+from gorilla.extras import install_command
 from tools.faces import CLIENT, GENERATED, blocking, said
 
 FACES = [
@@ -131,7 +132,7 @@ def test_the_blocking_client_works_where_aiohttp_is_not_installed():
         "except ModuleNotFoundError as error: print(error)\n"
     )
 
-    needs = "AsyncClient needs aiohttp: pip install 'gorilla-lock[async]'"
+    needs = f"AsyncClient needs aiohttp: {install_command('async')}"
     assert done.stdout == f"True\n{needs}\n", done.stderr
 
 

@@ -1,0 +1,96 @@
+"""How to install Gorilla and its extras: never by a name that anybody could take on PyPI."""
+
+import re
+import shlex
+import sys
+from importlib import metadata
+from pathlib import Path
+
+import pytest
+
+from gorilla.extras import install_command
+
+ROOT = Path(__file__).parents[2]
+DECLARED = [
+    "msgspec<1,>=0.22",
+    "aiohttp<4,>=3.14; extra == 'async'",
+    "click<9,>=8.1; extra == 'cli'",
+    "gorilla-lock[async]; extra == 'server'",
+    "aiohttp<4,>=3.14; extra == 'server'",
+    "psycopg[binary]<4,>=3.2; extra == 'server'",
+    "uvloop<1,>=0.21; (sys_platform != 'win32') and extra == 'server'",
+]
+BY_NAME = re.compile(
+    r"""(pipx? (install|run)|uv (add|tool (install|run))|uvx)(\s+-[\w-]+)*[\s'"]+"""
+    r"""gorilla(?![\w\[\],-]*\s*@)([-_]lock)?(?![\w/-])"""
+)
+
+
+def test_the_command_names_what_an_extra_needs_and_never_gorilla(monkeypatch):
+    monkeypatch.setattr(metadata, "requires", lambda _: DECLARED)
+
+    words = shlex.split(install_command("server"))
+
+    assert words[words.index("install") + 1 :][-3:] == [
+        "aiohttp<4,>=3.14",
+        "psycopg[binary]<4,>=3.2",
+        'uvloop<1,>=0.21; (sys_platform != "win32")',
+    ]
+    assert not [word for word in words if word.startswith(("gorilla", "click", "msgspec"))]
+
+
+@pytest.mark.parametrize(
+    ("pip", "uv", "start"),
+    [
+        (object(), "/bin/uv", "'/my env/python' -m pip install 'click"),
+        (None, "/bin/uv", "uv pip install --python '/my env/python' 'click"),
+        (None, None, "'/my env/python' -m ensurepip && '/my env/python' -m pip install 'click"),
+    ],
+)
+def test_it_installs_for_the_running_python_with_an_installer_that_is_there(
+    monkeypatch, pip, uv, start
+):
+    monkeypatch.setattr(sys, "executable", "/my env/python")
+    monkeypatch.setattr("importlib.util.find_spec", lambda _: pip)
+    monkeypatch.setattr("shutil.which", lambda _: uv)
+
+    assert install_command("cli").startswith(start)
+
+
+def test_a_checkout_that_was_never_installed_is_named_by_its_path(monkeypatch):
+    def missing(name):
+        raise metadata.PackageNotFoundError(name)
+
+    monkeypatch.setattr(metadata, "requires", missing)
+
+    assert shlex.split(install_command("cli"))[-1] == f"{ROOT.resolve()}[cli]"
+
+
+@pytest.mark.parametrize(
+    ("text", "is_by_name"),
+    [
+        ("pip install gorilla", True),
+        ("pip install\n'gorilla-lock[cli]'", True),
+        ('"pip install "\n    "\'gorilla-lock[server]\'"', True),
+        ("uv tool install --force gorilla-lock", True),
+        ("pip install 'gorilla-lock[cli] @ git+https://git.example.com/you/gorilla.git'", False),
+        ("pip install 'gorilla_lock-0.3.0-py3-none-any.whl[cli]'", False),
+    ],
+)
+def test_an_installation_by_name_is_recognized(text, is_by_name):
+    assert bool(BY_NAME.search(text)) is is_by_name
+
+
+def test_no_page_or_message_installs_gorilla_by_name():
+    files = [*ROOT.glob("*.md"), ROOT / "pyproject.toml", ROOT / "Makefile"]
+    for folder in ("docs", "gorilla", "tools", "deploy"):
+        files += (path for path in (ROOT / folder).rglob("*") if path.suffix != ".pyc")
+
+    found = [
+        f"{path.relative_to(ROOT)}: {match[0]}"
+        for path in files
+        if path.is_file() and path.name != "CHANGELOG.md"
+        for match in BY_NAME.finditer(path.read_text(encoding="utf-8", errors="replace"))
+    ]
+
+    assert found == []
