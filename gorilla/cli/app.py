@@ -158,10 +158,12 @@ class Cli:
         if not click.confirm(visible(text), err=True):
             raise CommandError("Nothing was done.", Exit.CONFLICT)
 
-    def advised(self, failure: Failure) -> Failure:
-        """Return ``failure`` with how to name other nodes, if only the default one was asked."""
+    def advised(self, error: BaseException) -> Failure:
+        """Explain ``error``, with how to name other nodes if the default one gave no answer."""
+        failure = _failure_of(error)
+        is_answered = getattr(error, "refusal", None) is not None
         is_default = self._settings and self._settings.values["endpoints"].source == "default"
-        if failure.code is Exit.UNAVAILABLE and is_default:
+        if failure.code is Exit.UNAVAILABLE and is_default and not is_answered:
             return failure._replace(sentence=f"{failure.sentence} {OTHER_NODES}")
         return failure
 
@@ -229,9 +231,7 @@ class Root(Noun):
         except SystemExit:
             raise
         except BaseException as error:  # the last resort: no exception gets past it
-            return _report(
-                cli.advised(_failure_of(error)), color=False if "--no-color" in args else None
-            )
+            return _report(cli.advised(error), color=False if "--no-color" in args else None)
         return int(result) if isinstance(result, int) else Exit.OK
 
 

@@ -5,6 +5,7 @@ import os
 import msgspec
 import pytest
 
+from gorilla.cli.app import Cli
 from gorilla.cli.failures import CommandError, Exit, OutputClosed, explained
 from gorilla.client import errors
 from gorilla.client.core.refusals import KINDS, raised
@@ -12,7 +13,7 @@ from gorilla.wire.bodies import HolderBody
 from gorilla.wire.lock_views import ExplanationBody, LinkBody
 from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import PROBLEMS, FieldError, ProblemCode
-from tests.support.cli import DEAD, gorilla
+from tests.support.cli import DEAD, clean, gorilla
 
 STAMP = "2025-05-04T10:11:12"
 
@@ -191,3 +192,13 @@ def test_where_only_the_default_address_was_asked_it_is_said_how_to_name_others(
     assert listed.code == Exit.UNAVAILABLE
     assert ("export GORILLA_ENDPOINTS=" in listed.err) is not is_named
     assert ("export GORILLA_ENDPOINTS=" in examined.out) is not is_named
+
+
+def test_no_other_node_is_suggested_if_the_default_one_has_answered(monkeypatch):
+    monkeypatch.setattr(os, "environ", clean({}))
+    cli = Cli()
+    assert cli.settings.values["endpoints"].source == "default"
+    refusal = errors.Refusal(status=503, code="archive_unavailable", detail="no database")
+
+    assert "GORILLA_ENDPOINTS" in cli.advised(errors.Unavailable("no node")).sentence
+    assert "GORILLA_ENDPOINTS" not in cli.advised(errors.Unavailable("none", refusal)).sentence
