@@ -166,7 +166,7 @@ def has_no_way_back(nodes: Nodes, old: Path) -> None:
     before = len(nodes.log("n2"))
     nodes.builds["n2"] = old
     nodes.start("n2")
-    assert nodes.processes["n2"].wait(30) not in {0, None}
+    assert nodes.processes["n2"].wait(START_S_MAX) not in {0, None}
     log = nodes.log("n2")[before:]
     assert f"start a release on this node that supports level {FEATURE_LEVEL}" in log
     assert "Traceback" not in log

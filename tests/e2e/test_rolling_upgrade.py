@@ -8,7 +8,7 @@ import pytest
 from tests.support.builds import NEXT_LEVEL, NOOP, next_build
 from tests.support.clients import Clients
 from tests.support.local_cluster import ROOT
-from tests.support.nodes import Balancer, Nodes
+from tests.support.nodes import START_S_MAX, Balancer, Nodes
 from tests.support.real_cluster import POLL_S, acquire, call, until_equal
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.alone]
@@ -75,7 +75,7 @@ async def refused_by(nodes, name):
     """Start a node that has to end by itself; returns what it logged from then on."""
     before = len(nodes.log(name))
     nodes.start(name)
-    code = await asyncio.to_thread(nodes.processes[name].wait, 15)
+    code = await asyncio.to_thread(nodes.processes[name].wait, START_S_MAX)
     assert code not in {0, None}
     return nodes.log(name)[before:]
 
