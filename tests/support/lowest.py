@@ -17,7 +17,8 @@ from tools.install.packages import UV, uv_environment
 EXTRAS = {"client": ("async", "cli"), "server": ("server", "cli", "tracing", "embedded")}
 TEST_PACKAGES = ("hypothesis", "pytest", "pytest-asyncio", "pytest-timeout")
 SERVER_TESTS = (
-    "tests/integration/test_api_plain_requests.py",  # aiohttp, with pipelined requests
+    "tests/integration/test_api_pipelining.py",  # aiohttp
+    "tests/integration/test_api_plain_requests.py",
     "tests/integration/test_api_broken_requests.py",
     "tests/integration/test_identity_issuers.py",  # PyJWT, with a weak RSA key
     "tests/integration/test_api_metrics.py",  # prometheus-client
