@@ -51,7 +51,7 @@ PROGRAMS: Final = {
     "npm": Program("npm", "nodejs"),
     "nsenter": Program("util-linux", "util-linux"),
     "openssl": Program("openssl", "openssl"),
-    "promtool": Program("prometheus", "prometheus"),
+    "promtool": Program("prometheus", unpacks=True),  # conda-forge's has only the server
     "ps": Program("procps", "procps-ng"),
     "unshare": Program("util-linux", "util-linux"),
     "zsh": Program("zsh", "zsh"),

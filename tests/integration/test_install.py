@@ -1,6 +1,7 @@
 """What ``make`` installs besides PostgreSQL: packages as pip would, and programs for tests."""
 
 import os
+import subprocess
 
 import pytest
 
@@ -51,7 +52,7 @@ def asked(tmp_path, monkeypatch):
             raise InstallError("the download broke off")
         (target / "bin").mkdir(parents=True)
         for name, code in {"node": 0, "npm": 0, "python": 0, "zsh": 127}.items():
-            (target / "bin" / name).write_text(f"#!/bin/sh\nexit {code}\n")
+            (target / "bin" / name).write_text(f'#!/bin/sh\necho "$0"\nexit {code}\n')
             (target / "bin" / name).chmod(0o755)
 
     lacking = {name: table.PROGRAMS[name] for name in ("chromium", "fish", "node", "npm", "zsh")}
@@ -74,6 +75,14 @@ def test_a_program_that_cannot_be_had_does_not_cost_the_others(asked, capsys):
     assert "the download broke off" in told
     assert "no zsh that runs here" in told
     assert "apt-get install chromium" in told
+
+
+def test_a_program_runs_under_its_own_path_where_it_finds_its_files(asked):
+    programs.main()
+
+    told = subprocess.check_output([table.find("npm")], text=True)
+
+    assert told.endswith("/packages/nodejs/bin/npm\n")
 
 
 def test_what_has_failed_is_tried_again_on_another_day_only(asked):

@@ -1,6 +1,8 @@
 """What ``make`` installs into ``.venv``: Python packages, PostgreSQL and programs for tests."""
 
+import shlex
 import sys
+from pathlib import Path
 
 
 class InstallError(Exception):
@@ -11,3 +13,11 @@ def say(line: str) -> None:
     """Report progress."""
     sys.stdout.write(f"gorilla: {line}\n")
     sys.stdout.flush()
+
+
+def write_command(command: Path, program: Path, libraries: str = "") -> None:
+    """Write a script that runs a program. Through a link, some would not find their files."""
+    setting = f"LD_LIBRARY_PATH={shlex.quote(libraries)} " if libraries else ""
+    command.parent.mkdir(exist_ok=True)
+    command.write_text(f'#!/bin/sh\n{setting}exec {shlex.quote(str(program))} "$@"\n')
+    command.chmod(0o755)

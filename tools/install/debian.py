@@ -1,14 +1,13 @@
 """Unpacks a package of Debian or Ubuntu into a directory, which needs no root."""
 
 import re
-import shlex
 import shutil
 import subprocess
 import tempfile
 from pathlib import Path
 from typing import Final
 
-from tools.install import InstallError
+from tools.install import InstallError, write_command
 
 STEP_S_MAX: Final = 120.0
 
@@ -33,12 +32,8 @@ def unpack(package: str, program: str, target: Path) -> None:
         for archive in Path(scratch).glob("*.deb"):
             _run(["dpkg", "--extract", str(archive), str(target)], scratch)
     libraries = ":".join(sorted({str(path.parent) for path in target.rglob("lib*.so*")}))
-    setting = f"LD_LIBRARY_PATH={shlex.quote(libraries)} " if libraries else ""
     for real in target.glob(f"usr/*bin/{program}"):
-        script = target / "bin" / program
-        script.parent.mkdir(exist_ok=True)
-        script.write_text(f'#!/bin/sh\n{setting}exec {shlex.quote(str(real))} "$@"\n')
-        script.chmod(0o755)
+        write_command(target / "bin" / program, real, libraries)
 
 
 def _run(command: list[str], directory: str) -> str:

@@ -84,7 +84,7 @@ def uv_variables(listed: str) -> dict[str, str] | None:
     """Translate the output of ``pip config list``; None if uv lacks one of the settings."""
     found = re.findall(r"(?m)^(global|install|:env:)\.([\w-]+)=(.*)$", listed)
     found.sort(key=lambda one: ("global", "install", ":env:").index(one[0]))
-    variables = {}
+    variables: dict[str, str] = {}
     for _, name, text in found:
         value = ast.literal_eval(text)
         if name in _WITHOUT_EFFECT or not value:

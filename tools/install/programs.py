@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.storage.server_account import EmbeddedPostgresError
-from tools.install import InstallError, debian, say
+from tools.install import InstallError, debian, say, write_command
 from tools.install.conda import CondaForge
 from tools.install.postgresql import has_server, install_server
 from tools.programs import OWN, PROGRAMS, missing, search_path
@@ -59,7 +59,7 @@ def _once_a_day(package: str, install: Callable[[], None]) -> None:
 
 
 def _install(package: str, names: Sequence[str], conda: CondaForge) -> None:
-    """Install a package in a directory of its own, and link only the programs that are wanted."""
+    """Install a package in a directory of its own, and expose only the wanted programs."""
     target = OWN.with_name("packages") / package
     if PROGRAMS[names[0]].conda:
         say(f"installing {', '.join(names)} from conda-forge in {OWN}")
@@ -67,13 +67,12 @@ def _install(package: str, names: Sequence[str], conda: CondaForge) -> None:
     else:
         say(f"unpacking this system's package {package} for {OWN}")
         debian.unpack(package, names[0], target)
-    OWN.mkdir(exist_ok=True)
     absent = []
     for name in names:
         paths = (target / "bin" / one for one in (name, *PROGRAMS[name].aliases))
         (OWN / name).unlink(missing_ok=True)
         if path := next(filter(_runs, paths), None):
-            (OWN / name).symlink_to(path)
+            write_command(OWN / name, path)
         else:
             absent.append(name)
     if absent:
