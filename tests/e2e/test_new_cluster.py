@@ -12,7 +12,11 @@ from tests.support.machines import HOSTS, MEMBERS, Machines, gorillad, pasted
 pytestmark = pytest.mark.e2e
 
 ACQUIRE = ("lock", "acquire", "deploy/shop", "--timeout", "60", "--quiet")
-AUTHORITIES = ["new", "company's", "company's, which signs requests"]
+AUTHORITIES = [
+    "new",
+    pytest.param("company's", marks=pytest.mark.long),
+    "company's, which signs requests",
+]
 
 
 class Installed:

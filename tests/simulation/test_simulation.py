@@ -14,6 +14,7 @@ from collections.abc import Iterator
 import pytest
 
 from gorilla.domain.table import LockTable
+from tests.support.selection import sized
 from tests.support.sim.__main__ import main
 from tests.support.sim.mutants import MUTANTS, hunt
 from tests.support.sim.observed_table import ObservedTable
@@ -98,7 +99,9 @@ def test_a_cluster_keeps_its_promises(profile: str, seed: int):
 
 
 def test_a_seed_gives_the_same_run_whatever_the_hash_seed_is():
-    digests = {_trace_digest(hash_seed) for hash_seed in ("1", "2", "random")}
+    digests = {
+        _trace_digest(hash_seed) for hash_seed in sized(("1", "random"), ("1", "2", "random"))
+    }
 
     assert len(digests) == 1
 
@@ -131,31 +134,31 @@ def test_a_long_run_sums_up_what_happened(
     assert "2 runs in" in told
 
 
+PLANTED = ["any-token-works", "early-expiry", "overtaking-in-the-queue"]
+PLANTED_LONG = [
+    "expiry-by-slewed-clock",
+    "lease-counted-on-slewed-clock",
+    "stale-reads",
+    "old-roster-after-restart",
+    "learner-counted",
+    "sharer-beside-exclusive",
+    "claim-not-checked",
+    "waiters-lost-at-snapshot",
+    "keys-lost-at-snapshot",
+    "session-end-forgets-waits",
+    "several-in-part",
+    "hang-up-forgotten",
+    "turn-not-told",
+    "extended-past-its-lifetime",
+    "policy-not-asked-at-claim",
+    "state-not-taken-over",
+    "gap-not-told",
+    "missing-events-not-told",
+]
+
+
 @pytest.mark.parametrize(
-    "name",
-    [
-        "any-token-works",
-        "early-expiry",
-        "expiry-by-slewed-clock",
-        "lease-counted-on-slewed-clock",
-        "stale-reads",
-        "old-roster-after-restart",
-        "learner-counted",
-        "overtaking-in-the-queue",
-        "sharer-beside-exclusive",
-        "claim-not-checked",
-        "waiters-lost-at-snapshot",
-        "keys-lost-at-snapshot",
-        "session-end-forgets-waits",
-        "several-in-part",
-        "hang-up-forgotten",
-        "turn-not-told",
-        "extended-past-its-lifetime",
-        "policy-not-asked-at-claim",
-        "state-not-taken-over",
-        "gap-not-told",
-        "missing-events-not-told",
-    ],
+    "name", [*PLANTED, *(pytest.param(name, marks=pytest.mark.long) for name in PLANTED_LONG)]
 )
 def test_a_planted_bug_is_found_within_five_seeds(name: str):
     assert hunt(name, seeds=5).caught is not None

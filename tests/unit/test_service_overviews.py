@@ -102,8 +102,8 @@ def test_an_overview_says_what_a_look_at_every_lock_says():
                         waits, shared = waits + seen[0], shared + seen[1]
                         break
 
-    assert waits > 500
-    assert shared > 500
+    assert waits > 500 * RUNS / 40
+    assert shared > 500 * RUNS / 40
 
 
 NAMES = [f"{part}{end}" for part in ("a/", "a/b/", "b:", "b", "é/", "") for end in "abcdefgh"]
