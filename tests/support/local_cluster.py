@@ -1,5 +1,6 @@
 """A whole cluster under ``gorillad up``, as ``make run`` starts it, on free ports."""
 
+import functools
 import contextlib
 import os
 import re
@@ -19,20 +20,28 @@ NAMES = ("n1", "n2", "n3")
 START_S_MAX = 90
 STOP_S_MAX = 60
 
+BLOCK = 500
+BLOCKS = range(15_000, 32_500, BLOCK)
+"""Ports that the kernel gives to no outgoing connection: nobody takes them while a node is down."""
 
-WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-PORTS = range(15_000 + WORKER % 10 * 1_500, 15_000 + (WORKER % 10 + 1) * 1_500)
-"""Ports that the kernel gives to no outgoing connection, and no other worker to its tests: nobody
-takes them while a node is down, or not up yet."""
+given: deque[int] = deque(maxlen=BLOCK // 2)
 
-given: deque[int] = deque(maxlen=len(PORTS) // 2)
+
+@functools.cache
+def own_block() -> int:
+    """Return the number of a block of ports that no other process of any test run has."""
+    for number, first in enumerate(BLOCKS):
+        with contextlib.suppress(OSError):
+            socket.create_server(("127.0.0.1", first)).detach()  # until this process ends
+            return number
+    raise AssertionError("too many tests are running on this machine")
 
 
 def free_ports(count: int) -> list[int]:
     """Ports that nobody listens on, and that were given to nobody lately."""
     found: list[int] = []
     while len(found) < count:
-        port = secrets.choice(PORTS)
+        port = BLOCKS[own_block()] + 1 + secrets.randbelow(BLOCK - 1)
         if port in given:
             continue
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):

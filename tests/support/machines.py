@@ -12,12 +12,12 @@ from pathlib import Path
 
 from gorilla.config import read_env_file
 from tests.support.cli import Ran, clean
-from tests.support.local_cluster import ROOT, WORKER
+from tests.support.local_cluster import ROOT, own_block
 from tests.support.namespaces import placed
 from tests.support.nodes import START_S_MAX, Nodes
 
 INSTALLED, DATA = Path("/etc/gorilla"), Path("/var/lib/gorilla")
-HOSTS = {f"n{number}": f"127.0.{WORKER + 1}.{number}" for number in (1, 2, 3)}
+HOSTS = {f"n{number}": f"127.0.{own_block() + 1}.{number}" for number in (1, 2, 3)}
 """All have port 4000, so they are not those of `make run` or of another worker."""
 MEMBERS = [f"{name}={host}" for name, host in HOSTS.items()]
 
