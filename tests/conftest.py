@@ -6,7 +6,7 @@ import signal
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support import accepting, forking, needs, selection
+from tests.support import accepting, needs, selection
 from tools.programs import search_path
 
 accepting.mend()
@@ -37,8 +37,6 @@ def pytest_configure(config):
     is_long = config.getoption("--long")
     if is_long:
         os.environ[selection.LONG] = "1"
-    else:
-        forking.enable()
     settings.register_profile(
         "any machine",
         # How long an example takes tells how busy the machine is.

@@ -48,7 +48,7 @@ def of_wheel() -> dict[int, Path]:
 def _places() -> Iterator[Path]:
     """Yield likely directories. Few installations are on the PATH, but conda environments are."""
     yield from (Path(place) for place in os.get_exec_path() if place.startswith("/"))
-    yield Path(sys.prefix, "postgresql", "bin")  # deploy/conda_postgresql.py
+    yield Path(sys.prefix, "postgresql", "bin")  # tools/install/postgresql.py
     if told := _output_of("pg_config", "--bindir"):
         yield Path(told)
     yield from Path("/usr/lib/postgresql").glob("*/bin")  # Debian, Ubuntu

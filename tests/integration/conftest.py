@@ -1,6 +1,7 @@
 """Fixtures of the integration tests."""
 
 from tests.support.cli_shell import served, shell
+from tests.support.forking import fork_server
 from tests.support.postgres import (
     archive,
     database,
@@ -13,6 +14,7 @@ __all__ = [
     "archive",
     "database",
     "empty_database",
+    "fork_server",
     "make_database",
     "postgres_server",
     "served",

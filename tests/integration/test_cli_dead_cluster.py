@@ -13,12 +13,15 @@ import pytest
 from gorilla.cli.failures import Exit
 from tests.support.cli import DEAD, Ran, gorilla, process
 from tests.support.cli_commands import VERBS, arguments_for
+from tests.support.selection import sized
 
 DEADLINE_S = 1.0
 SLACK_S = 10.0
 """For whatever else happens: a busy machine, a second question."""
 
 AT_A_TIME = 6
+EVERY = sized(3, 1)
+"""Every n-th command meets a kind of server, and other commands the next kind."""
 
 LOCAL = {"completion", "context"}
 """Nouns that ask no node."""
@@ -119,8 +122,9 @@ def test_a_command_says_that_no_node_can_be_reached(command, context, tmp_path):
 
 @pytest.mark.parametrize("other", OTHERS)
 def test_a_command_says_that_what_answers_is_no_gorilla(other, tmp_path):
+    asking = ASKING[list(OTHERS).index(other) % EVERY :: EVERY]
     # Mostly they wait for an answer, so several do at a time, each in a process of its own.
     with listening(OTHERS[other]) as url, ThreadPoolExecutor(AT_A_TIME) as pool:
-        checks = [pool.submit(check, *one.values, url, tmp_path, process) for one in ASKING]
+        checks = [pool.submit(check, *one.values, url, tmp_path, process) for one in asking]
     for one in checks:
         one.result()

@@ -17,6 +17,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from gorilla.cli.app import root
+from tests.support import forking
 from tests.support.local_cluster import ROOT
 
 PROGRAM = (sys.executable, "-m", "gorilla.cli")
@@ -71,16 +72,8 @@ def process(
 ) -> Ran:
     """Run a command as a process of its own; ``python`` may start it in another way."""
     began_s = time.monotonic()
-    done = subprocess.run(
-        [sys.executable, *python, *arguments],
-        input=text,
-        stdin=subprocess.DEVNULL if text is None else None,
-        capture_output=True,
-        text=True,
-        env=clean(environment, home),
-        timeout=RUN_S_MAX,
-        check=False,
-    )
+    command = [sys.executable, *python, *arguments]
+    done = forking.run(command, Path.cwd(), clean(environment, home), RUN_S_MAX, text or "")
     return Ran(done.returncode, done.stdout, done.stderr, time.monotonic() - began_s)
 
 

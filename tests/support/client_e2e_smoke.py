@@ -91,7 +91,9 @@ async def asynchronous(*urls: str) -> None:
             waits.cancel()
             await asyncio.gather(waits, return_exceptions=True)
             assert waits.cancelled()
-        async with client.session(ttl=5) as session, session.locks(["smoke", "smoke-2"]) as both:
+        # Who was cancelled may have the lock for a moment, to let it go.
+        several = ["smoke", "smoke-2"]
+        async with client.session(ttl=5) as session, session.locks(several, wait=9) as both:
             assert len(both.fencing_tokens) == 2
         try:
             async with client.lock("smoke", timeout=LEASE_S, cancel_on_lost=True):

@@ -1,4 +1,4 @@
-"""Starts ``gorillad`` by a fork of a process that has loaded it, which saves a second each time.
+"""Starts our programs by a fork of a process that has loaded them, which saves up to a second.
 
 What starts is still a process of its own, with its own environment, files and signals. A command
 that needs a fresh interpreter gets one, and so does every command in ``make ci-long``.
@@ -7,6 +7,7 @@ that needs a fresh interpreter gets one, and so does every command in ``make ci-
 import multiprocessing
 import multiprocessing.connection
 import os
+import runpy
 import signal
 import subprocess
 import sys
@@ -14,32 +15,51 @@ import tempfile
 import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
+
+import pytest
 
 GORILLAD = [sys.executable, "-m", "gorilla.daemon"]
+GORILLA = [sys.executable, "-m", "gorilla.cli"]
 ROOT = Path(__file__).parents[2]
+READ_LATER = ("GORILLA_", "XDG_CONFIG_HOME", "NO_COLOR", "COLUMNS", "PYTEST_")
+"""Variables that a fork may change. The interpreter and libraries read others as they load."""
 
 _context = multiprocessing.get_context("forkserver")
 _status = threading.Lock()
 """An exit code can be read only once, and ``start`` reads those of all processes."""
-_is_enabled = False
+_environment: dict[str, str] = {}
+"""That of the process which forks; empty while nothing is to be forked."""
 
 
-def enable() -> None:
-    """Fork from now on. Benchmarks don't: they measure starts and memory."""
-    global _is_enabled  # noqa: PLW0603 - once for a run of the tests
-    _context.set_forkserver_preload(["tests.support.preloaded"])
-    _is_enabled = True
+@pytest.fixture(scope="session", autouse=True)
+def fork_server(request: pytest.FixtureRequest) -> None:
+    """Fork in the folders whose conftest imports this. Benchmarks don't: they measure starts."""
+    if not request.config.getoption("--long"):
+        _environment.update(os.environ)
+        _context.set_forkserver_preload(["tests.support.preloaded"])
+        loaded = _context.Process(target=int)  # so that no test waits for that
+        loaded.start()
+        loaded.join()
+
+
+class Files(NamedTuple):
+    """Where a process appends its output, and what it reads."""
+
+    out: Path
+    err: Path
+    given: Path = Path(os.devnull)
 
 
 class Forked:
     """As much of ``subprocess.Popen`` as tests use of a node."""
 
     def __init__(
-        self, command: Sequence[str], cwd: Path, env: Mapping[str, str], out: Path, err: Path
+        self, command: Sequence[str], cwd: Path, env: Mapping[str, str], files: Files
     ) -> None:
         self.args = command
-        arguments = (command[len(GORILLAD) :], cwd, dict(env), out, err)
-        self._process = _context.Process(target=_gorillad, args=arguments, daemon=True)
+        arguments = ([*map(str, command[2:])], cwd, dict(env), files)
+        self._process = _context.Process(target=_main, args=arguments, daemon=True)
         with _status:
             self._process.start()
         self.pid = self._process.pid
@@ -69,49 +89,49 @@ class Forked:
 
 
 def start(
-    command: Sequence[str], cwd: Path, env: Mapping[str, str], out: Path, err: Path
+    command: Sequence[str], cwd: Path, env: Mapping[str, str], files: Files
 ) -> Forked | subprocess.Popen[bytes]:
-    """Start a command that appends its output to files."""
-    with out.open("ab") as stdout, err.open("ab") as stderr:
+    """Start a command."""
+    with files.given.open("rb") as given, files.out.open("ab") as out, files.err.open("ab") as err:
         if _can_fork(command, cwd, env):
-            return Forked(command, cwd, env, out, err)
-        return subprocess.Popen(
-            command, cwd=cwd, env=env, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr
-        )
+            return Forked(command, cwd, env, files)
+        return subprocess.Popen(command, cwd=cwd, env=env, stdin=given, stdout=out, stderr=err)
 
 
 def run(
-    command: Sequence[str], cwd: Path, env: Mapping[str, str], timeout_s: float
+    command: Sequence[str], cwd: Path, env: Mapping[str, str], timeout_s: float, text: str = ""
 ) -> subprocess.CompletedProcess[str]:
-    """Run a command to its end."""
+    """Run a command to its end, with ``text`` as its input."""
     with tempfile.TemporaryDirectory() as directory:
-        out, err = Path(directory, "out"), Path(directory, "err")
-        process = start(command, cwd, env, out, err)
+        files = Files(*(Path(directory, name) for name in Files._fields))
+        files.given.write_text(text)
+        process = start(command, cwd, env, files)
         try:
             code = process.wait(timeout_s)
         finally:
             process.kill()
             process.wait()
-        return subprocess.CompletedProcess(command, code, out.read_text(), err.read_text())
+        out, err = files.out.read_text(), files.err.read_text()
+        return subprocess.CompletedProcess(command, code, out, err)
 
 
 def _can_fork(command: Sequence[str], cwd: Path, env: Mapping[str, str]) -> bool:
-    # The interpreter and libraries read their variables as they are loaded.
-    changed = {name for name, _ in env.items() ^ os.environ.items()} - {"PYTEST_CURRENT_TEST"}
+    changed = (env.items() ^ _environment.items()) - {("PYTHONPATH", str(ROOT))}
     return (
-        _is_enabled
-        and list(command[: len(GORILLAD)]) == GORILLAD
+        bool(_environment)
+        and list(command[:3]) in (GORILLAD, GORILLA)
         and (cwd == ROOT or not (cwd / "gorilla").exists())
-        and all(name.startswith("GORILLA_") for name in changed)
+        and all(name.startswith(READ_LATER) for name, _ in changed)
     )
 
 
-def _gorillad(arguments: list[str], cwd: Path, env: dict[str, str], out: Path, err: Path) -> None:
-    for number, path in ((1, out), (2, err)):
-        with path.open("ab") as file:
+def _main(words: list[str], cwd: Path, env: dict[str, str], files: Files) -> None:
+    for number, path, mode in ((0, files.given, "rb"), (1, files.out, "ab"), (2, files.err, "ab")):
+        with path.open(mode) as file:
             os.dup2(file.fileno(), number)
+    sys.stdin = open(0, closefd=False)  # noqa: SIM115 - multiprocessing has closed it
     os.chdir(cwd)
     os.environ.clear()
     os.environ.update(env)
-    sys.argv = ["gorillad", *map(str, arguments)]
-    sys.exit(sys.modules["gorilla.daemon.__main__"].main())
+    sys.argv = words
+    runpy.run_module(words[0], run_name="__main__", alter_sys=True)

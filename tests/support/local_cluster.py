@@ -1,7 +1,7 @@
 """A whole cluster under ``gorillad up``, as ``make run`` starts it, on free ports."""
 
-import functools
 import contextlib
+import functools
 import os
 import re
 import secrets
@@ -14,6 +14,8 @@ import time
 from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
+
+from tests.support import forking
 
 ROOT = Path(__file__).parents[2]
 NAMES = ("n1", "n2", "n3")
@@ -86,15 +88,8 @@ class LocalCluster:
 
     def gorillad(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run another command with the same configuration."""
-        return subprocess.run(
-            [sys.executable, "-m", "gorilla.daemon", *arguments],
-            cwd=self._cwd,
-            env=self.environment,
-            capture_output=True,
-            text=True,
-            timeout=START_S_MAX,
-            check=False,
-        )
+        command = [*forking.GORILLAD, *arguments]
+        return forking.run(command, self._cwd, self.environment, START_S_MAX)
 
     def start(self) -> None:
         """Start, and wait until a leader is told of."""

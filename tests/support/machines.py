@@ -6,11 +6,11 @@ The machines share one kernel. A node finds its files in /etc/gorilla and its da
 
 import re
 import ssl
-import subprocess
 import sys
 from pathlib import Path
 
 from gorilla.config import read_env_file
+from tests.support import forking
 from tests.support.cli import Ran, clean
 from tests.support.local_cluster import ROOT, own_block
 from tests.support.namespaces import placed
@@ -73,13 +73,5 @@ class Machines(Nodes):
 
 
 def _ran(command: list[str], directory: Path) -> Ran:
-    done = subprocess.run(
-        command,
-        cwd=directory,
-        env=clean({}),
-        capture_output=True,
-        text=True,
-        timeout=START_S_MAX,
-        check=False,
-    )
+    done = forking.run(command, directory, clean({}), START_S_MAX)
     return Ran(done.returncode, done.stdout, done.stderr)

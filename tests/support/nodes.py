@@ -63,7 +63,10 @@ class Nodes:
             log = self.directory / f"{name}.log"
             environment = self.environment | self.own.get(name, {})
             self.processes[name] = forking.start(
-                self.command(name), self.builds.get(name, ROOT), environment, log, log
+                self.command(name),
+                self.builds.get(name, ROOT),
+                environment,
+                forking.Files(log, log),
             )
 
     def command(self, name: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""What the process has loaded from which ``forking`` makes nodes."""
+"""What the process has loaded from which ``forking`` makes ``gorillad`` and ``gorilla``."""
 
 import gc
 import importlib
@@ -9,7 +9,8 @@ from itertools import count
 from gorilla.service.access import audit_records
 
 for _name in (
-    "gorilla.daemon.__main__",
+    "gorilla.cli.app",
+    "gorilla.client._sync.client",
     "gorilla.daemon.command_line",
     "gorilla.daemon.commands",
     "gorilla.daemon.node",
