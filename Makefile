@@ -16,11 +16,12 @@ SETTINGS := --config $(CONFIG) $(if $(wildcard .env),--env-file .env)
 PYTEST := $(BIN)/pytest -q
 # pytest finds the programs of `make programs` by itself.
 WITH_PROGRAMS := PATH="$$($(BIN)/python -m tools.programs --path)"
-# Mostly they wait, for leases to end and for what a page shows.
-PATIENT_TESTS := $(sort $(wildcard tests/e2e/test_client_*.py tests/e2e/test_cli_*.py) \
-	$(wildcard tests/e2e/test_javascript.py tests/e2e/test_docs_[ghp]*.py))
-# These share no database.
-CLIENT_TESTS := $(sort $(wildcard tests/integration/test_client*.py tests/integration/test_cli_*.py))
+# The fast tests need the processors. The others mostly wait, so more of them run at once; those of
+# one file share their cluster.
+PROCESSORS := $(shell getconf _NPROCESSORS_ONLN)
+WORKERS ?= $(if $(filter 1 2,$(PROCESSORS)),5,8)
+FAST_TESTS := -n auto --dist worksteal tests/test_tidy.py tests/unit tests/simulation
+SIDE_BY_SIDE := -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 HASH := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
 	--no-emit-index-url --no-annotate --custom-compile-command "make lock"
 LOCK := $(HASH) pyproject.toml deploy/lock/build.in
@@ -53,19 +54,24 @@ $(STAMP): $(INSTALLED_FROM)
 
 .PHONY: ci
 ci: programs ## Everything that CI runs: lint and the tests, with the programs that they need
-	@$(MAKE) lint
-	$(PYTEST) tests
+	@$(MAKE) check
+	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
 
 .PHONY: ci-long
 ci-long: programs ## The same with the tests marked `long`, then the long hunts; takes hours
 	@$(MAKE) lint
-	$(PYTEST) --long tests
+	$(PYTEST) --long $(FAST_TESTS)
+	$(PYTEST) --long -n 2 --dist loadfile tests/e2e tests/integration
 	@$(MAKE) -j1 --keep-going test-lowest sim-long sim-mutants fuzz test-chaos test-kill-all \
 		test-run-safety test-client-hunt test-client-interrupts test-client-soak
 
 .PHONY: check
-check: lint ## Lint and the fast tests, which need no other program
-	$(PYTEST) -n auto tests/test_tidy.py tests/unit tests/simulation
+check: deps ## Lint and the fast tests, which need no other program
+	@$(MAKE) -j2 lint test-fast
+
+.PHONY: test-fast
+test-fast: deps ## The tests of test-unit and test-simulation, on all processors
+	$(PYTEST) $(FAST_TESTS)
 
 .PHONY: lint
 lint: deps ## Format, lint, types and the import rules
@@ -88,13 +94,11 @@ test-simulation: deps ## Whole clusters over simulated network, disk and clock
 
 .PHONY: test-integration
 test-integration: programs ## Real sockets, files and PostgreSQL
-	$(PYTEST) tests/integration $(patsubst %,--ignore='%',$(CLIENT_TESTS))
-	$(PYTEST) -n 2 $(CLIENT_TESTS)
+	$(PYTEST) $(SIDE_BY_SIDE) tests/integration
 
 .PHONY: test-e2e
 test-e2e: programs ## Real nodes behind a real load balancer
-	$(PYTEST) tests/e2e $(patsubst %,--ignore='%',$(PATIENT_TESTS))
-	$(PYTEST) -n 2 --dist loadfile $(PATIENT_TESTS)
+	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e
 
 .PHONY: test-kill-all
 test-kill-all: deps ## Kill all nodes while they are written to, many times: make test-kill-all ROUNDS=50

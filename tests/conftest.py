@@ -28,15 +28,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    for marker in (
-        "long: runs only in `make ci-long`",
-        "in_turn(parameter): `make ci` runs each case with one value of this parameter",
-        "needs(program): is skipped where this program of tools/programs.py is missing",
-    ):
-        config.addinivalue_line("markers", marker)
     is_long = config.getoption("--long")
-    if is_long:
-        os.environ[selection.LONG] = "1"
+    os.environ[selection.SHORT] = "" if is_long else "1"
     settings.register_profile(
         "any machine",
         # How long an example takes tells how busy the machine is.

@@ -1,5 +1,6 @@
 """``gorillad``: the program of a node, and of a whole cluster on one machine."""
 
+import gc
 import sys
 
 from gorilla.module_path import own_modules_first
@@ -8,11 +9,18 @@ TYPE_CHECKING = False  # until own modules come first, `typing` may be another p
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+NEW_OBJECTS = 10_000
+"""New objects after which the garbage collector runs.
+
+With Python's 700, it took 7 % of the time of a busy node, which leaves hardly any garbage, and
+more of the time to load. Examining this many takes a millisecond."""
+
 
 def main(argv: "Sequence[str] | None" = None) -> int:
     """Run one command and return the exit code."""
     if argv is None:
         own_modules_first()
+        gc.set_threshold(NEW_OBJECTS)
     from gorilla.daemon import core_dumps  # noqa: PLC0415 - among one's own modules
     from gorilla.daemon.command_line import main as run  # noqa: PLC0415
 

@@ -1,7 +1,6 @@
 """One node: builds its parts from the bottom up, runs them, and stops them in reverse."""
 
 import asyncio
-import gc
 import importlib.metadata
 import logging
 import random
@@ -63,12 +62,6 @@ LEAVE_BALANCER_S: Final = 0.6
 """Time for which a stopping node still serves while ``/_ready`` says no: two checks of a balancer
 (seconds)."""
 
-NEW_OBJECTS: Final = 10_000
-"""New objects after which the garbage collector runs.
-
-With Python's 700, it took 7 % of the time of a busy node, which leaves hardly any garbage.
-Examining this many takes a millisecond."""
-
 LEAVE_S_MAX: Final = 1.0
 """Time for which a stopping leader tries to transfer leadership (seconds)."""
 
@@ -107,7 +100,6 @@ def run_node(config: ClusterConfig, node_name: str, notes: Sequence[str] = ()) -
     node_log = set_up_logging(config.log.level, config.log.format, node_name)
     for note in notes:
         log.warning("%s", note)
-    gc.set_threshold(NEW_OBJECTS)
     try:
         check_library()
         return uvloop.run(NodeProcess(config, config.member(node_name), node_log).run())

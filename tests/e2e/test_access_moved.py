@@ -10,10 +10,9 @@ import pytest
 from gorilla.client import Client, GorillaError, Unauthenticated
 from gorilla.domain.versions import ACCESS_LEVEL
 from tests.support.nodes import Nodes
-from tests.support.selection import sized
+from tests.support.selection import pause_s
 
 WORKERS = 4
-PAUSE_S = sized(0.05, 0.0)
 
 
 class Worker(threading.Thread):
@@ -43,7 +42,7 @@ class Worker(threading.Thread):
                         self.failed.append(repr(error))
                     self.done += 1
                     self.longest_s = max(self.longest_s, time.monotonic() - began_s)
-                    time.sleep(PAUSE_S)
+                    time.sleep(2 * pause_s())
 
     def work(self, client: Client) -> None:
         """Ask again for the lock that it has, as after a lost answer, and take turns at another."""

@@ -73,6 +73,7 @@ def keys_kept(url):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.in_turn("number")
 def test_a_load_that_is_ended_early_tells_what_it_has_and_lets_go(url, number):
     bench = started(
         "bench", "--connections", "4", "--seconds", "60", "--workload", "extend", "-o", "json",

@@ -58,6 +58,7 @@ def tell_all(run):
 
 @pytest.mark.parametrize("cancel", [tell_one, tell_all])
 @pytest.mark.parametrize("script", ["{apply}; echo no", "trap 'exit 0' TERM; {apply} & wait"])
+@pytest.mark.in_turn("cancel")
 def test_a_deployment_begins_when_the_last_process_of_a_cancelled_one_has_ended(
     script, cancel, gorilla
 ):
@@ -171,6 +172,7 @@ def test_nobody_leads_on_for_a_terminal_that_was_closed(gorilla):
 
 
 @pytest.mark.parametrize("program", ["gorilla.cli", "tests.support.early_run"])
+@pytest.mark.long
 def test_who_lets_the_lock_go_with_a_killed_command_is_found_out(program, tmp_path):
     with running_safety(tmp_path, random.Random(1), 3.0, program) as safety:
         measured = safety.round("command killed")

@@ -40,6 +40,7 @@ def test_a_command_is_over_before_a_rival_has_its_lock_whatever_fails(tmp_path):
     assert too_late(measured) == [], f"a command outlived its lock; seed {SEED}"
 
 
+@pytest.mark.long
 def test_a_command_that_is_ended_a_moment_too_late_is_found_out(tmp_path):
     program = "tests.support.late_run"
     with running_safety(tmp_path, random.Random(SEED), LEASE_S, program) as safety:

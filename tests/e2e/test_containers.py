@@ -13,13 +13,14 @@ import pytest
 
 from tests.support.local_cluster import ROOT
 from tests.support.namespaces import need_network
+from tests.support.selection import long
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("bwrap")]
 
 RUN_S_MAX = 240.0
 
 
-@pytest.fixture(scope="module", params=["compose", "kubernetes"])
+@pytest.fixture(scope="module", params=[long("compose"), "kubernetes"])
 def seen(request: pytest.FixtureRequest) -> dict[str, Any]:
     """What was seen of three nodes of which the leader was replaced under load."""
     need_network()

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.local_cluster import running_cluster
-from tests.support.postgres import reachable_directory
+from tests.support.real_cluster import running_nodes
 
 pytestmark = pytest.mark.needs("curl")
 
@@ -19,16 +18,16 @@ DEADLINE_S = 60
 
 
 @pytest.mark.e2e
-def test_every_command_of_the_quick_start_does_what_the_page_says(tmp_path):
+def test_every_command_of_the_quick_start_does_what_the_page_says(tmp_path, database):
     page = (ROOT / "docs" / "quickstart.md").read_text()
     blocks = [(match["sh"], match["text"] or "") for match in BLOCKS.finditer(page)]
     script = "set -eu\n" + "".join(f"{sh}echo; echo '{MARK}'\n" for sh, _ in blocks)
 
-    with reachable_directory() as directory, running_cluster(directory) as cluster:
+    with running_nodes(tmp_path, GORILLA_DATABASE_URL=database) as nodes:
         ran = subprocess.run(
             ["/bin/sh"],
             input=script,
-            env={"PATH": os.environ["PATH"], "GORILLA": f"http://{cluster.http[0]}"},
+            env={"PATH": os.environ["PATH"], "GORILLA": nodes.url("n1")},
             cwd=tmp_path,
             capture_output=True,
             text=True,

@@ -11,6 +11,7 @@ import pytest
 from tests.support.chaos.native import Refuses, Shim, compiled
 from tests.support.nodes import STOP_S_MAX, Nodes
 from tests.support.real_cluster import acquire, call, until
+from tests.support.selection import long
 
 pytestmark = pytest.mark.e2e
 
@@ -42,8 +43,14 @@ def cluster(tmp_path, library):
     ("what", "role", "error", "doing", "remedy"),
     [
         (Refuses.SYNCS, "leader", EIO, "syncing all up to byte", "If the disk is lost, replace it"),
-        (Refuses.SYNCS, "follower", EIO, "syncing all up to byte", "repair it, and start the node"),
-        (Refuses.WRITES_BROKEN, "leader", EIO, "bytes at byte", "the machine's log"),
+        long(
+            Refuses.SYNCS,
+            "follower",
+            EIO,
+            "syncing all up to byte",
+            "repair it, and start the node",
+        ),
+        long(Refuses.WRITES_BROKEN, "leader", EIO, "bytes at byte", "the machine's log"),
         (Refuses.WRITES, "follower", EROFS, "bytes at byte", "mount the file system for writing"),
     ],
 )

@@ -19,6 +19,7 @@ from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.nodes import Nodes
 from tests.support.postgres import FAST, execute, reachable_directory
 from tests.support.real_cluster import CALL_S_MAX, acquire, call, running_nodes, until
+from tests.support.selection import pause_s
 
 pytestmark = pytest.mark.e2e
 
@@ -57,7 +58,7 @@ class Workers:
 
     def _work(self, number: int) -> None:
         rng = random.Random(f"{SEED}-{number}")
-        while not self._over.is_set():
+        while not self._over.wait(pause_s()):
             url = self._nodes.url(rng.choice(self._nodes.names))
             try:
                 self._use_a_lock(url, f"lock-{rng.randrange(8)}", f"worker-{number}", rng)

@@ -64,6 +64,7 @@ def is_ready(address):
     return False
 
 
+@pytest.mark.long  # test_docs_readme.py kills a node, too
 def test_a_killed_node_is_not_missed_and_the_printed_command_starts_it_again(cluster):
     cluster.start()
     endpoints = cluster.wait_for("export GORILLA_ENDPOINTS=").rpartition("=")[2]

@@ -8,14 +8,15 @@ import pytest
 from tests.support.cli import Ran, process
 from tests.support.company import Company
 from tests.support.machines import HOSTS, MEMBERS, Machines, gorillad, pasted
+from tests.support.selection import long
 
 pytestmark = pytest.mark.e2e
 
 ACQUIRE = ("lock", "acquire", "deploy/shop", "--timeout", "60", "--quiet")
 AUTHORITIES = [
     "new",
-    pytest.param("company's", marks=pytest.mark.long),
-    "company's, which signs requests",
+    long("company's"),
+    long("company's, which signs requests"),
 ]
 
 

@@ -1,6 +1,7 @@
 """The page for people who see little or use no mouse: axe-core looks at every view."""
 
 import asyncio
+import itertools
 from pathlib import Path
 
 import pytest
@@ -8,8 +9,18 @@ import pytest
 from gorilla.client import Client
 from tests.support.axe import install_axe, violations
 from tests.support.browser import Page
-from tests.support.page_cases import SIZES, ask, fits, look, on_a_thread, queueing, running_page
+from tests.support.page_cases import (
+    SCHEMES,
+    SIZES,
+    ask,
+    fits,
+    look,
+    on_a_thread,
+    queueing,
+    running_page,
+)
 from tests.support.person import Person
+from tests.support.selection import sized
 
 pytestmark = pytest.mark.e2e
 
@@ -34,12 +45,12 @@ async def check(page: Page, source: str, directory: Path, name: str) -> list[str
     found = []
     for width in WIDTHS:
         await fits(page, width, 900)
-    for width, height in SIZES:
+    looks = sized(zip(SIZES, SCHEMES, strict=True), itertools.product(SIZES, SCHEMES))
+    for (width, height), scheme in looks:
         await page.resize(width, height)
-        for scheme in ("light", "dark"):
-            await page.prefer(scheme)
-            told = await violations(page, source)
-            found += [f"{name}, {scheme}, {width} px: {one}" for one in told]
+        await page.prefer(scheme)
+        told = await violations(page, source)
+        found += [f"{name}, {scheme}, {width} px: {one}" for one in told]
     await look(page, directory, f"axe-{name}")
     return found
 

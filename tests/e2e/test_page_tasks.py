@@ -85,6 +85,7 @@ async def see_what_is_wrong(page: Page, nodes: Nodes) -> None:
 
 
 @pytest.mark.parametrize("size", SIZES)
+@pytest.mark.in_turn("size")
 async def test_each_task_takes_a_few_clicks(tmp_path, database, size):
     async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
         url = nodes.url("n1")

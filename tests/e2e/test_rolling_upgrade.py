@@ -11,7 +11,7 @@ from tests.support.local_cluster import ROOT
 from tests.support.nodes import START_S_MAX, Balancer, Nodes
 from tests.support.real_cluster import POLL_S, acquire, call, until_equal
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.alone]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 OLD_LEVEL = NEXT_LEVEL - 1
 GAP_S_MAX = 3.0

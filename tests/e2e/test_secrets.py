@@ -257,7 +257,8 @@ def leaves_a_core_dump(process: subprocess.Popen) -> bool:
 
 
 def test_a_node_leaves_no_core_dump(core_dumps, tmp_path):
-    with running_nodes(tmp_path, count=1) as nodes:
+    # With this variable it is not forked, so it is our child and has our limits.
+    with running_nodes(tmp_path, count=1, PYTHONUNBUFFERED="yes") as nodes:
         assert not leaves_a_core_dump(nodes.processes["n1"])
 
 

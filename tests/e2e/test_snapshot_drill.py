@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import forking
 from tests.support.cli import process
 from tests.support.nodes import Nodes
 from tests.support.postgres import execute, with_parts
@@ -27,7 +28,8 @@ TABLES = {"snapshots": "*", "restores": "*", "history_cursors": "number, at", "h
 
 @pytest.fixture
 def nodes(tmp_path, database):
-    made = Nodes(tmp_path, 3, GORILLA_DATABASE_URL=database)
+    # They store no snapshot by themselves, however long a test takes.
+    made = Nodes(tmp_path, 3, GORILLA_DATABASE_URL=database, GORILLA_SNAPSHOTS_INTERVAL_S="3600")
     try:
         made.start()
         asyncio.run(made.until_ready())
@@ -63,15 +65,7 @@ def environment(**settings):
 
 def drill(scratch, *arguments, **settings):
     """Run a drill where no configuration file is."""
-    return subprocess.run(
-        command(scratch, *arguments),
-        cwd=scratch.parent,
-        env=environment(**settings),
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
+    return forking.run(command(scratch, *arguments), scratch.parent, environment(**settings), 120)
 
 
 def rows(database):
@@ -221,6 +215,7 @@ def test_each_fault_of_a_backup_has_its_own_exit_code(stored, scratch):
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.in_turn("number")
 def test_when_it_is_ended_its_nodes_and_its_data_go_too(stored, scratch, number):
     with started(scratch, stored) as running:
         running.send_signal(number)

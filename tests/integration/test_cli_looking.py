@@ -73,6 +73,7 @@ def test_the_same_lock_is_whole_in_json_and_yaml_and_a_line_in_a_pipe(shell):
     ],
     ids=" ".join,
 )
+@pytest.mark.in_turn("columns")
 def test_no_line_is_wider_than_the_terminal(served, shell, columns, command):
     shell.token(LONG, "--owner", LONG_OWNER, "--reason", "because it is needed " * 8)
     served.run(lambda: held_of_old(served))

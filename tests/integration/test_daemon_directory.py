@@ -3,8 +3,6 @@
 The directory is one that a node has worked in, with several segments and a snapshot.
 """
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -12,6 +10,7 @@ import pytest
 from gorilla.consensus.identity import IDENTITY_FILE, Identity, save
 from gorilla.consensus.settings import EngineSettings
 from gorilla.service.ports import Member
+from tests.support import forking
 from tests.support.engines import Cluster
 from tests.support.journals import files_of, flipped, frame_starts
 from tests.support.local_cluster import ROOT
@@ -110,15 +109,7 @@ DAMAGE = {
 def run(directory, *command, prefix=()):
     """Run a command of ``gorillad`` as node n1 of ``directory``."""
     nodes = Nodes(directory.parent.parent, 1)
-    return subprocess.run(
-        [*prefix, sys.executable, "-m", "gorilla.daemon", *command],
-        cwd=ROOT,
-        env=nodes.environment,
-        capture_output=True,
-        text=True,
-        timeout=START_S_MAX,
-        check=False,
-    )
+    return forking.run([*prefix, *forking.GORILLAD, *command], ROOT, nodes.environment, START_S_MAX)
 
 
 def a_directory(tmp_path: Path, files: dict[str, bytes]) -> Path:

@@ -28,13 +28,14 @@ from gorilla.client import Client, StaleFencingToken
 from tests.support.api import running_api
 from tests.support.object_store import running_object_store
 from tests.support.pages import Block, blocks_of
+from tests.support.selection import sized
 
 pytestmark = pytest.mark.integration
 
 PAGE = "guides/fencing"
 TABLES, UPDATE, UPSERT, FENCES, FENCE = [block.code for block in blocks_of(PAGE, "sql")]
 PYTHON = blocks_of(PAGE, "python")
-ROUNDS = 150
+ROUNDS = sized(30, 150)
 WITHIN_S = 20.0
 OLD, NEW = 17, 18
 

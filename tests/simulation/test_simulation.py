@@ -14,7 +14,7 @@ from collections.abc import Iterator
 import pytest
 
 from gorilla.domain.table import LockTable
-from tests.support.selection import sized
+from tests.support.selection import long, sized
 from tests.support.sim.__main__ import main
 from tests.support.sim.mutants import MUTANTS, hunt
 from tests.support.sim.observed_table import ObservedTable
@@ -87,7 +87,7 @@ def test_every_profile_is_run_with_three_nodes_or_five():
 
 @pytest.mark.parametrize(
     ("profile", "seed"),
-    [pytest.param(*run, marks=() if is_short(*run) else pytest.mark.long) for run in RUNS],
+    [run if is_short(*run) else long(*run) for run in RUNS],
 )
 def test_a_cluster_keeps_its_promises(profile: str, seed: int):
     outcome = World(PROFILES[profile], seed).run()
@@ -157,9 +157,7 @@ PLANTED_LONG = [
 ]
 
 
-@pytest.mark.parametrize(
-    "name", [*PLANTED, *(pytest.param(name, marks=pytest.mark.long) for name in PLANTED_LONG)]
-)
+@pytest.mark.parametrize("name", [*PLANTED, *(long(name) for name in PLANTED_LONG)])
 def test_a_planted_bug_is_found_within_five_seeds(name: str):
     assert hunt(name, seeds=5).caught is not None
 

@@ -4,7 +4,9 @@ A recording is continued for hours in promtool's own notation: what counts on go
 everything else repeats itself.
 """
 
+import functools
 import json
+import os
 import re
 import subprocess
 import time
@@ -50,6 +52,7 @@ def used_metrics(expressions: Iterable[str]) -> set[str]:
     return set(re.findall(r"\b(?:gorilla_\w+|process_\w+|up)\b(?!\s*\()", " ".join(expressions)))
 
 
+@functools.cache
 def rules() -> list[dict]:
     """Return all alerts."""
     groups = yaml.safe_load(RULES.read_text(encoding="utf-8"))["groups"]
@@ -182,7 +185,7 @@ def evaluate(
     }
     path = directory / "promtool.yaml"
     whole = {"rule_files": [str(file) for file in rule_files], "tests": [test]}
-    path.write_text(yaml.safe_dump(whole), encoding="utf-8")
+    path.write_text(json.dumps(whole), encoding="utf-8")
     said = promtool("test", "rules", str(path))
     assert said.returncode == 0, said.stdout + said.stderr
 
@@ -191,6 +194,7 @@ def promtool(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Run the program of Prometheus that checks its files."""
     return subprocess.run(
         [needs.program("promtool"), *arguments],
+        env=os.environ | {"GOMAXPROCS": "1", "GOGC": "800"},  # less time for the same
         capture_output=True,
         text=True,
         timeout=120,

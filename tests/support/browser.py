@@ -33,7 +33,7 @@ OPTIONS = (
     "--remote-debugging-port=0",
 )
 START_S_MAX = 60.0
-CALL_S_MAX = 30.0
+CALL_S_MAX = 120.0
 POLL_S = 0.05
 
 

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 
 import aiohttp
 
+from tests.support.selection import pause_s
+
 DEFINITE_REFUSALS = {409, 503}
 CALL_S_MAX = 20.0
 
@@ -108,7 +110,7 @@ class Clients:
                 hold.certain(asked_at, answered_at, timeout_s)
                 self.holds.append(hold)
                 await self._hold(rng, hold, lock)
-            await self._pause(rng.uniform(0.0, 0.02 if status == 200 else 0.1))
+            await self._pause(rng.uniform(0.0, 0.02 if status == 200 else 0.1) + 4 * pause_s())
 
     async def _hold(self, rng: random.Random, hold: Hold, lock: dict) -> None:
         token = lock["token"]

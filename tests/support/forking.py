@@ -21,8 +21,9 @@ import pytest
 
 GORILLAD = [sys.executable, "-m", "gorilla.daemon"]
 GORILLA = [sys.executable, "-m", "gorilla.cli"]
+SEEDED = [sys.executable, "-m", "tests.support.seeded_node"]
 ROOT = Path(__file__).parents[2]
-READ_LATER = ("GORILLA_", "XDG_CONFIG_HOME", "NO_COLOR", "COLUMNS", "PYTEST_")
+READ_LATER = ("GORILLA_", "XDG_CONFIG_HOME", "NO_COLOR", "COLUMNS", "PYTEST_", "SEEDED_")
 """Variables that a fork may change. The interpreter and libraries read others as they load."""
 
 _context = multiprocessing.get_context("forkserver")
@@ -119,7 +120,7 @@ def _can_fork(command: Sequence[str], cwd: Path, env: Mapping[str, str]) -> bool
     changed = (env.items() ^ _environment.items()) - {("PYTHONPATH", str(ROOT))}
     return (
         bool(_environment)
-        and list(command[:3]) in (GORILLAD, GORILLA)
+        and list(command[:3]) in (GORILLAD, GORILLA, SEEDED)
         and (cwd == ROOT or not (cwd / "gorilla").exists())
         and all(name.startswith(READ_LATER) for name, _ in changed)
     )

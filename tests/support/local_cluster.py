@@ -22,9 +22,9 @@ NAMES = ("n1", "n2", "n3")
 START_S_MAX = 90
 STOP_S_MAX = 60
 
-BLOCK = 500
-BLOCKS = range(15_000, 32_500, BLOCK)
-"""Ports that the kernel gives to no outgoing connection: nobody takes them while a node is down."""
+BLOCK = 400
+BLOCKS = range(10_000, 20_000, BLOCK)
+"""Ports that neither an outgoing connection nor a drill takes while a node is down."""
 
 given: deque[int] = deque(maxlen=BLOCK // 2)
 

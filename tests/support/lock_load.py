@@ -6,6 +6,7 @@ import time
 from collections.abc import AsyncIterator
 
 from gorilla.client import AsyncClient
+from tests.support.selection import pause_s
 
 WORKERS = 4
 
@@ -42,6 +43,7 @@ class LockLoad:
                 self._succeeded()
             except Exception as error:
                 self.failed.append(repr(error))
+            await asyncio.sleep(pause_s())
 
     async def some_more(self) -> None:
         """Wait until it has held some more locks."""

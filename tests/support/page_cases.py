@@ -11,6 +11,7 @@ from pathlib import Path
 from tests.support.browser import Page, browser_page
 from tests.support.nodes import Nodes
 from tests.support.real_cluster import call, until
+from tests.support.selection import sized
 
 HOSTILE = '<b id="x">&"\'grüße/锁'
 HOSTILE_PATH = "%3Cb%20id=%22x%22%3E&%22'gr%C3%BC%C3%9Fe%2F%E9%94%81"
@@ -19,6 +20,7 @@ WAITS_S = 60
 """How long waiters queue: longer than the test looks at them."""
 
 SIZES = ((1200, 900), (390, 1400))
+SCHEMES = ("light", "dark")
 
 
 @contextlib.asynccontextmanager
@@ -84,15 +86,16 @@ async def fits(page: Page, width: int, height: int) -> None:
 
 
 async def look(page: Page, directory: Path, name: str) -> None:
-    """Take it in light and dark, wide and on a phone.
+    """See that it fits, wide and on a phone; with ``--long``, take it in light and dark.
 
     GORILLA_TEST_SHOTS says where the screenshots go, for people who want to look at them.
     """
-    shots = Path(os.environ.get("GORILLA_TEST_SHOTS") or directory)
+    named = os.environ.get("GORILLA_TEST_SHOTS")
+    shots = Path(named or directory)
     await asyncio.to_thread(shots.mkdir, parents=True, exist_ok=True)
     for width, height in SIZES:
         await fits(page, width, height)
-        for scheme in ("light", "dark"):
+        for scheme in SCHEMES if named else sized((), SCHEMES):
             await page.prefer(scheme)
             await page.screenshot(shots / f"{name}-{scheme}-{width}.png")
     await page.resize(1280, 900)

@@ -11,15 +11,20 @@ from typing import TypeVar
 
 import pytest
 
-LONG = "GORILLA_TEST_LONG"
-"""Set by ``--long``; modules read it as they are collected."""
+SHORT = "GORILLA_TEST_SHORT"
+"""Set by pytest without ``--long``. Hunts and benchmarks, which run without pytest, are whole."""
 
 T = TypeVar("T")
 
 
 def sized(short: T, long: T) -> T:
     """Return the first for ``make ci``, the second for ``make ci-long``."""
-    return long if os.environ.get(LONG) else short
+    return short if os.environ.get(SHORT) else long
+
+
+def long(*values: object) -> object:
+    """Return a case for ``parametrize`` that only ``make ci-long`` runs."""
+    return pytest.param(*values, marks=pytest.mark.long)
 
 
 def examples(count: int) -> int:
@@ -27,10 +32,15 @@ def examples(count: int) -> int:
     return sized(max(count // 5, 10), count)
 
 
+def pause_s() -> float:
+    """Return how long a client under load rests, so that other tests get the processors too."""
+    return sized(0.05, 0.0)
+
+
 def left_out(items: Sequence[pytest.Item]) -> set[pytest.Item]:
     """Return the tests that ``make ci`` does not run."""
-    long = {item for item in items if item.get_closest_marker("long")}
-    return long | set(_not_their_turn([item for item in items if item not in long]))
+    marked = {item for item in items if item.get_closest_marker("long")}
+    return marked | set(_not_their_turn([item for item in items if item not in marked]))
 
 
 def _not_their_turn(items: Sequence[pytest.Item]) -> Iterator[pytest.Item]:

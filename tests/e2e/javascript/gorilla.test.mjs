@@ -35,10 +35,10 @@ async function forced(resource) {
 test("a lock is held for longer than its timeout, and free afterwards", async () => {
   const resource = fresh("held, with a slash");
   const numbers = [];
-  const result = await gorilla.withLock(resource, { timeout: 1, reason: "test" }, async (lock) => {
+  const result = await gorilla.withLock(resource, { timeout: 3, reason: "test" }, async (lock) => {
     for (let turn = 0; turn < 6; turn++) {
-      await sleep(400);
-      assert(lock.remaining() > 0 && lock.remaining() <= 1);
+      await sleep(700);
+      assert(lock.remaining() > 0 && lock.remaining() <= 3);
       const state = await show(resource);
       numbers.push(state.fencingToken);
       assert.deepEqual([state.held, state.holders[0].owner], [true, lock.owner]);
@@ -221,7 +221,7 @@ test("a dead node at the head of the list is passed over", async () => {
 });
 
 test("where nothing was sent nothing was done, and else nobody knows", async () => {
-  const deadline = 400;
+  const deadline = 2000;
   const body = () => ({ owner: "anna", timeout: 1 });
   const nobody = new Gorilla(dead).ask("POST", "/api/v1/locks/a", { body, deadline });
   await assert.rejects(nobody, Unavailable);
@@ -263,8 +263,8 @@ test("an answer that was lost is asked for again under its key, and nothing is d
     lost.add(key ?? method);
     return isFirst;
   };
-  const result = await new Gorilla([proxy.url]).withLock(resource, { timeout: 1.5 }, async (lock) => {
-    await sleep(2500);
+  const result = await new Gorilla([proxy.url]).withLock(resource, { timeout: 4 }, async (lock) => {
+    await sleep(5500);
     return lock.signal.aborted;
   });
   assert.equal(result, false);
