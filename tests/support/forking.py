@@ -103,6 +103,11 @@ def run(
     command: Sequence[str], cwd: Path, env: Mapping[str, str], timeout_s: float, text: str = ""
 ) -> subprocess.CompletedProcess[str]:
     """Run a command to its end, with ``text`` as its input."""
+    if not _can_fork(command, cwd, env):
+        return subprocess.run(
+            command, cwd=cwd, env=env, input=text, capture_output=True, text=True,
+            timeout=timeout_s, check=False,
+        )  # fmt: skip
     with tempfile.TemporaryDirectory() as directory:
         files = Files(*(Path(directory, name) for name in Files._fields))
         files.given.write_text(text)
