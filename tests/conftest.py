@@ -1,5 +1,6 @@
 """Tests run as from a terminal, whatever started them, and close servers at any moment."""
 
+import gc
 import os
 import signal
 
@@ -47,6 +48,11 @@ def pytest_collection_modifyitems(config, items):
         left_out = selection.left_out(items)
         config.hook.pytest_deselected(items=list(left_out))
         items[:] = [one for one in items if one not in left_out]
+
+
+def pytest_collection_finish():
+    gc.freeze()  # the collector need not go through thousands of tests again and again
+    gc.set_threshold(10_000)
 
 
 def pytest_runtest_setup(item):

@@ -1,5 +1,6 @@
 """The examples of the README, run as they stand on one real cluster, one after the other."""
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -13,7 +14,7 @@ from tests.support.pages import blocks_of
 from tests.support.postgres import reachable_directory
 from tests.support.real_cluster import call, until
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
 COMMAND = re.compile(r"(?m)^\$ ((?:.*\\\n)*.*)\n((?:[^$\n].*\n)*)")
 """A command, which backslashes continue, and the output below it."""
@@ -40,7 +41,7 @@ def follow(commands: list[tuple[str, str]], cluster: LocalCluster, home: Path) -
     ran = subprocess.run(
         ["/bin/sh", "-c", on(cluster, script)],
         cwd=home,
-        env={"PATH": "/usr/local/bin:/usr/bin:/bin", "HOME": str(home), "USER": "anna"},
+        env={"PATH": os.environ["PATH"], "HOME": str(home), "USER": "anna"},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -58,7 +59,7 @@ def follow(commands: list[tuple[str, str]], cluster: LocalCluster, home: Path) -
 def test_a_reader_of_the_readme_sees_what_it_shows(tmp_path):
     start, *before, after = blocks_of("../README", "console")
     [program] = blocks_of("../README", "python")
-    assert start.code == "$ make run\n"
+    assert re.findall(r"(?m)^\$ (make \w+)", start.code) == ["make run", "make ci"]
     assert after.heading == "Kill a node"
     assert "--no-wait" in before[0].code
     (tmp_path / ".venv").mkdir()

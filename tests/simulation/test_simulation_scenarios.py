@@ -39,6 +39,7 @@ def test_a_bug_of_a_scenario_stays_away(path: Path):
 
 
 @pytest.mark.parametrize("path", FILES, ids=lambda path: path.stem)
+@pytest.mark.long
 def test_a_scenario_of_a_planted_bug_still_finds_it(path: Path):
     scenario = scenarios.load(path)
 
@@ -65,6 +66,7 @@ def test_shrinking_ends_after_so_many_runs_with_what_still_breaks():
     assert {1, 10} <= numbers(left)
 
 
+@pytest.mark.long
 def test_a_run_shrinks_to_a_file_that_replays_and_needs_every_fault(tmp_path: Path):
     caught = hunt("commit-index-beyond-proof").caught
     assert caught is not None
