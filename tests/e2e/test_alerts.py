@@ -3,6 +3,7 @@
 import threading
 import time
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 import yaml
@@ -26,6 +27,7 @@ from tests.support.alerting import (
 from tests.support.nodes import Nodes
 from tests.support.postgres import FAST, reachable_directory
 from tests.support.real_cluster import acquire, call, running_nodes, until
+from tests.support.selection import sized
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("promtool")]
 
@@ -222,8 +224,10 @@ def test_there_is_a_fault_for_every_alert():
 def test_a_fault_fires_its_alert_and_no_other(tmp_path, recording, name, changes, beside):
     end = BEGIN + 90
     series = with_faults(recording, changes, end)
+    fired = {name, *beside}
 
-    check(tmp_path, series, end, fired={name, *beside})
+    # All rules take seconds for each fault; `make ci` tries them all on the real faults below.
+    check(tmp_path, series, end, fired, sized(rules_of(fired, tmp_path), RULES))
 
 
 def test_different_releases_for_a_day_fire_their_alert(tmp_path, recording):
@@ -231,12 +235,18 @@ def test_different_releases_for_a_day_fire_their_alert(tmp_path, recording):
     later = Change('gorilla_node_info{node="n9",version="0.1.0"}', "1", "follower")
     series = with_faults(recording, [later], end)
     info = {key: values for key, values in series.items() if key.startswith("gorilla_node_info")}
-    own = [rule for rule in rules() if rule["alert"] == "GorillaVersionsDiffer"]
-    alone = tmp_path / "rule.yaml"  # all rules together would take a minute for a day
-    alone.write_text(yaml.safe_dump({"groups": [{"name": "alone", "rules": own}]}))
+    alone = rules_of({"GorillaVersionsDiffer"}, tmp_path)  # all would take a minute for a day
 
     check(tmp_path, info, end - 20, set(), alone)
     check(tmp_path, info, end, {"GorillaVersionsDiffer"}, alone)
+
+
+def rules_of(alerts: set[str], directory: Path) -> Path:
+    """Write a file with only these alerts."""
+    own = [rule for rule in rules() if rule["alert"] in alerts]
+    path = directory / "rules.yaml"
+    path.write_text(yaml.safe_dump({"groups": [{"name": "alone", "rules": own}]}))
+    return path
 
 
 def with_faults(recording: Recording, changes: list[Change], end: int) -> dict[str, str]:

@@ -37,6 +37,7 @@ def printed(*arguments):
     return output.splitlines()
 
 
+@pytest.mark.long
 def test_a_short_run_prints_a_row_for_each_kind_of_load_and_leaves_nothing():
     machine, blank, headings, *rows, _, history = printed(*COMMAND[2:])
 

@@ -11,6 +11,7 @@ from tests.support import needs
 from tests.support.cli import DEAD, Terminal, clean, gorilla, process
 from tests.support.cli_shell import Shell
 from tests.support.real_cluster import running_nodes
+from tests.support.selection import long
 
 pytestmark = pytest.mark.e2e
 
@@ -63,13 +64,13 @@ def completed(home: Path, typed: str, whole: str, **environment: str) -> str:
 @pytest.mark.parametrize(
     ("typed", "whole"),
     [
-        ("gorilla hist", "gorilla history "),
+        long("gorilla hist", "gorilla history "),
         ("gorilla lock rel", "gorilla lock release "),
         ("gorilla lock acquire x --time", "gorilla lock acquire x --timeout "),
-        ("gorilla --out", "gorilla --output "),
+        long("gorilla --out", "gorilla --output "),
         ("gorilla -o ya", "gorilla -o yaml "),
         ("gorilla context use te", "gorilla context use test "),
-        ("gorilla --context pro", "gorilla --context prod "),
+        long("gorilla --context pro", "gorilla --context prod "),
     ],
 )
 def test_commands_options_and_contexts_are_completed(home, typed, whole):
@@ -79,11 +80,11 @@ def test_commands_options_and_contexts_are_completed(home, typed, whole):
 @pytest.mark.parametrize(
     ("typed", "whole"),
     [
-        ("gorilla lock show rep", "gorilla lock show reports/weekly "),
+        long("gorilla lock show rep", "gorilla lock show reports/weekly "),
         ("gorilla lock release orders/", r"orders/1 +orders/2"),
-        ("gorilla history rep", "gorilla history reports/weekly "),
+        long("gorilla history rep", "gorilla history reports/weekly "),
         ("gorilla lock show db:", "gorilla lock show db:main "),
-        ("gorilla lock show d", "gorilla lock show db:main "),
+        long("gorilla lock show d", "gorilla lock show db:main "),
         ("gorilla lock show a", r"gorilla lock show a\\ b "),
         ("gorilla lock show 'a ", "gorilla lock show 'a b' "),
         ("gorilla lock show x", r"gorilla lock show x\\\* "),

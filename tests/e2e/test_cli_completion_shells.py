@@ -13,6 +13,7 @@ from tests.support import needs
 from tests.support.cli import DEAD, Terminal, clean, gorilla, process
 from tests.support.cli_shell import Shell
 from tests.support.real_cluster import running_nodes
+from tests.support.selection import long
 
 pytestmark = pytest.mark.e2e
 
@@ -95,14 +96,14 @@ def check(name: str, home: Path, typed: str, whole: str, **environment: str) -> 
     ("typed", "whole"),
     [
         ("gorilla lo", "gorilla lock "),
-        ("gorilla hist", "gorilla history "),
-        ("gorilla lock rel", "gorilla lock release "),
+        long("gorilla hist", "gorilla history "),
+        long("gorilla lock rel", "gorilla lock release "),
         ("gorilla lock acquire x --time", "gorilla lock acquire x --timeout "),
-        ("gorilla --out", "gorilla --output "),
-        ("gorilla -o ya", "gorilla -o yaml "),
+        long("gorilla --out", "gorilla --output "),
+        long("gorilla -o ya", "gorilla -o yaml "),
         ("gorilla --output=ya", "gorilla --output=yaml "),
         ("gorilla context use te", "gorilla context use test "),
-        ("gorilla --context pro", "gorilla --context prod "),
+        long("gorilla --context pro", "gorilla --context prod "),
         ("true; gorilla lo", "true; gorilla lock "),
     ],
 )
@@ -117,19 +118,19 @@ def test_commands_options_and_contexts_are_completed(name, home, typed, whole):
     [
         ("show rep", "show reports/weekly "),
         ("show db:", "show db:main "),
-        ("show d", "show db:main "),
-        ("show a", r"show a\ b "),
+        long("show d", "show db:main "),
+        long("show a", r"show a\ b "),
         ("show a\\ ", r"show a\ b "),
         ("show 'a ", "show 'a b' "),
-        ('show "a ', 'show "a b" '),
-        ("show x", r"show x\* "),
-        ("show q", r"show q\'uote "),
-        ("show c", "show c,omma "),
-        ("show ü", "show ü-name "),
+        long('show "a ', 'show "a b" '),
+        long("show x", r"show x\* "),
+        long("show q", r"show q\'uote "),
+        long("show c", "show c,omma "),
+        long("show ü", "show ü-name "),
         ("show '$", "show '$HOME' "),
-        ("show ba", r"show back\\slash "),
+        long("show ba", r"show back\\slash "),
         ("list --prefix=rep", "list --prefix=reports/weekly "),
-        ("list --prefix rep", "list --prefix reports/weekly "),
+        long("list --prefix rep", "list --prefix reports/weekly "),
     ],
 )
 @pytest.mark.in_turn("name")

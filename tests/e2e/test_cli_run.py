@@ -149,6 +149,7 @@ def test_sharers_run_together_and_a_limit_counts(gorilla):
 
 @pytest.mark.parametrize("options", [[], ["--session"]])
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.in_turn("options")
 def test_who_gives_up_waiting_leaves_the_queue_and_holds_nothing(number, options, gorilla):
     name = f"given-up-{number}-{len(options)}"
     lock = acquire(gorilla.urls[0], name)

@@ -61,6 +61,7 @@ def test_a_double_hold_and_an_old_number_would_be_found():
     assert list(falling("db", [one, two])) == []
 
 
+@pytest.mark.in_turn("face")
 async def test_hundreds_of_holds_leave_nothing_in_the_process(face: str, place: Place):
     urls = [place.nodes.url(name) for name in place.names]
 

@@ -19,11 +19,12 @@ from tests.support.chaos.machine import LATE_S_MAX, Machine
 from tests.support.clients import Clients
 from tests.support.nodes import Balancer, Nodes
 from tests.support.real_cluster import until_equal
+from tests.support.selection import sized
 
 pytestmark = pytest.mark.e2e
 
 LONG_LOCKS = 8
-SETTLED_S = 1.5
+SETTLED_S = sized(1.0, 1.5)
 HOLDS_MIN = 16
 """One of each client on average; a machine of two busy cores has not many more."""
 

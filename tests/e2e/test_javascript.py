@@ -40,7 +40,6 @@ def test_javascript(name: str, environment):
     ran = subprocess.run(
         [
             "node",
-            "--test",
             "--test-force-exit",
             "--test-name-pattern",
             f"^{re.escape(name)}$",

@@ -27,6 +27,10 @@ pytestmark = pytest.mark.e2e
 WIDTHS = (320, 360, 700)
 """Of other windows in which everything has to fit."""
 
+LOOKS = list(itertools.product(SIZES, SCHEMES))
+TURNS = itertools.cycle(LOOKS)
+"""In ``make ci``, each view gets one of the looks."""
+
 VIEWS = {
     "now": ("#/", "Most waited for"),
     "found": ("#/find?q=anna", "reports"),
@@ -45,8 +49,7 @@ async def check(page: Page, source: str, directory: Path, name: str) -> list[str
     found = []
     for width in WIDTHS:
         await fits(page, width, 900)
-    looks = sized(zip(SIZES, SCHEMES, strict=True), itertools.product(SIZES, SCHEMES))
-    for (width, height), scheme in looks:
+    for (width, height), scheme in sized([next(TURNS)], LOOKS):
         await page.resize(width, height)
         await page.prefer(scheme)
         told = await violations(page, source)

@@ -106,6 +106,7 @@ def with_tls(made, **more):
     return settings
 
 
+@pytest.mark.long
 async def test_a_cluster_in_tls_sends_large_snapshots_to_new_members(tmp_path):
     nodes = GrowingNodes(tmp_path, 3, forming=1)
     settings = with_tls(Certificates(tmp_path / "certificates"))

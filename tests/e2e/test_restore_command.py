@@ -42,6 +42,7 @@ def acquire_when_allowed(address, name):
         time.sleep(0.1)
 
 
+@pytest.mark.long  # test_total_loss.py restores, too
 def test_after_total_loss_the_locks_are_back_and_numbers_go_on_above_all_that_were_given():
     with reachable_directory() as directory, running_cluster(directory) as cluster:
         at = cluster.http

@@ -73,7 +73,8 @@ def test_a_directory_name_too_long_for_a_socket_works_too(directory):
     assert not elsewhere.exists()
 
 
-@pytest.mark.parametrize("name", ["gorilla data", "a+b", "100%25 ours", "büro, 2?"])
+@pytest.mark.parametrize("name", ["100%25 ours", "gorilla data", "a+b", "büro, 2?"])
+@pytest.mark.in_turn("name")
 def test_a_directory_may_have_any_name(directory, name):
     with server(directory / name) as running:
         socket = Path(read_database_url(running.url())["host"])

@@ -158,7 +158,7 @@ def check(
     """Fail unless exactly these alerts have fired within the first ``minutes``."""
     asked = f'group by (alertname) (max_over_time(ALERTS{{alertstate="firing"}}[{minutes}m]))'
     expected = {f'{{alertname="{name}"}}': 1 for name in fired}
-    used = used_metrics(rule["expr"] for rule in rules())
+    used = used_metrics([rule_file.read_text(encoding="utf-8")])
     seen = {key: values for key, values in series.items() if key.partition("{")[0] in used}
     evaluate(directory, seen, minutes, {asked: expected}, [rule_file])
 

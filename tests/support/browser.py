@@ -28,6 +28,10 @@ OPTIONS = (
     "--disable-component-update",
     "--disable-sync",
     "--disable-dev-shm-usage",
+    "--disable-extensions",
+    # Pages of its own, which take a second of processor time for each window.
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,"
+    "InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess",
     "--hide-scrollbars",
     "--window-size=1280,900",
     "--remote-debugging-port=0",

@@ -45,6 +45,7 @@ def test_a_lease_that_is_not_extended_any_more_ends_the_command_and_all_that_it_
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+@pytest.mark.in_turn("number")
 def test_a_wrapper_that_is_killed_or_stands_still_takes_the_command_with_it(number, kind, tmp_path):
     with running(tmp_path, *beating(tmp_path, *kind), **LEASE) as run:
         facts, pids = begun(run, PROCESSES[kind])

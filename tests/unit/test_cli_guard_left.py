@@ -50,6 +50,7 @@ def place(tmp_path):
     ],
 )
 @pytest.mark.timeout(120)
+@pytest.mark.in_turn("shares_group")
 def test_a_command_that_was_told_to_end_is_over_with_its_last_process(
     script, code, shares_group, place, tmp_path
 ):
