@@ -105,7 +105,7 @@ test-kill-all: deps ## Kill all nodes while they are written to, many times: mak
 	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) --long -s tests/e2e/test_kill_all.py
 
 .PHONY: test-run-safety
-test-run-safety: deps ## Is a command over before a rival has its lock? make test-run-safety ROUNDS=100
+test-run-safety: programs ## Is a command over before a rival has its lock? make test-run-safety ROUNDS=100
 	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),100) $(PYTEST) --long -s tests/e2e/test_cli_run_safety.py
 
 .PHONY: test-chaos
@@ -115,7 +115,7 @@ test-chaos: programs ## Faults on real processes, with a report: make test-chaos
 		--report $(or $(REPORT),chaos-report) $(if $(SEED),--seed $(SEED))
 
 .PHONY: test-client-hunt
-test-client-hunt: deps ## Programs contend for locks while everything fails: SECONDS=60 SEED=1
+test-client-hunt: programs ## Programs contend for locks while everything fails: SECONDS=60 SEED=1
 	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.client_e2e_hunt --seconds $(or $(SECONDS),60) \
 		--seed $(or $(SEED),1)
 

@@ -7,7 +7,9 @@ This module imports only Python's own: ``.ci/run`` uses it before there is an en
 """
 
 import os
+import re
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -27,6 +29,7 @@ class Program(NamedTuple):
         conda: Its package in conda-forge, if there is one.
         aliases: Its other names.
         unpacks: Whether Debian's package is small, and works when it is only unpacked.
+        since: The oldest version that will do.
 
     """
 
@@ -34,6 +37,7 @@ class Program(NamedTuple):
     conda: str | None = None
     aliases: tuple[str, ...] = ()
     unpacks: bool = False
+    since: tuple[int, ...] = ()
 
 
 PROGRAMS: Final = {
@@ -47,12 +51,13 @@ PROGRAMS: Final = {
     "haproxy": Program("haproxy", unpacks=True),
     "mount": Program("mount", "util-linux"),
     "nginx": Program("nginx", "nginx"),
-    "node": Program("nodejs", "nodejs"),
+    "node": Program("nodejs", "nodejs", since=(20, 14)),
     "npm": Program("npm", "nodejs"),
     "nsenter": Program("util-linux", "util-linux"),
     "openssl": Program("openssl", "openssl"),
     "promtool": Program("prometheus", unpacks=True),  # conda-forge's has only the server
     "ps": Program("procps", "procps-ng"),
+    "setsid": Program("util-linux", "util-linux"),
     "unshare": Program("util-linux", "util-linux"),
     "zsh": Program("zsh", "zsh"),
 }
@@ -65,8 +70,18 @@ def search_path() -> str:
 
 def find(name: str) -> str | None:
     """Return the path of a program, or None if it is not here."""
-    found = (shutil.which(one, path=search_path()) for one in (name, *PROGRAMS[name].aliases))
-    return next(filter(None, found), None)
+    program = PROGRAMS[name]
+    places = search_path().split(os.pathsep)
+    found = (shutil.which(one, path=place) for one in (name, *program.aliases) for place in places)
+    return next((path for path in found if path and not _is_older(path, program.since)), None)
+
+
+def _is_older(path: str, since: tuple[int, ...]) -> bool:
+    if not since:
+        return False
+    said = subprocess.run([path, "--version"], capture_output=True, text=True, check=False)  # noqa: S603
+    version = re.search(r"(\d+)\.(\d+)", said.stdout)
+    return version is not None and tuple(map(int, version.groups())) < since
 
 
 def missing() -> list[str]:

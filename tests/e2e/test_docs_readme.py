@@ -66,7 +66,7 @@ def test_a_reader_of_the_readme_sees_what_it_shows(tmp_path):
     (tmp_path / ".venv" / "bin").symlink_to(PROGRAMS)
 
     with reachable_directory() as directory, running_cluster(directory) as cluster:
-        first, second, _ = (f"http://{address}" for address in cluster.http)
+        second = f"http://{cluster.http[1]}"
         pid = cluster.wait_for(r" n1 .* pid \d+$").split()[-1]
         commands = [command for block in before for command in COMMAND.findall(block.code)]
         follow([*commands, (f"kill -9 {pid}", ""), *COMMAND.findall(after.code)], cluster, tmp_path)
@@ -85,11 +85,4 @@ def test_a_reader_of_the_readme_sees_what_it_shows(tmp_path):
         advice = cluster.wait_for("to start n1 again").partition("| ")[2]
         assert re.sub(r"\d+$", "…", advice) in (ROOT / "README.md").read_text(encoding="utf-8")
         subprocess.run(["/bin/sh", "-c", advice.partition(": ")[2]], check=True)
-        until(lambda: is_ready(first), "the first node is back")
-
-
-def is_ready(url: str) -> bool:
-    try:
-        return call(url, "GET", "/_ready").status == 200
-    except OSError:
-        return False
+        until(lambda: cluster.is_ready(0), "the first node is back")

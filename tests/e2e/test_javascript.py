@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import needs
 from tests.support.local_cluster import free_ports
 from tests.support.real_cluster import running_nodes
 
@@ -39,7 +40,7 @@ def test_the_cases_are_found():
 def test_javascript(name: str, environment):
     ran = subprocess.run(
         [
-            "node",
+            needs.program("node"),
             "--test-force-exit",
             "--test-name-pattern",
             f"^{re.escape(name)}$",

@@ -6,7 +6,6 @@ import re
 import signal
 import socket
 import subprocess
-import time
 import urllib.error
 import urllib.request
 
@@ -16,6 +15,7 @@ from tests.support.certificates import Certificates
 from tests.support.cli import process
 from tests.support.local_cluster import LocalCluster
 from tests.support.postgres import reachable_directory
+from tests.support.real_cluster import until
 
 pytestmark = pytest.mark.e2e
 
@@ -46,24 +46,6 @@ def is_listening(address):
         return probe.connect_ex((host, int(port))) == 0
 
 
-def until(condition, complaint):
-    deadline_s = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline_s, complaint
-        time.sleep(0.05)
-
-
-def is_ready(address):
-    try:
-        with urllib.request.urlopen(f"http://{address}/_ready", timeout=10):
-            return True
-    except urllib.error.HTTPError as refused:
-        refused.close()
-    except OSError:
-        pass
-    return False
-
-
 @pytest.mark.long  # test_docs_readme.py kills a node, too
 def test_a_killed_node_is_not_missed_and_the_printed_command_starts_it_again(cluster):
     cluster.start()
@@ -77,7 +59,7 @@ def test_a_killed_node_is_not_missed_and_the_printed_command_starts_it_again(clu
     again = cluster.wait_for("to start n1 again: ").rpartition(": ")[2]
     ran = process("run", "job", "--", "echo", "done", GORILLA_ENDPOINTS=endpoints)
     subprocess.run(again, shell=True, check=True)
-    until(lambda: is_ready(cluster.http[0]), "n1 is not ready again")
+    until(lambda: cluster.is_ready(0), "n1 is ready again", 60)
 
     assert (ran.code, ran.out) == (0, "done\n"), ran.err
     call(cluster.http[0], "POST", "/api/v1/locks/a", {"owner": "me", "timeout": 600})
@@ -106,7 +88,7 @@ def test_locks_outlast_a_stop_and_a_killed_supervisor_and_a_change_to_tls(cluste
     assert (seen["id"], seen["owner"]) == (lock["id"], "me")
 
     cluster.kill()
-    until(lambda: not any(map(is_listening, cluster.http)), "a node outlives its supervisor")
+    until(lambda: not any(map(is_listening, cluster.http)), "no node outlives its supervisor", 60)
 
     cert, key = map(str, Certificates(cluster.directory / "tls").issue("n1"))
     cluster.environment |= {

@@ -11,7 +11,7 @@ from tests.support.local_cluster import ROOT
 from tests.support.nodes import Nodes
 from tests.support.real_cluster import acquire, call
 
-pytestmark = [pytest.mark.e2e, pytest.mark.long]
+pytestmark = pytest.mark.e2e
 
 LOCKS = "/api/v1/locks"
 COMPOSED = "büro"

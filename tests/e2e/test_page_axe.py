@@ -22,7 +22,7 @@ from tests.support.page_cases import (
 from tests.support.person import Person
 from tests.support.selection import sized
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("chromium", "npm")]
 
 WIDTHS = (320, 360, 700)
 """Of other windows in which everything has to fit."""

@@ -60,7 +60,7 @@ def test_a_node_with_a_long_log_and_a_large_snapshot_answers_from_the_first_mome
 
 
 @pytest.mark.parametrize("kept", ["snapshot", "journal"])
-@pytest.mark.long
+@pytest.mark.in_turn("kept")
 def test_a_node_that_is_stopped_while_it_starts_ends_in_order_and_starts_again(nodes, kept):
     fill(nodes, LOCKS, kept)
     nodes.start()

@@ -247,6 +247,7 @@ def test_sqlite_takes_the_statements_as_they_are():
     connection.close()
 
 
+@pytest.mark.needs("curl")
 def test_holders_who_publish_at_the_same_moment_leave_the_pointer_with_the_newest(tmp_path: Path):
     [recipe, *_] = [block for block in blocks_of(PAGE, "sh") if "publish()" in block.code]
     lives = []

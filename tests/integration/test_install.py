@@ -98,3 +98,13 @@ def test_servers_are_found_where_debian_keeps_them(monkeypatch):
     monkeypatch.setenv("PATH", "/mine")
 
     assert table.search_path().split(os.pathsep)[:2] == ["/mine", "/usr/sbin"]
+
+
+def test_a_program_that_is_too_old_is_passed_over(tmp_path, monkeypatch):
+    for version in ("18.19.0", "20.14.0"):
+        (tmp_path / version).mkdir()
+        (tmp_path / version / "node").write_text(f"#!/bin/sh\necho v{version}\n")
+        (tmp_path / version / "node").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}/18.19.0:{tmp_path}/20.14.0")
+
+    assert table.find("node") == f"{tmp_path}/20.14.0/node"

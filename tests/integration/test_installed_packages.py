@@ -10,7 +10,8 @@ import pytest
 
 from tests.support.api import NODE_NAME, running_api
 from tests.support.installing import built_wheel, declared, environment_with, name_of
-from tests.support.local_cluster import ROOT
+from tests.support.local_cluster import ROOT, LocalCluster
+from tests.support.postgres import reachable_directory
 
 pytestmark = pytest.mark.integration
 
@@ -182,6 +183,24 @@ def test_an_installed_node_is_configured_without_the_source_tree(server: Install
 
     assert (code, err) == (0, "")
     assert "3 members: n1, n2, n3" in out
+
+
+def test_installed_nodes_run_a_job_without_a_file_or_the_source_tree(server: Installed):
+    with reachable_directory() as directory:
+        cluster = LocalCluster(directory, is_configured=False)
+        cluster.program = [server.programs / "gorillad"]
+        del cluster.environment["PYTHONPATH"]
+        try:
+            cluster.start()
+            endpoints = cluster.wait_for("export GORILLA_ENDPOINTS=").partition("=")[2]
+            job = server.run(
+                "gorilla", "run", "a", "--", "echo", "ran", GORILLA_ENDPOINTS=endpoints
+            )
+        finally:
+            code = cluster.stop()
+
+    assert (job, code) == ((0, "ran\n", ""), 0), cluster.told()
+    assert "configuration: built in" in cluster.told()
 
 
 def test_a_node_that_is_to_send_traces_says_which_extra_it_lacks(server: Installed):

@@ -16,6 +16,7 @@ from gorilla.storage.history import PostgresHistory
 from gorilla.storage.snapshots import PostgresSnapshots
 from gorilla.storage.tables import metadata
 from tests.integration.test_storage_snapshots import stored
+from tests.support import needs
 from tests.support.history_cases import WHOLE, any_name_that_a_lock_may_have_can_be_kept
 from tests.support.history_events import EventMaker
 from tests.support.local_cluster import free_ports
@@ -229,7 +230,7 @@ def test_the_authorities_that_the_system_trusts_vouch_for_a_server(server, tmp_p
         f"  server postgres 127.0.0.1:{server.port}\n"
     )
     url = f"postgresql://gorilla@127.0.0.1:{port}/postgres?sslnegotiation=direct"
-    with subprocess.Popen(["haproxy", "-db", "-f", str(settings)]) as proxy:
+    with subprocess.Popen([needs.program("haproxy"), "-db", "-f", str(settings)]) as proxy:
         try:
             until(lambda: is_taken(port), "HAProxy listens")
             monkeypatch.setenv("SSL_CERT_FILE", str(certificate))

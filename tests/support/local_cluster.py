@@ -8,11 +8,11 @@ import secrets
 import signal
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections import deque
 from collections.abc import Iterator
+from http.client import HTTPConnection
 from pathlib import Path
 
 from tests.support import forking
@@ -77,6 +77,7 @@ class LocalCluster:
             for name, http, peer in members:
                 self.environment[f"GORILLA_MEMBER_{name.upper()}_HTTP"] = http
                 self.environment[f"GORILLA_MEMBER_{name.upper()}_PEER"] = peer
+        self.program: list[str | Path] = [*forking.GORILLAD]
         self.lines: list[str] = []
         self._process: subprocess.Popen[str] | None = None
         self._reader = threading.Thread()
@@ -86,16 +87,25 @@ class LocalCluster:
         """Whether the supervisor lives."""
         return self._process is not None and self._process.poll() is None
 
+    def is_ready(self, number: int) -> bool:
+        """Whether the node at this place of :attr:`http` serves."""
+        with contextlib.closing(HTTPConnection(self.http[number], timeout=10)) as connection:
+            try:
+                connection.request("GET", "/_ready")
+                return connection.getresponse().status == 200
+            except OSError:
+                return False
+
     def gorillad(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Run another command with the same configuration."""
-        command = [*forking.GORILLAD, *arguments]
+        command = [*self.program, *arguments]
         return forking.run(command, self._cwd, self.environment, START_S_MAX)
 
     def start(self) -> None:
         """Start, and wait until a leader is told of."""
         self.lines = []
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "gorilla.daemon", "up"],
+            [*self.program, "up"],
             cwd=self._cwd,
             env=self.environment,
             stdout=subprocess.PIPE,

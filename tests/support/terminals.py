@@ -7,6 +7,7 @@ import subprocess
 import time
 from pathlib import Path
 
+from tests.support import needs
 from tests.support.local_cluster import ROOT
 
 CTRL_C, CTRL_Z = b"\x03", b"\x1a"
@@ -19,7 +20,7 @@ class Terminal:
         self.output = b""
         self._keys, screen = os.openpty()
         self._process = subprocess.Popen(
-            ["setsid", "--ctty", *words],
+            [needs.program("setsid"), "--ctty", *words],
             cwd=directory,
             env={**os.environ, "PYTHONPATH": str(ROOT), "PS1": "prompt> ", **more},
             stdin=screen,

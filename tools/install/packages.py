@@ -9,7 +9,6 @@ installs only uv, which then gets pip's settings. Both check the hashes (docs/ad
 import ast
 import compileall
 import functools
-import importlib.util
 import os
 import re
 import subprocess
@@ -162,7 +161,7 @@ def _unpack_pip() -> Path | None:
 
     ``ensurepip`` takes seconds, because it compiles all of pip and setuptools.
     """
-    if importlib.util.find_spec("pip"):
+    if Path(sys.executable).with_name("pip").exists():
         return None
     bundled = Path(sysconfig.get_path("stdlib"), "ensurepip", "_bundled")
     # Linux distributions keep the wheel elsewhere.

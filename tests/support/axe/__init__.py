@@ -21,13 +21,14 @@ axe.run().then(({ violations }) => violations.flatMap(({ id, help, nodes }) =>
 
 def install_axe(directory: Path) -> str:
     """Install it below ``directory``, and return its source."""
-    needs.program("npm")
     for name in ("package.json", "package-lock.json"):
         shutil.copy(HERE / name, directory)
-    ran = subprocess.run(
-        INSTALL, cwd=directory, capture_output=True, text=True, timeout=INSTALL_S_MAX, check=False
-    )
-    assert ran.returncode == 0, ran.stderr
+    try:
+        subprocess.run(
+            INSTALL, cwd=directory, capture_output=True, timeout=INSTALL_S_MAX, check=True
+        )
+    except subprocess.SubprocessError:
+        needs.lacks("axe-core", "let `npm ci` in tests/support/axe reach the npm registry")
     return (directory / "node_modules" / "axe-core" / "axe.min.js").read_text("utf-8")
 
 
