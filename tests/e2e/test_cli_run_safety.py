@@ -11,10 +11,11 @@ import secrets
 import pytest
 
 from tests.support.run_safety import FAULTS, running_safety, table
+from tests.support.selection import sized
 
 pytestmark = pytest.mark.e2e
 
-ROUNDS = int(os.environ.get("GORILLA_TEST_ROUNDS", "4"))
+ROUNDS = int(os.environ.get("GORILLA_TEST_ROUNDS", sized(2, 4)))
 SEED = os.environ.get("GORILLA_TEST_SEED") or secrets.token_hex(4)
 LEASE_S = 3.0
 ROUND_S_MAX = 120

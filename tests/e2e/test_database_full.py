@@ -113,6 +113,7 @@ def test_locks_go_on_while_tables_find_no_room_and_all_is_caught_up_later(tmp_pa
     assert set(known) < set(locks)
 
 
+@pytest.mark.long
 def test_locks_go_on_while_a_server_without_room_for_its_log_is_down(tmp_path, programs):
     with (
         server_with_small("wal", programs) as (server, disk),

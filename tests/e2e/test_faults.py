@@ -128,6 +128,7 @@ async def test_the_leader_is_killed(cluster):
     assert gap.is_within(GAP_S_MAX["leader killed"])
 
 
+@pytest.mark.long
 async def test_a_follower_is_killed(cluster):
     nodes, balancer = cluster
 
@@ -177,6 +178,7 @@ async def test_all_nodes_are_killed_at_once_and_started_again(cluster):
     assert gap.is_within(back[0] + 5.0)
 
 
+@pytest.mark.long  # upgrades and rotations restart every node under load, too
 async def test_a_rolling_restart_goes_unnoticed(cluster):
     nodes, balancer = cluster
 

@@ -62,6 +62,7 @@ def test_nobody_gets_a_lock_while_its_holders_check_passes(holder_ppm, safety):
     assert passed_s < granted_s
 
 
+@pytest.mark.long
 def test_a_command_that_is_cut_off_is_over_before_the_lock_is_anothers(safety):
     safety.stage.rng = AlwaysFast()
 

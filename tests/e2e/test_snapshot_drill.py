@@ -156,6 +156,7 @@ def test_an_old_snapshot_of_an_idle_cluster_is_not_too_old(nodes, scratch, datab
     assert busy.returncode == 14
 
 
+@pytest.mark.long
 def test_the_url_of_the_database_is_enough(stored, scratch):
     ran = drill(scratch, "--nodes", "1", "-o", "json", GORILLA_DATABASE_URL=stored)
 

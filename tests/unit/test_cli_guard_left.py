@@ -163,6 +163,7 @@ def test_a_guard_that_stands_still_when_a_run_has_lasted_too_long_is_killed(tmp_
 
 
 @pytest.mark.timeout(180)
+@pytest.mark.long
 def test_thousands_that_a_killed_command_left_are_waited_for_and_end(tmp_path):
     count = 2000
     many = f"""
