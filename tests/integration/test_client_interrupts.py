@@ -217,3 +217,17 @@ async def test_nothing_stays_held_wherever_a_task_is_interrupted(
 
         first = 1 + ASYNC_USES.index(use)
         await every_line(api, raises if how == "raises" else cancels, first)
+
+
+async def test_a_wait_that_was_interrupted_as_it_ended_does_not_keep_a_client_from_closing():
+    class Interrupted(set):
+        def discard(self, _wait):
+            raise Alarm
+
+    async with running_api() as api:
+        async with AsyncClient(api.base_url) as client:
+            await client.lock("other", timeout=600).acquire()
+            client._io._waits = Interrupted()
+            with pytest.raises(Alarm):
+                await client.lock("db", timeout=1, wait=5).acquire()
+        await until(lambda: is_free(api), 20.0)

@@ -150,8 +150,8 @@ class AsyncIo(Io):
             return
         self._is_waiting_over = True
         for waiting in self._waits:
-            # A wait whose time has just run out ends anyway, and can no longer be changed.
-            if not waiting.expired():
+            # It can't be changed if it has just run out, or was interrupted as it ended.
+            with contextlib.suppress(RuntimeError):
                 waiting.reschedule(0.0)
 
     @override
