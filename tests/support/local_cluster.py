@@ -23,7 +23,7 @@ START_S_MAX = 90
 STOP_S_MAX = 60
 
 BLOCK = 400
-BLOCKS = range(10_000, 20_000, BLOCK)
+BLOCKS = range(10_400, 20_000, BLOCK)  # browsers refuse 10080
 """Ports that neither an outgoing connection nor a drill takes while a node is down."""
 
 given: deque[int] = deque(maxlen=BLOCK // 2)

@@ -21,6 +21,9 @@ const fresh = (name) => `js/${name}/${randomUUID()}`;
 const show = async (resource) =>
   (await gorilla.ask("GET", `/api/v1/locks/${encodeURIComponent(resource)}`)).body;
 
+// The first request loads fetch, which takes long on a busy machine.
+await show("first");
+
 async function until(condition, what, ms = 10_000) {
   for (const end = Date.now() + ms; !(await condition()); await sleep(20)) {
     assert(Date.now() < end, `not in time: ${what}`);
@@ -146,7 +149,7 @@ test("a place is given up when the wait is over with its request", async () => {
 test("where nobody may wait for so long, requests are as long as they may be", async () => {
   const node = await boundingNode(1.2);
   const patient = new Gorilla(node.url);
-  await assert.rejects(patient.acquire(fresh("bound"), { wait: 4 }), { code: "wait_timeout" });
+  await assert.rejects(patient.acquire(fresh("bound"), { wait: 6 }), { code: "wait_timeout" });
   const [first, second] = node.bodies;
   assert.equal(first.keepPlace, undefined);
   assert.equal(second.keepPlace, 5);
