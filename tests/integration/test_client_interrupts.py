@@ -226,8 +226,9 @@ async def test_a_wait_that_was_interrupted_as_it_ended_does_not_keep_a_client_fr
 
     async with running_api() as api:
         async with AsyncClient(api.base_url) as client:
-            await client.lock("other", timeout=600).acquire()
+            held = await client.lock("other", timeout=600).acquire()
             client._io._waits = Interrupted()
             with pytest.raises(Alarm):
                 await client.lock("db", timeout=1, wait=5).acquire()
+            held.check()
         await until(lambda: is_free(api), 20.0)
