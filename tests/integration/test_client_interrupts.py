@@ -222,6 +222,7 @@ async def test_nothing_stays_held_wherever_a_task_is_interrupted(
 async def test_a_wait_that_was_interrupted_as_it_ended_does_not_keep_a_client_from_closing():
     class Interrupted(set):
         def discard(self, _wait):
+            self.discard = lambda _wait: None  # once
             raise Alarm
 
     async with running_api() as api:

@@ -7,7 +7,7 @@ of it has a file of its own in the directory, ``beats-PID``.
 - daemon: leaves behind a process in a session of its own, whose parent has ended.
 - nest: has children and grandchildren, in process groups of their own.
 - storm: processes that live for LIFE_S each and make others, as fast as they can, each in a session
-  of its own; never more than STORM at once.
+  of its own; never more than STORM at once, and for STORM_S_MAX at most.
 """
 
 import os
@@ -16,7 +16,9 @@ import sys
 import time
 
 PAUSE_S = 0.001
-STORM = 150
+STORM = 20
+"""Linux gives each session its share of the processors, so many more would starve the test."""
+STORM_S_MAX = 30.0
 LIFE_S = 0.05
 
 
@@ -50,18 +52,18 @@ def nested(directory, lasts_s, depth):
     beat(directory, lasts_s)
 
 
-def storm(directory, places):
+def storm(directory, places, over_s):
     """Make others that do the same while there are places, then end; at least one of them."""
     os.close(os.open(f"{directory}/beats-{os.getpid()}", os.O_WRONLY | os.O_CREAT, 0o644))
-    ends_s = time.monotonic() + LIFE_S
+    ends_s = min(time.monotonic() + LIFE_S, over_s)
     has_heir = False
-    while not has_heir or time.monotonic() < ends_s:
+    while time.monotonic() < (ends_s if has_heir else over_s):
         try:
             os.read(places[0], 1)
         except BlockingIOError:
             time.sleep(PAUSE_S)
             continue
-        child(lambda: storm(directory, places), session=True)
+        child(lambda: storm(directory, places, over_s), session=True)
         has_heir = True
     os.write(places[1], b".")
 
@@ -71,7 +73,8 @@ def begin_storm(directory):
     places = os.pipe()
     os.set_blocking(places[0], False)
     os.write(places[1], b"." * STORM)
-    child(lambda: storm(directory, places), session=True)
+    over_s = time.monotonic() + STORM_S_MAX
+    child(lambda: storm(directory, places, over_s), session=True)
 
 
 def main(directory, *words):
