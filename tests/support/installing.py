@@ -48,9 +48,16 @@ def wanted(*extras: str) -> set[str]:
         if "extra ==" in requirement or name in found or name == OWN:
             continue
         try:
-            todo += distribution(name).requires or []
+            requires = distribution(name).requires or []
         except PackageNotFoundError:
             continue  # for another system, or another Python
+        # Also those of its own extras, as in sqlalchemy[asyncio].
+        chosen = re.findall(r"^[\w.-]+\[(\w+)\]", requirement)
+        todo += requires + [
+            one.partition(";")[0]
+            for one in requires
+            if any(re.search(rf"extra == .{extra}.$", one) for extra in chosen)
+        ]
         found.add(name)
     return found
 

@@ -32,7 +32,7 @@ def make_certificate(directory: Path, name: str, days: int, *more: str) -> Path:
             needs.program("openssl"), "req", "-x509",
             "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1",
             "-nodes", "-keyout", str(directory / f"{name}.key"), "-out", str(path),
-            "-days", str(days), "-subj", "/CN=gorilla",
+            "-days", str(days), "-subj", f"/OU={name}/CN=gorilla",  # a subject of its own
             "-addext", "subjectAltName=IP:127.0.0.1", *more,
         ],
         check=True,
