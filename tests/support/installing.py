@@ -45,14 +45,14 @@ def wanted(*extras: str) -> set[str]:
     while todo:
         requirement = todo.pop()
         name = name_of(requirement)
-        if "extra ==" in requirement or name in found or name == OWN:
+        chosen = re.findall(r"^[\w.-]+\[(\w+)\]", requirement)
+        if "extra ==" in requirement or (name in found and not chosen) or name == OWN:
             continue
         try:
             requires = distribution(name).requires or []
         except PackageNotFoundError:
             continue  # for another system, or another Python
         # Also those of its own extras, as in sqlalchemy[asyncio].
-        chosen = re.findall(r"^[\w.-]+\[(\w+)\]", requirement)
         todo += requires + [
             one.partition(";")[0]
             for one in requires
