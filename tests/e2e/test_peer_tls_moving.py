@@ -145,8 +145,8 @@ async def taken_up(nodes, change):
         await asyncio.sleep(POLL_S)
 
 
-# On a busy machine, the successor of a stopping leader can lose its election. The next one, a second
-# later, then fails this test.
+# On a busy machine, the successor of a stopping leader can lose its election. The next one,
+# a second later, then fails this test.
 @pytest.mark.long
 @pytest.mark.parametrize("release", ["this", *RELEASES])
 async def test_a_cluster_moves_to_tls_and_another_secret_under_load(
