@@ -87,6 +87,7 @@ def test_locks_come_back_with_their_tokens_and_numbers_go_on(nodes):
     listed = nodes.gorillad("snapshots", "list").stdout
     verified = nodes.gorillad("snapshots", "verify", str(snapshot)).stdout
     said = restore(nodes)
+    until(lambda: time.monotonic() > acknowledged_s + 1, "the locks are a second old", 10)
     started_s = time.monotonic()
     nodes.start()
     url = first_ready(nodes)
@@ -109,7 +110,6 @@ def test_locks_come_back_with_their_tokens_and_numbers_go_on(nodes):
         assert [reply.body[name] for reply in shown] == [lock[name] for lock in locks]
     # Full timeouts anew: they were taken long before the cluster was started again.
     assert shown[3].body["timeout"] > TIMEOUT_S - (looked_s - started_s) - 1
-    assert started_s - acknowledged_s > 1
     assert call(url, "GET", f"{PATH}/kept-4/{dead_token}").status == 404
     assert (after_extension.status, after_extension.body["id"]) == (200, locks[1]["id"])
     assert after_release.status == 204
