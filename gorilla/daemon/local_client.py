@@ -10,6 +10,7 @@ from gorilla.config import Address, ClusterConfig, MemberConfig
 from gorilla.daemon.failures import CommandError
 from gorilla.daemon.local_operator import load_key, proof_with
 from gorilla.service.time import SystemClock
+from gorilla.tls.files import CertificateError, trust
 
 CONNECT_TIMEOUT_S: Final = 3.0
 
@@ -105,11 +106,17 @@ class LocalClient:
         tls = self._config.tls
         if not tls.required:
             return True
-        if not is_local:
-            return ssl.create_default_context(cafile=tls.peer_ca_file or None)
-        context = ssl.create_default_context(cafile=tls.cert_file)
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        context.check_hostname = False
+        trusted = tls.cert_file if is_local else tls.peer_ca_file
+        if not trusted:
+            return ssl.create_default_context()
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        try:
+            trust(context, trusted)
+        except CertificateError as error:
+            raise CommandError(str(error)) from error
+        if is_local:
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            context.check_hostname = False
         return context
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
 
 log = logging.getLogger(__name__)
 
@@ -151,8 +152,7 @@ class CertificateFiles:
         except (OSError, ssl.SSLError, ValueError) as error:
             raise CertificateError(_pair_fault(self._cert_file, self._key_file, error)) from error
         if self._ca_file:
-            read_certificates(self._ca_file)
-            context.load_verify_locations(self._ca_file)
+            trust(context, self._ca_file)
             context.verify_mode = ssl.CERT_OPTIONAL
             if protocol == ssl.PROTOCOL_TLS_CLIENT:
                 context.verify_mode = ssl.CERT_REQUIRED
@@ -172,11 +172,28 @@ def read_certificates(name: str) -> Certificates:
         found = x509.load_pem_x509_certificates(Path(name).read_bytes())
     except OSError as error:
         raise CertificateError(f"{name} can't be read: {error.strerror}") from error
-    except ValueError as error:
+    except (ValueError, x509.InvalidVersion) as error:
         raise CertificateError(
             f"{name} has no certificate in PEM form (-----BEGIN CERTIFICATE-----)"
         ) from error
     return found
+
+
+def trust(context: ssl.SSLContext, name: str) -> None:
+    """Add the certificates of a PEM file to the authorities of ``context``.
+
+    OpenSSL is not given the file: it refuses or skips certificates that are indented or share a
+    line, so it would trust others than those that were checked.
+
+    Raises:
+        CertificateError: There are none, or they can't be used.
+
+    """
+    found = b"".join(one.public_bytes(Encoding.DER) for one in read_certificates(name))
+    try:
+        context.load_verify_locations(cadata=found)
+    except ssl.SSLError as error:
+        raise CertificateError(f"{name} has a certificate that can't be used: {error}") from error
 
 
 def untimely(name: str, certificates: Certificates, now: datetime) -> str | None:

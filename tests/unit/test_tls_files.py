@@ -3,6 +3,7 @@
 import contextlib
 import socket
 import ssl
+import textwrap
 import threading
 from datetime import UTC, datetime, timedelta
 
@@ -64,6 +65,27 @@ def test_a_broken_certificate_never_replaces_one_in_use(tmp_path):
     made.issue("n1")
     assert files.refresh()
     assert files.fault is None
+
+
+@pytest.mark.parametrize(
+    "written",
+    [
+        pytest.param(lambda old, new: old.rstrip() + new, id="joined without a newline"),
+        pytest.param(lambda old, new: textwrap.indent(old + new, "  "), id="indented"),
+        pytest.param(lambda old, new: old + textwrap.indent(new, "  "), id="one indented"),
+        pytest.param(lambda old, new: (old + new).replace("\n", " "), id="on one line"),
+    ],
+)
+def test_every_authority_in_a_file_counts_however_it_was_pasted(tmp_path, written):
+    old, new = Certificates(tmp_path / "old"), Certificates(tmp_path / "new")
+    files = CertificateFiles(*map(str, old.issue("n1")), str(old.ca))
+    renewed = CertificateFiles(*map(str, new.issue("n2")))
+
+    old.ca.write_text(written(old.ca.read_text(), new.ca.read_text()))
+
+    assert files.refresh()
+    assert handshake(files.server, files.client) == "n1"
+    assert handshake(renewed.server, files.client) == "n2"
 
 
 class Calendar:
