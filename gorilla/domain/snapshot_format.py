@@ -15,7 +15,9 @@ A reader accepts the bytes however they are cut.
 A release that does not support the cluster version refuses a snapshot only after it has read all of
 it. So data of later levels is written in shapes that every release of this format version can read.
 Access tokens have no such shape: a state that has any is written in the second version of the
-format, which releases without them refuse at once, and name the remedy.
+format, which releases without them refuse at once, and name the remedy. Likewise, every state of
+cluster version 3 is written in the third version, and only that has the sections and fields of
+level 3.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -36,9 +38,10 @@ from gorilla.domain.origin_memory import Origin
 from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.waiters import Waiter
 
-SNAPSHOT_VERSION: Final = 2
-"""The latest version of the format; states without access tokens are written in the first."""
+SNAPSHOT_VERSION: Final = 3
+"""The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
+_THIRD_FORMAT_LEVEL: Final = 3
 _MAGIC: Final = "gorilla-table"
 _CHUNK_BYTES: Final = 256 * 1024
 _STEP_ITEMS: Final = 1_000
@@ -131,6 +134,13 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     access: list[AccessToken] = []
     """The access tokens in order of their names."""
 
+    @property
+    def format_version(self) -> int:
+        """The version of the format that this state is written in."""
+        if self.marks.cluster_version >= _THIRD_FORMAT_LEVEL:
+            return 3
+        return 2 if self.access else 1
+
     def chunks(self) -> Iterator[bytes]:
         """Yield the canonical encoding in pieces of at most about 256 KiB."""
         return (chunk for chunk in self.steps() if chunk is not None)
@@ -167,9 +177,13 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             len(self.cooling),
             len(self.events),
         )
-        if not self.access:
-            return _encoder.encode((_MAGIC, 1, self.marks, counts))
-        return _encoder.encode((_MAGIC, 2, self.marks, (*counts, len(self.access))))
+        added: dict[int, tuple[int, ...]] = {
+            1: (),
+            2: (len(self.access),),
+            3: (len(self.access),),
+        }
+        version = self.format_version
+        return _encoder.encode((_MAGIC, version, self.marks, counts + added[version]))
 
     def _sections(self) -> Iterator[Iterator[bytes | None]]:
         yield _packed(self.records)
@@ -281,7 +295,7 @@ class _Reader:
         preamble = _preamble_decoder.decode(frame)
         if preamble.magic != _MAGIC:
             raise MalformedSnapshotError("not a snapshot of a lock table")
-        if preamble.version not in {1, SNAPSHOT_VERSION}:
+        if not 1 <= preamble.version <= SNAPSHOT_VERSION:
             raise UnknownVersionError("snapshot", preamble.version, SNAPSHOT_VERSION)
         return _header_decoder.decode(frame)
 

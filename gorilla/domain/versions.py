@@ -43,7 +43,7 @@ SHARED_HISTORY_LEVEL: Final = 2
 ACCESS_LEVEL: Final = 2
 """The state has access tokens, and holders may have an identity."""
 
-FEATURE_LEVEL: Final = 2
+FEATURE_LEVEL: Final = 3
 """The highest level that this software supports."""
 
 COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {

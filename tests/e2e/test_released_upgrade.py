@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from gorilla.domain.snapshot_format import SNAPSHOT_VERSION
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support import forking
 from tests.support.builds import RELEASES, released_build
@@ -22,6 +23,7 @@ pytestmark = pytest.mark.e2e
 LOCKS = "/api/v1/locks"
 POLICIES = "/api/v1/policies"
 LIFTING = {"owner": "anna", "reason": "the run failed"}
+LATER_FORMAT = f"snapshot of format version {SNAPSHOT_VERSION}"
 THIS = importlib.metadata.version("gorilla-lock")
 
 
@@ -160,7 +162,7 @@ def has_no_way_back(nodes: Nodes, old: Path) -> None:
     """The former release says why: of a snapshot in the database, and of a data directory."""
     verdict = verified(nodes, old, stored(nodes))
     assert verdict.returncode != 0
-    assert f"the cluster version is {FEATURE_LEVEL}" in verdict.stderr + verdict.stdout
+    assert LATER_FORMAT in verdict.stderr + verdict.stdout
     assert list(nodes.data("n2").glob("snapshot-*"))
     assert nodes.stop("n2") == [0]
     before = len(nodes.log("n2"))
@@ -168,7 +170,8 @@ def has_no_way_back(nodes: Nodes, old: Path) -> None:
     nodes.start("n2")
     assert nodes.processes["n2"].wait(START_S_MAX) not in {0, None}
     log = nodes.log("n2")[before:]
-    assert f"start a release on this node that supports level {FEATURE_LEVEL}" in log
+    assert LATER_FORMAT in log
+    assert "start one that knows it" in log
     assert "Traceback" not in log
 
 

@@ -69,6 +69,13 @@ def test_a_snapshot_carries_the_cluster_version():
     assert whole(loaded) == whole(raised(3))
 
 
+@pytest.mark.parametrize(("level", "written"), [(1, 1), (2, 1), (3, 3)])
+def test_the_third_format_of_snapshots_is_written_only_at_cluster_version_3(level, written):
+    header = next(raised(level).freeze().chunks())
+
+    assert msgspec.msgpack.decode(header[4:])[1] == written
+
+
 def test_a_snapshot_that_names_no_cluster_version_is_of_version_1():
     # The bytes that a build without cluster versions wrote.
     assert read([EARLIER_BYTES]).marks.cluster_version == 1
@@ -247,6 +254,7 @@ async def test_a_word_beyond_what_the_software_supports_counts_as_far_as_that():
 
 def founded(*others: MemberProgress) -> tuple[Node, Upgrading]:
     node = Node(table=LockTable())
+    node.replica.supported = 2
     node.consensus.progress = others
     return node, Upgrading(node.consensus, node.replica, 1)
 
