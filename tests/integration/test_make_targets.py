@@ -217,7 +217,7 @@ def ci_with(directory, *programs):
         (directory / name).chmod(0o755)
     return subprocess.run(
         ["/bin/sh", ROOT / ".ci" / "run"],
-        env={"PATH": str(directory)},
+        env={"PATH": str(directory), "PYTHON": "python3"},
         capture_output=True,
         text=True,
         timeout=DEADLINE_S,
