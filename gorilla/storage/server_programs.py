@@ -1,15 +1,11 @@
 """Selects the server programs of the embedded PostgreSQL.
 
 Installed programs are preferred: their makers maintain them, and no third party's copy is needed.
-
-``python -m gorilla.storage.server_programs DATA`` prints the directory of those for a data
-directory.
 """
 
 import os
 import pwd
 import shutil
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
@@ -20,7 +16,6 @@ from gorilla.storage.server_account import (
     EmbeddedPostgresError,
     PostgresNotInstalledError,
     first_closed,
-    server_account,
 )
 from gorilla.storage.server_builds import installed, of_wheel
 
@@ -132,11 +127,3 @@ def _copy_file(source: str, target: str) -> None:
 def _open_directories(top: Path) -> None:
     for folder, _, _ in os.walk(top):
         Path(folder).chmod(0o755)
-
-
-if __name__ == "__main__":
-    _data = Path(sys.argv[1])
-    try:
-        sys.stdout.write(f"{find_programs(_data, server_account(_data))}\n")
-    except EmbeddedPostgresError as error:
-        sys.exit(f"gorilla: {error}")
