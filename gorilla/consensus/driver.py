@@ -19,9 +19,6 @@ log = logging.getLogger(__name__)
 READ_SLACK_S: Final = 0.1
 """Extra time after its deadline in which a read waits for the engine to end it (seconds)."""
 
-LEAVE_RETRY_S: Final = 0.05
-"""Interval at which a leaving leader asks a follower to take over (seconds)."""
-
 REMOVED_S: Final = 0.5
 """Delay before a removed node ends, so that answers under way can go out (seconds)."""
 
@@ -71,7 +68,6 @@ class Driver:
         self._leaderless: asyncio.TimerHandle | None = None
         self._view: ConsensusView | None = None
         self._is_stopped = False
-        self._leaving: asyncio.Future[None] | None = None
         self._offloaded: set[asyncio.Future[None]] = set()
         self._conditions: list[Condition] = []
         self._on_linked: Callable[[str], None] = lambda _: None
@@ -131,8 +127,6 @@ class Driver:
         if seen != self._seen or self._has_changed:
             self._seen, self._has_changed = seen, False
             self._on_change()
-            if self._leaving is not None and not self._leaving.done():
-                self._leaving.set_result(None)
 
     def _say_leader(self, seen: tuple[int, str | None]) -> None:
         term, leader_id = seen
@@ -192,16 +186,16 @@ class Driver:
     async def leave(self, deadline_s: float) -> None:
         """Hand leadership over, if it is here, by ``deadline_s`` (loop time, seconds)."""
         self._engine.leave()
-        while self.view().role is Role.LEADER and self.view().progress:
-            left = deadline_s - self._loop.time()
-            if left <= 0 or self._is_stopped:
-                log.warning("leadership could not be handed over in time")
-                self._engine.stay()
-                return
-            changed = self._loop.create_future()
-            self._leaving = changed
-            self.wake()
-            await asyncio.wait((changed,), timeout=min(left, LEAVE_RETRY_S))
+        view = self.view()
+        if view.role is not Role.LEADER or not view.progress:
+            return
+        self.wake()
+        # Stepping down is not enough: the successor may still need this node's vote.
+        if self._is_stopped or not await self.until(
+            lambda: self.view().leader not in (None, view.me), deadline_s
+        ):
+            log.warning("leadership could not be handed over in time")
+            self._engine.stay()
 
     # -- offload
 

@@ -278,7 +278,7 @@ class Engine:
         self._compact()
         if self._was_leader:
             self._leading.shipper.step(now, core.raftCurrentTerm)
-            self._leading.hand_over()
+            self._leading.hand_over(self._voters.ids, self._links, self._voters.node_of)
         self._leading.resume()
         self._following.compare_chain()
         self._outbox.flush()

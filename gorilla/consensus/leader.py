@@ -1,7 +1,7 @@
 """The leader's side of consensus: acknowledgements, offers, read rounds, snapshots for others."""
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Final
 
 from gorilla.consensus.codec import MemberNode
@@ -61,6 +61,8 @@ class LeaderSide:
         """Whether the node is stopping: it takes no more offers, and hands leadership over."""
         self.successor: MemberNode | None = None
         """The member that is to take over; None for nobody, or on a stopping node the furthest."""
+        self._asked: str | None = None
+        """The member that was asked to take over: the log must not grow beyond what it has."""
 
     @property
     def _hands_over(self) -> bool:
@@ -86,7 +88,7 @@ class LeaderSide:
     def end(self, node_of: NodeOf) -> None:
         """Stop leading: offers that were not written are refused, which is a definite failure."""
         self.is_open = False
-        self.successor = None
+        self.successor = self._asked = None
         self._replica.follow()
         self._gathering = Gathering()
         for offer in self.offers.clear():
@@ -272,6 +274,9 @@ class LeaderSide:
 
     def propose(self, now: float) -> None:
         """Write the waiting offers, or a pulse when an expiry is due: at most one entry a turn."""
+        if self._asked is not None and self._hands_over and not self.offers:
+            return
+        self._asked = None
         if self.is_open and not (self.offers and self.is_gathering(now)):
             offers = self.offers.take()
             if offers:
@@ -283,12 +288,20 @@ class LeaderSide:
                     self.notes.awaits(source, self._core.last_index + 1)
                 self._core.commit(payload)
 
-    def hand_over(self) -> None:
-        """Ask the successor to take over, once no offer waits and every entry is committed."""
+    def hand_over(self, peers: Sequence[str], linked: Container[str], node_of: NodeOf) -> None:
+        """Ask the successor to take over, once no offer waits and every entry is committed.
+
+        The same member is asked again while it is linked: two candidates would split the votes.
+        """
+        if not (self._hands_over and self.is_open) or self.offers or self._is_under_way:
+            return
         core = self._core
-        is_idle = not self.offers and core.raftCommitIndex == core.last_index
-        if self._hands_over and self.is_open and is_idle:
-            core.hand_over(self.successor)
+        wanted = peers if self.successor is None else [self.successor.id]
+        able = [p for p in wanted if p in linked and core.match_index(p) == core.last_index]
+        if self._asked not in able:
+            self._asked = max(able, default=None)
+        if self._asked is not None:
+            core.hand_over(node_of(self._asked))
 
     # -- reads
 

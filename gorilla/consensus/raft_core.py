@@ -204,8 +204,8 @@ class RaftCore(SyncObj):
         command = LogCodec.dumps([kind, member.id, node])
         self._applyCommand(command, None, MEMBERSHIP)
 
-    def hand_over(self, to: MemberNode | None) -> None:
-        """Ask a member to campaign if it has the whole log; None asks the most advanced one."""
+    def hand_over(self, to: MemberNode) -> None:
+        """Ask a member that has the whole log to campaign."""
         self.transferLeadership(to)
 
     def add_learner(self, member: Member, *, is_linked: bool) -> None:

@@ -17,6 +17,7 @@ from tests.support.local_cluster import ROOT
 from tests.support.lock_load import lock_load
 from tests.support.nodes import Balancer, Nodes
 from tests.support.real_cluster import POLL_S, until_equal
+from tests.support.selection import long
 
 pytestmark = pytest.mark.e2e
 
@@ -145,10 +146,7 @@ async def taken_up(nodes, change):
         await asyncio.sleep(POLL_S)
 
 
-# On a busy machine, the successor of a stopping leader can lose its election. The next one,
-# a second later, then fails this test.
-@pytest.mark.long
-@pytest.mark.parametrize("release", ["this", *RELEASES])
+@pytest.mark.parametrize("release", ["this", *(long(version) for version in RELEASES)])
 async def test_a_cluster_moves_to_tls_and_another_secret_under_load(
     release, nodes, tmp_path, tmp_path_factory
 ):

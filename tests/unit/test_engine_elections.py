@@ -172,6 +172,68 @@ def test_an_office_is_not_handed_over_while_an_entry_lacks_its_majority():  # H4
     assert cluster.leader() is not leader
 
 
+def test_no_expiry_is_written_that_the_member_taking_over_would_lack():  # H44
+    cluster = Cluster()
+    leader = cluster.elect()
+    term = leader.engine.view().term
+    assert cluster.acquire(leader, 1, ttl_ms=300)
+    cluster.run(0.2)
+
+    leader.engine.leave()
+    leader.turn()
+    cluster.deliver()
+    for follower in cluster.followers():
+        follower.turn()
+    cluster.clock.now += 0.15  # the lease ends before the leader hears of the campaign
+    leader.turn()
+    cluster.run(0.3)
+
+    assert cluster.leader() is not leader
+    assert cluster.leader().engine.view().term == term + 1
+    cluster.run(0.3)
+    assert cluster.leader().replica.table.next_expiry_ms() is None
+
+
+def test_only_one_member_is_asked_to_take_over():  # H44
+    cluster = Cluster()
+    leader = cluster.elect()
+    quick, slow = cluster.followers()
+    cluster.cut = {(slow.name, leader.name)}
+    assert cluster.acquire(leader, 1)
+    cluster.settle()
+    asked = set()
+
+    def withhold(_frm, to, message):
+        if message["type"] == "timeout_now":
+            asked.add(to)
+        return message["type"] != "timeout_now"
+
+    cluster.filter = withhold
+    leader.engine.leave()
+    cluster.run(0.1)
+    cluster.cut.clear()
+    cluster.run(0.3)
+    assert asked == {quick.name}
+
+    cluster.remove(quick.name)
+    cluster.run(0.1)
+    assert asked == {quick.name, slow.name}
+
+
+def test_leases_end_again_when_nobody_took_over():
+    cluster = Cluster()
+    leader = cluster.elect()
+    cluster.filter = lambda _frm, _to, message: message["type"] != "timeout_now"
+    assert cluster.acquire(leader, 1, ttl_ms=300)
+    leader.engine.leave()
+    cluster.run(0.5)
+
+    leader.engine.stay()
+    cluster.run(0.1)
+
+    assert leader.replica.table.next_expiry_ms() is None
+
+
 @pytest.mark.parametrize("seed", range(12))
 def test_a_dead_leader_is_replaced_before_the_election_timeout(seed):
     cluster = Cluster(seed=seed)

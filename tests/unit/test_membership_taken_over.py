@@ -123,3 +123,12 @@ async def test_a_successor_that_dies_does_not_keep_the_leader_from_taking_comman
             await change
     assert refused.value.reason == "not_taken_over"
     await town.acquire(leader, 1)
+
+
+async def test_a_stopping_leader_stays_until_its_successor_leads(town):
+    leader = await town.leader()
+    await town.acquire(leader, 1)
+
+    await leader.driver.leave(town.loop.time() + 10)
+
+    assert leader.driver.view().leader not in (None, leader.member)
