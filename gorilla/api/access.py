@@ -136,12 +136,8 @@ _ALWAYS_SERVED: Final = frozenset(
 _NOT_COUNTED: Final = _ALWAYS_SERVED | {"runBatch"}
 """Requests that don't count: clients also send extensions in batches, whose operations count."""
 
-
-_ALWAYS_SHOWN: Final = frozenset({"getCluster", "listFindings"})
-"""Calls that say what a node is waiting for, when it can't check anybody yet."""
-
-_ENDLESS: Final = "watchEvents"
-"""The call that access control ends when it begins."""
+_MAKE_HOLDERS: Final = frozenset({"acquireLock", "acquireLocks", "openSession"})
+"""Calls that write the caller's identity into the state."""
 
 
 class AccessCheck:
@@ -156,7 +152,7 @@ class AccessCheck:
         """Check as ``control`` says; without it nothing is checked."""
         self._control = control
         self._slowdown = Slowdown()
-        self.is_on = control is not None and control.configured is not AccessMode.OPEN
+        self.is_on = control is not None and control.mode is not AccessMode.OPEN
 
     async def admit(
         self, request: "web.BaseRequest | PlainRequest", route: Route, call: Call
@@ -172,14 +168,7 @@ class AccessCheck:
         need = NEEDS[route.operation_id]
         if need is None:
             return
-        mode = self._control.mode
-        if mode is AccessMode.OPEN and route.operation_id not in _ALWAYS_SHOWN:
-            mode = await self._control.settled_mode()
-        if mode is AccessMode.OPEN:
-            if route.operation_id == _ENDLESS:
-                call.caller = self._control.unasked
-            return
-        is_bound = mode is AccessMode.ENFORCE
+        is_bound = self._control.mode is AccessMode.ENFORCE
         identity, why = await self._identified(request, route, call, is_bound=is_bound)
         quotas = self._control.quotas
         if is_bound and route.operation_id not in _NOT_COUNTED:
@@ -188,6 +177,8 @@ class AccessCheck:
         limits = quotas if is_bound and quotas.has_bounds else None
         call.caller = Caller(identity, record, is_bound=is_bound, quotas=limits)
         check(need, call)
+        if is_bound and route.operation_id in _MAKE_HOLDERS:
+            self._control.require_identities()
 
     async def _identified(
         self, request: "web.BaseRequest | PlainRequest", route: Route, call: Call, *, is_bound: bool
@@ -220,6 +211,8 @@ class AccessCheck:
         if identity and route.operation_id not in _ALWAYS_SERVED:
             self._control.quotas.require_turn(identity)
         check(need, call)
+        if identity and route.operation_id in _MAKE_HOLDERS:
+            self._control.require_identities()
 
     async def who(self, call: Call) -> tuple[AccessMode, Identity]:
         """Return the mode, and the identity of a caller with what it may do in this mode.

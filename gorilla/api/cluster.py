@@ -98,7 +98,7 @@ def _certificate_body(health: CertificateHealth) -> CertificateHealthBody:
 
 def _access_body(access: AccessControl) -> AccessHealthBody:
     return AccessHealthBody(
-        mode=access.mode.value, setting=access.configured.value, exposed=access.is_exposed
+        mode=access.mode.value, setting=access.mode.value, exposed=access.is_exposed
     )
 
 

@@ -1,12 +1,11 @@
-"""Warns in the log, at the start of a node, if callers are not asked who they are."""
+"""Warns in the log, at the start of a node, if access is open or can't work yet."""
 
 import asyncio
 import logging
 from typing import Final
 
 from gorilla.config import Address
-from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.access.control import AccessControl, AccessMode
+from gorilla.service.access.control import FINALISE, AccessControl, AccessMode
 from gorilla.service.cluster import ClusterService
 
 log = logging.getLogger(__name__)
@@ -16,7 +15,7 @@ LOOK_EVERY_S: Final = 5.0
 
 
 class AccessNotice:
-    """Logs one line if access is open to other machines, or if its setting is not in force."""
+    """Logs one line if access is open to other machines, or if it can't have tokens yet."""
 
     def __init__(self, access: AccessControl, address: Address, cluster: ClusterService) -> None:
         """Tell ``access`` who can reach the API, and look after it.
@@ -29,9 +28,8 @@ class AccessNotice:
         """
         self._access = access
         self._cluster = cluster
-        self._was_ready = False
         access.is_public = not address.is_loopback
-        if access.configured is not AccessMode.OPEN:
+        if access.mode is not AccessMode.OPEN:
             self._look_later()
         elif access.is_public:
             log.warning(
@@ -44,14 +42,7 @@ class AccessNotice:
         asyncio.get_running_loop().call_later(LOOK_EVERY_S, self._look)
 
     def _look(self) -> None:
-        """Warn once the node has been ready for a while: a new cluster raises its version then."""
-        was_ready, self._was_ready = self._was_ready, self._cluster.readiness().ready
-        if not (was_ready and self._was_ready):
+        if not self._cluster.readiness().ready:
             self._look_later()
-        elif self._access.mode is AccessMode.OPEN:
-            log.warning(
-                "access.mode is %s, but callers are not checked yet: that takes cluster version %d;"
-                " finalise the upgrade (docs/operations/upgrading.md)",
-                self._access.configured,
-                ACCESS_LEVEL,
-            )
+        elif self._access.awaits_upgrade:
+            log.warning("access.mode is %s. %s", self._access.mode, FINALISE)

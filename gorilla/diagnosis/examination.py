@@ -43,7 +43,7 @@ def _findings(report: NodeReport) -> Iterator[Finding]:
     yield from check_lag(view, (report,))
     yield from check_machine(report)
     if view.access is not UNSET and has_state(view):
-        yield check_access(about, view.access)
+        yield check_access(about, view.access, view.cluster_version)
     if view.certificate is not None:
         ends = datetime.fromisoformat(view.certificate.ends_at)
         yield check_expiry(about, ends, ends - timedelta(seconds=view.certificate.left))

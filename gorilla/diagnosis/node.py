@@ -65,15 +65,13 @@ def check_machine(report: NodeReport) -> Iterator[Finding]:
     yield from _resources(report.about, report.figures)
 
 
-def check_access(about: str, health: AccessHealthBody) -> Finding:
+def check_access(about: str, health: AccessHealthBody, cluster_version: int) -> Finding:
     """Return whether the node checks what its callers may do."""
-    if is_pending(health):
-        return warning(
-            Check.ACCESS,
-            about,
-            f"It does not check callers yet, although access.mode is {health.setting}.",
-            "Finalise the upgrade: docs/operations/upgrading.md.",
-        )
+    unfinished = unfinished_access(health, cluster_version)
+    if unfinished is not None:
+        weight = bad if health.setting == "enforce" else warning
+        remedy = "Finalise the upgrade: docs/operations/upgrading.md."
+        return weight(Check.ACCESS, about, f"It {unfinished}.", remedy)
     if health.exposed:
         return note(
             Check.ACCESS,
@@ -90,9 +88,13 @@ def check_access(about: str, health: AccessHealthBody) -> Finding:
     return ok(Check.ACCESS, about, text)
 
 
-def is_pending(health: AccessHealthBody) -> bool:
-    """Return whether the setting of a node has no effect yet."""
-    return health.mode != health.setting
+def unfinished_access(health: AccessHealthBody, cluster_version: int) -> str | None:
+    """Return what a node lacks until the cluster version allows access control, or None."""
+    if health.mode != health.setting:  # 0.2.0
+        return f"does not check callers yet, although access.mode is {health.setting}"
+    if health.mode == "enforce" and cluster_version == 1:
+        return "enforces access, and grants no locks at cluster version 1"
+    return None
 
 
 def check_expiry(about: str, ends: datetime, now: datetime) -> Finding:

@@ -37,6 +37,11 @@ class TableReader:
         return self._book.now_ms
 
     @property
+    def is_new(self) -> bool:
+        """Whether no leader has stamped an entry yet, and the state was not restored."""
+        return not (self._book.term or self._book.now_ms)
+
+    @property
     def cluster_version(self) -> int:
         """The feature level in use (see ``versions``); it only grows."""
         return self._book.cluster_version

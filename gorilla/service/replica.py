@@ -222,7 +222,6 @@ class LockReplica:
         self._stand_at(index)
         if self.table.cluster_version > before:
             _log.info("the cluster version is now %d", self.table.cluster_version)
-            self._tell_access()  # the version decides whether there is access control
         if entry.stamp.term == self._term and entry.stamp.now_ms == self._composed_ms:
             self._composed_ms = None
             self._rest()

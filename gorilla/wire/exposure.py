@@ -15,8 +15,8 @@ class AccessHealthBody(msgspec.Struct, frozen=True, kw_only=True, rename="camel"
     setting: Annotated[
         Mode,
         Meta(
-            description="Its setting access.mode. Until an upgrade to cluster version 2 is "
-            "finalised, it has no effect."
+            description="Its setting access.mode. It differs from mode only on a node of 0.2.0 "
+            "whose cluster has version 1."
         ),
     ]
     exposed: Annotated[

@@ -5,8 +5,10 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from gorilla.domain.access import AccessGrant, Right
+from gorilla.domain.table import LockTable
 from gorilla.service.access.control import AccessMode
 from tests.support.api import Answered, RunningApi, changeable_api
+from tests.support.domain import entry
 from tests.support.service import Node
 
 ALL = Right.LOOK | Right.LOCK | Right.BREAK | Right.OPERATE
@@ -14,6 +16,13 @@ ALL = Right.LOOK | Right.LOCK | Right.BREAK | Right.OPERATE
 
 def grant(*rights: Right, prefixes: tuple[str, ...] = ("",), owners: tuple[str, ...] = ()):
     return AccessGrant(int(sum(rights)), prefixes, owners)
+
+
+def first_version() -> LockTable:
+    """Return the state of a cluster that had a leader before, at version 1."""
+    table = LockTable()
+    table.apply(entry(10))
+    return table
 
 
 class GuardedApi:

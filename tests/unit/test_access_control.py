@@ -5,9 +5,8 @@ import asyncio
 import pytest
 
 from gorilla.domain.access import NoteAccessTokens, Right
-from gorilla.domain.table import LockTable
 from gorilla.service.access.callers import Identity, UnauthenticatedError
-from gorilla.service.access.control import FOUNDING_S, AccessMode
+from gorilla.service.access.control import AccessMode
 from gorilla.service.access.permissions import NOTHING
 from gorilla.service.errors import NotServedError
 from tests.support.access import grant
@@ -109,12 +108,6 @@ async def test_without_a_majority_an_unknown_token_is_not_called_wrong():
 
 
 @on_virtual_time
-async def test_access_is_open_until_the_cluster_version_allows_tokens():
-    assert Node(table=LockTable()).access(AccessMode.ENFORCE).mode is AccessMode.OPEN
-    assert Node().access(AccessMode.ENFORCE).mode is AccessMode.ENFORCE
-
-
-@on_virtual_time
 async def test_uses_of_tokens_are_noted_once_an_hour():
     node = Node()
     access = node.access(AccessMode.ENFORCE)
@@ -124,36 +117,3 @@ async def test_uses_of_tokens_are_noted_once_an_hour():
         await asyncio.sleep(60)
 
     assert node.noted == [NoteAccessTokens(("ci",))] * 2
-
-
-@on_virtual_time
-async def test_a_node_without_the_state_of_the_cluster_does_not_take_access_for_open():
-    node = Node()
-    access = node.access(AccessMode.ENFORCE)
-    known, node.replica.table = node.replica.table, LockTable()
-
-    async def confirm():
-        node.replica.table = known
-
-    access._confirm = confirm
-    assert access.mode is AccessMode.OPEN
-    assert await access.settled_mode() is AccessMode.ENFORCE
-
-    known = node.replica.table = LockTable()
-    began_s = node.loop.time()
-    modes = await asyncio.gather(access.settled_mode(), access.settled_mode())
-    assert modes == [AccessMode.OPEN] * 2
-    assert node.loop.time() - began_s == pytest.approx(FOUNDING_S)
-    assert await access.settled_mode() is AccessMode.OPEN
-    assert node.loop.time() - began_s == pytest.approx(FOUNDING_S)
-
-
-@on_virtual_time
-async def test_a_node_that_knows_no_leader_decides_nothing():
-    node = Node()
-    access = node.access(AccessMode.ENFORCE)
-    node.replica.table = LockTable()
-    node.consensus.lose_leader()
-
-    with pytest.raises(NotServedError):
-        await access.settled_mode()

@@ -7,11 +7,9 @@ import pytest
 from gorilla.domain.access import Right
 from gorilla.domain.holders import parts_of
 from gorilla.domain.table import LockTable
-from gorilla.domain.versions import ACCESS_LEVEL
 from gorilla.service.access.control import AccessMode
 from tests.support.access import grant, guarded_api
 from tests.support.api import changeable_api
-from tests.support.service import Node
 
 
 async def test_a_revoked_token_ends_its_waits_and_streams_at_once():
@@ -138,34 +136,3 @@ async def test_a_token_that_ends_during_a_request_costs_no_lock_that_was_held_be
     assert kept is not None
     assert kept.fencing_token == first.json["fencingToken"]
     assert other is None
-
-
-async def test_a_stream_without_a_token_ends_once_access_is_enforced_and_a_wait_goes_on():
-    node = Node(table=LockTable())
-    access = node.access(AccessMode.ENFORCE)
-    async with changeable_api(node=node, access=access, tokens=node.tokens) as api:
-        held = await api.ask("POST", "/api/v1/locks/db", json={"owner": "a", "timeout": 60})
-        watching = asyncio.ensure_future(api.ask("GET", "/api/v1/events"))
-        body = {"owner": "b", "timeout": 60, "wait": 60}
-        waiting = asyncio.ensure_future(api.ask("POST", "/api/v1/locks/db", json=body))
-        async with asyncio.timeout(5):
-            while access.unasked.identity.is_idle or not node.replica.table.waiters:
-                await asyncio.sleep(0.01)
-
-        node.replica.raise_to(ACCESS_LEVEL)
-        await api.ask("DELETE", f"/api/v1/locks/db/{held.json['token']}")
-
-        assert (await asyncio.wait_for(watching, 5)).status == 200
-        assert (await asyncio.wait_for(waiting, 5)).status == 200
-        assert (await api.ask("GET", "/api/v1/events")).status == 401
-
-
-async def test_a_node_that_can_check_nobody_yet_says_what_it_is_waiting_for():
-    node = Node(table=LockTable())
-    node.consensus.lose_leader()
-    access = node.access(AccessMode.ENFORCE)
-    async with changeable_api(node=node, access=access, tokens=node.tokens) as api:
-        paths = ("cluster", "cluster/findings", "locks")
-        answers = [await api.ask("GET", f"/api/v1/{path}") for path in paths]
-
-    assert [answer.status for answer in answers] == [200, 200, 503]

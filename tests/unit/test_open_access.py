@@ -1,4 +1,4 @@
-"""Access that is open to other machines, or not checked yet, is told in every place."""
+"""Access that is open to other machines, or can't work yet, is told in every place."""
 
 import asyncio
 import logging
@@ -12,10 +12,9 @@ from gorilla.cli.failures import Exit
 from gorilla.config.addresses import parse_address
 from gorilla.daemon.access_notice import LOOK_EVERY_S, AccessNotice
 from gorilla.diagnosis.findings import Check, diagnosis
-from gorilla.domain.table import LockTable
 from gorilla.service.access.control import AccessMode
 from gorilla.wire.exposure import AccessHealthBody
-from tests.support.access import guarded_api
+from tests.support.access import first_version, guarded_api
 from tests.support.cluster_views import view
 from tests.support.doctor_cases import evidence, found, node, three
 from tests.support.service import Node, on_virtual_time
@@ -53,9 +52,9 @@ async def test_an_open_node_warns_at_its_start_if_other_machines_can_reach_it(
     assert all(f"reach {address} " in one and "docs/operations/access.md" in one for one in told)
 
 
-@pytest.mark.parametrize(("table", "count"), [(LockTable, 1), (lambda: None, 0)])
+@pytest.mark.parametrize(("table", "count"), [(first_version, 1), (lambda: None, 0)])
 @on_virtual_time
-async def test_a_node_warns_once_that_its_mode_is_not_in_force_yet(table, count, caplog):
+async def test_a_node_warns_once_that_it_can_have_no_tokens_yet(table, count, caplog):
     node = Node(table=table(), elected=False)
 
     AccessNotice(node.access(AccessMode.ENFORCE), parse_address("127.0.0.1:1"), node.cluster)
@@ -66,7 +65,7 @@ async def test_a_node_warns_once_that_its_mode_is_not_in_force_yet(table, count,
 
     told = warnings_of(caplog)
     assert len(told) == count
-    assert all("access.mode is enforce, but callers are not checked yet" in one for one in told)
+    assert all("set cluster.finalise_level to 2" in one for one in told)
 
 
 @pytest.mark.parametrize(
@@ -98,13 +97,18 @@ def test_the_status_has_an_alarm_and_is_healthy_all_the_same():
     assert told(PENDING) == [
         "n1 does not check callers yet, although access.mode is enforce: finalise the upgrade."
     ]
-    assert told(LOCAL) == told(ENFORCED) == list(alarms(view())) == []
+    assert told(ENFORCED, cluster_version=1) == [
+        "n1 enforces access, and grants no locks at cluster version 1: finalise the upgrade."
+    ]
+    assert told(LOCAL) == told(ENFORCED, cluster_version=2) == list(alarms(view())) == []
     assert len(told(PENDING, starting="it has read 3 % of its data")) == 1  # that it is starting
     assert status_of(view(access=OPEN)).healthy
 
 
 def test_the_status_has_the_alarm_of_every_node_that_answered():
-    answers = [node(name, access=one) for name, one in (("n1", ENFORCED), ("n3", OPEN))]
+    answers = [
+        node(name, access=one, cluster_version=2) for name, one in (("n1", ENFORCED), ("n3", OPEN))
+    ]
 
     told = status_of(answers[0].view, answers).alarms
 
@@ -112,7 +116,9 @@ def test_the_status_has_the_alarm_of_every_node_that_answered():
 
 
 def test_a_node_that_lets_everybody_in_beside_others_that_do_not_is_found():
-    nodes = [node(name, access=one) for name, one in (("n1", ENFORCED), ("n2", LOCAL))]
+    nodes = [
+        node(name, access=one, cluster_version=2) for name, one in (("n1", ENFORCED), ("n2", LOCAL))
+    ]
 
     assert [one[:2] for one in found(check_access(evidence(*nodes)), Check.ACCESS)] == [
         ("ok", "n1"),
@@ -132,11 +138,11 @@ def test_the_doctor_notes_open_access_without_another_exit_code():
     assert _summary(judged) == "All is well, with 3 notes."
 
 
-def test_the_doctor_warns_of_a_mode_that_is_not_in_force():
-    findings = list(check_access(evidence(*three(access=PENDING))))
-
-    assert {one[0] for one in found(findings, Check.ACCESS)} == {"warning"}
+def test_the_doctor_finds_a_mode_that_the_cluster_version_does_not_allow():
+    for access in (PENDING, ENFORCED):
+        findings = check_access(evidence(*three(access=access, cluster_version=1)))
+        assert {one[0] for one in found(findings, Check.ACCESS)} == {"bad"}
     assert [one[0] for one in found(check_access(evidence(*three())), Check.ACCESS)] == []
     for access in (LOCAL, ENFORCED):
-        told = found(check_access(evidence(*three(access=access))), Check.ACCESS)
+        told = found(check_access(evidence(*three(access=access, cluster_version=2))), Check.ACCESS)
         assert [one[0] for one in told] == ["ok"] * 3

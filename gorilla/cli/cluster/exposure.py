@@ -7,7 +7,7 @@ from msgspec import UNSET
 from gorilla.cli.cluster.evidence import Evidence
 from gorilla.diagnosis.findings import Check, Finding, warning
 from gorilla.diagnosis.members import has_state
-from gorilla.diagnosis.node import check_access as check_node_access, is_pending
+from gorilla.diagnosis.node import check_access as check_node_access, unfinished_access
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.exposure import AccessHealthBody
 
@@ -17,11 +17,8 @@ def access_alarms(view: ClusterBody) -> Iterator[str]:
     health = _health_of(view)
     if health is None:
         return
-    if is_pending(health):
-        yield (
-            f"{view.node} does not check callers yet, although access.mode is {health.setting}:"
-            " finalise the upgrade."
-        )
+    if unfinished := unfinished_access(health, view.cluster_version):
+        yield f"{view.node} {unfinished}: finalise the upgrade."
     elif health.exposed:
         yield (
             f"Access is open: whoever can reach {view.node} may break every lock"
@@ -35,9 +32,9 @@ def check_access(evidence: Evidence) -> Iterator[Finding]:
     is_enforced = any(health is not None and health.mode == "enforce" for health in known)
     for one in evidence.nodes:
         health = None if one.view is None else _health_of(one.view)
-        if health is None:
+        if one.view is None or health is None:
             continue
-        if health.mode != "enforce" and is_enforced and not is_pending(health):
+        if is_enforced and health.mode == health.setting != "enforce":
             yield warning(
                 Check.ACCESS,
                 one.label,
@@ -46,7 +43,7 @@ def check_access(evidence: Evidence) -> Iterator[Finding]:
                 "Set access.mode there too, and restart it.",
             )
         else:
-            yield check_node_access(one.label, health)
+            yield check_node_access(one.label, health, one.view.cluster_version)
 
 
 def _health_of(view: ClusterBody) -> AccessHealthBody | None:

@@ -4,8 +4,6 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from typing_extensions import override
-
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.domain.policies import matches
 from gorilla.domain.usage import Used
@@ -292,23 +290,6 @@ class Caller:
         if lacks not in self._refused:
             self._refused.add(lacks)
             self._record(self.identity.name, error)
-
-
-class Unasked(Caller):
-    """Whoever began something without an end before access is enforced: it then ends.
-
-    All other requests from that time are from ``ANYBODY``, and go on.
-    """
-
-    __slots__ = ()
-
-    def __init__(self) -> None:
-        """Begin the time in which nobody is asked."""
-        super().__init__(Identity("", EVERYTHING), lambda _name, _error: None, is_bound=False)
-
-    @override
-    def on_end(self, end: Callable[[], None]) -> Callable[[], None]:
-        return self.identity.on_end(end)
 
 
 def _nothing() -> None:

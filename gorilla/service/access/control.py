@@ -5,7 +5,6 @@ import contextlib
 import logging
 from collections.abc import Awaitable, Callable
 from enum import StrEnum
-from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -13,11 +12,11 @@ import msgspec
 
 from gorilla.domain.access import AccessToken, NoteAccessTokens
 from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.access.callers import Identity, Unasked, UnauthenticatedError
+from gorilla.service.access.callers import Identity, UnauthenticatedError
 from gorilla.service.access.limits import IdentityLimits, Quotas
 from gorilla.service.access.permissions import Permissions
 from gorilla.service.access.refusals import Refusals
-from gorilla.service.errors import GorillaError
+from gorilla.service.errors import GorillaError, StartingError
 from gorilla.service.ports import Clock
 from gorilla.service.replica import LockReplica
 from gorilla.service.time import EventLoop
@@ -37,9 +36,6 @@ PROOF_CHARS_MAX: Final = 16 * 1_024
 IDENTITIES_MAX: Final = 20_000
 """Identities that are remembered by their proofs."""
 
-FOUNDING_S: Final = 1.0
-"""Time within which a new cluster has raised its version."""
-
 SWEEP_S: Final = 1.0
 NOTE_EVERY_S: Final = 60.0
 USED_STEP_MS: Final = 3_600_000
@@ -53,6 +49,13 @@ _NO_PROOF: Final = (
     " with `gorilla token create`."
 )
 _UNKNOWN: Final = "The token is not known to this cluster: it was revoked, replaced or mistyped."
+
+FINALISE: Final = (
+    f"Access tokens need cluster version {ACCESS_LEVEL}. To go on, set cluster.finalise_level to"
+    f" {ACCESS_LEVEL} on every node, restart them one by one, and run `gorillad token bootstrap`"
+    " (docs/operations/access.md)."
+)
+"""The remedy for a cluster that has access control, and is still at the first version."""
 
 
 class AccessMode(StrEnum):
@@ -131,10 +134,9 @@ class AccessControl:
     """The access control of one node.
 
     Attributes:
-        configured: The mode in the settings.
+        mode: The mode in the settings. No state of the node or the cluster changes it.
         is_public: Whether other machines can reach the API.
         configured_rules: All rules in the settings that give rights.
-        unasked: Whoever watches events while the cluster version keeps access open.
 
     """
 
@@ -159,10 +161,9 @@ class AccessControl:
             loop: The event loop.
 
         """
-        self.configured = settings.mode
+        self.mode: Final = settings.mode
         self.is_public = False
         self.configured_rules: tuple[ConfiguredRule, ...] = ()
-        self.unasked = Unasked()
         self.refusals = Refusals(clock)
         self.quotas = Quotas(settings.limits, loop, lambda: replica.table.usage)
         self._replica = replica
@@ -172,8 +173,6 @@ class AccessControl:
         self._loop = loop
         self._verifiers: tuple[Verifier, ...] = ()
         self._prove: Callable[[ClientCertificate], Proved] = _prove_nothing
-        self._is_settled = settings.mode is not AccessMode.ENFORCE
-        self._founded: asyncio.Future[None] | None = None
         self._sweeping: object = None
         self._noted_s = loop.time()
         self._known: dict[Proof, _Known] = {}
@@ -190,35 +189,25 @@ class AccessControl:
         self._prove = prove
 
     @property
-    def mode(self) -> AccessMode:
-        """The mode in force: open until the cluster version allows tokens."""
-        if self._replica.table.cluster_version < ACCESS_LEVEL:
-            return AccessMode.OPEN
-        return self.configured
+    def awaits_upgrade(self) -> bool:
+        """Whether this node has the state of a cluster that can't have tokens and identities."""
+        table = self._replica.table
+        return table.cluster_version < ACCESS_LEVEL and not table.is_new
 
-    async def settled_mode(self) -> AccessMode:
-        """Return the mode in force, which a node that joins or starts may not know at once.
+    def require_identities(self) -> None:
+        """Refuse to make a holder with an identity unless the cluster version is known to allow it.
 
-        Until it has the state of the cluster, it can't tell whether the version allows tokens. And
-        a new cluster raises its version only after its first election.
+        Without its identity, a holder would be neither apart from others nor within its limits.
 
         Raises:
-            NotServedError: This can't be decided now.
+            StartingError: Nothing was done.
 
         """
-        mode = self.mode
-        if self._is_settled or mode is not AccessMode.OPEN:
-            return mode
-        await self._confirm()
-        mode = self.mode
-        if mode is AccessMode.OPEN:
-            if self._founded is None:
-                self._founded = asyncio.get_running_loop().create_future()
-                founded_s = self._loop.time() + FOUNDING_S
-                self._loop.call_at(founded_s, partial(self._founded.set_result, None))
-            await asyncio.wait((self._founded,))
-            self._is_settled = True
-        return self.mode
+        if self._replica.table.cluster_version >= ACCESS_LEVEL:
+            return
+        if self.awaits_upgrade:
+            raise StartingError(f"This node enforces access, and grants nothing yet. {FINALISE}")
+        raise StartingError("this node is starting: it does not have the state of the cluster yet")
 
     @property
     def is_exposed(self) -> bool:
@@ -238,7 +227,9 @@ class AccessControl:
 
         """
         if proof is None:
-            raise UnauthenticatedError(_NO_PROOF)
+            raise UnauthenticatedError(
+                f"This node asks for a token. {FINALISE}" if self.awaits_upgrade else _NO_PROOF
+            )
         known = self._known.get(proof)
         if known is None:
             known = await self._verified(proof)
@@ -274,7 +265,9 @@ class AccessControl:
             await self._up_to_date()
             token = self._replica.table.access.find(digest)
         if token is None:
-            raise UnauthenticatedError(_UNKNOWN)
+            raise UnauthenticatedError(
+                f"The token is not known. {FINALISE}" if self.awaits_upgrade else _UNKNOWN
+            )
         return _Known(
             Identity(token.name, Permissions(token.grants)), _end_of(token, digest), token
         )
@@ -296,9 +289,7 @@ class AccessControl:
                 self._confirming = None
 
     def refresh(self) -> None:
-        """End the identities whose tokens were revoked or replaced, and what needs one now."""
-        if self.mode is AccessMode.ENFORCE:
-            self.unasked.identity.end()
+        """End the identities whose tokens were revoked or replaced."""
         access = self._replica.table.access
         for proof, known in list(self._known.items()):
             if known.token is None or not isinstance(proof, str):
