@@ -73,6 +73,9 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     joining: bool = False
     """Whether it was invited to a cluster that already existed. Until its log says that it is a
     member, it asks for no votes."""
+    level: int | None = None
+    """The highest feature level that all first voters supported when the cluster was formed; None
+    if it was invited, or if an earlier release formed the cluster."""
 
     @property
     def formed(self) -> bool:

@@ -246,6 +246,8 @@ class NodeProcess:
     ) -> tuple[Driver, ClusterChanges]:
         assert identity.cluster_id is not None
         self._log.term = journal.getCurrentTerm()
+        if identity.level is not None:
+            services.replica.first_version = identity.level
         with without_collector():
             store, found = await asyncio.to_thread(
                 open_snapshots, reading, identity, services.replica

@@ -132,7 +132,8 @@ class ClusterService:
             still = Check("caught_up", ok=False, detail=f"this node is starting: {starting}")
             return Readiness(ready=False, is_leader=False, checks=(still, self._not_draining()))
         relearning = (_RELEARNING,) if view.relearning else ()
-        checks = (_leader_known(view), _caught_up(view), self._not_draining(), *relearning)
+        caught_up = _FOUNDING if self._replica.is_founding else _caught_up(view)
+        checks = (_leader_known(view), caught_up, self._not_draining(), *relearning)
         ready = all(check.ok for check in checks)
         is_leader = view.role is Role.LEADER and view.leader is not None
         return Readiness(ready, is_leader, checks)
@@ -191,6 +192,8 @@ _IN_NO_CLUSTER: Final = Check(
     ok=False,
     detail="this node belongs to no cluster yet; its log says what it is waiting for",
 )
+
+_FOUNDING: Final = Check("caught_up", ok=False, detail="the new cluster has no first entry yet")
 
 _RELEARNING: Final = Check(
     "disk_whole",

@@ -10,7 +10,7 @@ from gorilla.domain.commands import Batch, Stamp
 from gorilla.domain.events import Event
 from gorilla.domain.outcomes import Outcome, Turn
 from gorilla.domain.table import LockTable
-from gorilla.domain.versions import FEATURE_LEVEL, batch_level, require_support
+from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL, batch_level, require_support
 from gorilla.service.ports import Clock, FrozenState
 from gorilla.service.time import ClusterClock
 
@@ -45,8 +45,7 @@ class LockReplica:
     Attributes:
         table: For reading only; replaced as a whole by :meth:`load`.
         applied_index: Log index of the last entry applied or loaded; 0 before the first.
-        is_founding: Whether this node is the first leader of a new cluster, and it is still unknown
-            whether all members support more than the first feature level.
+        first_version: The cluster version that a new cluster begins with, as formation found it.
         supported: Highest cluster version that it can follow; only tests change it.
         has_tokens: Whether callers can have proofs of their identity, so that holders may have one.
         gave_turns: Whether the last applied entry decided a wait at another node.
@@ -78,7 +77,7 @@ class LockReplica:
         self.has_tokens = False
         self._expects_identities = False
         self.batches_refused = 0
-        self.is_founding = False
+        self.first_version = FIRST_LEVEL
         self.supported = FEATURE_LEVEL
         self._clock = clock
         self._resolve = resolve
@@ -105,16 +104,22 @@ class LockReplica:
         self._term = term
         self._composed_ms = None
         self._raises_to = self._rests_until_ms = 0
-        # No leader has stamped an entry yet, and the state was not restored.
-        self.is_founding = not (self.table.term or self.table.now_ms)
         self._running.start(self.table.now_ms)
+        if self.is_founding:
+            # If this entry is lost, all later ones are too, and the next leader does the same.
+            self.raise_to(min(self.first_version, self.supported))
 
     def follow(self) -> None:
         """Stop cluster time on this node: only a leader's entries move it."""
-        self.is_founding = False
         self._running.stop()
         self._composed_ms = None
         self._raises_to = 0
+
+    @property
+    def is_founding(self) -> bool:
+        """Whether this is a new cluster whose first entry is yet to raise its version."""
+        table = self.table
+        return table.is_new and table.cluster_version < min(self.first_version, self.supported)
 
     @property
     def is_leading(self) -> bool:

@@ -10,7 +10,7 @@ import logging
 from typing import Final
 
 from gorilla.domain.commands import Command
-from gorilla.domain.versions import FIRST_LEVEL, command_level
+from gorilla.domain.versions import command_level
 from gorilla.service.errors import UpgradeUnfinishedError
 from gorilla.service.ports import Consensus, ConsensusView, Role
 from gorilla.service.replica import LockReplica
@@ -18,8 +18,6 @@ from gorilla.service.replica import LockReplica
 _log = logging.getLogger(__name__)
 
 LOOK_EVERY_S: Final = 1.0
-FOUNDING_LOOK_EVERY_S: Final = 0.05
-"""Interval until a new cluster's version is decided: its operator is about to use the cluster."""
 
 
 def require_level(command: Command, replica: LockReplica) -> None:
@@ -35,12 +33,7 @@ def require_level(command: Command, replica: LockReplica) -> None:
 
 
 class Upgrading:
-    """The task that raises the cluster version, as far as the operator and all members allow.
-
-    A new cluster has no former release to go back to. So its first leader raises the version
-    without the operator's permission, if every member supports more than the first level from the
-    beginning.
-    """
+    """The task that raises the cluster version, as far as the operator and all members allow."""
 
     def __init__(self, consensus: Consensus, replica: LockReplica, allowed: int) -> None:
         """Watch ``consensus``, and raise the version in ``replica``.
@@ -65,17 +58,15 @@ class Upgrading:
                 # Locks don't depend on it: the failure is logged for the operator, and tried again.
                 _log.exception("the check of the cluster version failed")
             with contextlib.suppress(TimeoutError):
-                is_new = self._replica.is_founding or not self._replica.table.term
-                pause_s = FOUNDING_LOOK_EVERY_S if is_new else LOOK_EVERY_S
-                await asyncio.wait_for(stop.wait(), pause_s)
+                await asyncio.wait_for(stop.wait(), LOOK_EVERY_S)
 
     def step(self) -> None:
         """Raise the cluster version if this node leads and nothing is in the way."""
         view = self._consensus.view()
         if view.role is not Role.LEADER or not self._replica.is_leading:
             return
-        if self._replica.is_founding and self._found(view):
-            return
+        if self._replica.is_founding:
+            return  # its first entry raises the version
         target = min(self._allowed, self._replica.supported)
         if target <= self._replica.table.cluster_version:
             return
@@ -85,21 +76,6 @@ class Upgrading:
             self._replica.raise_to(target)
         else:
             self._say(f"the cluster version is not raised to {target} yet: {obstacle}")
-
-    def _found(self, view: ConsensusView) -> bool:
-        """Raise the version of a new cluster once all members are known; return whether it rose."""
-        levels = [other.level if other.connected else None for other in view.progress]
-        known = [level for level in levels if level is not None]
-        if len(known) < len(levels):
-            return False
-        # This is decided only once: members that join later do so by an upgrade.
-        self._replica.is_founding = False
-        target = min([self._replica.supported, *known])
-        if target <= max(FIRST_LEVEL, self._replica.table.cluster_version):
-            return False
-        self._say(f"this is a new cluster, and every member supports feature level {target}")
-        self._replica.raise_to(target)
-        return True
 
     def _say(self, text: str) -> None:
         """Log a message for the operator, unless it repeats the last one."""

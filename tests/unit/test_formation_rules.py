@@ -220,3 +220,20 @@ def test_only_listed_names_are_kept_among_the_troubles(world):
     for number in range(1_000):
         n1.rules.troubled(f"stranger-{number}", "claims to be somebody")
     assert len(n1.rules._troubles) == 0
+
+
+def test_all_learn_the_lowest_feature_level_of_those_that_formed_the_cluster(world):
+    n1 = world.start("n1", NAMES)
+    for name, level in (("n2", 9), ("n3", 2)):
+        info = PeerInfo(name=name, id=name, version="1", cluster_id=None, protocol=1, level=level)
+        n1.rules.linked(info)
+        n1.rules.received(name, encode(State(names=NAMES, promised_to=None)))
+    n1.rules.received("n2", encode(Promise()))
+    saved, told, *_ = n1.rules.received("n3", encode(Promise()))
+    n2, first = world.start("n2", NAMES).rules, n1.info()
+    n2.identity = Identity(node_id="n2", name="n2", promised_to=first.id)
+    n2.linked(first)
+
+    adopted, *_ = n2.received(first.id, told.message)
+
+    assert saved.identity.level == adopted.identity.level == 2

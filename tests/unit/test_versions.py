@@ -252,59 +252,48 @@ async def test_a_word_beyond_what_the_software_supports_counts_as_far_as_that():
 # A new cluster
 
 
-def founded(*others: MemberProgress) -> tuple[Node, Upgrading]:
-    node = Node(table=LockTable())
-    node.replica.supported = 2
-    node.consensus.progress = others
-    return node, Upgrading(node.consensus, node.replica, 1)
+def founded(first_version: int = 2, table: LockTable | None = None) -> Node:
+    """Return a member of a cluster that was just formed; n3 is down."""
+    node = Node(table=table or LockTable(), elected=False)
+    node.replica.first_version = first_version
+    node.consensus.progress = (progress("n2"), progress("n3", None, connected=False))
+    return node
 
 
 @on_virtual_time
-async def test_a_new_cluster_has_all_features_without_the_operators_word():
-    node, ours = founded(progress("n2"), progress("n3", None))
-
-    ours.step()
-    assert node.replica.next_pulse_in_s() is None
-    node.consensus.progress = (progress("n2"), progress("n3"))
-    ours.step()
-    node.consensus._commit()
-
-    assert node.replica.table.cluster_version == 2
-    assert not node.replica.is_founding
-
-
-@on_virtual_time
-async def test_a_new_cluster_of_one_node_has_them_too():
-    node, ours = founded()
-
-    ours.step()
-    node.consensus._commit()
-
-    assert node.replica.table.cluster_version == 2
-
-
-@on_virtual_time
-async def test_a_new_cluster_with_a_member_of_the_former_release_waits_for_the_operators_word():
-    node, ours = founded(progress("n2"), progress("n3", 1))
-
-    ours.step()
-    node.consensus.progress = (progress("n2"), progress("n3"))
-    ours.step()
-
-    assert node.replica.next_pulse_in_s() is None
-    assert node.replica.table.cluster_version == 1
-
-
-@on_virtual_time
-async def test_a_cluster_that_had_a_leader_is_no_new_one():
-    node, ours = founded(progress("n2"), progress("n3"))
-    node.replica.apply(1, codec.join_entry(stamp(5), []))
+async def test_a_new_cluster_has_its_version_from_its_first_entry_and_is_not_ready_before():
+    node = founded()
     node.consensus.elect(member("n2"))
+    assert not node.cluster.readiness().ready
+
+    node.consensus.elect()
+    node.consensus._commit()
+
+    assert (node.replica.applied_index > 0, node.replica.table.cluster_version) == (True, 2)
+    assert node.cluster.readiness().ready
+
+
+def test_a_later_leader_raises_it_if_the_entry_of_the_first_was_lost():
+    stand = Stand()
+    stand.replica.first_version = 2
+    stand.replica.lead(1)
+    stand.compose()
+    stand.replica.follow()
+
+    stand.replica.lead(3)
+
+    assert stand.compose().raises_to == 2
+
+
+@on_virtual_time
+@pytest.mark.parametrize(("first_version", "table"), [(1, LockTable), (2, used)])
+async def test_a_former_release_or_a_used_state_leaves_it_to_the_operator(first_version, table):
+    node = founded(first_version, table())
+
     node.consensus.elect()
 
-    ours.step()
-
     assert node.replica.next_pulse_in_s() is None
+    assert node.cluster.readiness().ready
 
 
 # The handshake

@@ -46,6 +46,8 @@ class Formed(msgspec.Struct, frozen=True, tag="formation.formed"):
     genesis: GenesisRef | None
     joined: bool = False
     """Whether the sender was invited later: nobody adopts its members, which are not the first."""
+    level: Annotated[int, Meta(ge=1)] | None = None
+    """The highest feature level that all of them supported then, if the sender knows it."""
 
 
 class Invite(msgspec.Struct, frozen=True, kw_only=True, tag="formation.invite"):

@@ -58,6 +58,7 @@ from gorilla.consensus.formation.messages import (
 from gorilla.consensus.identity import GenesisRef, Identity
 from gorilla.consensus.peers.handshake import PeerInfo, Reason
 from gorilla.consensus.ports import Message
+from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.ports import Member
 
 GENESIS_BYTES_MAX: Final = 16 * 1024**3
@@ -218,6 +219,7 @@ class Formation:
                 msgspec.structs.replace(member, id=ids[member.name]) for member in self._configured
             ),
             genesis=self._genesis,
+            level=min([FEATURE_LEVEL, *(link.info.level for link in links)]),
         )
         return [Save(self.identity), *map(self._tell, self._links), Join(self.identity)]
 
@@ -336,6 +338,7 @@ class Formation:
             cluster_id=offer.cluster_id,
             members=offer.members,
             genesis=offer.genesis,
+            level=offer.level,
         )
         return [Save(self.identity), *self._spread(), Join(self.identity)]
 
@@ -383,7 +386,7 @@ class Formation:
     def _tell(self, peer: str) -> Action:
         assert self.identity.cluster_id is not None
         me = self.identity
-        formed = Formed(self.identity.cluster_id, me.members, me.genesis, me.joining)
+        formed = Formed(self.identity.cluster_id, me.members, me.genesis, me.joining, me.level)
         return Send(peer, encode(formed))
 
     def _serve(self, link: PeerLink, fetch: Fetch) -> list[Action]:
