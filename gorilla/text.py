@@ -5,9 +5,19 @@ All files that users write are read through this module.
 """
 
 import codecs
+import errno
+import os
 import re
 from pathlib import Path
 from typing import Final
+
+FILE_BYTES_MAX: Final = 1 << 20
+"""Largest file of settings, secrets or certificates. All public authorities take a quarter."""
+
+NOT_A_NAME: Final = (
+    "takes the name of a file, not its content; there is no such file, and the value is not shown"
+    " because it may be a secret"
+)
 
 _MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
@@ -19,6 +29,14 @@ _MARKS: Final = (
 _MARK: Final = "\ufeff"
 _OUTER: Final = rf"[\s{_MARK}\u200b\u2060]+"  # also invisible characters of web pages
 _AROUND: Final = re.compile(rf"\A{_OUTER}|{_OUTER}\Z")
+
+_FILE_NAME: Final = re.compile(
+    r""".{0,15}                             # too short for a secret
+    | .*\.\w{1,8}["']?                      # has an extension
+    | ["']?(?:\.*|~\w*|\w:)[/\\][^+=]*      # begins like a path, and is not base64
+    | (?!gorilla_.{20})(?:[a-z]+\d?[_/-])*[a-z]+\d?  # words""",
+    re.VERBOSE,
+)
 
 
 class TextError(ValueError):
@@ -62,8 +80,34 @@ def text_in(path: Path) -> str:
     """Return the text of a file.
 
     Raises:
-        OSError: It can't be read.
+        OSError: As :func:`bytes_in`.
         TextError: As :func:`decoded`.
 
     """
-    return decoded(path.read_bytes())
+    return decoded(bytes_in(path))
+
+
+def bytes_in(path: Path) -> bytes:
+    """Return the content of a small file, which may be a pipe.
+
+    Raises:
+        OSError: It can't be read, or is too large; ``strerror`` says which.
+
+    """
+    with path.open("rb") as file:
+        data = file.read(FILE_BYTES_MAX + 1)
+    if len(data) > FILE_BYTES_MAX:
+        why = f"it is larger than {FILE_BYTES_MAX >> 20} MiB; is it the right file?"
+        raise OSError(errno.EFBIG, why, str(path))
+    return data
+
+
+def is_content(name: str | os.PathLike[str]) -> bool:
+    """Return whether a key, secret or token seems to stand where the name of its file belongs.
+
+    Messages repeat the names of files, so such a value is refused with :data:`NOT_A_NAME` where it
+    is first read. The name of a file that exists is never refused.
+    """
+    text = os.fspath(name).strip()
+    is_name = "-----BEGIN" not in text and _FILE_NAME.fullmatch(text) is not None
+    return not is_name and not os.path.lexists(name)

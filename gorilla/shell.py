@@ -1,0 +1,36 @@
+"""Writes the words of commands that people paste into a shell: sh, bash, zsh or fish."""
+
+import re
+from itertools import groupby
+from typing import Final
+
+_PLAIN: Final = re.compile(r"[\w@+:,./-][\w@%+=:,./-]*", re.ASCII)
+_QUOTABLE: Final = re.compile(r"[^'\\]+|(['\\])")
+
+
+def quoted(value: object) -> str:
+    """Return one word that every shell reads as this text, and in which nothing is invisible.
+
+    ``shlex.quote`` is not enough: fish reads a backslash between single quotes as an escape, and
+    zsh expands a word that begins with ``=``.
+    """
+    text = str(value)
+    if _PLAIN.fullmatch(text):
+        return text
+    # A command substitution would drop a line break.
+    runs = groupby(text, lambda one: one.isprintable() or one == "\n")
+    return "".join((_seen if is_seen else _unseen)("".join(run)) for is_seen, run in runs) or "''"
+
+
+def command(*words: object) -> str:
+    """Return a command line with each word quoted."""
+    return " ".join(map(quoted, words))
+
+
+def _seen(text: str) -> str:
+    return _QUOTABLE.sub(lambda found: f"\\{found[0]}" if found[1] else f"'{found[0]}'", text)
+
+
+def _unseen(text: str) -> str:
+    octal = "".join(f"\\{byte:03o}" for byte in text.encode(errors="surrogateescape"))
+    return f"\"$(printf '{octal}')\""

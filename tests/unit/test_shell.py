@@ -1,0 +1,30 @@
+"""A suggested command means the same in every shell."""
+
+import subprocess
+
+import pytest
+
+from gorilla.shell import command, quoted
+from tests.support import needs
+
+WORDS = (
+    "", "a b", "$(echo ran)", "`echo ran`", "it's", "a\\", "a\\\\b", "\\'; echo ran; '", '"', "!!",
+    "=ls", "%self", "~", "#", "*", "[::1]", "{a,b}", "büro", "a\u200cb", "a\u202eb", "a\nb",
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
+def test_every_shell_reads_a_quoted_word_as_its_text(shell, tmp_path):
+    done = subprocess.run(
+        [needs.program(shell), "-c", command("printf", "%s\\0", *WORDS)],
+        capture_output=True,
+        env={"HOME": str(tmp_path), "LC_ALL": "C.UTF-8", "PATH": "/usr/bin:/bin"},
+        check=True,
+    )
+
+    assert done.stdout.decode().split("\0") == [*WORDS, ""]
+
+
+def test_ordinary_words_stay_as_they_are_and_nothing_is_invisible():
+    assert command("--may", "lock:deploy/", "a b") == "--may lock:deploy/ 'a b'"
+    assert quoted("a\u200cb").isprintable()
