@@ -27,6 +27,7 @@ from gorilla.api.problem_answers import problem_answer, problem_of
 from gorilla.api.request_ids import RequestIds
 from gorilla.api.requests import BrokenBodyError
 from gorilla.api.shedding import Shedding
+from gorilla.service.background import Recurring
 from gorilla.wire.cluster import HealthBody
 from gorilla.wire.problems import ProblemCode
 
@@ -298,7 +299,7 @@ class HttpServer(web.Server):
         self.outside: Sized = ()
         """Connections that are not opened yet, and count all the same."""
         self._refused: dict[Excess, float] = {}
-        self._sweeping: asyncio.TimerHandle | None = None
+        self._sweeping = Recurring(loop, "sweep of connections", self._sweep, limits.sweep_s)
 
     @override
     def __call__(self, *, is_coming: bool = False) -> Any:
@@ -351,6 +352,9 @@ class HttpServer(web.Server):
 
     def start_sweeping(self) -> None:
         """Check all connections now and at regular intervals."""
+        self._sweeping.start_now()
+
+    def _sweep(self) -> None:
         now_s = self._loop.time()
         for connection in self.connections:
             assert isinstance(connection, Connection)
@@ -358,13 +362,10 @@ class HttpServer(web.Server):
         for refused, since_s in list(self._refused.items()):
             if now_s - since_s > self.limits.linger_s:
                 refused.cut()
-        self._sweeping = self._loop.call_later(self.limits.sweep_s, self.start_sweeping)
 
     def stop_sweeping(self) -> None:
         """Stop the checks, and cut the connections that were refused."""
-        if self._sweeping is not None:
-            self._sweeping.cancel()
-            self._sweeping = None
+        self._sweeping.stop()
         for refused in list(self._refused):
             refused.cut()
 

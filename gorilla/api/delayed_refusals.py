@@ -9,6 +9,8 @@ import asyncio
 from collections import deque
 from typing import Final, Protocol
 
+from gorilla.service.background import Recurring
+
 EVERY_S: Final = 1 / 4_000
 """Interval between delayed refusals: they take a fifth of a processor at most..."""
 
@@ -48,6 +50,9 @@ class DelayedRefusals:
         self._loop = loop
         self._held: deque[tuple[float, Asker, bytes]] = deque()
         self._due_s = float("-inf")
+        self._answering = Recurring(
+            loop, "delayed refusals", self._answer_due, TICK_S, lambda: self._held
+        )
 
     def refuse(self, asker: Asker, answer: bytes) -> None:
         """Send a refusal: at once, or with a delay if ``asker`` came back too early."""
@@ -62,9 +67,8 @@ class DelayedRefusals:
     def _hold(self, asker: Asker, answer: bytes, now_s: float) -> None:
         self._due_s = min(max(now_s, self._due_s + EVERY_S), now_s + HELD_S_MAX)
         asker.held = answer
-        if not self._held:
-            self._loop.call_at(self._due_s, self._answer_due)
         self._held.append((self._due_s, asker, answer))
+        self._answering.start(self._due_s - now_s)
 
     def answer_all(self) -> None:
         """Send all delayed refusals now."""
@@ -75,8 +79,6 @@ class DelayedRefusals:
         until_s = self._loop.time() + TICK_S
         while self._held and self._held[0][0] <= until_s:
             self._answer_next()
-        if self._held:
-            self._loop.call_at(self._held[0][0], self._answer_due)
 
     def _answer_next(self) -> None:
         _, asker, answer = self._held.popleft()

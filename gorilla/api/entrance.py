@@ -22,6 +22,7 @@ from typing_extensions import override
 from gorilla.api.excess import Excess
 from gorilla.api.listener import is_gone
 from gorilla.api.requests import BrokenBodyError
+from gorilla.service.background import Recurring
 from gorilla.tls.files import CertificateFiles
 from gorilla.wire.problems import ProblemCode
 
@@ -80,6 +81,9 @@ class Entrance:
         self._here: set[socket.socket] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._queue: deque[asyncio.Future[None]] = deque()
+        self._beginning = Recurring(
+            self._loop, "TLS handshakes", self._let_begin, 0, lambda: self._queue
+        )
         self._told_count = 0
         self._told_s = float("-inf")
 
@@ -161,15 +165,12 @@ class Entrance:
         """Wait for a turn of the event loop in which another handshake may begin."""
         turn = self._loop.create_future()
         self._queue.append(turn)
-        if len(self._queue) == 1:
-            self._loop.call_soon(self._let_begin)
+        self._beginning.start()
         await turn
 
     def _let_begin(self) -> None:
         for _ in range(min(BEGUN_MAX, len(self._queue))):
             _finish(self._queue.popleft())
-        if self._queue:
-            self._loop.call_soon(self._let_begin)
 
     def _note_failure(self, address: str, error: OSError) -> None:
         """Count a failed handshake, and log one a minute: a client may try again for ever."""

@@ -23,6 +23,7 @@ from gorilla.api.event_frames import (
 )
 from gorilla.api.limits import HttpLimits
 from gorilla.api.streams import Ended, StreamAnswer
+from gorilla.service.background import Recurring
 from gorilla.service.errors import OverloadedError
 from gorilla.service.event_service import EventService, Start
 
@@ -100,7 +101,10 @@ class EventFeed:
         self._next_round_s = 0.0
         self._seen = 0
         self._unserved_s: float | None = None
-        self._sweeping: asyncio.TimerHandle | None = None
+        self._turning = Recurring(self._loop, "event feed", self._turn, 0, lambda: self._is_turning)
+        self._sweeping = Recurring(
+            self._loop, "sweep of watchers", self._sweep, limits.sweep_s, lambda: self._watchers
+        )
 
     @property
     def watching(self) -> int:
@@ -148,16 +152,14 @@ class EventFeed:
         self._write(watcher, b"retry: %d\n\n%b" % (retry_ms, first))
         stream.on_writable(partial(self._feed_soon, watcher))
         self._feed_soon(watcher)
-        if self._sweeping is None:
-            self._sweeping = self._loop.call_later(self._limits.sweep_s, self._sweep)
+        self._sweeping.start()
 
     def remove(self, stream: StreamAnswer, why: Ended) -> None:
         """Remove a stream that has ended."""
         del self._watchers[stream]
         self.counts.ended[why] += 1
-        if not self._watchers and self._sweeping is not None:
-            self._sweeping.cancel()
-            self._sweeping = None
+        if not self._watchers:
+            self._sweeping.stop()
             self._unserved_s = None
 
     def end_all(self) -> None:
@@ -181,7 +183,7 @@ class EventFeed:
         self._is_turning = True
         self._round_s = self._loop.time()
         self._seen = self._source.last_number
-        self._loop.call_soon(self._turn)
+        self._turning.start()
 
     def _begin_round(self) -> None:
         """Start a round that feeds every watcher."""
@@ -199,7 +201,6 @@ class EventFeed:
             if watcher.stream.is_open:
                 self._feed(watcher)
             if self._loop.time() >= until_s:
-                self._loop.call_soon(self._turn)
                 return
         self._is_turning = False
         self._pieces.clear()
@@ -211,11 +212,11 @@ class EventFeed:
         """Schedule the next round: soon if there are new events, or else at the next event."""
         if self._is_armed or not self._watchers:
             return
-        self._is_armed = True
         if self._source.last_number > self._seen:
             self._loop.call_at(self._next_round_s, self._begin_round)
         else:
             self._source.wakeup().add_done_callback(self._on_news)
+        self._is_armed = True
 
     def _on_news(self, _news: asyncio.Future[None]) -> None:
         self._loop.call_at(self._next_round_s, self._begin_round)
@@ -270,7 +271,6 @@ class EventFeed:
 
     def _sweep(self) -> None:
         """Find slow watchers and silent streams; end all if this node no longer gets events."""
-        self._sweeping = self._loop.call_later(self._limits.sweep_s, self._sweep)
         now_s = self._loop.time()
         if self._is_unserved(now_s):
             self.end_all()

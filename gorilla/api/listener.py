@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from gorilla.api.delayed_refusals import DelayedRefusals
 from gorilla.api.porch import Doorkeeper, Porch
+from gorilla.service.background import Recurring
 
 if TYPE_CHECKING:
     from gorilla.api.entrance import Entrance
@@ -80,7 +81,9 @@ class Listener:
         self._loop = asyncio.get_running_loop()
         self._opening: set[asyncio.Task[None]] = set()
         self._arrived: deque[socket.socket] = deque()
-        self._is_looking = False
+        self._looking = Recurring(
+            self._loop, "opening connections", self._look, 0, lambda: self._arrived
+        )
         self.porch = Porch(self._loop, opener, self._let_in, opener.held_back)
         opener.outside = self
         # Duplicates, because the event loop manages the server's own sockets.
@@ -131,15 +134,13 @@ class Listener:
                 break
             connected.setblocking(False)  # noqa: FBT003  the library's own signature
             self._arrived.append(connected)
-        if not self._is_looking:
-            self._look()
+        self._looking.start_now()
 
     def _look(self) -> None:
         """Open the latest connections first, as their clients have the most patience left.
 
         Some of the oldest are opened in between, so that none waits for good.
         """
-        self._is_looking = False
         arrived, looked_at, opened, gone = self._arrived, 0, 0, 0
         is_crowd = len(arrived) > CROWD
         while arrived and opened < OPENED_MAX:
@@ -155,9 +156,6 @@ class Listener:
                 opened += self._receive(connected)
         if gone:
             self._opener.given_up_at_door(gone)
-        if arrived:
-            self._is_looking = True
-            self._loop.call_soon(self._look)
 
     def _receive(self, connected: socket.socket) -> bool:
         """Take a connection to the porch, or open it; return whether it was opened."""

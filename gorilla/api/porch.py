@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from gorilla.api.delayed_refusals import DelayedRefusals
 from gorilla.api.limits import PLAIN_BYTES_MAX
+from gorilla.service.background import Recurring
 
 IDLE_S_MAX: Final = 5.0
 """Time without a request after which a caller is let in, and is then a client like any other."""
@@ -95,7 +96,9 @@ class Porch:
         self._let_in = let_in
         self._held_back = held_back
         self._guests: set[Guest] = set()
-        self._sweeping: asyncio.TimerHandle | None = None
+        self._sweeping = Recurring(
+            loop, "sweep of new connections", self._sweep, SWEEP_S, lambda: self._guests
+        )
 
     def __len__(self) -> int:
         """Return the number of callers on the porch."""
@@ -105,8 +108,7 @@ class Porch:
         """Add a new connection."""
         guest = Guest(self, connected, self._loop.time())
         self._guests.add(guest)
-        if self._sweeping is None:
-            self._sweeping = self._loop.call_later(SWEEP_S, self._sweep)
+        self._sweeping.start()
         self._loop.add_reader(connected, self._hear, guest)
         # By now the request has mostly arrived.
         self._hear(guest)
@@ -121,15 +123,11 @@ class Porch:
         """End all connections."""
         for guest in list(self._guests):
             self.see_off(guest)
-        if self._sweeping is not None:
-            self._sweeping.cancel()
-            self._sweeping = None
+        self._sweeping.stop()
 
     def _sweep(self) -> None:
         """Let in callers without a request for long."""
-        now_s, self._sweeping = self._loop.time(), None
-        if self._guests:
-            self._sweeping = self._loop.call_later(SWEEP_S, self._sweep)
+        now_s = self._loop.time()
         for guest in list(self._guests):
             if guest.held is None and now_s - max(guest.since_s, guest.refused_s) > IDLE_S_MAX:
                 self._admit(guest, is_coming=False)

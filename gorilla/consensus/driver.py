@@ -105,17 +105,17 @@ class Driver:
             self._timer = None
         try:
             more = self._engine.turn()
+            self._view = None
+            self._tell_changes()
+            self._is_behind = more and self._engine.is_behind
+            if more:
+                self.wake()
+            elif not self._is_stopped:
+                delay = self._engine.next_due() - self._engine.now()
+                self._timer = self._loop.call_later(delay, self.wake)
         except Exception as error:
+            # Without its next turn, the node would neither send heartbeats nor miss them.
             self._fail(error)
-            return
-        self._view = None
-        self._tell_changes()
-        self._is_behind = more and self._engine.is_behind
-        if more:
-            self.wake()
-        elif not self._is_stopped:
-            delay = self._engine.next_due() - self._engine.now()
-            self._timer = self._loop.call_later(delay, self.wake)
 
     def _tell_changes(self) -> None:
         for holds, met in self._conditions:

@@ -8,6 +8,7 @@ from gorilla.api.entrance import Tls
 from gorilla.config.access import AccessRules, TlsSection
 from gorilla.domain.access import AccessGrant, rights_of
 from gorilla.service.access.certificates import CertificateRule, CertificateRules
+from gorilla.service.background import Recurring
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.ports import Clock
 from gorilla.tls.files import CertificateFiles, Check
@@ -42,11 +43,15 @@ class NodeCertificate:
         )
         self.tls = Tls(self._files, is_required=settings.required)
         self._refused_since: datetime | None = None
-        self._looking: asyncio.TimerHandle | None = None
+        self._looking = Recurring(
+            asyncio.get_running_loop(), "watch of certificate files", self._look, LOOK_EVERY_S
+        )
 
     def start(self) -> None:
         """Look at the files now, and again at regular intervals."""
-        self._looking = asyncio.get_running_loop().call_later(LOOK_EVERY_S, self.start)
+        self._looking.start_now()
+
+    def _look(self) -> None:
         used = [files for files in (self._files, self._peer_files) if files is not None]
         for files in used:
             files.refresh()
@@ -57,9 +62,7 @@ class NodeCertificate:
 
     def stop(self) -> None:
         """Stop looking."""
-        if self._looking is not None:
-            self._looking.cancel()
-            self._looking = None
+        self._looking.stop()
 
     def health(self) -> CertificateHealth:
         """Return how the certificate is."""

@@ -15,6 +15,7 @@ from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.restored_state import seed_snapshot
 from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.service.background import Recurring
 from gorilla.service.ports import Replica
 
 log = logging.getLogger(__name__)
@@ -65,17 +66,19 @@ class StartLog:
     def __init__(self, starting: Callable[[], str | None]) -> None:
         """Begin; ``starting`` returns the progress, or None after the start."""
         self._starting = starting
-        self._handle = asyncio.get_running_loop().call_later(TOLD_S, self._tell)
+        self._telling = Recurring(
+            asyncio.get_running_loop(), "progress of the start", self._tell, TOLD_S, starting
+        )
+        self._telling.start()
 
     def _tell(self) -> None:
         starting = self._starting()
         if starting is not None:
             log.info("starting: %s", starting)
-            self._handle = asyncio.get_running_loop().call_later(TOLD_S, self._tell)
 
     def stop(self) -> None:
         """Stop logging."""
-        self._handle.cancel()
+        self._telling.stop()
 
 
 def open_journal(

@@ -63,7 +63,7 @@ class FailStopLoop:
         self._fail = fail
         self.time = loop.time
 
-    def call_soon(self, callback: Callable[[], object], /) -> object:
+    def call_soon(self, callback: Callable[[], object], /) -> asyncio.Handle:
         """Call ``callback`` in the next turn of the loop."""
         return self._loop.call_soon(self._run, callback)
 

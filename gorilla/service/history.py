@@ -15,6 +15,7 @@ import msgspec
 from gorilla.domain.events import Event
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.alarm import random_jitter
+from gorilla.service.background import keep_running
 from gorilla.service.history_changes import fold, hold_of
 from gorilla.service.history_health import HistoryHealth, history_alarm
 from gorilla.service.history_node import Duty, HistorySource
@@ -107,7 +108,7 @@ class HistoryWriter:
         """Write the history until ``stop`` is set, then write the events that are left."""
         if self._history is None:
             return
-        working = asyncio.create_task(self._work(stop))
+        working = asyncio.create_task(keep_running("history", lambda: self._work(stop)))
         try:
             await stop.wait()
             await asyncio.wait((working,), timeout=FLUSH_S_MAX)

@@ -4,6 +4,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
 
+from gorilla.service.background import Recurring
 from gorilla.service.time import EventLoop
 
 PORTION: Final = 50
@@ -15,13 +16,13 @@ T = TypeVar("T")
 class Portions(Generic[T]):
     """A queue of work: a little of it is done at once, and the rest a portion at a time."""
 
-    def __init__(self, loop: EventLoop, do: Callable[[T], None]) -> None:
-        """Call ``do`` with each item; it must not raise."""
-        self._loop = loop
+    def __init__(self, loop: EventLoop, name: str, do: Callable[[T], None]) -> None:
+        """Call ``do`` with each item; it must not raise. ``name`` names the work."""
         self._do = do
         self._rest: deque[T] = deque()
         self._room = PORTION
-        self._is_timed = self._is_hurried = False
+        self._is_hurried = False
+        self._pause = Recurring(loop, name, self._on_pause_over, PAUSE_S, lambda: self._rest)
 
     def add(self, what: T) -> None:
         """Do an item now, or queue it behind those that wait."""
@@ -37,12 +38,9 @@ class Portions(Generic[T]):
         while self._rest and (self._room or self._is_hurried):
             self._room = max(0, self._room - 1)
             self._do(self._rest.popleft())
-        if not self._is_timed:
-            self._is_timed = True
-            self._loop.call_at(self._loop.time() + PAUSE_S, self._on_pause_over)
+        self._pause.start()
 
     def _on_pause_over(self) -> None:
-        self._is_timed = False
         self._room = PORTION
         if self._rest:
             self._go_on()

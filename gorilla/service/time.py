@@ -66,7 +66,7 @@ class ClusterClock:
 
 
 class TimerHandle(Protocol):
-    """The handle of a timer from :meth:`EventLoop.call_at`."""
+    """The handle of a call that an :class:`EventLoop` has scheduled."""
 
     def cancel(self) -> None:
         """Cancel the call."""
@@ -80,7 +80,7 @@ class EventLoop(Protocol):
         """Return loop time in seconds."""
         ...
 
-    def call_soon(self, callback: Callable[[], object], /) -> object:
+    def call_soon(self, callback: Callable[[], object], /) -> TimerHandle:
         """Call in the next turn."""
         ...
 

@@ -26,6 +26,7 @@ from gorilla.domain.commands import (
 )
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Gone, Granted, GrantedAll, Outcome, Queued, Turn
+from gorilla.service.background import Recurring
 from gorilla.service.errors import DrainingError, GorillaError, NotServedError
 from gorilla.service.keys import Key, once
 from gorilla.service.pending import Done, IsGone
@@ -59,10 +60,10 @@ class Waits:
         self._calls: dict[str, WaitingCall] = {}
         self._kept: dict[str, WaitingCall] = {}
         """Calls that are over, but whose places are kept for their owners' next requests."""
-        self._leaving = Portions(loop, self._propose_quietly)
+        self._leaving = Portions(loop, "leaving queues", self._propose_quietly)
         """Commands that leave the queue, in portions: thousands of callers may hang up at once, and
         each command costs every node some work."""
-        self._is_beating = False
+        self._heartbeat = Recurring(loop, "heartbeat of waits", self._beat, BEAT_S, self._is_queued)
         self._is_closed = False
         replica.follow_turns(self._on_turns, self._on_adopted)
 
@@ -175,7 +176,7 @@ class Waits:
         if self._is_closed:
             self._let_go(call)
             return
-        self._beat()
+        self._heartbeat.start()
         # A repeated answer may be older than the turn, so the state is checked.
         self._loop.call_soon(partial(self._look, call))
 
@@ -353,16 +354,12 @@ class Waits:
             return
 
     def _beat(self) -> None:
-        """Send the table heartbeats from this node for as long as calls wait here."""
-        if not self._is_beating:
-            self._is_beating = True
-            self._loop.call_at(self._loop.time() + BEAT_S, self._on_beat)
-
-    def _on_beat(self) -> None:
-        self._is_beating = False
-        if self._kept or any(call.ticket is not None for call in self._calls.values()):
+        """Send the table a heartbeat from this node if calls wait here."""
+        if self._is_queued():
             self._proposals.touch()
-            self._beat()
+
+    def _is_queued(self) -> bool:
+        return bool(self._kept) or any(call.ticket is not None for call in self._calls.values())
 
 
 def _ignored(_outcome: Outcome | GorillaError) -> None:

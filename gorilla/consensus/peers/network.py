@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import errno
-import logging
 import os
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -32,11 +31,10 @@ from gorilla.consensus.peers.link import LAST_WORDS_S, Link, LinkLimits
 from gorilla.consensus.peers.registry import DROPPED, LinkRegistry
 from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FEATURE_LEVEL
+from gorilla.service.background import Recurring, keep_running
 from gorilla.service.ports import Member
 
 __all__ = ["FormationLinks", "PeerHandler", "PeerNetwork", "PeerOptions", "PortInUseError"]
-
-logger = logging.getLogger(__name__)
 
 _BACKLOG: Final = 64
 
@@ -82,7 +80,7 @@ class PeerNetwork:
         """Members that refused the previous secret when it came first."""
         self._unflushed: dict[Link, None] = {}
         self._dialers: dict[str, tuple[Dialer, asyncio.Task[None]]] = {}
-        self._beat_timer: asyncio.TimerHandle | None = None
+        self._heartbeat: Recurring | None = None
 
     # Start and end.
 
@@ -108,7 +106,10 @@ class PeerNetwork:
         except OSError as error:
             raise _explained(error, bind) from error
         self.address = Address(*self._server.sockets[0].getsockname()[:2])
-        self._beat()
+        self._heartbeat = Recurring(
+            asyncio.get_running_loop(), "heartbeat of peer links", self._beat, options.ping_every_s
+        )
+        self._heartbeat.start_now()
 
     async def close(self) -> None:
         """Stop listening and dialing, and end every link; bounded to a few seconds.
@@ -117,8 +118,8 @@ class PeerNetwork:
         """
         self.flush()
         self._registry.closing = True
-        if self._beat_timer is not None:
-            self._beat_timer.cancel()
+        if self._heartbeat is not None:
+            self._heartbeat.stop()
         if self._server is not None:
             self._server.close()
         ending: list[asyncio.Future[None]] = [task for _, task in self._dialers.values()]
@@ -321,10 +322,8 @@ class PeerNetwork:
             link.pulse(pulses_max)
         self._registry.cut_removed()
         self._keep_dialers()
-        loop = asyncio.get_running_loop()
         if options.tls is not None:
-            options.tls.follow_files(loop.time())
-        self._beat_timer = loop.call_later(options.ping_every_s, self._beat)
+            options.tls.follow_files(asyncio.get_running_loop().time())
 
     def _keep_dialers(self) -> None:
         """Keep exactly one dialer for every other member and learner."""
@@ -342,18 +341,8 @@ class PeerNetwork:
         dial: Connect = partial(self._dial, name)
         probe = None if self._me.name > name else _probe
         dialer = Dialer(name, self, dial, options.pace, options.jitter, probe)
-        task = asyncio.get_running_loop().create_task(dialer.run(), name=f"dial {name}")
-        task.add_done_callback(partial(self._dialer_ended, name))
+        task = asyncio.create_task(keep_running("dialing peers", dialer.run), name=f"dial {name}")
         return dialer, task
-
-    def _dialer_ended(self, name: str, task: asyncio.Task[None]) -> None:
-        if not task.cancelled() and task.exception() is not None:
-            logger.error(
-                "the connection to %s failed unexpectedly and is started again",
-                name,
-                exc_info=task.exception(),
-            )
-            self._dialers.pop(name, None)  # the next beat starts another
 
     def _wake(self, name: str) -> None:
         if name in self._dialers:

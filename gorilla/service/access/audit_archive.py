@@ -15,6 +15,7 @@ from gorilla.service.access.audit_records import (
     AuditStore,
 )
 from gorilla.service.alarm import Alarm, AlarmKind, random_jitter
+from gorilla.service.background import keep_running
 from gorilla.service.ports import Clock
 from gorilla.service.snapshots import ArchiveError, StorageUnavailableError
 
@@ -90,7 +91,7 @@ class AuditArchive:
         """Write records until ``stop`` is set, and then those that are left."""
         if self._store is None:
             return
-        working = asyncio.create_task(self._work(stop))
+        working = asyncio.create_task(keep_running("audit trail", lambda: self._work(stop)))
         try:
             await stop.wait()
             self._news.set()
