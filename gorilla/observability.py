@@ -153,6 +153,7 @@ class Metrics:
         self._snapshots()
         self._history()
         self._access()
+        self._background()
         self.node_info = self._gauge(
             "node_info",
             "Always 1; the labels are the name of the node and its version.",
@@ -334,6 +335,18 @@ class Metrics:
             "audit_records_lost",
             "Records of the audit trail that were dropped: the database was down for too long, or "
             "there is none.",
+        )
+
+    def _background(self) -> None:
+        self.background_errors = self._counter(
+            "background_errors",
+            "Unexpected errors outside of requests, by the work that failed; recurring work is "
+            "tried again.",
+            "work",
+        )
+        self.background_failing = self._gauge(
+            "background_failing",
+            "Kinds of recurring work that failed in the last ten minutes (the alarm).",
         )
 
     def _counter(self, name: str, meaning: str, *labels: str) -> Counter:

@@ -17,6 +17,7 @@ from gorilla.service.cluster import ClusterService
 from gorilla.wire.findings import FindingsBody
 
 _FIGURES: Final = (
+    "gorilla_background_failing",
     "gorilla_data_free_bytes",
     "gorilla_journal_sync_seconds_count",
     "gorilla_journal_sync_seconds_sum",

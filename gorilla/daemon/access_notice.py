@@ -6,6 +6,7 @@ from typing import Final
 
 from gorilla.config import Address
 from gorilla.service.access.control import FINALISE, AccessControl, AccessMode
+from gorilla.service.background import Recurring
 from gorilla.service.cluster import ClusterService
 
 log = logging.getLogger(__name__)
@@ -28,9 +29,13 @@ class AccessNotice:
         """
         self._access = access
         self._cluster = cluster
+        self._is_ready = False
         access.is_public = not address.is_loopback
         if access.mode is not AccessMode.OPEN:
-            self._look_later()
+            loop = asyncio.get_running_loop()
+            Recurring(
+                loop, "notice of access", self._look, LOOK_EVERY_S, lambda: not self._is_ready
+            ).start()
         elif access.is_public:
             log.warning(
                 "access is open: whoever can reach %s may acquire and break every lock; set"
@@ -38,11 +43,7 @@ class AccessNotice:
                 address,
             )
 
-    def _look_later(self) -> None:
-        asyncio.get_running_loop().call_later(LOOK_EVERY_S, self._look)
-
     def _look(self) -> None:
-        if not self._cluster.readiness().ready:
-            self._look_later()
-        elif self._access.awaits_upgrade:
+        self._is_ready = self._cluster.readiness().ready
+        if self._is_ready and self._access.awaits_upgrade:
             log.warning("access.mode is %s. %s", self._access.mode, FINALISE)

@@ -12,6 +12,7 @@ from gorilla.api.streams import Ended
 from gorilla.consensus.journal import Journal
 from gorilla.daemon.use_cases import Services
 from gorilla.observability import Metrics
+from gorilla.service.background import Recurring
 from gorilla.service.history_health import HistoryHealth
 from gorilla.service.ports import Consensus, Role
 
@@ -44,7 +45,7 @@ class Gauges:
         self._refused: Counter[tuple[str, bool]] = Counter()
         self._acts: Counter[tuple[str, bool]] = Counter()
         self._audit_lost = 0
-        self._handle: asyncio.TimerHandle | None = None
+        self._copying = Recurring(asyncio.get_running_loop(), "metrics", self._copy, PERIOD_S)
 
     def watch_journal(self, journal: Journal) -> None:
         """Also report the size of the journal."""
@@ -52,13 +53,11 @@ class Gauges:
 
     def start(self) -> None:
         """Copy now, and again every second."""
-        self._handle = asyncio.get_running_loop().call_later(PERIOD_S, self.start)
-        self._copy()
+        self._copying.start_now()
 
     def stop(self) -> None:
         """Stop copying."""
-        if self._handle is not None:
-            self._handle.cancel()
+        self._copying.stop()
 
     def count_candidacy(self, role: Role, _term: int) -> None:
         """Count an election in which this node is a candidate."""

@@ -7,6 +7,7 @@ import random
 import secrets
 import signal
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -36,6 +37,7 @@ from gorilla.consensus.snapshots import (
     SnapshotError,
 )
 from gorilla.daemon.access_notice import AccessNotice
+from gorilla.daemon.background_errors import BackgroundErrors
 from gorilla.daemon.fail_stop import fail_stop
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.gauges import Gauges
@@ -52,6 +54,7 @@ from gorilla.daemon.startup import (
 from gorilla.daemon.use_cases import Services, build_services, http_limits
 from gorilla.dashboard import dashboard_page
 from gorilla.observability import Metrics, NodeLog, set_up_logging
+from gorilla.service.background import keep_running
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import Member, Role
 from gorilla.service.time import SystemClock
@@ -138,6 +141,7 @@ class NodeProcess:
     async def run(self) -> int:
         """Run the node until it is told to stop."""
         loop = asyncio.get_running_loop()
+        loop.set_exception_handler(BackgroundErrors(self._metrics, self._clock.monotonic))
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
         loop.add_signal_handler(signal.SIGUSR1, self._log.switch)
@@ -188,14 +192,7 @@ class NodeProcess:
             gate.open(driver)
             membership_gate.open(changes)
             gauges.start()
-            background = asyncio.gather(
-                services.keeper.run(self._stop),
-                services.history.run(self._stop),
-                services.upgrading.run(self._stop),
-                services.noting.run(self._stop),
-                services.follow_issuers(self._stop),
-                changes.run(self._stop),
-            )
+            background = self._background(services, changes)
             await self._stop.wait()
             membership.stop()
             await self._leave(services, driver, server, background)
@@ -214,6 +211,22 @@ class NodeProcess:
                 journal._destroy()  # noqa: SLF001  the library's name for closing
 
     # -- parts
+
+    def _background(
+        self, services: Services, changes: ClusterChanges
+    ) -> asyncio.Future[list[None]]:
+        """Start the tasks that last until the node stops."""
+        tasks = {
+            "snapshots": services.keeper.run,
+            "history": services.history.run,
+            "check of the cluster version": services.upgrading.run,
+            "record of the members": services.noting.run,
+            "keys of issuers": services.follow_issuers,
+            "handover of a drained leader": changes.run,
+        }
+        return asyncio.gather(
+            *(keep_running(name, partial(run, self._stop)) for name, run in tasks.items())
+        )
 
     def _network(self, me: Member, identity: Identity) -> PeerNetwork:
         configured, secret = self._configured(), self._config.cluster_secret
@@ -332,7 +345,7 @@ class NodeProcess:
         services: Services,
         driver: Driver,
         server: ApiServer,
-        background: asyncio.Future[tuple[None, None, None, None, None, None]],
+        background: asyncio.Future[list[None]],
     ) -> None:
         """Stop without an error for any client."""
         loop = asyncio.get_running_loop()

@@ -31,6 +31,7 @@ class Check(StrEnum):
     CLOCK = "clock"
     DISK = "disk"
     RESOURCES = "resources"
+    BACKGROUND = "background"
     DATABASE = "database"
     BALANCER = "balancer"
     ACCESS = "access"

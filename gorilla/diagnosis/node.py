@@ -60,9 +60,16 @@ def check_ready(report: NodeReport) -> Iterator[Finding]:
 
 
 def check_machine(report: NodeReport) -> Iterator[Finding]:
-    """Yield the findings about the disk and other resources of the node."""
+    """Yield the findings about the disk, the other resources and the background work."""
     yield from _disk(report.about, report.figures)
     yield from _resources(report.about, report.figures)
+    if report.figures.get("gorilla_background_failing"):
+        yield bad(
+            Check.BACKGROUND,
+            report.about,
+            "Some of its background work failed in the last ten minutes, and is tried again.",
+            'Search its log for "background work failed": that names the work and the error.',
+        )
 
 
 def check_access(about: str, health: AccessHealthBody, cluster_version: int) -> Finding:

@@ -52,11 +52,7 @@ class Upgrading:
     async def run(self, stop: asyncio.Event) -> None:
         """Check every second until ``stop`` is set, or until cancelled."""
         while not stop.is_set():
-            try:
-                self.step()
-            except Exception:
-                # Locks don't depend on it: the failure is logged for the operator, and tried again.
-                _log.exception("the check of the cluster version failed")
+            self.step()
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), LOOK_EVERY_S)
 

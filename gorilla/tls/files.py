@@ -15,6 +15,8 @@ from typing import Final, TypeAlias
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from gorilla.text import bytes_in
+
 log = logging.getLogger(__name__)
 
 TLS_VERSION_MIN: Final = ssl.TLSVersion.TLSv1_2
@@ -148,6 +150,7 @@ class CertificateFiles:
         context.minimum_version = TLS_VERSION_MIN
         context.check_hostname = False  # the names of certificates are checked by rules of our own
         try:
+            bytes_in(Path(self._key_file))  # OpenSSL would read an endless file for ever
             context.load_cert_chain(self._cert_file, self._key_file, password=_no_password)
         except (OSError, ssl.SSLError, ValueError) as error:
             raise CertificateError(_pair_fault(self._cert_file, self._key_file, error)) from error
@@ -169,7 +172,7 @@ def read_certificates(name: str) -> Certificates:
 
     """
     try:
-        found = x509.load_pem_x509_certificates(Path(name).read_bytes())
+        found = x509.load_pem_x509_certificates(bytes_in(Path(name)))
     except OSError as error:
         raise CertificateError(f"{name} can't be read: {error.strerror}") from error
     except (ValueError, x509.InvalidVersion) as error:
@@ -216,18 +219,10 @@ def _no_password() -> str:
 def _pair_fault(cert_file: str, key_file: str, error: Exception) -> str:
     if isinstance(error, ssl.SSLError) and error.reason == "KEY_VALUES_MISMATCH":
         return f"{key_file} is not the key of the certificate in {cert_file}"
+    if isinstance(error, PermissionError) and error.filename == str(Path(key_file)):
+        return f"{key_file} can't be read: does the user that runs gorillad own it?"
     if isinstance(error, OSError) and error.filename is not None:
         return f"{error.filename} can't be read: {error.strerror}"
     if isinstance(error, ValueError) and "encrypted" in str(error):
         return f"{key_file} is encrypted: store it without a password, readable by gorillad only"
-    if not _is_readable(key_file):
-        return f"{key_file} can't be read: does the user that runs gorillad own it?"
     return f"{cert_file} and {key_file} can't be used: {error}"
-
-
-def _is_readable(name: str) -> bool:
-    try:
-        Path(name).read_bytes()
-    except OSError:
-        return False
-    return True

@@ -106,6 +106,20 @@ class SocketLoop(NodeLoop):
         self._machine, self._net = machine, net
         self.timers = 0
         """How many were set."""
+        self.is_error_expected = False
+        """Whether errors go to the handler of the process; otherwise they fail the test."""
+        self._handler: Any = None
+
+    @override
+    def set_exception_handler(self, handler: Any) -> None:
+        self._handler = handler
+
+    @override
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        if self.is_error_expected:
+            self._handler(self, context)
+        else:
+            super().call_exception_handler(context)
 
     def _failed(self, message: str, error: BaseException | None) -> None:
         if self._machine.is_up:
@@ -148,7 +162,9 @@ class SocketLoop(NodeLoop):
         assert host == self._machine.name
         self._net.listeners[host, port] = self._machine, protocol_factory
         address = SimpleNamespace(getsockname=lambda: (host, port))
-        return SimpleNamespace(sockets=[address], close=lambda: None)
+        closed = self.create_future()
+        closed.set_result(None)
+        return SimpleNamespace(sockets=[address], close=lambda: None, wait_closed=lambda: closed)
 
     @override
     async def create_connection(  # type: ignore[override]  # no more of it is used

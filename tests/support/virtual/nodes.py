@@ -97,6 +97,7 @@ class VirtualCluster:
         sync_s: float = 0.0003,
         consensus: ConsensusSection | None = None,
         has_history: bool = False,
+        **sections: Any,
     ) -> None:
         """Have a node of each name.
 
@@ -107,6 +108,7 @@ class VirtualCluster:
             sync_s: What a sync takes.
             consensus: Timing; None for the defaults.
             has_history: Whether there is a database for the history. It costs nothing.
+            sections: Other sections of the configuration, by their names.
 
         """
         self.scheduler = Scheduler(seed)
@@ -114,6 +116,7 @@ class VirtualCluster:
         self.nodes: dict[str, VirtualNode] = {}
         self._names, self._sync_s = names, sync_s
         self._consensus = consensus or ConsensusSection()
+        self._sections = sections
         self._history = MemoryHistory() if has_history else None
         self._patches = ExitStack()
 
@@ -137,6 +140,7 @@ class VirtualCluster:
             ),
             cluster=ClusterSection(secret=Secret("known to simulated nodes")),
             consensus=self._consensus,
+            **self._sections,
         )
         for member in config.members:
             machine = self.machine(member.name)
