@@ -12,7 +12,8 @@ from gorilla.domain.commands import (
 )
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.held_locks import find
-from gorilla.domain.key_memory import KeyRecord, granted_bytes, is_same_request
+from gorilla.domain.holders import SEPARATOR
+from gorilla.domain.key_memory import REQUEST_BYTES, KeyRecord, granted_bytes, is_same_request
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.outcomes import (
     Fresh,
@@ -26,12 +27,16 @@ from gorilla.domain.outcomes import (
     Replayed,
     SessionAlive,
 )
+from gorilla.domain.versions import OWN_KEYS_LEVEL
 from gorilla.domain.working_state import WorkingState
 
 
 def once(book: WorkingState, command: Once, execute: Callable[[Plain, Retry], Fresh]) -> Outcome:
     """Do a command once for its idempotency key; if the key was used before, repeat the outcome."""
-    known = book.keys.find(command.key, book.now_ms)
+    key = command.key
+    if command.fingerprint[REQUEST_BYTES:] and book.cluster_version >= OWN_KEYS_LEVEL:
+        key = _key_of_identity(book, command)
+    known = book.keys.find(key, book.now_ms)
     if known is not None and not is_same_request(known.fingerprint, command.fingerprint):
         return KeyConflict()
     if known is not None and not isinstance(known.outcome, Queued):
@@ -41,15 +46,31 @@ def once(book: WorkingState, command: Once, execute: Callable[[Plain, Retry], Fr
         return full
     # A request that waits, or waited in vain, is done again; if it still has its place, it keeps
     # it.
-    outcome = execute(command.command, (command.key, command.fingerprint))
+    outcome = execute(command.command, (key, command.fingerprint))
     size = 0
     if isinstance(outcome, Queued):
         asked = command.command
         size = granted_bytes(asked, len(asked.locks) if isinstance(asked, AcquireAll) else 1)
     elif known is not None:
         _end_wait(book, known)
-    book.keys.keep(command.key, command.fingerprint, outcome, book.now_ms, granted_bytes=size)
+    book.keys.keep(key, command.fingerprint, outcome, book.now_ms, granted_bytes=size)
     return outcome
+
+
+def _key_of_identity(book: WorkingState, command: Once) -> str:
+    """Return the key under which the request of an identity is remembered.
+
+    It is the plain key unless another identity has that. So a retry still finds its first attempt
+    if that was made before cluster version 3, or if one of the two went to a node that does not
+    enforce access.
+    """
+    identity = command.fingerprint[REQUEST_BYTES:]
+    own = f"{command.key}{SEPARATOR}{identity.hex()}"
+    if book.keys.find(own, book.now_ms) is not None:
+        return own
+    plain = book.keys.find(command.key, book.now_ms)
+    is_taken = plain is not None and plain.fingerprint[REQUEST_BYTES:] not in {b"", identity}
+    return own if is_taken else command.key
 
 
 def _end_wait(book: WorkingState, known: KeyRecord) -> None:

@@ -43,6 +43,13 @@ SHARED_HISTORY_LEVEL: Final = 2
 ACCESS_LEVEL: Final = 2
 """The state has access tokens, and holders may have an identity."""
 
+OWN_KEYS_LEVEL: Final = 3
+"""Each identity has idempotency keys of its own."""
+
+FORMER_SECRETS_LEVEL: Final = 3
+"""An access token keeps its former secrets for their grace period, and can be rotated after it has
+expired."""
+
 FEATURE_LEVEL: Final = 3
 """The highest level that this software supports."""
 

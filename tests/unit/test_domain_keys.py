@@ -15,7 +15,7 @@ from gorilla.domain.outcomes import (
     TimedOut,
 )
 from gorilla.domain.table import LockTable
-from tests.support.domain import Caller, outcomes, reloaded
+from tests.support.domain import Caller, outcomes, raised, raising, reloaded
 
 KEPT_MS = 10_000
 WAIT_MS = 30_000
@@ -147,3 +147,55 @@ def test_a_wait_that_ran_out_is_told_again_under_its_key():
 
     assert isinstance(again, Replayed)
     assert isinstance(again.outcome, TimedOut)
+
+
+def by(identity: str, command) -> Once:
+    """Return a command under the key that everybody uses; without an identity if that is empty."""
+    request = command.lock.encode().ljust(16)
+    return Once("nightly", request + identity.encode() * 16, command)
+
+
+def test_each_identity_has_keys_of_its_own():
+    caller = Caller(LockTable(raised().freeze(), Bounds(key_kept_ms=KEPT_MS)))
+    of_a, of_b = by("a", wants("ant", "a/x")), by("b", wants("bee", "b/x"))
+
+    first = [caller.granted(1, of_a), caller.granted(KEPT_MS, of_b)]
+    caller.table = reloaded(caller.table)
+
+    assert [caller.ask(KEPT_MS, one).outcome.lease for one in (of_a, of_b)] == first
+    assert caller.ask(KEPT_MS, by("b", wants("bee", "b/y"))) == KeyConflict()
+    assert caller.ask(2 * KEPT_MS, of_b).outcome.lease == first[1], "the other's key is gone"
+
+
+def test_a_wait_under_a_key_that_another_identity_has_too_is_answered_again():
+    caller = Caller(raised())
+    held = caller.granted(1, by("a", wants("ant")))
+    asked = by("b", wants("bee"))
+    ticket = caller.ask(2, asked).ticket
+    caller.ask(3, Release("db", held.secret))
+
+    granted = caller.granted(4, Claim(ticket, asked.command.secret))
+
+    assert caller.ask(5, asked).outcome.lease == granted
+    assert caller.ask(5, by("a", wants("ant"))).outcome.lease == held
+
+
+@pytest.mark.parametrize(("first", "second"), [("a", "a"), ("", "a"), ("a", "")])
+@pytest.mark.parametrize("version", [2, 3])
+def test_a_retry_is_done_once_across_the_upgrade_and_at_nodes_that_do_not_enforce_access(
+    version, first, second
+):
+    caller = Caller(raised(version))
+    lease = caller.granted(1, by(first, wants("ant")))
+    caller.ask(2, Release("db", lease.secret))
+    caller.table.apply(raising(3, 3))
+
+    assert caller.ask(4, by(second, wants("ant"))).outcome.lease == lease
+    assert caller.table.held == 0
+
+
+def test_before_cluster_version_3_all_identities_share_the_keys():
+    caller = Caller(raised(2))
+    caller.granted(1, by("a", wants("ant", "a/x")))
+
+    assert caller.ask(2, by("b", wants("bee", "b/x"))) == KeyConflict()
