@@ -17,6 +17,7 @@ from gorilla.api.requests import Call
 from gorilla.api.router import Route
 from gorilla.api.slowdown import Slowdown
 from gorilla.domain.access import AccessGrant, Right
+from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.service.access.callers import (
     ANYBODY,
     NOBODY,
@@ -136,6 +137,9 @@ _ALWAYS_SERVED: Final = frozenset(
 _NOT_COUNTED: Final = _ALWAYS_SERVED | {"runBatch"}
 """Requests that don't count: clients also send extensions in batches, whose operations count."""
 
+_IN_GRACE: Final = _NOT_COUNTED | {"getLock", "showSession"}
+"""Calls that a token may still make in its grace period: each needs the secret of a hold."""
+
 _MAKE_HOLDERS: Final = frozenset({"acquireLock", "acquireLocks", "openSession"})
 """Calls that write the caller's identity into the state."""
 
@@ -189,6 +193,8 @@ class AccessCheck:
         try:
             return await self._control.identify(proof), ""
         except UnauthenticatedError as error:
+            if route.operation_id in _IN_GRACE and (ended := self._control.in_grace(error)):
+                return ended, ""
             if not is_bound:
                 # The record then says which right it needs, too.
                 return Identity(error.identity, NOTHING), str(error)
@@ -207,6 +213,8 @@ class AccessCheck:
         if not self.is_on or need is None:
             return
         assert self._control is not None
+        if route.operation_id not in _IN_GRACE:
+            call.caller.check_valid()
         identity = call.caller.holder_identity
         if identity and route.operation_id not in _ALWAYS_SERVED:
             self._control.quotas.require_turn(identity)
@@ -252,6 +260,12 @@ class AccessCheck:
             raise
         call.caller = Caller(identity, record, is_bound=True)
         return call.caller
+
+    def end_of(self, call: Call, identity: Identity) -> tuple[int, int]:
+        """Return the time left of a proof that ends, and the length of its grace period."""
+        assert self._control is not None
+        is_token = isinstance(_proof_of_call(call), str)
+        return max(0, self._control.left_ms(identity)), TOKEN_GRACE_MS if is_token else 0
 
     def configured_grants(self, name: str) -> tuple[AccessGrant, ...]:
         """Return the grants of the token of this name in the settings; none if there is none."""

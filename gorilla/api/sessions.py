@@ -111,10 +111,9 @@ class SessionCalls:
         raise refused(outcome, replayed=replayed)
 
     async def _require(self, caller: Caller, session: str) -> None:
-        """Check that the session is the caller's own, or that it may lock everything in it."""
         if caller is not ANYBODY:
-            locks = await self._sessions.locks_of_another(session, caller.holder_identity)
-            caller.require_each(Right.LOCK, locks)
+            holder, locks = await self._sessions.holder_and_locks(session, caller.identity.name)
+            caller.require_session(holder, locks)
 
 
 def _answer(given: tuple[object, bool], *, status: int) -> Answer:

@@ -7,6 +7,7 @@ when it is enforced.
 from typing import Final
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from gorilla.api.access import AccessCheck
 from gorilla.api.answers import Answer, answer_json, no_content
@@ -18,6 +19,7 @@ from gorilla.domain.access import AccessGrant, AccessToken, Right, rights_of
 from gorilla.domain.outcomes import Done, NotFound
 from gorilla.service.access.audit_records import without_tokens
 from gorilla.service.access.callers import Caller
+from gorilla.service.access.permissions import as_operate
 from gorilla.service.access.rules import ConfiguredRule
 from gorilla.service.access.tokens import NewToken, TokenService
 from gorilla.wire.access import (
@@ -34,7 +36,7 @@ from gorilla.wire.access import (
 )
 from gorilla.wire.fields import timeout_ms_of, wait_ms_of
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import seconds, timestamp
 
 OVERLAP_MS_DEFAULT: Final = 3_600_000
 
@@ -62,15 +64,25 @@ class TokenCalls:
             identity=identity.name or None,
             grants=tuple(map(_grant_body, identity.permissions.grants)),
         )
+        if ends_ms := identity.ends_wall_ms:
+            left_ms, grace_ms = self._access.end_of(call, identity)
+            body = replace(
+                body,
+                expire_at=timestamp(ends_ms),
+                expire_at_ms=ends_ms,
+                expires_in=seconds(left_ms),
+                grace_until=timestamp(ends_ms + grace_ms) if grace_ms else UNSET,
+                grace_until_ms=ends_ms + grace_ms if grace_ms else UNSET,
+            )
         return answer_json(body)
 
     async def list(self, call: Call) -> Answer:
         """``GET /api/v1/access/tokens``: those that the caller may manage."""
         caller = await self._operator(call, "listTokens")
         tokens = await self._tokens.list()
-        cover = caller.identity.permissions.cover
-        shown = tuple(self._body(token) for token in tokens if cover(token.grants))
-        rules = [rule for rule in self._access.configured_rules if cover((rule.grant,))]
+        oversee = caller.identity.permissions.oversee
+        shown = tuple(self._body(token) for token in tokens if oversee(token.grants))
+        rules = [rule for rule in self._access.configured_rules if oversee((rule.grant,))]
         configured = tuple(map(_rule_body, rules)) or UNSET
         return answer_json(TokenListBody(tokens=shown, configured=configured))
 
@@ -84,8 +96,16 @@ class TokenCalls:
         digest = body.optional("digest", digest_of, None)
         body.finish()
         assert name is not None
-        # Whoever shows the new token has the same identity as with the one in the settings.
-        caller.require_grants((*grants, *self._access.configured_grants(name)))
+        caller.require_grants(grants)
+        # The new token has the same identity as one of its name in the settings, or an expired one.
+        caller.require_grants(self._access.configured_grants(name), are_stored=True)
+        known = await self._tokens.find(name)
+        if known is not None and not caller.identity.permissions.cover(known.grants):
+            detail = (
+                f"The name {name!r} belongs to a token with rights that you don't have, also after "
+                "it has expired. Choose another name."
+            )
+            raise ProblemError(Code.TOKEN_EXISTS, detail)
         made = await self._tokens.create(
             name, grants, by=caller.identity.name, ttl_ms=ttl_ms, digest=digest
         )
@@ -104,11 +124,18 @@ class TokenCalls:
     async def rotate(self, call: Call) -> Answer:
         """``POST /api/v1/access/tokens/{name}/rotate``; the body may be left out."""
         token = await self._managed(call, "rotateToken")
+        call.caller.require_grants(token.grants, are_stored=True)
         body = await call.optional_body()
         overlap_ms = body.optional("overlap", wait_ms_of, OVERLAP_MS_DEFAULT)
         digest = body.optional("digest", digest_of, None)
         body.finish()
         made = await self._tokens.rotate(token.name, overlap_ms=overlap_ms, digest=digest)
+        if isinstance(made, NotFound) and await self._tokens.find(token.name) is not None:
+            detail = (
+                f"The token {token.name!r} has expired, and can be rotated only from cluster "
+                "version 3 on. Create it again with the same name."
+            )
+            raise ProblemError(Code.NOT_FOUND, detail)
         return self._answer_new(made, token.name, status=200)
 
     async def revoke(self, call: Call) -> Answer:
@@ -124,14 +151,15 @@ class TokenCalls:
         return caller
 
     async def _managed(self, call: Call, operation: str) -> AccessToken:
-        """Return the token that the path names, if the caller may manage it."""
+        """Return the token that the path names, if the caller may see and revoke it."""
         caller = await self._operator(call, operation)
         name = call.member()
         call.errors.raise_if_any()
         token = await self._tokens.find(name)
         if token is None:
             raise self._unknown(name)
-        caller.require_grants(token.grants)
+        if not caller.identity.permissions.oversee(token.grants):
+            caller.require_grants(as_operate(token.grants), are_stored=True)
         return token
 
     def _answer_new(self, made: object, name: str, *, status: int) -> Answer:
@@ -223,8 +251,9 @@ def _list_routes(calls: TokenCalls) -> tuple[Route, ...]:
             handler=calls.list,
             tag="access",
             summary="List access tokens",
-            description="The tokens that you may manage: those that allow no more than yours. "
-            "Beside them are such rules of the answering node's settings.",
+            description="The tokens that you may manage: those for whose locks you have the right "
+            "operate, and those that allow no more than yours. Beside them are such rules of the "
+            "answering node's settings.",
             success=Success(status=200, description="Tokens.", body=TokenListBody),
             problems=(*_DENIED, *NOT_SERVED),
         ),
@@ -236,7 +265,8 @@ def _list_routes(calls: TokenCalls) -> tuple[Route, ...]:
             tag="access",
             summary="Create an access token",
             description="The answer shows the token once; the cluster keeps only its SHA-256. You "
-            "can give no rights that you don't have.",
+            "can give no rights that you don't have. The name of an expired token can be used "
+            "again by whoever has its rights.",
             instead_of_key="send the digest of a token that you made: then the same request is "
             "safe to repeat",
             body=CreateTokenBody,
@@ -279,7 +309,8 @@ def _token_routes(calls: TokenCalls) -> tuple[Route, ...]:
             tag="access",
             summary="Replace an access token",
             description="Gives the token a new secret, with the same rights and lifetime. The old "
-            "one stays valid for the overlap.",
+            "one stays valid for the overlap; for 24 hours more it only extends and releases "
+            "holds. You need all rights of the token.",
             instead_of_key="send the digest of a token that you made: then the same request is "
             "safe to repeat",
             body=RotateTokenBody,
@@ -296,7 +327,8 @@ def _token_routes(calls: TokenCalls) -> tuple[Route, ...]:
             tag="access",
             summary="Revoke an access token",
             description="Every node refuses it at once. Its waits and event streams end; what it "
-            "holds can't be extended any more, and expires.",
+            "holds can't be extended any more, and expires. The tokens that it created stay valid: "
+            "the list has them, with its name in createdBy.",
             instead_of_key="repeat the request: revoking a token twice does no harm",
             success=Success(status=204, description="It is revoked."),
             problems=(*_DENIED, Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE),

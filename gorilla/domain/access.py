@@ -67,6 +67,9 @@ class AccessToken(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
     old_ends_wall_ms: int = 0
     used_wall_ms: int = 0
     """About the time of its last use."""
+    former: tuple[tuple[bytes, int], ...] = ()
+    """SHA-256 and end of earlier secrets, the latest last. They are good only for the grace period,
+    whatever a node's clock says. Empty before cluster version 3."""
 
     def is_over(self, wall_ms: int) -> bool:
         """Return whether it has ended by ``wall_ms``."""
@@ -175,4 +178,4 @@ class AccessTokens:
 
 
 def _digests(token: AccessToken) -> tuple[bytes, ...]:
-    return (token.digest, token.old_digest) if token.old_digest else (token.digest,)
+    return tuple(filter(None, (token.digest, token.old_digest, *dict(token.former))))

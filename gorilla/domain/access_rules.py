@@ -9,7 +9,9 @@ from gorilla.domain.access import (
     RevokeAccessToken,
     RotateAccessToken,
 )
+from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS
 from gorilla.domain.outcomes import Done, Fresh, Full, NotFound
+from gorilla.domain.versions import FORMER_SECRETS_LEVEL
 from gorilla.domain.working_state import WorkingState
 
 
@@ -41,6 +43,7 @@ def create(book: WorkingState, command: CreateAccessToken) -> Fresh:
             book.wall_ms,
             command.ttl_ms,
             _end_of(book.wall_ms, command.ttl_ms),
+            former=() if known is None else _former(book, known, but=command.digest),
         )
     )
     return Done()
@@ -49,20 +52,24 @@ def create(book: WorkingState, command: CreateAccessToken) -> Fresh:
 def rotate(book: WorkingState, command: RotateAccessToken) -> Fresh:
     """Replace a token. A repeated command changes nothing, so the overlap does not grow."""
     known = book.access.get(command.name)
-    if known is None or known.is_over(book.wall_ms):
+    if known is None or (
+        known.is_over(book.wall_ms) and book.cluster_version < FORMER_SECRETS_LEVEL
+    ):
         return NotFound()
     if book.access.find(command.digest) is not None:
         return Done(changed=False)
     old_ends_ms = book.wall_ms + command.overlap_ms
     if known.ends_wall_ms:
         old_ends_ms = min(old_ends_ms, known.ends_wall_ms)
+    old_digest = known.digest if command.overlap_ms else b""
     book.access.set(
         replace(
             known,
             digest=command.digest,
             ends_wall_ms=_end_of(book.wall_ms, known.ttl_ms),
-            old_digest=known.digest if command.overlap_ms else b"",
+            old_digest=old_digest,
             old_ends_wall_ms=old_ends_ms if command.overlap_ms else 0,
+            former=_former(book, known, but=old_digest),
         )
     )
     return Done()
@@ -83,6 +90,25 @@ def note(book: WorkingState, command: NoteAccessTokens) -> Fresh:
         if known is not None and known.used_wall_ms < book.wall_ms:
             book.access.note(replace(known, used_wall_ms=book.wall_ms))
     return Done()
+
+
+def _former(
+    book: WorkingState, replaced: AccessToken, *, but: bytes
+) -> tuple[tuple[bytes, int], ...]:
+    """Return the secrets of a replaced record that are in their grace period, all ``but`` one."""
+    if book.cluster_version < FORMER_SECRETS_LEVEL:
+        return ()
+    now_ms = book.wall_ms
+    secrets = (
+        *replaced.former,
+        (replaced.old_digest, min(now_ms, replaced.old_ends_wall_ms)),
+        (replaced.digest, min(now_ms, replaced.ends_wall_ms or now_ms)),
+    )
+    return tuple(
+        (digest, ended_ms)
+        for digest, ended_ms in secrets
+        if digest not in {b"", but} and now_ms < ended_ms + TOKEN_GRACE_MS
+    )[-FORMER_SECRETS_MAX:]
 
 
 def _end_of(wall_ms: int, ttl_ms: int) -> int:

@@ -109,6 +109,12 @@ MEMBERS_NOTED_MAX: Final = 64
 ACCESS_TOKENS_MAX: Final = 10_000
 """Access tokens; when there are as many, a new one takes the place of one that has ended."""
 
+TOKEN_GRACE_MS: Final = 24 * 3600 * 1000
+"""Time for which a token that has expired or was replaced still extends and releases holds."""
+
+FORMER_SECRETS_MAX: Final = 32
+"""Former secrets that an access token keeps: more than an hourly rotation makes in that time."""
+
 ACCESS_GRANTS_MAX: Final = 16
 """Most grants of one access token."""
 

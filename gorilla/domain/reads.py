@@ -143,6 +143,10 @@ class TableReader:
         sessions = self._book.sessions
         return [(one, sessions.lease_count(one.number)) for one in sessions.first(count)]
 
+    def session_locks(self, session: Session) -> list[str]:
+        """Return the names of the locks that a session holds."""
+        return [lock for _, lock in self._book.sessions.leases(session.number)]
+
     def session_leases(self, session: Session) -> list[Lease]:
         """Return the leases of a session, in order of their grants."""
         found = []

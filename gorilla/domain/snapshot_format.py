@@ -26,7 +26,7 @@ from itertools import chain, islice, pairwise, repeat
 from typing import Final, TypeVar
 
 import msgspec
-from msgspec.structs import force_setattr
+from msgspec.structs import astuple, force_setattr
 
 from gorilla.domain.access import AccessToken
 from gorilla.domain.codec import FormatError, UnknownVersionError
@@ -199,7 +199,8 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         yield _packed(self.policies)
         yield _packed(self.cooling)
         yield _packed(map(_readable, self.events))
-        yield _packed(self.access)
+        has_former = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
+        yield _packed(self.access if has_former else (astuple(one)[:-1] for one in self.access))
 
 
 def read(chunks: Iterable[bytes]) -> FrozenTable:

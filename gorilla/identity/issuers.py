@@ -15,7 +15,7 @@ from gorilla.domain.limits import IDENTITY_CHARS_MAX
 from gorilla.identity.claims import grants_for, shown
 from gorilla.identity.key_cache import FIRST_AGAIN_S, KeyCache
 from gorilla.identity.sources import source_of
-from gorilla.service.access.callers import UnauthenticatedError
+from gorilla.service.access.callers import Identity, TokenEndedError, UnauthenticatedError
 from gorilla.service.access.control import Proved, Verifier
 from gorilla.service.access.permissions import Permissions
 from gorilla.service.errors import NotServedError
@@ -52,7 +52,10 @@ class TrustedIssuer:
         ``header`` and ``issued_s`` are what it says itself: its header, and its claim ``iat``.
         """
         key = await self._key(header, issued_s)
-        claims = self._claims(token, key)
+        try:
+            claims, is_expired = self._claims(token, key), False
+        except jwt.ExpiredSignatureError:
+            claims, is_expired = self._claims(token, key, may_be_expired=True), True
         config = self._config
         identity = f"{config.name}:{claims['sub']}"
         if len(identity) > IDENTITY_CHARS_MAX or not identity.isprintable():
@@ -66,12 +69,12 @@ class TrustedIssuer:
                 f"no rule fits it; it has {shown(config.rule, claims)}. An operator can add a rule"
                 " to [[access.issuer]]"
             )
-        return Proved(
-            identity=identity,
-            permissions=Permissions(grants),
-            ends_wall_ms=(int(claims["exp"]) + int(self._leeway_s)) * 1_000,
-            key=key,
-        )
+        permissions = Permissions(grants)
+        ends_ms = (int(claims["exp"]) + int(self._leeway_s)) * 1_000
+        if is_expired:
+            message = f"The token of {identity!r} has expired."
+            raise TokenEndedError(message, Identity(identity, permissions, ends_ms))
+        return Proved(identity=identity, permissions=permissions, ends_wall_ms=ends_ms, key=key)
 
     async def _key(self, header: dict[str, Any], issued_s: object) -> PyJWK:
         sought = header.get("kid"), header.get("alg")
@@ -94,7 +97,7 @@ class TrustedIssuer:
             )
         return key
 
-    def _claims(self, token: str, key: PyJWK) -> dict[str, Any]:
+    def _claims(self, token: str, key: PyJWK, *, may_be_expired: bool = False) -> dict[str, Any]:
         try:
             return jwt.decode(
                 token,
@@ -103,8 +106,14 @@ class TrustedIssuer:
                 audience=self._config.audience,
                 issuer=self._config.issuer,
                 leeway=self._leeway_s,
-                options={"require": list(REQUIRED), "enforce_minimum_key_length": True},
+                options={
+                    "require": list(REQUIRED),
+                    "enforce_minimum_key_length": True,
+                    "verify_exp": not may_be_expired,
+                },
             )
+        except jwt.ExpiredSignatureError:
+            raise
         except jwt.InvalidAudienceError as error:
             raise self._refusal(
                 f"it is for another audience than {self._config.audience!r}. Clients that fetch"

@@ -147,19 +147,19 @@ class SessionService:
         ]
         return listed, table.session_count
 
-    async def locks_of_another(self, session_id: str, identity: str) -> tuple[str, ...]:
-        """Return the locks that a session has and waits for; none if it belongs to ``identity``."""
-        table = self._replica.table
-        if table.session(session_id) is None:
-            # It may have been opened at another node a moment ago.
+    async def holder_and_locks(self, session_id: str, asker: str) -> tuple[str, tuple[str, ...]]:
+        """Return the holder of a session and the locks that it has and waits for, or nothing."""
+        session = self._replica.table.session(session_id)
+        if session is None or identity_of(session.holder) not in {"", asker}:
+            # It may have been opened, or given a lock, at another node a moment ago.
             await self._moments.confirmed_ms()
-            table = self._replica.table
+        table = self._replica.table
         session = table.session(session_id)
-        if session is None or (identity and identity_of(session.holder) == identity):
-            return ()
-        held = tuple(lease.lock for lease in table.session_leases(session))
+        if session is None:
+            return "", ()
+        held = table.session_locks(session)
         waiters = table.waiters.of_party((session.holder, session.number))
-        return held + tuple(lock for waiter in waiters for lock in waiter.locks)
+        return session.holder, (*held, *(lock for waiter in waiters for lock in waiter.locks))
 
     def _view(self, lease: Lease, now_ms: int) -> LeaseView:
         left = remaining_ms(now_ms, self._replica.table.ends_ms(lease))

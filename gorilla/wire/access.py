@@ -193,6 +193,31 @@ class CallerBody(WireBody, frozen=True, kw_only=True):
         str | None, Meta(description="The identity that the request proves; null: none.")
     ]
     grants: Annotated[tuple[GrantBody, ...], Meta(description="What the caller may do now.")]
+    expire_at: (
+        Annotated[
+            Timestamp,
+            Meta(
+                description="When the token or certificate of this request ends; after a rotation, "
+                "the end of the overlap. Absent: never."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    expire_at_ms: Milliseconds | UnsetType = UNSET
+    expires_in: (
+        Annotated[Seconds, Meta(description="Seconds until then, by the node's clock.")] | UnsetType
+    ) = UNSET
+    grace_until: (
+        Annotated[
+            Timestamp,
+            Meta(
+                description="Until when the token still extends and releases what was acquired. "
+                "Absent for a certificate."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    grace_until_ms: Milliseconds | UnsetType = UNSET
 
 
 def token_name_of(text: str) -> str:

@@ -8,6 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from gorilla.config.access import IssuerConfig, IssuerRule
+from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.identity import key_cache, sources
 from gorilla.identity.issuers import TrustedIssuers
 from gorilla.service.access.callers import UnauthenticatedError
@@ -165,10 +166,34 @@ async def test_a_token_that_was_accepted_is_refused_after_its_end():
             control.sweep()
             ended = await waiting
             path = f"/api/v1/locks/deploy%2Fshop/{held.json['token']}"
-            replayed = await api.ask(token, "PUT", path, json={"timeout": 60})
+            replayed = await api.acquire(token, "deploy%2Fshop")
             renewed = await api.ask(issuer.token(), "PUT", path, json={"timeout": 60})
 
     assert (held.status, ended.status, replayed.status, renewed.status) == (200, 401, 401, 200)
+
+
+async def test_an_expired_token_releases_its_lock_in_the_grace_period_and_acquires_none():
+    async with running_issuer() as issuer:
+        node = Node()
+        node.clock = MovedClock()
+        control = node.access(AccessMode.ENFORCE, verifiers=[trusting(issuer)])
+        async with guarded_api(node=node, access=control) as api:
+            held = await api.acquire(issuer.token(), "deploy%2Fshop")
+            path, now_s = f"/api/v1/locks/deploy%2Fshop/{held.json['token']}", int(time.time())
+            expired = issuer.claims(exp=now_s - 60)
+            others = (
+                issuer.token(exp=now_s - TOKEN_GRACE_MS // 1_000 - 60),
+                issuer.token(exp=-30),  # with the leeway it ends at 0, which is not "never"
+                issuer.token(exp=now_s - 60, aud="another"),
+                SigningKey("one", name="another").sign(expired),
+            )
+            refused = [(await api.ask(one, "DELETE", path)).status for one in others]
+            token = issuer.keys[0].sign(expired)
+            acquired = await api.acquire(token, "deploy%2Fshop")
+            released = await api.ask(token, "DELETE", path)
+
+    assert refused == [401] * 4
+    assert (acquired.status, released.status) == (401, 204)
 
 
 async def test_a_new_key_is_fetched_when_a_token_names_it_but_not_for_every_wrong_name():

@@ -137,7 +137,7 @@ async def test_the_secrets_of_groups_and_sessions_open_no_locks_under_other_pref
         served = [await api.ask("too", method, path, **more) for method, path, more in calls[:4]]
 
     assert [answered.status for answered in refused] == [403] * 5
-    assert refused[0].json["missing"] == {"right": "lock", "resource": "a/3"}
+    assert refused[0].json["missing"] == {"right": "lock"}
     assert [answered.status for answered in served] == [200, 200, 204, 204]
 
 
@@ -222,7 +222,7 @@ async def test_another_identity_does_not_get_the_answer_under_the_same_key():
         other = await api.ask("two", "POST", "/api/v1/locks/db", **asked)
 
     assert again.json["token"] == first.json["token"]
-    assert other.json["code"] == "idempotency_conflict"
+    assert other.json["code"] == "lock_held"
 
 
 async def test_a_caller_sees_only_what_it_may_look_at():

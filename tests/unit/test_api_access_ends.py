@@ -1,11 +1,13 @@
 """Tokens that end, and access that is turned on and off, while jobs are at work."""
 
 import asyncio
+import re
 
 import pytest
 
 from gorilla.domain.access import Right
 from gorilla.domain.holders import parts_of
+from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.domain.table import LockTable
 from gorilla.service.access.control import AccessMode
 from tests.support.access import grant, guarded_api
@@ -136,3 +138,96 @@ async def test_a_token_that_ends_during_a_request_costs_no_lock_that_was_held_be
     assert kept is not None
     assert kept.fencing_token == first.json["fencingToken"]
     assert other is None
+
+
+async def holds(api, who):
+    """Take a lock, a group and a session; return the paths that keep and end them."""
+    body = {"resources": ["g1", "g2"], "owner": "w", "timeout": 30}
+    begun = await api.ask(who, "POST", "/api/v1/sessions", json={"owner": "w", "ttl": 30})
+    return (
+        f"/api/v1/locks/db/{(await api.acquire(who, 'db')).json['token']}",
+        f"/api/v1/groups/{(await api.ask(who, 'POST', '/api/v1/locks', json=body)).json['group']}",
+        f"/api/v1/sessions/{begun.json['id']}",
+    )
+
+
+def move_clock(api, by_ms):
+    wall_ms = api.node.clock.wall_ms
+    api.node.clock.wall_ms = lambda: wall_ms() + by_ms
+
+
+@pytest.mark.parametrize(
+    "ending",
+    ["expired", "expired, created again", "expired, rotated", "overlap", "no overlap", "twice"],
+)
+async def test_a_token_that_has_ended_keeps_and_ends_its_holds_and_does_nothing_else(ending):
+    async with guarded_api() as api:
+        old = await api.allow("ci", grant(Right.LOCK), ttl_ms=600_000)
+        lock, group, session = await holds(api, old)
+        if ending == "twice":
+            await api.node.tokens.rotate("ci", overlap_ms=60_000)
+        if not ending.startswith("expired"):
+            await api.node.tokens.rotate("ci", overlap_ms=0 if ending == "no overlap" else 60_000)
+        # A former secret is refused also where the clock is behind.
+        move_clock(api, -60_000 if ending in {"no overlap", "twice"} else 601_000)
+        if ending == "expired, created again":
+            await api.allow("ci", grant(Right.LOCK))
+        if ending == "expired, rotated":
+            made = await api.ask("root", "POST", "/api/v1/access/tokens/ci/rotate")
+            assert (await api.acquire(made.json["token"], "new")).status == 200
+
+        served = set()
+        for route in api.api.api.router.routes:
+            api.api.api._access._slowdown._failed.clear()
+            path = re.sub(r"\{\w+\}", "nowhere", route.template)
+            if "/api/" in path and (await api.ask(old, route.method, path)).status != 401:
+                served.add(route.operation_id)
+        operations = [
+            {"method": "PUT", "path": lock, "body": {"timeout": 60}},
+            {"method": "PUT", "path": session},
+            {"method": "POST", "path": "/api/v1/locks/x", "body": {"owner": "w", "timeout": 9}},
+        ]
+        batch = await api.ask(old, "POST", "/api/v1/batch", json={"operations": operations})
+        assert [one["status"] for one in batch.json["results"]] == [200, 200, 401]
+        lock = f"/api/v1/locks/db/{batch.json['results'][0]['body']['token']}"
+        ended = [(await api.ask(old, "DELETE", path)).status for path in (lock, group, session)]
+
+    assert ended == [204] * 3
+    assert served == {
+        *("extendLock", "releaseLock", "getLock", "extendGroup", "releaseGroup"),
+        *("keepSession", "showSession", "endSession", "runBatch"),
+    }
+
+
+@pytest.mark.parametrize("is_rotated", [False, True])
+async def test_the_grace_period_ends_after_a_day_or_with_a_revocation(is_rotated):
+    async with guarded_api() as api:
+        paths = {}
+        for name in ("late", "revoked"):
+            await api.allow(name, grant(Right.LOCK), ttl_ms=60_000)
+            paths[name] = f"/api/v1/locks/{name}/{(await api.acquire(name, name)).json['token']}"
+            if is_rotated:
+                await api.node.tokens.rotate(name, overlap_ms=0)
+
+        async def statuses():
+            return [(await api.ask(name, "GET", path)).status for name, path in paths.items()]
+
+        move_clock(api, TOKEN_GRACE_MS - 600_000)
+        assert await statuses() == [200, 200]
+        await api.node.tokens.revoke("revoked")
+        assert await statuses() == [200, 401]
+        move_clock(api, 660_000)
+        assert await statuses() == [401, 401]
+
+
+async def test_a_caller_is_told_when_the_token_that_it_shows_ends():
+    async with guarded_api() as api:
+        await api.allow("ci", grant(Right.LOCK))
+        endless = (await api.ask("ci", "GET", "/api/v1/access")).json
+        made = await api.node.tokens.rotate("ci", overlap_ms=3_600_000)
+        told = (await api.ask("ci", "GET", "/api/v1/access")).json
+
+    assert set(endless) == {"mode", "identity", "grants"}
+    assert told["expireAtMs"] == made.record.old_ends_wall_ms
+    assert told["graceUntilMs"] == told["expireAtMs"] + TOKEN_GRACE_MS
+    assert 3_000 < told["expiresIn"] <= 3_600

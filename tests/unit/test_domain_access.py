@@ -10,7 +10,7 @@ from gorilla.domain.access import (
     RotateAccessToken,
 )
 from gorilla.domain.holders import holder_of, identity_of, owner_of
-from gorilla.domain.limits import Bounds
+from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS, Bounds
 from gorilla.domain.outcomes import Done, Full, NotFound
 from gorilla.domain.restore import restored
 from gorilla.domain.snapshot_format import read
@@ -29,10 +29,10 @@ def create(name="ci", letter="a", ttl_ms=0, grants=EVERYTHING):
 
 
 class Tokens:
-    """A table of cluster version 2, and its time."""
+    """A table, and its time."""
 
-    def __init__(self, **bounds) -> None:
-        self.table = LockTable(raised(2).freeze(), Bounds(**bounds))
+    def __init__(self, version=2, **bounds) -> None:
+        self.table = LockTable(raised(version).freeze(), Bounds(**bounds))
         self.number = 0
 
     def do(self, command, at_ms=1_000):
@@ -90,6 +90,45 @@ def test_a_revoked_token_is_gone_with_its_former_one():
     assert tokens.do(RevokeAccessToken("ci")) == NotFound()
     assert tokens.do(RotateAccessToken("ci", digest("c"), 0)) == NotFound()
     assert tokens.table.access.find(digest("a")) is tokens.table.access.find(digest("b")) is None
+
+
+def test_from_cluster_version_3_on_former_secrets_are_kept_for_their_grace_period():
+    tokens = Tokens(version=3)
+    tokens.do(create(ttl_ms=10))
+    expired_ms = tokens.wall_ms + 10
+    tokens.do(create(letter="b"), at_ms=2_000)
+    tokens.do(RotateAccessToken("ci", digest("c"), 500), at_ms=3_000)
+    tokens.do(RotateAccessToken("ci", digest("d"), 0), at_ms=4_000)
+
+    loaded = LockTable.load(tokens.table.freeze().chunks()).access
+    ends = (expired_ms, tokens.wall_ms - 500, tokens.wall_ms)
+    assert loaded.find(digest("a")).former == tuple(zip(map(digest, "abc"), ends, strict=True))
+
+    tokens.do(RotateAccessToken("ci", digest("e"), 0), at_ms=3_500 + TOKEN_GRACE_MS)
+    assert [one for one in "abcde" if tokens.table.access.find(digest(one))] == ["c", "d", "e"]
+    tokens.do(RevokeAccessToken("ci"))
+    assert not any(tokens.table.access.find(digest(one)) for one in "cde")
+
+
+def test_a_token_keeps_only_so_many_former_secrets():
+    tokens = Tokens(version=3)
+    tokens.do(create())
+    for number in range(FORMER_SECRETS_MAX + 1):
+        tokens.do(RotateAccessToken("ci", bytes([number]) * 32, 0))
+
+    assert len(tokens.table.access.get("ci").former) == FORMER_SECRETS_MAX
+    assert tokens.table.access.find(digest("a")) is None
+
+
+@pytest.mark.parametrize(("version", "outcome"), [(2, NotFound()), (3, Done())])
+def test_an_expired_token_can_be_rotated_from_cluster_version_3_on(version, outcome):
+    tokens = Tokens(version)
+    tokens.do(create(ttl_ms=10))
+
+    assert tokens.do(RotateAccessToken("ci", digest("b"), 5_000), at_ms=2_000) == outcome
+    token = tokens.table.access.get("ci")
+    assert token.is_over(tokens.wall_ms) == (version == 2)
+    assert token.old_ends_wall_ms < tokens.wall_ms, "the overlap does not revive it"
 
 
 def test_a_name_is_free_again_when_its_token_has_ended():

@@ -5,6 +5,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from gorilla.domain.access import AccessGrant, Right
+from gorilla.domain.holders import identity_of
+from gorilla.domain.limits import OWNER_CHARS_MAX
 from gorilla.domain.policies import matches
 from gorilla.domain.usage import Used
 from gorilla.service.access.limits import Quotas
@@ -34,6 +36,21 @@ class UnauthenticatedError(AccessError):
         self.identity = identity
 
 
+class TokenEndedError(UnauthenticatedError):
+    """The token is genuine, but has expired or was replaced.
+
+    Attributes:
+        proved: The identity that it used to prove, which is over.
+
+    """
+
+    def __init__(self, message: str, proved: "Identity") -> None:
+        """Take the identity, with the time at which its token ended."""
+        super().__init__(message, proved.name)
+        proved.end()
+        self.proved = proved
+
+
 class ForbiddenError(AccessError):
     """The caller lacks a right. The message names it, and how to get it."""
 
@@ -44,6 +61,8 @@ class ForbiddenError(AccessError):
         lock: str | None = None,
         owner: str | None = None,
         owners: Sequence[str] = (),
+        *,
+        where: str = "",
     ) -> None:
         """Record what is missing.
 
@@ -53,13 +72,14 @@ class ForbiddenError(AccessError):
             lock: The lock or prefix that it is missing for; None: it is missing altogether.
             owner: The owner as which the caller acts.
             owners: The owners as which it would be allowed.
+            where: Words that stand for a lock which must not be named.
 
         """
         self.right = str(right.name).lower()
         self.lock = lock
         self.owner = owner
         who = repr(identity) if identity else "A request without a token"
-        where = "any lock" if lock is None else repr(lock) if lock else "all locks"
+        where = where or ("any lock" if lock is None else repr(lock) if lock else "all locks")
         if owners:
             allowed = " or ".join(map(repr, owners))
             super().__init__(
@@ -79,16 +99,18 @@ class Identity:
     Attributes:
         name: Its name; empty for a request without a proof.
         permissions: Its rights.
-        is_over: Whether the proof has ended, so that nothing more may be done for it.
+        ends_wall_ms: The wall time at which the proof ends; 0: never.
+        is_over: Whether the proof has ended, so that nothing more may be begun for it.
 
     """
 
-    __slots__ = ("_enders", "is_over", "name", "permissions")
+    __slots__ = ("_enders", "ends_wall_ms", "is_over", "name", "permissions")
 
-    def __init__(self, name: str, permissions: Permissions) -> None:
+    def __init__(self, name: str, permissions: Permissions, ends_wall_ms: int = 0) -> None:
         """Take the result of a proof."""
         self.name = name
         self.permissions = permissions
+        self.ends_wall_ms = ends_wall_ms
         self.is_over = False
         self._enders: dict[int, Callable[[], None]] = {}
 
@@ -164,7 +186,8 @@ class Caller:
     @property
     def sight(self) -> Sight | None:
         """The test whether it may see a lock; None: it may see all."""
-        return None if self.seen is None else partial(self.identity.permissions.may, Right.LOOK)
+        may = self.identity.permissions.may
+        return partial(may, Right.LOOK) if self._is_bound and not may(Right.LOOK, "") else None
 
     @property
     def is_over(self) -> bool:
@@ -188,11 +211,17 @@ class Caller:
         return ended
 
     def signed(self, by: str) -> str:
-        """Return how to record who did something: as the caller calls itself, and its identity."""
+        """Return how to record who did something: as the caller calls itself, and its identity.
+
+        It is no longer than an owner, which is what clients read it as. The identity stays whole.
+        """
         identity = self.holder_identity
         if not identity or by == identity:
             return by
-        return f"{by} ({identity})" if by else identity
+        room = OWNER_CHARS_MAX - len(f" ({identity})")
+        if not by or room < 1:
+            return identity
+        return f"{by if len(by) <= room else by[: room - 1] + '…'} ({identity})"
 
     def require(self, right: Right, lock: str | None = None, owner: str | None = None) -> None:
         """Check a right.
@@ -218,16 +247,34 @@ class Caller:
             self._refuse(ForbiddenError(self.identity.name, right, lock, owner, owners))
 
     def require_each(self, right: Right, locks: Iterable[str]) -> None:
-        """Check a right to each of ``locks``; the refusal names the first that it is missing for.
+        """Check a right to each of ``locks``, which come from the state and not from the caller.
 
         Raises:
             ForbiddenError: The caller does not have it for all of them.
 
         """
-        may = self.identity.permissions.may
-        missing = next((lock for lock in locks if not may(right, lock)), None)
-        if missing is not None:
-            self.require(right, missing)
+        permissions = self.identity.permissions
+        prefixes = permissions.prefixes(right)
+        # A session may have thousands of locks, and almost every name passes the quick test.
+        for lock in locks:
+            if not (lock.startswith(prefixes) or permissions.may(right, lock)):
+                self._refuse_stored(ForbiddenError(self.identity.name, right, lock), right)
+                return
+
+    def require_session(self, holder: str, locks: Sequence[str]) -> None:
+        """Check that the caller may keep, see and end a session whose id it has.
+
+        A name can be given again with other rights, so the session's own identity needs the rights
+        to its locks, too. Another identity has no claim to it but these rights.
+
+        Raises:
+            ForbiddenError: It may not.
+
+        """
+        self.require_each(Right.LOCK, locks)
+        name = self.identity.name
+        if not locks and identity_of(holder) not in {"", name}:
+            self._refuse(ForbiddenError(name, Right.LOCK, where="the session of another identity"))
 
     def require_room(self, what: Used, more: int) -> None:
         """Check that the caller may have ``more`` of something now.
@@ -253,8 +300,12 @@ class Caller:
         quotas = self._quotas
         return ask if quotas is None else quotas.within(what, self.identity.name, more, ask)
 
-    def require_grants(self, grants: tuple[AccessGrant, ...]) -> None:
+    def require_grants(self, grants: tuple[AccessGrant, ...], *, are_stored: bool = False) -> None:
         """Check that the caller may do everything that ``grants`` allow, and so may pass them on.
+
+        Args:
+            grants: The grants.
+            are_stored: Whether they come from the state or the settings, and not from the caller.
 
         Raises:
             ForbiddenError: They allow more.
@@ -266,9 +317,13 @@ class Caller:
             right, prefix, given = missing
             owners = permissions.owners(right, prefix)
             owner = next((one for one in given or ("*",) if not matches(owners, one)), None)
-            self._refuse(
-                ForbiddenError(self.identity.name, right, prefix, owner, owners if owner else ())
+            error = ForbiddenError(
+                self.identity.name, right, prefix, owner, owners if owner else ()
             )
+            if are_stored:
+                self._refuse_stored(error, right)
+            else:
+                self._refuse(error)
 
     def check_valid(self) -> None:
         """Check that the proof is still valid, after something that took time.
@@ -279,6 +334,15 @@ class Caller:
         """
         if self.is_over:
             self._refuse(UnauthenticatedError("The token was revoked, or has expired."))
+
+    def _refuse_stored(self, error: ForbiddenError, right: Right) -> None:
+        """Refuse because of a stored name; if the caller may not see it, only the record has it."""
+        sight = self.sight
+        if sight is None or not error.lock or sight(error.lock):
+            self._refuse(error)
+            return
+        self._record(self.identity.name, error)
+        raise ForbiddenError(self.identity.name, right, where="locks that it may not see")
 
     def _refuse(self, error: AccessError) -> None:
         if self._is_bound:

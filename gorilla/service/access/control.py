@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Final, Protocol
 import msgspec
 
 from gorilla.domain.access import AccessToken, NoteAccessTokens
+from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.access.callers import Identity, UnauthenticatedError
+from gorilla.service.access.callers import Identity, TokenEndedError, UnauthenticatedError
 from gorilla.service.access.limits import IdentityLimits, Quotas
 from gorilla.service.access.permissions import Permissions
 from gorilla.service.access.refusals import Refusals
@@ -114,7 +115,6 @@ apart by their types."""
 
 class _Known(msgspec.Struct, frozen=True):
     identity: Identity
-    ends_wall_ms: int
     token: AccessToken | None
     """The record of an access token; None for other proofs."""
     is_for_once: bool = False
@@ -122,8 +122,8 @@ class _Known(msgspec.Struct, frozen=True):
 
 
 def _entry_of(found: Proved) -> _Known:
-    identity = Identity(found.identity, found.permissions)
-    return _Known(identity, found.ends_wall_ms, None, found.is_for_once, found.key)
+    identity = Identity(found.identity, found.permissions, found.ends_wall_ms)
+    return _Known(identity, None, found.is_for_once, found.key)
 
 
 def _prove_nothing(_certificate: ClientCertificate) -> Proved:
@@ -240,13 +240,26 @@ class AccessControl:
             # Of several requests that came with a new proof at once, all get the same identity.
             known = self._known.setdefault(proof, known)
             self._sweep_later()
-        if 0 < known.ends_wall_ms <= self._clock.wall_ms():
+        identity = known.identity
+        if 0 < identity.ends_wall_ms <= self._clock.wall_ms():
             self._end(proof)
-            kind, name = "token" if isinstance(proof, str) else "certificate", known.identity.name
-            raise UnauthenticatedError(f"The {kind} of {name!r} has expired.", name)
+            name = identity.name
+            if isinstance(proof, str):
+                raise TokenEndedError(f"The token of {name!r} has expired.", identity)
+            raise UnauthenticatedError(f"The certificate of {name!r} has expired.", name)
         if known.token is not None:
-            self._used.add(known.identity.name)
-        return known.identity
+            self._used.add(identity.name)
+        return identity
+
+    def left_ms(self, identity: Identity) -> int:
+        """Return the time until a proof ends that has an end; negative if it has ended."""
+        return identity.ends_wall_ms - self._clock.wall_ms()
+
+    def in_grace(self, error: UnauthenticatedError) -> Identity | None:
+        """Return the identity of a refused token if it may still keep and release its holds."""
+        if isinstance(error, TokenEndedError) and self.left_ms(error.proved) > -TOKEN_GRACE_MS:
+            return error.proved
+        return None
 
     async def _verified(self, proof: Proof) -> _Known:
         if isinstance(proof, ClientCertificate):
@@ -268,9 +281,7 @@ class AccessControl:
             raise UnauthenticatedError(
                 f"The token is not known. {FINALISE}" if self.awaits_upgrade else _UNKNOWN
             )
-        return _Known(
-            Identity(token.name, Permissions(token.grants)), _end_of(token, digest), token
-        )
+        return _Known(_identity_of(token, digest), token)
 
     async def _up_to_date(self) -> None:
         """Wait until the replica is up to date; all who wait share one or two confirmations."""
@@ -296,10 +307,13 @@ class AccessControl:
                 continue
             digest = digest_of(proof)
             token = access.find(digest)
-            if token is None or token.grants != known.token.grants:
+            if token is known.token:
+                continue
+            if token is None or token.grants != known.token.grants or digest in dict(token.former):
                 self._end(proof)
-            elif token is not known.token:
-                self._known[proof] = _Known(known.identity, _end_of(token, digest), token)
+            else:
+                known.identity.ends_wall_ms = _end_of(token, digest)
+                self._known[proof] = _Known(known.identity, token)
 
     def give_up(self, key: object) -> None:
         """End the identities that were proved by a key which is not trusted any more."""
@@ -337,7 +351,7 @@ class AccessControl:
         """End the identities whose proofs are over."""
         now_ms = self._clock.wall_ms()
         for proof, known in list(self._known.items()):
-            if 0 < known.ends_wall_ms <= now_ms:
+            if 0 < known.identity.ends_wall_ms <= now_ms:
                 self._end(proof)
 
     def _note_uses(self) -> None:
@@ -358,5 +372,20 @@ def digest_of(token: str) -> bytes:
     return sha256(token.encode()).digest()
 
 
+def _identity_of(token: AccessToken, digest: bytes) -> Identity:
+    """Return the identity that a secret of ``token`` proves.
+
+    Raises:
+        TokenEndedError: It is a former one.
+
+    """
+    permissions, ended_ms = Permissions(token.grants), dict(token.former).get(digest)
+    if ended_ms is not None:
+        message = f"The token of {token.name!r} was replaced by a new one."
+        raise TokenEndedError(message, Identity(token.name, permissions, ended_ms))
+    return Identity(token.name, permissions, _end_of(token, digest))
+
+
 def _end_of(token: AccessToken, digest: bytes) -> int:
+    assert digest in {token.digest, token.old_digest}
     return token.ends_wall_ms if digest == token.digest else token.old_ends_wall_ms

@@ -75,6 +75,13 @@ class Permissions:
         """
         return self.missing(grants) is None
 
+    def oversee(self, grants: Sequence[AccessGrant]) -> bool:
+        """Return whether it may see and revoke a token with ``grants``.
+
+        That takes ``operate`` for their locks. Whoever could have given them may, too.
+        """
+        return self.cover(as_operate(grants)) or self.cover(grants)
+
     def missing(self, grants: Iterable[AccessGrant]) -> tuple[Right, str, tuple[str, ...]] | None:
         """Return the highest right that it lacks of a grant, with the prefix and the owners."""
         for grant in grants:
@@ -83,6 +90,11 @@ class Permissions:
                     if not any(_covers(mine, grant, prefix, right) for mine in self.grants):
                         return right, prefix, grant.owners
         return None
+
+
+def as_operate(grants: Iterable[AccessGrant]) -> tuple[AccessGrant, ...]:
+    """Return grants of ``operate`` for the same locks and owners."""
+    return tuple(AccessGrant(Right.OPERATE, one.prefixes, one.owners) for one in grants)
 
 
 def _covers(mine: AccessGrant, asked: AccessGrant, prefix: str, right: Right) -> bool:
