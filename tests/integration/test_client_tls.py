@@ -180,7 +180,7 @@ async def test_a_renewed_certificate_of_a_client_replaces_one_that_ends_in_use(k
         with pytest.raises(Unauthenticated, match="unauthenticated"):
             await face(lambda c: c.release("a", "t"))
 
-    assert [request.connection for request in node.requests] == [1, 1, 2, 2]
+    assert [request.connection for request in node.requests][:4] == [1, 1, 2, 2]
 
 
 async def test_events_are_followed_with_a_renewed_certificate_of_a_client(kind, renewing):

@@ -198,7 +198,6 @@ def test_a_refusal_under_the_key_is_definite_though_an_answer_was_lost_before(co
 @pytest.mark.parametrize(
     "refusal",
     [
-        problem(Code.UNAUTHENTICATED),
         problem(Code.FORBIDDEN),
         problem(Code.INVALID_REQUEST),
         problem(Code.BODY_TOO_LARGE),
@@ -394,3 +393,42 @@ def test_what_a_newer_cluster_adds_to_an_answer_is_left_out():
     answered = run_now(ask(ScriptedIo([ok(body)]), endpoints(A), locks.page(), 15.0))
 
     assert answered.value.locks == ()
+
+
+DENIED = problem(Code.UNAUTHENTICATED)
+
+
+@pytest.mark.parametrize("nodes", [NODES, (A,)], ids=["nodes", "a load balancer"])
+def test_the_401_of_one_node_is_not_that_of_the_cluster(nodes):
+    io, known = ScriptedIo([DENIED, DENIED, ok()]), endpoints(*nodes)
+
+    answered = run_now(ask(io, known, write(), 15.0))
+
+    assert {attempt.endpoint for attempt in io.attempts} == set(nodes)
+    assert known.order()[0] == answered.endpoint
+    assert io.attempts[1].call.headers["Connection"] == "close"
+
+
+@pytest.mark.parametrize(
+    ("steps", "options", "attempts"),
+    [
+        ([DENIED], {}, 3),
+        ([DENIED], {"nodes": (A,)}, 3),
+        ([DENIED], {"nodes": (*NODES, "http://d:4000", "http://e:4000")}, 5),
+        ([DENIED], {"nodes": (A,), "once": True}, 1),
+        ([DENIED, refused(), refused()] * 3, {}, 7),
+        ([DENIED, Step(refused(), 5.9)], {"deadline_s": 6.0, "call": read()}, 3),
+    ],
+)
+def test_a_401_that_no_node_contradicts_is_raised_soon(steps, options, attempts):
+    io = ScriptedIo(steps)
+
+    with pytest.raises(errors.Unauthenticated):
+        asked(io, **options)
+
+    assert len(io.attempts) == attempts
+
+
+def test_a_401_does_not_say_what_became_of_an_attempt_without_an_answer():
+    with pytest.raises(OutcomeUnknown):
+        asked(ScriptedIo([lost(), DENIED]))

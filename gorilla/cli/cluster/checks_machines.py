@@ -100,5 +100,5 @@ def _wall_clock(address: Address) -> Iterator[Finding]:
         Check.CLOCK,
         address.label,
         f"Its wall clock is {seconds:.0f} s {'ahead of' if ahead else 'behind'} this machine's.",
-        "Locks do not depend on it, but dates in answers do: synchronise both with a time server.",
+        "Tokens and certificates expire by it: synchronise both with a time server.",
     )

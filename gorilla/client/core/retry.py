@@ -9,13 +9,15 @@ A 503 means that nothing was done only if it has a problem document of Gorilla's
 answer 503 to requests that they had passed on. Any other answer of status 500 or more, and any that
 is garbled or cut off, leaves the outcome unknown. A change without a key is not repeated then.
 
+A 401 is the opinion of one node, whose time of day or settings may be wrong: others are asked too.
+
 A cluster remembers a limited number of keys. When there is no room left, writes go without a key
 for a while. After an attempt with an unknown outcome, only a success is definite then.
 """
 
 import logging
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Generic, NoReturn, TypeVar
 
 import msgspec
@@ -50,6 +52,9 @@ TOLD_S: Final = 0.1
 
 FAULTS_MAX: Final = 3
 """Attempts that may fail within nodes (``internal``) before the call is given up."""
+
+DENIALS_LEAST: Final = 3
+"""A 401 counts after this many, or one per endpoint: a load balancer has several nodes."""
 
 WAIT_S_MIN: Final = 0.001
 """A wait that is over is sent with this length, so that it ends as a wait timeout (seconds)."""
@@ -159,6 +164,7 @@ class _Attempts(Generic[T]):
         self._last_s = min(LAST_S, deadline_s * LAST_SHARE)
         self._attempts = 0
         self._faults = 0
+        self._denials: list[Refusal] = []
         self._uncertain = False
         self._times = AnswerTimes()
         self._late = 0
@@ -231,6 +237,8 @@ class _Attempts(Generic[T]):
             )
         if self._last is not None and self._is_refusal(self._last):
             raise raised(self._last)
+        if self._denials:
+            raise raised(self._denials[-1])
         raise Unavailable(f"no node could do it{took} ({trouble})", self._last, self._attempts)
 
     def _judge(self, endpoint: str, answer: HttpAnswer, sent_s: float) -> Answered[T] | None:
@@ -310,7 +318,20 @@ class _Attempts(Generic[T]):
         if (refusal.retry_after_s or 0.0) > left_s:
             self.give_up()
 
+    def _denied(self, endpoint: str, refusal: Refusal) -> None:
+        """Ask another node, unless enough of them have refused the caller's proof."""
+        self._failed(endpoint, words_of(refusal))
+        self._denials.append(refusal)
+        if len(self._denials) >= max(DENIALS_LEAST, len(self._endpoints)):
+            self.give_up()
+        # Some load balancers choose a node only for a new connection.
+        headers = {**(self._call.headers or {}), "Connection": "close"}
+        self._call = replace(self._call, headers=headers)
+
     def _refuse(self, endpoint: str, refusal: Refusal) -> None:
+        if refusal.code == ProblemCode.UNAUTHENTICATED:
+            self._denied(endpoint, refusal)
+            return
         if refusal.code == ProblemCode.WAIT_REPLACED and self._late:
             # An earlier attempt of this very call was given up, and came late: ask again.
             self._late -= 1
