@@ -33,6 +33,8 @@ def _reachable(evidence: Evidence) -> Iterator[Finding]:
     for one in evidence.addresses:
         if one.looks:
             yield ok(Check.REACHABLE, one.label, f"{one.url} answers in {_answer_ms(one):.1f} ms.")
+        elif one.is_denied:
+            yield _denied(one, is_accepted_elsewhere=bool(evidence.reached))
         elif one.member is None:
             is_default = evidence.settings.source.startswith("default")
             repair = "Start it, repair the network to it, or remove it from the endpoints."
@@ -61,6 +63,16 @@ def _reachable(evidence: Evidence) -> Iterator[Finding]:
 
 def _answer_ms(address: Address) -> float:
     return min(look.answered_s - look.asked_s for look in address.looks) * 1e3
+
+
+def _denied(address: Address, *, is_accepted_elsewhere: bool) -> Finding:
+    remedy = "Give a valid token with --token, GORILLA_TOKEN or a context."
+    if is_accepted_elsewhere:
+        remedy = "Other nodes accept it: compare their time of day and their access settings."
+    # Clients may be meant to use only the endpoints, such as a balancer that adds the proof.
+    grade = bad if address.given else warning
+    text = f"It answers, but refuses this client with {address.failure}."
+    return grade(Check.ACCESS, address.label, text, remedy)
 
 
 def _down(address: Address) -> Finding:

@@ -70,15 +70,18 @@ def doctor(
     except a temporary lock.
 
     Exit codes: 0 healthy, maybe with warnings; 3 something is bad (with --strict, also for a
-    warning); 69 no node answered.
+    warning); 69 no node answered; 77 every node that answered refused your token.
     """
     from gorilla.diagnosis.findings import diagnosis  # noqa: PLC0415 - loads the client
 
     evidence = _gathered(cli, seconds, wait_s, no_lock=no_lock)
-    found = diagnosis(list(_findings(evidence)), reached=bool(evidence.reached))
+    found = diagnosis(list(_findings(evidence)), reached=bool(evidence.reached or evidence.denied))
     shown = [one for one in found.findings if not bad_only or one.grade.value not in _QUIET]
     found = msgspec.structs.replace(found, findings=tuple(shown))
     cli.out.show(found, *_views(found))
+    if evidence.denied and not evidence.reached:
+        cli.out.say("The nodes refuse this client, so the cluster was not checked.")
+        return Exit.DENIED
     cli.out.say(_summary(found))
     return _code(found, strict=strict)
 
@@ -121,17 +124,13 @@ def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> "Evi
 
 
 def _trips(cli: Cli, answered: Sequence["Address"]) -> "Trips":
-    """Take locks through the addresses that answered; the others have findings of their own."""
+    """Take locks through the endpoints that answered; the others have findings of their own."""
     from gorilla.cli.cluster.latency import single_trip, trips_of  # noqa: PLC0415
-    from gorilla.client.settings import ENDPOINTS_MAX  # noqa: PLC0415
 
+    # The addresses of members don't say whether they have TLS.
+    through = tuple(one.url for one in answered if one.given) or cli.client().settings.endpoints
     if all(one.view is None or one.view.leader is None for one in answered):
-        return single_trip(cli.client().settings, answered[0].url)
-    endpoints = cli.client().settings.endpoints
-    if any(url.startswith("https:") for url in endpoints):
-        # The addresses of members don't say whether they have TLS.
-        answered = [one for one in answered if one.url in endpoints] or answered
-    through = tuple(one.url for one in answered)[:ENDPOINTS_MAX]
+        return single_trip(cli.client().settings, through[0])
     return trips_of(cli.client(endpoints=through))
 
 

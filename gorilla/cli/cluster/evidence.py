@@ -6,7 +6,7 @@ from datetime import datetime
 import msgspec
 
 from gorilla.cli.cluster.impact import knowledge
-from gorilla.client.errors import GorillaError, Unavailable
+from gorilla.client.errors import Forbidden, GorillaError, Unauthenticated, Unavailable
 from gorilla.diagnosis.node import NodeReport
 from gorilla.wire.cluster import ClusterBody, MemberBody
 
@@ -73,6 +73,11 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
         return self.looks[-1].view if self.looks else None
 
     @property
+    def is_denied(self) -> bool:
+        """Return whether a node answers there, but refuses this client's token or rights."""
+        return isinstance(self.error, Unauthenticated | Forbidden)
+
+    @property
     def answering(self) -> str | None:
         """Return the node behind this address, or None if there are several."""
         return self.member or (self.nodes[0] if len(set(self.nodes)) == 1 else None)
@@ -115,6 +120,11 @@ class Around(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(one for one in self.addresses if one.looks)
 
     @property
+    def denied(self) -> tuple[Address, ...]:
+        """Return the addresses that refused this client."""
+        return tuple(one for one in self.addresses if one.is_denied)
+
+    @property
     def nodes(self) -> tuple[Address, ...]:
         """Return one address per node that answered, preferably the one known to the cluster."""
         found: dict[str, Address] = {}
@@ -141,7 +151,7 @@ class Around(msgspec.Struct, frozen=True, kw_only=True):
 
     def no_answer(self) -> GorillaError:
         """Return the error to raise if there is no view."""
-        for one in self.addresses:
+        for one in (*self.denied, *self.addresses):
             if one.error is not None:
                 return one.error
         trouble = "; ".join(f"{one.url}: {one.failure}" for one in self.addresses)

@@ -15,6 +15,9 @@ from gorilla.cli.cluster.parallel import each
 from gorilla.cli.cluster.probe import OK, ClusterProbe
 from gorilla.client.calls.machines import metrics, ready
 from gorilla.client.core.ports import AttemptFailed, HttpAnswer
+from gorilla.client.core.refusals import raised, refusal_of
+from gorilla.client.errors import RequestRefused
+from gorilla.wire.problems import ProblemCode
 
 ANSWER_S_MAX: Final = 3.0
 """Timeout of one answer (seconds)."""
@@ -24,6 +27,8 @@ REQUESTS_OF_BALANCER: Final = 8
 
 _CLOSE: Final = {"Connection": "close"}
 _NODE_HEADER: Final = "x-gorilla-node"
+_DENIALS: Final = (ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN)
+_FAILURES: Final = (AttemptFailed, RequestRefused, ValueError)
 
 T = TypeVar("T")
 
@@ -73,16 +78,16 @@ class Examination:
             # The first request opens the connection, so that the second one is quick.
             self._look(url)
             return msgspec.structs.replace(address, looks=(self._look(url),))
-        except (AttemptFailed, ValueError) as error:
-            return msgspec.structs.replace(address, failure=_why(error))
+        except _FAILURES as error:
+            return _failed(address, error)
 
     def _second(self, address: Address) -> Address:
         if not address.looks:
             return address
         try:
             looks = (*address.looks, self._look(address.url))
-        except (AttemptFailed, ValueError) as error:
-            return msgspec.structs.replace(address, looks=(), failure=_why(error))
+        except _FAILURES as error:
+            return _failed(address, error)
         is_ready, unready = self._ready(address.url)
         return msgspec.structs.replace(
             address,
@@ -99,6 +104,9 @@ class Examination:
             return found
         if found.status == OK:
             raise ValueError("its answer is not from Gorilla")
+        refusal = refusal_of(found)
+        if refusal is not None and refusal.code in _DENIALS:
+            raise raised(refusal)
         raise ValueError(f"it answers {found.status}{_description(found)}")
 
     def _ready(self, url: str) -> tuple[bool | None, str]:
@@ -152,8 +160,12 @@ def _description(answer: HttpAnswer) -> str:
     return "" if detail.startswith("it answers") else f": {detail.rstrip('.')}"
 
 
-def _why(error: Exception) -> str:
-    return (str(error) or type(error).__name__).rstrip(".")
+def _failed(address: Address, error: Exception) -> Address:
+    if isinstance(error, RequestRefused):
+        why = f"{error.status}: {error.detail.rstrip('.')}"
+        return msgspec.structs.replace(address, looks=(), failure=why, error=error)
+    why = (str(error) or type(error).__name__).rstrip(".")
+    return msgspec.structs.replace(address, looks=(), failure=why)
 
 
 _Place = frozenset[tuple[str, int]]

@@ -29,9 +29,9 @@ from gorilla.wire.cluster import ClusterBody
 if TYPE_CHECKING:
     from gorilla.cli.app import Cli
 
-ANSWER_S_MAX: Final = 2.0
-"""Timeout of an endpoint (seconds). It is short, because the status is only a look at the cluster.
-"""
+ANSWER_S_MAX: Final = 3.0
+"""Timeout of an endpoint (seconds). It is short, because the status is only a look at the cluster,
+but longer than a node delays the refusal of a wrong token."""
 
 MORE_S_MAX: Final = 0.75
 """Additional timeout of the members that the endpoints name (seconds)."""
@@ -88,6 +88,8 @@ class ClusterProbe:
             view = msgspec.json.decode(answer.body, type=ClusterBody)
         except msgspec.MsgspecError:
             return answer
+        if view.certificate:
+            self._members.is_secured = True
         return Look(
             asked_s=asked_s,
             answered_s=answered_s,
