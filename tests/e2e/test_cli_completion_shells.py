@@ -1,4 +1,4 @@
-"""TAB in a real zsh and a real fish, with the scripts where their pages say that they go."""
+"""TAB in real shells, with the scripts where their pages say that they go."""
 
 import json
 import os
@@ -23,6 +23,8 @@ NAMES = (
     "orders/1", "orders/2", "reports/weekly", "a b", "db:main", "x*", "q'uote", "c,omma", "ü-name",
     "$HOME", "e=f:g h", r"back\slash", '"quoted"', "~tilde", "#hash",
 )  # fmt: skip
+COMMANDS = ("v $(touch ran) `touch ran` !!,", "w '$(touch ran)' \"$(touch ran)\\")
+"""Names that would run something if they were inserted as they are."""
 
 ZSHRC = """
 fpath=({functions} $fpath)
@@ -30,6 +32,7 @@ autoload -Uz compinit
 compinit -u -d {dump}
 PS1='>> '
 unset zle_bracketed_paste
+bindkey -e
 show() {{ print -r -- "<<$BUFFER>>" }}
 zle -N show
 bindkey '^P' show
@@ -67,6 +70,7 @@ def home(tmp_path_factory):
     completions.mkdir(parents=True)
     (completions / "gorilla.fish").write_text(process("completion", "fish").out)
     (made / "fish" / "config.fish").write_text(CONFIG_FISH)
+    (made / ".bashrc").write_text(f"{process('completion', 'bash').out}PS1='>> '\n")
     return made
 
 
@@ -159,6 +163,33 @@ def test_what_is_completed_is_the_name_that_the_command_gets(
     terminal.end()
 
     assert json.loads(found.read_text())["resource"] == name_of_lock
+
+
+@pytest.mark.parametrize("name", ["bash", long("zsh"), long("fish")])
+@pytest.mark.parametrize("quote", ["", "'", '"'])
+def test_a_completed_name_is_never_run(name, home, quote, tmp_path):
+    """Names of contexts take the same way as those of locks, and need no answer in time."""
+    config = tmp_path / "config.toml"
+    config.write_text("".join(f"[contexts.{json.dumps(one)}]\n" for one in COMMANDS))
+    terminal = Terminal(
+        needs.program(name), "-i", columns=120, **settings(home), GORILLA_CONFIG_FILE=str(config)
+    )
+    terminal.wait_for(">> ")
+    terminal.type(f"cd {tmp_path}\n")
+    wanted = []
+    for one in COMMANDS:
+        is_left_out = name == "bash" and (quote == '"' or (quote == "'" and "'" in one))
+        wanted.append(one[0] if is_left_out else one)
+        # fish takes a name that ends with a comma for incomplete.
+        closing = quote if is_left_out or (name == "fish" and one.endswith(",")) else ""
+        terminal.type(f"gorilla context use {quote}{one[0]}\t{closing} >> found")
+        # Ctrl-A goes to the beginning of the line, whose words are then only printed.
+        terminal.type("\x01printf '%s\\n' \n")
+    terminal.type("exit\n")
+    terminal.end()
+
+    assert not (tmp_path / "ran").exists()
+    assert (tmp_path / "found").read_text().splitlines()[3::4] == wanted
 
 
 def fish(home: Path, words: str, **environment: str) -> list[str]:

@@ -10,14 +10,19 @@ from typing_extensions import override
 LINE_VARIABLE: Final = "GORILLA_COMPLETED_LINE"
 BREAKS_VARIABLE: Final = "GORILLA_COMPLETED_BREAKS"
 
+_SPECIAL: Final = {"": frozenset(), "'": frozenset("'"), '"': frozenset('"$`\\!')}
+"""What bash would act on after each open quote. Names with these are not offered there: readline
+drops and adds quotes around what it inserts, so escapes are not safe."""
+
 # bash replaces only the text after the last word break, so the text before it is not repeated.
 # Inserted text is quoted here, unless a quote is open.
 SCRIPT: Final = """\
 %(complete_func)s() {
-    local kind value
+    local line value
     COMPREPLY=()
-    while IFS=, read -r kind value; do
-        case $kind in
+    while IFS= read -r line; do
+        value=${line#*,}
+        case ${line%%%%,*} in
             dir) compopt -o dirnames ;;
             file) compopt -o default ;;
             quoted) COMPREPLY+=("$value") ;;
@@ -57,6 +62,8 @@ class Bash(BashComplete):
         # Nothing is split within quotes.
         places = [] if quote else [n for n, one in enumerate(incomplete) if one in breaks]
         value = str(item.value)
+        if item.type == "plain" and not _SPECIAL[quote].isdisjoint(value):
+            return ""
         if places and value.startswith(incomplete):
             value = value[places[-1] + 1 :]
         return f"{'quoted' if quote and item.type == 'plain' else item.type},{value}"

@@ -26,7 +26,7 @@ function %(complete_func)s
             case file
                 __fish_complete_path "$current"
             case plain
-                echo $parts[2]
+                printf '%%s\\n' $parts[2]
         end
     end
 end

@@ -13,11 +13,13 @@ from gorilla.cli.completion.bash import LINE_VARIABLE, split
 SCRIPT: Final = """\
 #compdef %(prog_name)s
 %(complete_func)s() {
-    local kind value help
-    local -a plain described
+    local row kind value help
+    local -a fields plain described
     local line="${(j: :)words[1,CURRENT-1]} $QIPREFIX$IPREFIX$PREFIX"
     [[ $PREFIX == --*=* ]] && compset -P '*='
-    while IFS=$'\\t' read -r kind value help; do
+    while IFS= read -r row; do
+        fields=("${(@ps:\\t:)row}")
+        kind=$fields[1] value=$fields[2] help=$fields[3]
         case $kind in
             dir) _files -/ ;;
             file) _files ;;
