@@ -58,6 +58,7 @@ ci: programs ## Everything that CI runs: lint and the tests, with the programs t
 	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
 
 .PHONY: ci-long
+ci-long: LONG := 1
 ci-long: programs ## The same with the tests marked `long`, then the long hunts; takes hours
 	@$(MAKE) lint
 	$(PYTEST) --long $(FAST_TESTS)
@@ -81,8 +82,8 @@ lint: deps ## Format, lint, types and the import rules
 	$(BIN)/lint-imports
 
 .PHONY: programs
-programs: deps ## Install the programs for tests that this machine lacks, in .venv
-	@$(BIN)/python -m tools.install.programs
+programs: deps ## Install the programs for tests that this machine lacks, in .venv; LONG=1: for ci-long too
+	@$(BIN)/python -m tools.install.programs$(if $(LONG), --long)
 
 .PHONY: test-unit
 test-unit: deps ## Pure logic: no socket, no database

@@ -25,11 +25,12 @@ class Program(NamedTuple):
     """Where a program comes from.
 
     Attributes:
-        debian: Its packages in Debian.
+        debian: Its packages in Debian, if there are any.
         conda: Its package in conda-forge, if there is one.
         aliases: Its other names.
         unpacks: Whether Debian's package is small, and works when it is only unpacked.
         since: The oldest version that will do.
+        is_long: Whether only the tests of ``make ci-long`` need it.
 
     """
 
@@ -38,6 +39,7 @@ class Program(NamedTuple):
     aliases: tuple[str, ...] = ()
     unpacks: bool = False
     since: tuple[int, ...] = ()
+    is_long: bool = False
 
 
 PROGRAMS: Final = {
@@ -46,9 +48,13 @@ PROGRAMS: Final = {
     "cc": Program("gcc libc6-dev", "gcc", aliases=("gcc",)),
     "chromium": Program("chromium", aliases=("chromium-browser", "google-chrome")),
     "curl": Program("curl", "curl"),
+    "etcd": Program("etcd-server", "etcd", is_long=True),
     "fish": Program("fish", "fish"),
     "git": Program("git", "git"),
     "haproxy": Program("haproxy", unpacks=True),
+    "kube-apiserver": Program("", "kubernetes-server", is_long=True),
+    "kube-controller-manager": Program("", "kubernetes-server", is_long=True),
+    "kubectl": Program("", "kubernetes-client", is_long=True),
     "mount": Program("mount", "util-linux"),
     "nginx": Program("nginx", "nginx"),
     "node": Program("nodejs", "nodejs", since=(20, 14)),
@@ -84,9 +90,10 @@ def _is_older(path: str, since: tuple[int, ...]) -> bool:
     return version is not None and tuple(map(int, version.groups())) < since
 
 
-def missing() -> list[str]:
-    """Return the names of the programs that are not here."""
-    return [name for name in PROGRAMS if find(name) is None]
+def missing(*, is_long: bool = False) -> list[str]:
+    """Return the names of the programs that ``make ci`` lacks here, or ``make ci-long``."""
+    needed = (name for name, program in PROGRAMS.items() if is_long or not program.is_long)
+    return [name for name in needed if find(name) is None]
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 # Three nodes in Kubernetes 1.30 or later; docs/operations/kubernetes.md explains them:
 #
-#     kubectl apply -k deploy/kubernetes
+#     kubectl apply -n locks -k deploy/kubernetes
+#     deploy/kubernetes/update.sh -n locks
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -7,8 +7,13 @@ metadata:
 spec:
   replicas: 3
   serviceName: gorilla-nodes
-  # The first start needs all nodes. Updates still replace one at a time, and wait until it is ready.
+  # The first start needs all nodes.
   podManagementPolicy: Parallel
+  # A change takes effect when update.sh replaces the pods. A rolling update of Kubernetes would
+  # delete a pod while another one is down, and so take the majority away.
+  updateStrategy:
+    type: OnDelete
+    rollingUpdate: null # removes the default of a StatefulSet that exists already
   # An update does not go on to the next node if this one fails shortly after it was ready.
   minReadySeconds: 10
   selector:

@@ -42,7 +42,7 @@ def test_pip_installs_everything_if_constraints_may_concern_it(tmp_path, lines, 
 
 @pytest.fixture
 def asked(tmp_path, monkeypatch):
-    """A machine without five programs. fish can't be had, and the zsh that comes does not run."""
+    """A machine without six programs. fish can't be had, and the zsh that comes does not run."""
     own = tmp_path / "programs" / "bin"
     calls = []
 
@@ -55,7 +55,8 @@ def asked(tmp_path, monkeypatch):
             (target / "bin" / name).write_text(f'#!/bin/sh\necho "$0"\nexit {code}\n')
             (target / "bin" / name).chmod(0o755)
 
-    lacking = {name: table.PROGRAMS[name] for name in ("chromium", "fish", "node", "npm", "zsh")}
+    names = ("chromium", "fish", "kube-apiserver", "node", "npm", "zsh")
+    lacking = {name: table.PROGRAMS[name] for name in names}
     monkeypatch.setattr(table, "PROGRAMS", lacking)
     monkeypatch.setattr(table, "OWN", own)
     monkeypatch.setattr(programs, "OWN", own)
@@ -92,6 +93,14 @@ def test_what_has_failed_is_tried_again_on_another_day_only(asked):
     programs.main()
 
     assert asked == ["fish", "nodejs", "zsh", "fish"]
+
+
+def test_kubernetes_is_installed_only_for_the_long_tests(asked):
+    programs.main()
+    assert "kubernetes-server" not in asked
+
+    programs.main(is_long=True)
+    assert "kubernetes-server" in asked
 
 
 def test_servers_are_found_where_debian_keeps_them(monkeypatch):

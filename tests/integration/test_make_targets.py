@@ -125,7 +125,8 @@ def test_an_existing_environment_gets_the_postgresql_of_the_settings_and_writes_
 def test_programs_are_installed_before_anything_else(tree, target):
     told = make(tree, "--dry-run", target).stdout
 
-    assert told.splitlines()[:2] == [":", ".venv/bin/python -m tools.install.programs"]
+    more = " --long" if target == "ci-long" else ""
+    assert told.splitlines()[:2] == [":", f".venv/bin/python -m tools.install.programs{more}"]
 
 
 def test_run_uses_the_example_file_and_no_env_file_where_there_is_none(tree):
@@ -233,6 +234,6 @@ def test_ci_says_what_is_missing_where_nothing_can_install_it(tmp_path):
 
 
 def test_in_ci_no_test_may_be_skipped_for_a_program(tmp_path):
-    tried = ci_with(tmp_path, "postgres", *PROGRAMS)
+    tried = ci_with(tmp_path, "postgres", *(n for n in PROGRAMS if not PROGRAMS[n].is_long))
 
     assert tried.stdout == "make ci strict=1\n"

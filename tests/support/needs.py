@@ -23,9 +23,9 @@ def lacks(what: str, remedy: str) -> NoReturn:
 
 def program(name: str) -> str:
     """Return the path of a program of ``tools/programs.py``."""
-    return find(name) or lacks(
-        name, f"install it (Debian: apt-get install {PROGRAMS[name].debian})"
-    )
+    wanted = PROGRAMS[name]
+    how = "make programs LONG=1" if wanted.is_long else f"Debian: apt-get install {wanted.debian}"
+    return find(name) or lacks(name, f"install it ({how})")
 
 
 def summary(skipped: Iterable[pytest.TestReport]) -> Iterator[str]:

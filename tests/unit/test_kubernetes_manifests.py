@@ -35,6 +35,13 @@ def test_services_budget_and_policy_are_for_the_nodes_and_no_other_pods():
     assert not any(selects(selector, other) for selector in selectors)
 
 
+def test_kubernetes_does_not_replace_pods_by_itself():
+    """``tests/integration/test_kubernetes_update.py`` shows why, in ``make ci-long``."""
+    [nodes] = manifests("StatefulSet")
+
+    assert nodes["spec"]["updateStrategy"]["type"] == "OnDelete"
+
+
 def test_every_manifest_is_named_where_they_are_applied():
     applied = (DIRECTORY / "kustomization.yaml").read_text(encoding="utf-8")
 

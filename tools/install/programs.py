@@ -24,11 +24,11 @@ FAILURES: Final = OWN.with_name("failed")
 _CANNOT_RUN: Final = (126, 127)
 
 
-def main() -> None:
-    """Install what is missing."""
+def main(*, is_long: bool = False) -> None:
+    """Install what is missing for ``make ci``, or for ``make ci-long``."""
     FAILURES.mkdir(parents=True, exist_ok=True)
     wanted: dict[str, list[str]] = {}
-    for name in missing():
+    for name in missing(is_long=is_long):
         program = PROGRAMS[name]
         if program.conda or program.unpacks:
             wanted.setdefault(program.conda or program.debian, []).append(name)
@@ -96,4 +96,4 @@ def _runs(path: Path) -> bool:
 
 
 if __name__ == "__main__":
-    main()
+    main(is_long=sys.argv[1:] == ["--long"])
