@@ -13,13 +13,11 @@ from gorilla.cli.completion.bash import LINE_VARIABLE, split
 SCRIPT: Final = """\
 #compdef %(prog_name)s
 %(complete_func)s() {
-    local row kind value help
-    local -a fields plain described
+    local kind value help
+    local -a plain described
     local line="${(j: :)words[1,CURRENT-1]} $QIPREFIX$IPREFIX$PREFIX"
     [[ $PREFIX == --*=* ]] && compset -P '*='
-    while IFS= read -r row; do
-        fields=("${(@ps:\\t:)row}")
-        kind=$fields[1] value=$fields[2] help=$fields[3]
+    while IFS=$'\\t' read -r kind value help; do
         case $kind in
             dir) _files -/ ;;
             file) _files ;;
@@ -37,10 +35,9 @@ SCRIPT: Final = """\
     (( $#plain )) && compadd -V names -a plain
 }
 
+compdef %(complete_func)s %(prog_name)s
 if [[ $zsh_eval_context[-1] == loadautofunc ]]; then
     %(complete_func)s "$@"
-else
-    compdef %(complete_func)s %(prog_name)s
 fi
 """
 
