@@ -1,6 +1,5 @@
 """Refusals of an audit trail by caller, with the command that would allow them. No I/O."""
 
-import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
 
@@ -8,6 +7,7 @@ import msgspec
 from msgspec import UNSET
 
 from gorilla.cli.terminal.tables import Cell, Column, Styled
+from gorilla.shell import command
 from gorilla.wire.audit import AuditRecordBody
 
 RIGHTS: Final = ("look", "lock", "break", "operate")
@@ -180,4 +180,4 @@ def _command(lacks: Sequence[Lack]) -> str | None:
     for right, prefixes in wanted.items():
         for prefix in prefixes:
             words += ["--may", f"{right}:{prefix}" if prefix else right]
-    return shlex.join(words)
+    return command(*words)

@@ -11,15 +11,13 @@ function keptName(name) {
   } catch { return ""; }
 }
 
-// A shell reads the same text that a person sees, whatever is in it.
+// sh, bash, zsh and fish read the same text that a person sees, whatever is in it.
 function quoted(text) {
-  if (/^[\w@%+=:,./][\w@%+=:,./-]*$/.test(text)) return text;
-  if (readable(text) === text) return "'" + text.replaceAll("'", "'\\''") + "'";
-  const written = text.replace(/[\\']/g, "\\$&").replace(UNSEEN, (one) => {
-    const code = one.codePointAt(0).toString(16);
-    return code.length > 4 ? "\\U" + code.padStart(8, "0") : "\\u" + code.padStart(4, "0");
-  });
-  return "$'" + written + "'";
+  if (/^[\w@+:,./][\w@%+=:,./-]*$/.test(text)) return text;
+  const octal = (one) => [...new TextEncoder().encode(one)].map((byte) => "\\" + byte.toString(8).padStart(3, "0")).join("");
+  // fish reads a backslash between single quotes as an escape.
+  const written = text.replace(/['\\]/g, "'\\$&'").replace(UNSEEN, (one) => "'\"$(printf '" + octal(one) + "')\"'");
+  return "'" + written + "'";
 }
 
 function commandOf(isForced, hold, { reason, by }) {

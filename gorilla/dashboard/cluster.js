@@ -47,7 +47,7 @@ const findings = async () => [
   element("h2", "", "Findings"),
   ...await orWhyNot(ask("api/v1/cluster/findings"), diagnosis),
   element("p", "dim", "This node can't see everything. This command also examines the other nodes, their clocks, and the way from your machine to them:"),
-  command(element("code", "", "gorilla doctor --endpoint " + nodeAddress())),
+  command(element("code", "", "gorilla doctor --endpoint " + quoted(nodeAddress()))),
 ];
 
 // A part that may be refused, by right or for want of a database.

@@ -257,3 +257,41 @@ def test_the_program_runs_where_there_is_no_utf_8():
 
     assert (ran.code, ran.err) == (0, "")
     assert sys.stdout is not None
+
+
+@pytest.mark.parametrize("text", ["089", "0o17", "1e3", "12e4567", "+1_0", ".5E3", "0X1f", "y"])
+def test_yaml_quotes_what_any_reader_would_take_for_a_number_or_a_boolean(text):
+    output, out, _ = outputs("yaml")
+
+    output.show({text: [text, 1.5, "12e4567a"]})
+
+    assert out.text == f"'{text}':\n- '{text}'\n- 1.5\n- 12e4567a\n"
+
+
+@pytest.mark.parametrize(("form", "read"), [("json", json.loads), ("yaml", yaml.safe_load)])
+@pytest.mark.parametrize("way", ["show", "show_all", "show_next"])
+def test_data_for_programs_can_not_control_a_terminal_and_is_still_whole(form, read, way):
+    text = "ü\x7f\x9b2J\u202e\u2028\xa0\U000e0001\n"
+    raw = msgspec.Raw(msgspec.json.encode({text: text}))
+    output, out, _ = outputs(form)
+
+    getattr(output, way)([raw], *{"show": (), "show_all": ((), list), "show_next": ("",)}[way])
+
+    assert out.text.replace("\n", "").isprintable()
+    assert "ü" in out.text
+    assert read(out.text) == [{text: text}]
+
+
+@pytest.mark.parametrize("tty", [False, True])
+@pytest.mark.parametrize("start", ["gorilla token create NAME --may", "chmod 600", "--owner"])
+def test_a_suggested_command_is_never_wrapped(start, tty, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "40")
+    line = f"{start} 'lock:{'a ' * 50}uname'"
+    output, out, err = outputs(tty=tty)
+
+    output.show(None, line)
+    output.say(f"{'Some prose. ' * 5}Run: {line}")
+
+    assert out.text == f"{line}\n"
+    assert err.text.endswith(f"{line}\n")
+    assert all(len(one) <= 40 for one in err.text.splitlines()[:-1])

@@ -145,3 +145,14 @@ def test_what_is_cut_fits_and_keeps_its_beginning(text, width):
 @pytest.mark.parametrize(("count", "said"), [(0, "0 locks"), (1, "1 lock"), (3, "3 locks")])
 def test_a_count_agrees_with_its_noun(count, said):
     assert (count_of(range(count), "lock"), counted(count, "lock")) == (said, said)
+
+
+@pytest.mark.parametrize("width", [20, 50])
+def test_the_command_of_a_remedy_stays_in_one_line(width):
+    command = "gorilla cluster replace a-member-with-a-long-name"
+    remedy = Styled(f"Start it. If its disk is lost: {command}", "remedy")
+
+    lines = laid_out(Table(COLUMNS, [["n1", 1, remedy]]), width)
+
+    assert lines[-1].strip() == command
+    assert all(cell_len(line) <= width for line in lines[:-1])

@@ -5,6 +5,7 @@ import shlex
 from msgspec import UNSET
 
 from gorilla.cli.token_audit_views import PREFIXES_MAX, merged, refused
+from gorilla.service.access.audit_records import plain
 from gorilla.wire.audit import AuditRecordBody
 
 
@@ -73,3 +74,9 @@ def test_a_record_from_several_members_counts_once():
     same = [record(count=3), record(count=5), record(count=4), record(number=2, count=7)]
 
     assert sorted(one.count for one in merged(same)) == [5, 7]
+
+
+def test_a_joiner_in_a_name_gets_into_the_command():
+    (caller,) = refused([record(plain("a\u200cb/job"))])
+
+    assert caller.create.endswith(r"""--may 'lock:a'"$(printf '\342\200\214')"'b/'""")

@@ -23,7 +23,12 @@ ROWS_AT_ONCE: Final = 500
 CLEAR_LINE: Final = "\r\x1b[K"
 
 _DECIMAL: Final = re.compile(r"-?[0-9]+\.[0-9]+")
-_NOT_ASCII: Final = re.compile(r"[^\x00-\x7f]")
+_NOT_ASCII: Final = re.compile(r"[^\x00-\x7e]")
+_NOT_TEXT: Final = re.compile(
+    r"[-+]?(?:\.[0-9_]+|[0-9][0-9_]*(?:\.[0-9_]*)?)(?:e[-+]?[0-9_]+)?|[-+]?0[box][0-9a-f_]+|[yn]",
+    re.IGNORECASE,
+)
+"""What other readers of YAML (1.2, Go) take for a number or a boolean, although PyYAML does not."""
 
 
 class Output:
@@ -96,7 +101,7 @@ class Output:
 
         """
         if self.form == "json":
-            self.write(msgspec.json.format(msgspec.json.encode(data), indent=2).decode() + "\n")
+            self.write(_json(data, indent=2) + "\n")
         elif self.form == "yaml":
             self.write(_yaml(data))
         else:
@@ -141,7 +146,7 @@ class Output:
 
         """
         if self.form == "json":
-            self.write(msgspec.json.encode(data).decode() + "\n")
+            self.write(_json(data, indent=-1) + "\n")
         elif self.form == "yaml":
             self.write("---\n" + _yaml(data))
         else:
@@ -229,7 +234,7 @@ class Output:
         count = 0
         self.write("[")
         for count, item in enumerate(items, start=1):
-            text = msgspec.json.format(msgspec.json.encode(item), indent=2).decode()
+            text = _json(item, indent=2)
             self.write((",\n  " if count > 1 else "\n  ") + text.replace("\n", "\n  "))
         self.write("\n]\n" if count else "]\n")
         return count
@@ -296,16 +301,25 @@ def _typed(text: str) -> float:
     return number
 
 
+def _json(data: object, *, indent: int) -> str:
+    text = msgspec.json.format(msgspec.json.encode(data), indent=indent).decode()
+    return _printable(text, _json_escape)
+
+
+def _printable(text: str, escape: Callable[[re.Match[str]], str]) -> str:
+    """Escape what is invisible or would control a terminal; it can only be within quotes."""
+    return _NOT_ASCII.sub(lambda found: found[0] if found[0].isprintable() else escape(found), text)
+
+
 def _yaml(data: object) -> str:
     """Return data as YAML. Embedded JSON is decoded first, since YAML can't contain it as such."""
     import yaml  # noqa: PLC0415 - most commands need none
 
     plain = msgspec.json.Decoder(float_hook=_typed).decode(msgspec.json.encode(data))
-    return str(
-        yaml.dump(
-            plain, Dumper=_dumper(), sort_keys=False, allow_unicode=True, width=1 << 20, indent=2
-        )
+    text = yaml.dump(
+        plain, Dumper=_dumper(), sort_keys=False, allow_unicode=True, width=1 << 20, indent=2
     )
+    return _printable(text, lambda found: ascii(found[0])[1:-1])
 
 
 @functools.cache
@@ -313,14 +327,20 @@ def _dumper() -> "type[yaml.SafeDumper]":
     import yaml  # noqa: PLC0415 - most commands need none
 
     class Dumper(yaml.SafeDumper):
-        """Writes numbers in their original text, where YAML reads that as a number."""
+        """Writes numbers in their original text, and texts so that all readers see texts."""
 
     def represent(dumper: Dumper, number: _Typed) -> yaml.Node:
         if _DECIMAL.fullmatch(number.text):
             return dumper.represent_scalar("tag:yaml.org,2002:float", number.text)
         return dumper.represent_float(float(number))
 
+    def represent_text(dumper: Dumper, text: str) -> yaml.Node:
+        # Only double quotes have escapes.
+        style = '"' if not text.isprintable() else "'" if _NOT_TEXT.fullmatch(text) else None
+        return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
+
     Dumper.add_representer(_Typed, represent)
+    Dumper.add_representer(str, represent_text)
     return Dumper
 
 

@@ -17,9 +17,14 @@ STYLES: Final = {
     "bad": "31",
     "dim": "2",
     "strong": "1",
+    "remedy": "1",
 }
 _OUTER_SPACES: Final = re.compile(r"\A +| +\Z")
 _BREAK_AFTER: Final = "/-_.:,;@+"
+_COMMAND: Final = re.compile(
+    r"(?<![^\s(`])(?:(?:gorillad?|chmod|chown|curl|export|kill|pip|uv|--[a-z-]+) \S|GRANT |CREATE )"
+)
+"""The beginning of a command, or of an option with its value, in a message of ours or a node's."""
 
 
 class Styled(NamedTuple):
@@ -156,7 +161,7 @@ def row_lines(
 
     """
     row = [shown_safely(cell) for cell in cells]
-    wrapped = [wrapped_to(cell.text, width) for cell, width in zip(row, widths, strict=True)]
+    wrapped = [_cell_lines(cell, width) for cell, width in zip(row, widths, strict=True)]
     lines = []
     for number in range(max(map(len, wrapped), default=0)):
         parts = []
@@ -189,7 +194,7 @@ def _facts(pairs: Sequence[tuple[str, Cell]], width: int | None, *, color: bool)
     room = None if width is None else max(width - margin, 1)
     lines = []
     for name, cell in shown:
-        pieces = wrapped_to(cell.text, room)
+        pieces = _cell_lines(cell, room)
         first = painted(name, "strong", color=color) + " " * (margin - cell_len(name))
         for start, piece in zip([first, *[" " * margin] * len(pieces)], pieces, strict=False):
             lines.append((start + painted(piece, cell.style, color=color)).rstrip())
@@ -197,7 +202,25 @@ def _facts(pairs: Sequence[tuple[str, Cell]], width: int | None, *, color: bool)
 
 
 def _paragraphs(text: str, width: int | None) -> list[str]:
-    return [piece for line in text.split("\n") for piece in wrapped_to(visible(line), width)]
+    return [piece for line in text.split("\n") for piece in _prose(visible(line), width)]
+
+
+def _cell_lines(cell: Styled, width: int | None) -> list[str]:
+    """Return the lines of a cell. A remedy may be too wide, so it belongs in the last column."""
+    return (_prose if cell.style == "remedy" else wrapped_to)(cell.text, width)
+
+
+def _prose(text: str, width: int | None) -> list[str]:
+    """Wrap a text up to its first command, and leave the rest in one line.
+
+    Pasted into a shell, each piece of a wrapped command would run by itself.
+    """
+    found = _COMMAND.search(text)
+    if found is None or width is None or cell_len(text) <= width:
+        return wrapped_to(text, width)
+    start = text.rfind(" ", 0, found.start()) + 1
+    before = text[:start].rstrip()
+    return [*wrapped_to(before, width), text[start:]] if before else [text]
 
 
 def painted(text: str, style: str, *, color: bool) -> str:

@@ -17,6 +17,11 @@ every reader of JSON."""
 
 _TOKEN: Final = re.compile(r"gorilla_[A-Za-z0-9_-]{20,}")
 
+_CONTROLS: Final = re.compile(
+    r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
+)
+"""What breaks or reorders a line. Joiners stay: tokens are suggested for the names in records."""
+
 TEXT_CHARS_MAX: Final = 512
 """Longest text in a record; what is longer is cut."""
 
@@ -163,6 +168,4 @@ def plain(text: str) -> str:
     text = without_tokens(text)
     if len(text) > TEXT_CHARS_MAX:
         text = f"{text[: TEXT_CHARS_MAX - 1]}…"
-    if text.isprintable():
-        return text
-    return "".join(one if one.isprintable() else "\N{REPLACEMENT CHARACTER}" for one in text)
+    return _CONTROLS.sub("\N{REPLACEMENT CHARACTER}", text)
