@@ -19,6 +19,8 @@ class Caller(asyncio.Protocol):
     def __init__(self, machine: Machine, owner: str) -> None:
         self.machine = machine
         self.owner = owner
+        self.token = ""
+        """The proof that it sends, if any."""
         self._transport: asyncio.WriteTransport | None = None
         self._reply: asyncio.Future[Reply] | None = None
 
@@ -35,6 +37,11 @@ class Caller(asyncio.Protocol):
 
         """
         await self.machine.loop.create_connection(lambda: self, node, HTTP_PORT)
+
+    def hang_up(self) -> None:
+        """Close the connection, if there is one."""
+        if self._transport is not None:
+            self._transport.close()
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -66,6 +73,8 @@ class Caller(asyncio.Protocol):
             raise ConnectionResetError("there is no connection")
         content = b"" if body is None else json.dumps(body).encode()
         head = f"{method} {path} HTTP/1.1\r\nHost: gorilla\r\n"
+        if self.token:
+            head += f"Authorization: Bearer {self.token}\r\n"
         if content:
             head += f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n"
         self._reply = self.machine.loop.create_future()

@@ -1,0 +1,264 @@
+"""Whole nodes that enforce access, through formation, upgrade and restore, among strangers.
+
+Strangers ask every node that enforces access, from the moment its port is open. An operator does
+what the refusals say, and must get a token and a lock in the end. One seed, one run.
+"""
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final, Self
+
+from typing_extensions import override
+
+from gorilla.config import ClusterConfig, MemberConfig
+from gorilla.config.access import AccessSection
+from gorilla.config.secrets import Secret
+from gorilla.config.sections import ClusterSection
+from gorilla.consensus import identity, restored_state
+from gorilla.consensus.formation import rules
+from gorilla.daemon.local_operator import LocalOperator, find_key, proof_with
+from gorilla.domain.restore import restored
+from gorilla.domain.table import LockTable
+from gorilla.domain.versions import ACCESS_LEVEL, FEATURE_LEVEL, FIRST_LEVEL
+from tests.support.domain import acquire, batch, entry
+from tests.support.sim.patching import replaced
+from tests.support.virtual.callers import Caller, Reply
+from tests.support.virtual.nodes import (
+    HTTP_PORT,
+    PATIENCE_S,
+    PEER_PORT,
+    DataDirectory,
+    VirtualCluster,
+    VirtualNode,
+)
+
+MEMBERS: Final = ("n1", "n2", "n3")
+NEWCOMER: Final = "n4"
+"""A node that waits to be added, and never is."""
+
+HELD: Final = "payroll"
+REMEDY: Final = f"set cluster.finalise_level to {ACCESS_LEVEL} on every node"
+PAUSE_S_MAX: Final = 0.1
+"""Longest time between two requests of a stranger."""
+
+_WISH: Final = {"owner": "stranger", "timeout": 600}
+_OPERATION: Final = {"method": "POST", "path": "/api/v1/locks/c", "body": _WISH}
+_GRANTS: Final = [{"may": ["lock", "operate"]}]
+_REQUESTS: Final = (
+    ("POST", "locks/theirs", _WISH),
+    ("POST", "locks", {**_WISH, "resources": ["a", "b"]}),
+    ("POST", "sessions", {"owner": "stranger", "ttl": 600}),
+    ("POST", "batch", {"operations": [_OPERATION]}),
+    ("POST", "access/tokens", {"name": "stranger", "grants": _GRANTS}),
+    ("DELETE", f"locks/{HELD}?reason=mine", None),
+    ("GET", "locks", None),
+    ("GET", "cluster", None),
+    ("GET", "cluster/findings", None),
+    ("GET", "access", None),
+)
+
+
+class StrangerServedError(AssertionError):
+    """A node that enforces access did not refuse a caller without proof."""
+
+
+class NoWayOnError(AssertionError):
+    """The operator did what the nodes say, and can't use the cluster."""
+
+
+class GuardedCluster(VirtualCluster):
+    """Nodes that start and crash one by one, and the strangers that ask them.
+
+    Attributes:
+        answers: How often strangers got each status.
+
+    """
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(MEMBERS, lambda *_: one_way_s, seed=seed)
+        self.rng = self.scheduler.random("access")
+        one_way_s = self.rng.choice((0.0002, 0.002, 0.02))
+        self.answers: Counter[int] = Counter()
+        self._served: list[str] = []
+        self._configs: dict[str, ClusterConfig] = {}
+        self._outside = self.machine("outside")
+        self.disks = {name: DataDirectory(self._outside, 0) for name in (*MEMBERS, NEWCOMER)}
+
+    @override
+    def __enter__(self) -> Self:
+        self._patch()
+        self._patches.callback(self._outside.kill)
+        for name in self.disks:
+            self._outside.begin(self._pester(name))
+        return self
+
+    # Nodes
+
+    def start(self, name: str, mode: Any = "enforce", finalise_level: int = FIRST_LEVEL) -> None:
+        """Start a node with these settings, after a crash if it runs."""
+        names = MEMBERS if name in MEMBERS else (*MEMBERS, name)
+        self._configs[name] = ClusterConfig(
+            members=tuple(
+                MemberConfig(name=one, http=f"{one}:{HTTP_PORT}", peer=f"{one}:{PEER_PORT}")
+                for one in names
+            ),
+            cluster=ClusterSection(secret=Secret("known to nodes"), finalise_level=finalise_level),
+            access=AccessSection(mode=mode),
+        )
+        self.restart(name)
+
+    def restart(self, name: str) -> None:
+        """Start a node with the settings that it had, after a crash if it runs."""
+        self.crash(name)
+        config, machine = self._configs[name], self.machine(name)
+        node = self.nodes[name] = VirtualNode(config, config.member(name), machine, 0)
+        node.disk = self.disks[name]
+        node._operator = LocalOperator(name, None, machine.clock.wall_ms)
+        machine.begin(node.run())
+
+    def crash(self, name: str) -> None:
+        """End a node if it runs; it may lose power, too."""
+        node = self.nodes.pop(name, None)
+        if node is not None:
+            node.machine.kill()
+            node.disk.crash(self.rng, power=self.rng.random() < 0.5)
+
+    def shake(self) -> None:
+        """Crash and restart some of the members that run, at random moments."""
+        for _ in range(self.rng.randrange(3)):
+            self.wait(self.rng.uniform(0, 1.5))
+            self.restart(self.rng.choice([name for name in MEMBERS if name in self.nodes]))
+
+    def is_formed(self, name: str) -> bool:
+        """Return whether the disk of a node says that it belongs to a cluster."""
+        disk = self.disks[name]
+        return identity.IDENTITY_FILE in disk.names() and identity.load(disk).formed
+
+    def wait(self, seconds: float, until: Callable[[], bool] = lambda: False) -> None:
+        """Let time pass, and check what strangers got meanwhile."""
+        self.scheduler.run(self.scheduler.now + seconds, until)
+        if self._served:
+            raise StrangerServedError(self._served[0])
+
+    # Callers
+
+    async def _pester(self, name: str) -> None:
+        rng = self.scheduler.random(f"stranger at {name}")
+        while True:
+            await asyncio.sleep(rng.uniform(0, PAUSE_S_MAX))
+            if name not in self.nodes or self._configs[name].access.mode != "enforce":
+                continue
+            method, path, body = rng.choice(_REQUESTS)
+            token = "gorilla_guessed" if rng.random() < 0.05 else ""
+            status, _ = await self._ask(name, token, method, f"/api/v1/{path}", body)
+            self.answers[status] += 1
+            if status not in {0, 401, 503}:
+                now = self.scheduler.now
+                self._served.append(f"at {now:.3f}, {name} answered {status} to {method} {path}")
+
+    async def _ask(self, name: str, token: str, *request: Any) -> Reply:
+        """Return the answer of a node; its status is 0 if there is none."""
+        caller = Caller(self._outside, "")
+        caller.token = token
+        with contextlib.suppress(ConnectionError, TimeoutError):
+            async with asyncio.timeout(PATIENCE_S / 4):
+                await caller.connect(name)
+                reply = await caller.ask(*request)
+                caller.hang_up()
+                return reply
+        return 0, None
+
+    def ask(self, name: str, token: str, *request: Any) -> Reply:
+        """Send a request to a node, and let time pass until it is answered."""
+        return self.result(self._outside, self._ask(name, token, *request))
+
+    def obtain(self, name: str, token: Callable[[], str], *request: Any) -> Any:
+        """Repeat a request while the cluster says so, and return the body of its success."""
+        until_s = self.scheduler.now + PATIENCE_S
+        while (reply := self.ask(name, token(), *request))[0] not in {200, 201}:
+            self.wait(0.25)
+            if self.scheduler.now > until_s:
+                raise NoWayOnError(f"{name} answers {request[:2]} with {reply}")
+        return reply[1]
+
+    def ready(self, *names: str) -> None:
+        """Wait until these nodes are ready."""
+        for name in names:
+            self.obtain(name, str, "GET", "/_ready")
+
+    def local_proof(self, name: str) -> str:
+        """Return what ``gorillad`` sends to the node on its machine."""
+        return proof_with(find_key(self.disks[name]) or b"", self._outside.clock.wall_ms())
+
+
+def formation(cluster: GuardedCluster) -> None:
+    """A member stops for good before the first election, and others crash around it."""
+    for name in cluster.rng.sample(MEMBERS, len(MEMBERS)):
+        cluster.start(name)
+        cluster.wait(cluster.rng.uniform(0, 0.3))
+    while not all(map(cluster.is_formed, MEMBERS)):
+        cluster.wait(0.01)
+        assert cluster.scheduler.now < PATIENCE_S
+    cluster.crash(cluster.rng.choice(MEMBERS))
+    cluster.start(NEWCOMER)
+    cluster.shake()
+    _use(cluster, FEATURE_LEVEL, held=())
+
+
+def upgrade(cluster: GuardedCluster) -> None:
+    """A cluster of version 1 is told to enforce access, node by node, before it is finalised."""
+    with replaced(rules, FEATURE_LEVEL=FIRST_LEVEL):
+        for name in MEMBERS:
+            cluster.start(name, "open")
+        cluster.ready(*MEMBERS)
+    cluster.obtain("n1", str, "POST", f"/api/v1/locks/{HELD}", {"owner": "job", "timeout": 600})
+    for name in cluster.rng.sample(MEMBERS, len(MEMBERS)):
+        cluster.start(name)
+        cluster.ready(name)
+    _finalise(cluster)
+
+
+def restore(cluster: GuardedCluster) -> None:
+    """Nodes that enforce access begin with a snapshot of version 1."""
+    table = LockTable()
+    table.apply(entry(10, batch((1, acquire(HELD, "job", 600_000)))))
+    with replaced(restored_state, DirectoryDisk=lambda _path: cluster.disks["n1"]):
+        restored_state.write_genesis(Path(), "n1", restored(table, 0, 0).freeze().chunks())
+    for name in MEMBERS:
+        cluster.start(name)
+    cluster.ready(*MEMBERS)
+    _finalise(cluster)
+
+
+def _finalise(cluster: GuardedCluster) -> None:
+    """Go on as a refusal says, with a rolling restart that waits for each node."""
+    cluster.start(NEWCOMER)
+    cluster.shake()
+    cluster.ready(*MEMBERS)
+    refusal = cluster.ask("n2", "", "GET", "/api/v1/locks")
+    if REMEDY not in refusal[1]["detail"]:
+        raise NoWayOnError(f"the refusal is {refusal}")
+    for name in cluster.rng.sample(MEMBERS, len(MEMBERS)):
+        cluster.start(name, finalise_level=ACCESS_LEVEL)
+        cluster.ready(name)
+    _use(cluster, ACCESS_LEVEL, held=(HELD,))
+
+
+def _use(cluster: GuardedCluster, version: int, held: tuple[str, ...]) -> None:
+    """Create the first token, take a lock, and check that strangers have changed nothing."""
+    first, second = cluster.rng.sample([name for name in MEMBERS if name in cluster.nodes], 2)
+    cluster.ready(first, second)
+    wish = {"name": "operator", "grants": _GRANTS}
+    tokens = "/api/v1/access/tokens"
+    token = cluster.obtain(first, lambda: cluster.local_proof(first), "POST", tokens, wish)["token"]
+
+    def obtain(method: str, path: str, body: object = None) -> Any:
+        return cluster.obtain(second, lambda: token, method, f"/api/v1/{path}", body)
+
+    obtain("POST", "locks/ours", {"owner": "operator", "timeout": 600})
+    cluster.wait(1)
+    assert [one["resource"] for one in obtain("GET", "locks")["locks"]] == ["ours", *held]
+    assert obtain("GET", "cluster")["clusterVersion"] == version
