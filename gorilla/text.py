@@ -33,7 +33,7 @@ _AROUND: Final = re.compile(rf"\A{_OUTER}|{_OUTER}\Z")
 _FILE_NAME: Final = re.compile(
     r""".{0,15}                             # too short for a secret
     | .*\.\w{1,8}["']?                      # has an extension
-    | ["']?(?:\.*|~\w*|\w:)[/\\][^+=]*      # begins like a path, and is not base64
+    | ["']?(?:\.*|~[\w-]*|\w:)[/\\][^+=]*      # begins like a path, and is not base64
     | (?!gorilla_.{20})(?:[a-z]+\d?[_/-])*[a-z]+\d?  # words""",
     re.VERBOSE,
 )

@@ -186,17 +186,19 @@ def _made(given: contexts.GlobalOptions, token_file: str | None) -> contexts.Con
     return contexts.Context(
         endpoints=endpoints,
         token=given.token,
-        token_file=_absolute(token_file),
-        ca_file=_absolute(given.ca_file),
-        cert_file=_absolute(given.cert_file),
-        key_file=_absolute(given.key_file),
+        token_file=_absolute(token_file, "--token-file"),
+        ca_file=_absolute(given.ca_file, "--ca-file"),
+        cert_file=_absolute(given.cert_file, "--cert-file"),
+        key_file=_absolute(given.key_file, "--key-file"),
         deadline=given.deadline,
         output=given.output,
     )
 
 
-def _absolute(file: str | None) -> str | None:
-    return None if file is None else str(Path(file).expanduser().absolute())
+def _absolute(file: str | None, option: str) -> str | None:
+    if file is None:
+        return None
+    return str(Path(contexts.file_name(file, option)).expanduser().absolute())
 
 
 def _read() -> tuple[Path, contexts.ConfigFile]:

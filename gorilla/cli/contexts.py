@@ -23,9 +23,8 @@ import msgspec
 from gorilla.cli.failures import CommandError
 from gorilla.client.lengths import seconds_of
 from gorilla.client.settings import DEADLINE_S, ENDPOINT_DEFAULT, endpoints_of, root_of
-from gorilla.text import TextError, decoded, trimmed
-
-TOKEN_FILE_BYTES_MAX: Final = 65_536
+from gorilla.shell import quoted
+from gorilla.text import NOT_A_NAME, TextError, bytes_in, decoded, is_content, text_in, trimmed
 
 FORMATS: Final = ("table", "json", "yaml")
 """Formats of data; the first one is for people."""
@@ -110,7 +109,7 @@ class Settings(NamedTuple):
 def config_path(environ: Mapping[str, str]) -> Path:
     """Return the path of the config file, which need not exist."""
     if named := environ.get("GORILLA_CONFIG_FILE"):
-        return Path(_expanded(named))
+        return Path(_expanded(file_name(named, "GORILLA_CONFIG_FILE")))
     base = environ.get("XDG_CONFIG_HOME", "")
     # The XDG specification says that relative paths must be ignored.
     if not base.startswith("/"):
@@ -126,7 +125,7 @@ def read_config(path: Path) -> ConfigFile:
 
     """
     try:
-        data = path.read_bytes()
+        data = bytes_in(path)
     except FileNotFoundError:
         return ConfigFile()
     except OSError as error:
@@ -241,6 +240,12 @@ class _Lookup:
             return Sourced(value, f"context {self.context_name}")
         return Sourced(default, "default")
 
+    def file(self, name: str) -> Sourced:
+        found = self.value(name, None)
+        if found.value is not None:
+            file_name(str(found.value), f"{name} ({found.source})")
+        return found
+
     def deadline(self) -> Sourced:
         found = self.value("deadline", DEADLINE_S)
         if not isinstance(found.value, str):
@@ -276,21 +281,20 @@ class _Lookup:
         if found.source.startswith(("option", "environment")):
             return found
         if named := self.environ.get("GORILLA_TOKEN_FILE"):
-            token = self.read_token(_expanded(named))
+            token = self.read_token(_expanded(file_name(named, "GORILLA_TOKEN_FILE")))
             return Sourced(token, f"environment GORILLA_TOKEN_FILE ({named})")
         if found.value is not None:
             self.warn_if_readable(self.path)
             return found
         if self.context.token_file is not None:
-            file = _expanded(self.context.token_file)
+            file = _expanded(file_name(self.context.token_file, f"{self.path}: token_file"))
             return Sourced(self.read_token(file), f"context {self.context_name} ({file})")
         return found
 
     def read_token(self, file: str) -> str:
         path = Path(file)
         try:
-            with path.open("rb") as opened:
-                token = trimmed(decoded(opened.read(TOKEN_FILE_BYTES_MAX)))
+            token = trimmed(text_in(path))
         except (OSError, TextError) as error:
             why = getattr(error, "strerror", None) or f"it is {error}"
             raise CommandError(f"The token file {path} can't be read: {why}.") from error
@@ -303,7 +307,7 @@ class _Lookup:
     def warn_if_readable(self, path: Path) -> None:
         if path.stat().st_mode & _READABLE_BY_OTHERS:
             self.warnings.append(
-                f"{path} contains a token, and other users can read it: chmod 600 {path}"
+                f"{path} contains a token, and other users can read it: chmod 600 {quoted(path)}"
             )
 
 
@@ -329,9 +333,9 @@ def resolved(given: GlobalOptions, environ: Mapping[str, str]) -> Settings:
     values = {
         "endpoints": endpoints,
         "token": reading.token(),
-        "ca_file": reading.value("ca_file", None),
-        "cert_file": reading.value("cert_file", None),
-        "key_file": reading.value("key_file", None),
+        "ca_file": reading.file("ca_file"),
+        "cert_file": reading.file("cert_file"),
+        "key_file": reading.file("key_file"),
         "output": reading.output(),
         "deadline": reading.deadline(),
     }
@@ -354,6 +358,13 @@ def _are_strange(reading: _Lookup, endpoints: Sourced) -> bool:
     return not set(map(root_of, endpoints.value)) <= set(map(root_of, reading.context.endpoints))
 
 
+def file_name(text: str, source: str) -> str:
+    """Return the name of a file; raise CommandError, without the value, if it is its content."""
+    if is_content(text):
+        raise CommandError(f"{source} {NOT_A_NAME}.")
+    return text
+
+
 def _expanded(file: str) -> str:
     try:
         return str(Path(file).expanduser())
@@ -370,5 +381,5 @@ def no_context(path: Path, name: str, source: str, file: ConfigFile) -> str:
     elif file.contexts:
         remedy = f"known contexts: {', '.join(sorted(file.contexts))}."
     else:
-        remedy = f"add it: gorilla context add {name} --endpoint URL"
+        remedy = f"add it: gorilla context add {quoted(name)} --endpoint URL"
     return f"{path} has no context {name} ({source}); {remedy}"

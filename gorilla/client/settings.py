@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 from typing_extensions import override
 
 from gorilla.client.lengths import seconds_of
-from gorilla.text import trimmed
+from gorilla.text import NOT_A_NAME, is_content, trimmed
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:4000"
@@ -87,6 +87,7 @@ class ClientSettings:
         _check_token(self.token)
         if self.token is not None and self.token_file is not None:
             raise ValueError("token_file: is of no use with token")
+        _check_name("token_file", self.token_file)
         for field in ("ca_file", "cert_file", "key_file"):
             object.__setattr__(self, field, _file_of(field, getattr(self, field)))
         if self.key_file is not None and self.cert_file is None:
@@ -188,6 +189,11 @@ def _check_token(token: str | None) -> None:
         raise ValueError("token: must be printable ASCII characters")
 
 
+def _check_name(field: str, path: str | None) -> None:
+    if path is not None and is_content(path):
+        raise ValueError(f"{field}: {NOT_A_NAME}")
+
+
 def _file_of(field: str, path: str | None) -> str | None:
     """Return the path of an existing file; ``~`` at its beginning is the home directory."""
     if path is None or Path(path).is_file():
@@ -196,6 +202,7 @@ def _file_of(field: str, path: str | None) -> str | None:
         at_home = Path(path).expanduser()
         if at_home.is_file():
             return str(at_home)
+    _check_name(field, path)
     raise ValueError(f"{field}: there is no file {path}")
 
 

@@ -246,7 +246,9 @@ class _Loader:
             text = trimmed(text_in(Path(file)))
         except (OSError, TextError) as error:
             reason = getattr(error, "strerror", None) or f"it is {error}"
-            self.problems.append(Problem(key, repr(file), f"can't be read: {reason}"))
+            # A secret that somebody chose may look like a name.
+            shown = repr(file) if "/" in file or "." in file else ""
+            self.problems.append(Problem(key, shown, f"can't be read: {reason}"))
             return section
         if not text:
             self.problems.append(Problem(key, repr(file), "the file is empty"))

@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from gorilla.config.problems import Problem
 from gorilla.config.secrets import Secret
-from gorilla.text import trimmed
+from gorilla.text import NOT_A_NAME, is_content, trimmed
 
 VALUE_CHARS_MAX = 60
 
@@ -73,6 +73,8 @@ def read_value(setting: Setting, raw: object, source: str, *, from_text: bool) -
     except msgspec.ValidationError as error:
         shown = "" if setting.is_secret else _short(raw)
         raise ValueProblemError(Problem(source, shown, expectation(setting))) from error
+    if setting.name.endswith("_file") and is_content(str(value)):
+        raise ValueProblemError(Problem(source, "", NOT_A_NAME))
     return _path(str(value), source) if setting.is_path else value
 
 

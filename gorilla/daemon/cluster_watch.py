@@ -3,13 +3,13 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
-from shlex import quote
 from typing import Final
 
 import msgspec
 
 from gorilla.config import ClusterConfig
 from gorilla.daemon.local_client import LocalClient, url_of
+from gorilla.shell import quoted
 
 POLL_S: Final = 0.5
 ANSWER_TIMEOUT_S: Final = 2.0
@@ -82,9 +82,10 @@ def welcome(
         process = f"   pid {pids[member.name]}" if pids and member.name in pids else ""
         tell(f"  {member.name:<{width}}   {url}/{process}")
     # Clients ask only the first node by default: they can't know that the others belong to it.
-    tell(f"in other terminals: export GORILLA_ENDPOINTS={quote(','.join(urls))}")
+    tell(f"in other terminals: export GORILLA_ENDPOINTS={quoted(','.join(urls))}")
     if config.tls.required:
         tell("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
-    tell(f"try: curl -X POST {urls[0]}/api/v1/locks/demo -H 'Content-Type: application/json' \\")
+    demo = quoted(f"{urls[0]}/api/v1/locks/demo")
+    tell(f"try: curl -X POST {demo} -H 'Content-Type: application/json' \\")
     tell("""       -d '{"owner": "me", "timeout": 60}'""")
     tell("Ctrl-C stops everything; the locks are still there at the next start")

@@ -1,17 +1,22 @@
 """The entry point of ``gorillad``: runs one command and reports a failure in one line."""
 
+import argparse
 import contextlib
 import logging
 import sys
 from collections.abc import Sequence
+from typing import Final
 
 from gorilla.config import ConfigError
 from gorilla.daemon.arguments import parser
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.extras import install_command
 from gorilla.service.errors import GorillaError
+from gorilla.text import NOT_A_NAME, is_content
 
 _log = logging.getLogger(__name__)
+
+_FILE_OPTIONS: Final = ("config", "env_file", "ca_cert", "ca_key")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -29,6 +34,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.exit(Exit.USAGE)
     _prepare_output()
     try:
+        _check_file_names(arguments)
         return int(COMMANDS[arguments.command](arguments))
     except ConfigError as error:
         return _fail(error, Exit.USAGE)
@@ -38,6 +44,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _fail(error, Exit.FAILED)
     except KeyboardInterrupt:
         return _fail("interrupted", Exit.FAILED)
+
+
+def _check_file_names(arguments: argparse.Namespace) -> None:
+    for name in _FILE_OPTIONS:
+        if is_content(getattr(arguments, name, None) or ""):
+            raise CommandError(f"--{name.replace('_', '-')} {NOT_A_NAME}", Exit.USAGE)
 
 
 def _prepare_output() -> None:

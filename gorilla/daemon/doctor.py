@@ -19,6 +19,7 @@ from gorilla.daemon.doctor_history import examine_history
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.settings import Local, Settings
 from gorilla.domain.table import LockTable
+from gorilla.shell import quoted
 
 FREE_BYTES_MIN: Final = 4 * FRAME_BYTES_MAX
 """With less free space than this, a segment and a snapshot may not fit."""
@@ -204,11 +205,11 @@ def _faults(path: Path, owner: int) -> Iterator[tuple[str, str]]:
     mode = stat.S_IMODE(found.st_mode)
     is_directory = stat.S_ISDIR(found.st_mode)
     needed, allowed = (0o700, 0o755) if is_directory else (0o600, 0o600)
-    fitting = f"chmod {needed:o} {path}"
+    fitting = f"chmod {needed:o} {quoted(path)}"
     if found.st_uid != owner:
         yield (
             f"belongs to user {found.st_uid}, but the directory belongs to user {owner}",
-            f"chown {owner} {path}",
+            f"chown {owner} {quoted(path)}",
         )
     if mode & needed != needed:
         yield f"its owner can't write to it (mode {mode:o})", fitting

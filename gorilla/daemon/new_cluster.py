@@ -22,6 +22,7 @@ from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.new_cluster_readme import INSTALLED, Machine, NewCluster, readme
 from gorilla.service.access.tokens import new_token
 from gorilla.service.time import SystemClock, wall_time
+from gorilla.text import bytes_in
 from gorilla.tls.authority import Authority, request, roots
 
 DATA: Final = "/var/lib/gorilla"
@@ -145,7 +146,7 @@ def _roots(certificates: Path) -> bytes:
 
 def _read(file: Path) -> bytes:
     try:
-        return file.read_bytes()
+        return bytes_in(file)
     except OSError as error:
         raise CommandError(f"{file} can't be read: {error.strerror}") from error
 

@@ -1,11 +1,12 @@
 """The README of a new cluster: what to copy where, and how to use it."""
 
-import shlex
 from datetime import datetime
 from pathlib import Path
 from typing import Final
 
 import msgspec
+
+from gorilla.shell import command, quoted
 
 INSTALLED: Final = "/etc/gorilla"
 """The directory on a machine that the files are for."""
@@ -89,21 +90,22 @@ class NewCluster(msgspec.Struct, frozen=True, kw_only=True):
 
 def readme(cluster: NewCluster, ends_at: datetime | None) -> str:
     """Return the README; ``ends_at`` is when the certificates end, if they are issued already."""
-    folder = shlex.quote(str(cluster.directory))
+    folder = _path(cluster.directory)
     return _README.format(
         name=cluster.name,
         signing="" if ends_at else _SIGNING,
         copies="".join(_copying(folder, machine) for machine in cluster.machines),
-        endpoints=",".join(f"https://{machine.http}" for machine in cluster.machines),
-        here=shlex.quote(str(cluster.directory.resolve())),
+        endpoints=quoted(",".join(f"https://{machine.http}" for machine in cluster.machines)),
+        here=quoted(cluster.directory.resolve()),
         renewing=_renewing(cluster, folder, ends_at) if ends_at else _RENEWING_REQUESTED,
     )
 
 
 def _copying(folder: str, machine: Machine) -> str:
+    login = quoted(f"root@{machine.host}")
     return (
         f"    scp -r {folder}/{machine.name}/. {_place(machine)}/\n"
-        f"    ssh root@{machine.host} 'chgrp -R gorilla {INSTALLED} && chmod -R g+rX {INSTALLED} &&"
+        f"    ssh {login} 'chgrp -R gorilla {INSTALLED} && chmod -R g+rX {INSTALLED} &&"
         f" mv {INSTALLED}/gorillad.service /etc/systemd/system/ && systemctl daemon-reload &&"
         " systemctl enable --now gorillad'\n"
     )
@@ -114,9 +116,9 @@ def _renewing(cluster: NewCluster, folder: str, ends_at: datetime) -> str:
     cert, key = cluster.ca_cert, cluster.ca_key
     text = _RENEWING.format(
         ends=f"{ends_at:%Y-%m-%d}",
-        names=shlex.join([first.name, first.host, *cluster.hosts]),
-        cert=shlex.quote(str(cert)) if cert else f"{folder}/authority/ca.pem",
-        key=shlex.quote(str(key)) if key else f"{folder}/authority/ca.key",
+        names=command(first.name, first.host, *cluster.hosts),
+        cert=_path(cert) if cert else f"{folder}/authority/ca.pem",
+        key=_path(key) if key else f"{folder}/authority/ca.key",
         node=first.name,
         to=_place(first),
     )
@@ -125,4 +127,11 @@ def _renewing(cluster: NewCluster, folder: str, ends_at: datetime) -> str:
 
 def _place(machine: Machine) -> str:
     host = f"[{machine.host}]" if ":" in machine.host else machine.host
-    return f"root@{host}:{INSTALLED}"
+    return quoted(f"root@{host}:{INSTALLED}")
+
+
+def _path(path: Path) -> str:
+    """Return a path that no program takes for an option, and scp not for another machine."""
+    text = str(path)
+    is_misread = text.startswith("-") or ":" in text.partition("/")[0]
+    return quoted(f"./{text}" if is_misread else text)

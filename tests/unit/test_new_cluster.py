@@ -97,3 +97,13 @@ def test_the_authority_issues_more_certificates(made, capsys):
     assert CertificateFiles(str(made / "n4.pem"), str(made / "n4.key"), str(made / "ca.pem"))
     assert main(asked) == 1
     assert "exists already" in capsys.readouterr().err
+
+
+def test_the_commands_of_the_readme_are_quoted(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+
+    assert main(["init", "n1=fd00::1", "--directory", "a:b $(c)"]) == 0
+
+    readme = capsys.readouterr().out
+    assert "scp -r './a:b $(c)'/n1/. 'root@[fd00::1]:/etc/gorilla'/\n" in readme
+    assert "export GORILLA_ENDPOINTS='https://[fd00::1]:4000'\n" in readme

@@ -14,6 +14,7 @@ from typing import Final
 from gorilla.cli.cluster.evidence import Certificate
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import place_of, tls_of
+from gorilla.text import bytes_in
 
 _SEQUENCE: Final = 0x30
 _VERSION: Final = 0xA0
@@ -114,7 +115,7 @@ def _moment(kind: int, content: bytes) -> datetime:
 def certificate_of_file(name: str) -> Certificate:
     """Return the data of the client's own certificate."""
     try:
-        return Certificate(ends=end_of_pem(Path(name).read_text("latin-1")))
+        return Certificate(ends=end_of_pem(bytes_in(Path(name)).decode("latin-1")))
     except (OSError, CertificateError):
         return Certificate(ends=None)
 

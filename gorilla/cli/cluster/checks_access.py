@@ -9,6 +9,7 @@ from gorilla.cli.cluster.evidence import Address, Certificate, Evidence, Trips
 from gorilla.diagnosis.findings import Check, Finding, bad, ok, warning
 from gorilla.diagnosis.members import is_up
 from gorilla.diagnosis.node import check_expiry, check_renewal
+from gorilla.shell import quoted
 
 TRIP_S_MAX: Final = 0.25
 """Time for acquiring and releasing a free lock above which there is a warning (seconds)."""
@@ -50,7 +51,7 @@ def _settings(evidence: Evidence) -> Iterator[Finding]:
             Check.SETTINGS,
             name,
             "Other users on this machine can read it, and it contains secrets.",
-            f"chmod 600 {name}",
+            f"chmod 600 {quoted(name)}",
         )
     only = evidence.reached[0] if len(settings.endpoints) == 1 and evidence.reached else None
     if only is not None and not only.is_balancer and len(evidence.members) > 1:

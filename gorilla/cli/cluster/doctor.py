@@ -174,7 +174,7 @@ def _views(found: "Diagnosis") -> list[View]:
         grade = Styled(one.grade.value, _STYLES[one.grade.value])
         rows.append([grade, one.check.value, about, one.text])
         if one.remedy:
-            rows.append(["", "", "", Styled(f"> {one.remedy}", "strong")])
+            rows.append(["", "", "", Styled(f"> {one.remedy}", "remedy")])
     return [Table(columns, rows)] if rows else []
 
 

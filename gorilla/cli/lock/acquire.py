@@ -16,6 +16,7 @@ from gorilla.cli.lock.request import Acquiring
 from gorilla.cli.options import SECRET, TIMEOUT, WAIT, SecretVerb, Verb
 from gorilla.cli.terminal.lowered import tell_of_lock
 from gorilla.client.errors import OutcomeUnknown
+from gorilla.shell import quoted
 from gorilla.wire.bodies import HOLDERS_MAX, LockBody
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, GroupBody
 
@@ -128,7 +129,7 @@ def acquire(
     except OutcomeUnknown:
         if is_new:
             cli.out.say(
-                f"If it was acquired, {owner} holds it. Run this again with --owner {owner}"
+                f"If it was acquired, {owner} holds it. Run this again with --owner {quoted(owner)}"
             )
         raise
     if isinstance(given, GroupBody):
