@@ -15,6 +15,25 @@ groups:
           summary: "No node of {{ $labels.job }} answers."
           runbook_url: docs/operations/alerts.md#gorilladown
 
+      # A target that service discovery no longer lists has no `up`, not even 0.
+      - alert: GorillaGone
+        expr: |
+          (count by (job) (last_over_time(up{job=~"gorilla.*"}[1d])) unless on (job) up{job=~"gorilla.*"})
+          or on () absent(up{job=~"gorilla.*"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Prometheus finds no node of {{ or $labels.job "any cluster" }}.'
+          runbook_url: docs/operations/alerts.md#gorillagone
+
+      - alert: GorillaClustersShareJob
+        expr: sum by (job) (gorilla_raft_is_leader * gorilla_raft_has_leader) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} leaders: the other alerts can't tell its clusters apart."
+          runbook_url: docs/operations/alerts.md#gorillaclusterssharejob
+
       - alert: GorillaNoLeader
         expr: max by (job) (gorilla_raft_has_leader) == 0
         for: 1m

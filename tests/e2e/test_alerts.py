@@ -25,6 +25,7 @@ from tests.support.alerting import (
     rules,
 )
 from tests.support.nodes import Nodes
+from tests.support.pages import blocks_of
 from tests.support.postgres import FAST, reachable_directory
 from tests.support.real_cluster import acquire, call, running_nodes, until
 from tests.support.selection import sized
@@ -140,6 +141,8 @@ BEGIN_S = BEGIN * 60
 
 FAULTS: list[tuple[str, list[Change], set[str]]] = [
     ("GorillaDown", [Change("up", "0"), Change("gorilla_", "_"), Change("process_", "_")], set()),
+    ("GorillaGone", [Change("up", "_"), Change("gorilla_", "_"), Change("process_", "_")], set()),
+    ("GorillaClustersShareJob", shown("gorilla_raft_is_leader", "1", "follower"), set()),
     (
         "GorillaNoLeader",
         [Change("gorilla_raft_has_leader", "0"), Change("gorilla_raft_is_leader", "0")],
@@ -239,6 +242,41 @@ def test_different_releases_for_a_day_fire_their_alert(tmp_path, recording):
 
     check(tmp_path, info, end - 20, set(), alone)
     check(tmp_path, info, end, {"GorillaVersionsDiffer"}, alone)
+
+
+def in_kubernetes(namespace: str, values: dict[str, str]) -> dict[str, str]:
+    """Return the series of a node, with the job that the page's ServiceMonitor gives it."""
+    [monitor] = (b.code for b in blocks_of("operations/kubernetes", "yaml") if "Monitor" in b.code)
+    [endpoint] = yaml.safe_load(monitor)["spec"]["endpoints"]
+    labels = {"job": "gorilla-nodes", "__meta_kubernetes_namespace": namespace}
+    for rule in endpoint.get("relabelings", ()):
+        source = ";".join(labels[name] for name in rule["sourceLabels"])
+        labels[rule["targetLabel"]] = rule["replacement"].replace("$1", source)
+    own = f'{{job="{labels["job"]}",instance="{namespace}"}}'
+    return {name + own: told for name, told in values.items()}
+
+
+HEALTHY = dict.fromkeys(("up", "gorilla_raft_has_leader", "gorilla_raft_is_leader"), "1x30")
+POSITIONS = ("gorilla_raft_commit_index", "gorilla_raft_applied_index")
+
+
+@pytest.mark.parametrize(
+    ("production", "fired"),
+    [
+        (HEALTHY | dict.fromkeys(POSITIONS, "9000+60x30"), set()),
+        (HEALTHY | {"gorilla_raft_has_leader": "1x10 0x20"}, {"GorillaNoLeader"}),
+        (dict.fromkeys(HEALTHY, "1x10 stale"), {"GorillaGone"}),
+    ],
+    ids=["healthy", "no leader", "no pods"],
+)
+def test_a_cluster_in_another_namespace_hides_no_fault_and_causes_none(tmp_path, production, fired):
+    staging = in_kubernetes("staging", HEALTHY | dict.fromkeys(POSITIONS, "5+1x30"))
+
+    check(tmp_path, staging | in_kubernetes("production", production), 30, fired)
+
+
+def test_a_prometheus_that_has_never_found_a_node_says_so(tmp_path):
+    check(tmp_path, {'up{job="other"}': "1x10"}, 10, {"GorillaGone"})
 
 
 def rules_of(alerts: set[str], directory: Path) -> Path:
