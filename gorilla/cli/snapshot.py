@@ -135,6 +135,11 @@ _CONFIG = click.option(
 _ENV_FILE = click.option(
     "--env-file", metavar="FILE", help="File with NAME=value lines for gorillad."
 )
+_CLUSTER = click.option(
+    "--cluster",
+    metavar="ID|NAME",
+    help="The cluster whose latest snapshot is meant; by default, the one of cluster.name.",
+)
 
 
 @snapshot.command(
@@ -147,13 +152,14 @@ _ENV_FILE = click.option(
 @click.argument("snapshot_id", metavar="[ID|latest]", default="latest")
 @_CONFIG
 @_ENV_FILE
-def verify(snapshot_id: str, config: str | None, env_file: str | None) -> None:
+@_CLUSTER
+def verify(snapshot_id: str, config: str | None, env_file: str | None, cluster: str | None) -> None:
     """Read a snapshot back from the database, and check its digest.
 
     This runs `gorillad snapshots verify`, and exits with its code. It needs the database, so run
     it on a node's machine.
     """
-    _become(["snapshots", "verify", *_settings(config, env_file), "--", snapshot_id])
+    _become(["snapshots", "verify", *_settings(config, env_file, cluster), "--", snapshot_id])
 
 
 @snapshot.command(
@@ -166,6 +172,7 @@ def verify(snapshot_id: str, config: str | None, env_file: str | None) -> None:
 @click.argument("snapshot_id", metavar="[ID|latest]", default="latest")
 @_CONFIG
 @_ENV_FILE
+@_CLUSTER
 @click.option(
     "--max-age",
     type=WAIT,
@@ -200,6 +207,7 @@ def drill(  # noqa: PLR0913 - one argument an option
     *,
     config: str | None,
     env_file: str | None,
+    cluster: str | None,
     max_age: float | None,
     nodes: str,
     scratch: str | None,
@@ -228,7 +236,7 @@ def drill(  # noqa: PLR0913 - one argument an option
             f"{install_command('server')}",
             Exit.NOT_COMMAND,
         )
-    _become(["snapshots", "drill", *_settings(config, env_file), *more, "--", snapshot_id])
+    _become(["snapshots", "drill", *_settings(config, env_file, cluster), *more, "--", snapshot_id])
 
 
 @snapshot.command(
@@ -249,6 +257,7 @@ def drill(  # noqa: PLR0913 - one argument an option
     show_default=True,
     help="The snapshot to restore.",
 )
+@_CLUSTER
 @click.option(
     "--hold",
     type=WAIT,
@@ -256,32 +265,34 @@ def drill(  # noqa: PLR0913 - one argument an option
     help="How long to grant no new locks; the default is the longest timeout that is possible.",
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-def restore(
+def restore(  # noqa: PLR0913 - one argument an option
     config: str | None,
     env_file: str | None,
     node: str | None,
     snapshot_id: str,
     hold: float | None,
     *,
+    cluster: str | None,
     yes: bool,
 ) -> None:
     """Create a new cluster from a snapshot, after the loss of every disk.
 
-    This runs `gorillad restore`, and exits with its code. Stop every node first, then run it on the
-    machine of the first member. It says what will happen, and asks for confirmation.
+    This runs `gorillad restore`, and exits with its code. No node may run with its old data. Run it
+    on the machine of the first member. It says what will happen, and asks for confirmation.
     """
     more = [
         *(["--node", node] if node else []),
         *(["--hold", str(hold)] if hold is not None else []),
         *(["--yes"] if yes else []),
     ]
-    _become(["restore", *_settings(config, env_file), "--snapshot", snapshot_id, *more])
+    _become(["restore", *_settings(config, env_file, cluster), "--snapshot", snapshot_id, *more])
 
 
-def _settings(config: str | None, env_file: str | None) -> list[str]:
+def _settings(config: str | None, env_file: str | None, cluster: str | None) -> list[str]:
     return [
         *(["--config", config] if config else []),
         *(["--env-file", env_file] if env_file else []),
+        *(["--cluster", cluster] if cluster else []),
     ]
 
 

@@ -25,9 +25,19 @@ class ClusterSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw
         str,
         Meta(
             pattern=NAME_PATTERN,
-            description="Name of the cluster, shown on its web page and in its API.",
+            description="Name of the cluster, shown on its web page and in its API. Clusters that "
+            "share a database need different names: by it, empty nodes and a restore find their "
+            "earlier cluster.",
         ),
     ] = "gorilla"
+    disposable: Annotated[
+        bool,
+        Meta(
+            description="For clusters that are thrown away, as in tests: if all data directories "
+            "are empty, begin anew at once, although the database knows an earlier cluster of this "
+            "name. Its holders may then get rivals; fencing tokens keep rising."
+        ),
+    ] = False
     secret: Annotated[
         Secret,
         Meta(

@@ -119,8 +119,13 @@ class DirectoryDisk:
     until :meth:`close` or the end of the process, however it ends.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, beside_node: bool = False) -> None:
         """Lock the directory; create it if missing.
+
+        Args:
+            directory: The data directory.
+            beside_node: Add a file for the node that has the directory. Only others that do the
+                same are kept out.
 
         Raises:
             DiskInUseError: Another process has it.
@@ -130,6 +135,9 @@ class DirectoryDisk:
         self.on_read: Callable[[int], None] = lambda _size: None
         """Called with the size of each piece that was read (bytes), in the thread that reads."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if beside_node:
+            self._lock_fd = _take_turn(directory)
+            return
         self._lock_fd = _take_lock(directory)
         self._distrust_cache()
 
@@ -268,6 +276,16 @@ def _take_lock(directory: Path) -> int:
     # The directory itself has to survive a power loss before anything in it can.
     _sync_directory(directory)
     _sync_directory(directory.absolute().parent)
+    return fd
+
+
+def _take_turn(directory: Path) -> int:
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError as error:
+        os.close(fd)
+        raise DiskInUseError(f"another command is preparing {directory} right now") from error
     return fd
 
 

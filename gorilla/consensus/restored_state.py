@@ -12,12 +12,13 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.consensus.codec import NO_OP, LogEntry
-from gorilla.consensus.disk import DirectoryDisk
+from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
 from gorilla.consensus.identity import (
     GENESIS_FILE,
     PART_SUFFIX,
     Identity,
     IdentityError,
+    load,
     load_or_create,
 )
 from gorilla.consensus.ports import Disk
@@ -33,6 +34,8 @@ _READ_BYTES: Final = 1024 * 1024
 def write_genesis(data_dir: Path, name: str, chunks: Iterable[bytes]) -> None:
     """Prepare an empty data directory to form a new cluster with this state.
 
+    Its node may be running, if it has not formed a cluster: it finds the state before it does.
+
     Args:
         data_dir: Directory of the first listed member.
         name: Name of that member.
@@ -43,26 +46,45 @@ def write_genesis(data_dir: Path, name: str, chunks: Iterable[bytes]) -> None:
         OSError: The disk fails.
 
     """
-    with DirectoryDisk(data_dir) as disk:
-        identity = load_or_create(disk, name)
+    try:
+        disk = DirectoryDisk(data_dir)
+    except DiskInUseError:
+        disk, is_running = DirectoryDisk(data_dir, beside_node=True), True
+    else:
+        is_running = False
+    used = IdentityError(f"{data_dir} has already been used: restore into an empty directory")
+    with disk:
+        identity = load(disk) if is_running else load_or_create(disk, name)
         if identity.formed or GENESIS_FILE in disk.names():
-            raise IdentityError(
-                f"{data_dir} has already been used: restore into an empty directory"
-            )
-        packed = pack_chunks(chunks)
-        part = GENESIS_FILE + PART_SUFFIX
-        if part in disk.names():
-            disk.remove(part)
-        file = disk.append(part)
-        try:
-            file.write(_MAGIC)
-            for piece in packed.pieces:
-                file.write(piece)
-            file.sync()
-        finally:
-            file.close()
-        disk.rename(part, GENESIS_FILE)
-        disk.sync_directory()
+            raise used
+        keep_genesis(disk, chunks)
+        identity = load(disk)
+        if identity.formed and identity.genesis is None:  # in the meantime
+            disk.remove(GENESIS_FILE)
+            raise used
+
+
+def keep_genesis(disk: Disk, chunks: Iterable[bytes]) -> None:
+    """Write the state that a new cluster begins with, in one step. This blocks.
+
+    Raises:
+        OSError: The disk fails.
+
+    """
+    packed = pack_chunks(chunks)
+    part = GENESIS_FILE + PART_SUFFIX
+    if part in disk.names():
+        disk.remove(part)
+    file = disk.append(part)
+    try:
+        file.write(_MAGIC)
+        for piece in packed.pieces:
+            file.write(piece)
+        file.sync()
+    finally:
+        file.close()
+    disk.rename(part, GENESIS_FILE)
+    disk.sync_directory()
 
 
 def seed_snapshot(disk: Disk, store: SnapshotStore, identity: Identity) -> bool:

@@ -15,6 +15,7 @@ from gorilla.daemon.local_client import LocalClient, UnreachableError
 from gorilla.daemon.settings import Local, Settings
 
 if TYPE_CHECKING:
+    from gorilla.service.restore import Chosen
     from gorilla.service.snapshots import StoredSnapshot
     from gorilla.storage.snapshots import PostgresSnapshots
 
@@ -57,6 +58,30 @@ def with_archive(
         return asyncio.run(worked(url))
 
 
+async def chosen(
+    archive: "PostgresSnapshots", arguments: argparse.Namespace, settings: Settings
+) -> "Chosen":
+    """Return the snapshot that the command line and the configuration mean.
+
+    Raises:
+        CommandError: They may mean that of more than one cluster.
+        ArchiveError: There is none, or the archive could not be asked.
+
+    """
+    from gorilla.service.known_clusters import DEFAULT_NAME, SeveralClustersError  # noqa: PLC0415
+    from gorilla.service.restore import choose  # noqa: PLC0415 - the lock table
+
+    snapshot = arguments.snapshot if isinstance(arguments.snapshot, int) else None
+    if snapshot is not None and arguments.cluster is not None:
+        raise CommandError("name a snapshot or a cluster, not both", Exit.USAGE)
+    name = settings.config.cluster.name
+    is_said = settings.has_members or name != DEFAULT_NAME
+    try:
+        return await choose(archive, snapshot, arguments.cluster, name if is_said else None)
+    except SeveralClustersError as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+
+
 def _list(arguments: argparse.Namespace, settings: Settings) -> int:
     found = with_archive(settings, lambda archive: archive.list(arguments.limit))
     if not found:
@@ -96,17 +121,18 @@ def size(count: int) -> str:
 
 
 def _verify(arguments: argparse.Namespace, settings: Settings) -> int:
-    from gorilla.service.restore import choose, verify  # noqa: PLC0415 - the lock table
+    from gorilla.service.restore import verify  # noqa: PLC0415 - the lock table
 
-    snapshot = arguments.snapshot if isinstance(arguments.snapshot, int) else None
+    async def read(archive: "PostgresSnapshots") -> tuple["StoredSnapshot", str]:
+        wanted = await chosen(archive, arguments, settings)
+        meta = (await verify(archive, wanted.snapshot_id)).meta
+        return meta, wanted.cluster(meta)
 
-    async def read(archive: "PostgresSnapshots") -> "StoredSnapshot":
-        return (await verify(archive, await choose(archive, snapshot))).meta
-
-    meta = with_archive(settings, read)
+    meta, cluster = with_archive(settings, read)
     sys.stdout.write(
         f"snapshot {meta.id} is intact: {meta.lock_count} locks, {size(meta.size_bytes)}, "
         f"SHA-256 {meta.digest}\n"
+        f"it is of cluster {cluster}, taken at {meta.taken_at:%Y-%m-%d %H:%M:%S} UTC\n"
     )
     return Exit.DONE
 

@@ -82,6 +82,7 @@ def parser() -> argparse.ArgumentParser:
     _add_checks(commands)
     _add_snapshots(commands)
     _add_restore(commands)
+    _add_begin_anew(commands)
     _add_token(commands)
     return top
 
@@ -209,6 +210,7 @@ def _add_snapshots(commands: Commands) -> None:
     verify.add_argument(
         "snapshot", type=_snapshot, metavar="ID", help="number of the snapshot, or latest"
     )
+    _add_cluster(verify)
     _add_drill(actions)
 
 
@@ -225,6 +227,7 @@ def _add_drill(actions: Commands) -> None:
         metavar="ID",
         help="number of the snapshot, or latest (default)",
     )
+    _add_cluster(drill)
     drill.add_argument(
         "--max-age",
         type=_seconds,
@@ -277,6 +280,7 @@ def _add_restore(commands: Commands) -> None:
         metavar="ID",
         help="number of the snapshot, or latest (default)",
     )
+    _add_cluster(restore)
     restore.add_argument(
         "--hold",
         type=_seconds,
@@ -286,6 +290,30 @@ def _add_restore(commands: Commands) -> None:
         "lock that may have been granted after the snapshot (locks.max_timeout_s)",
     )
     restore.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+
+
+def _add_begin_anew(commands: Commands) -> None:
+    text = "let empty nodes form a cluster without the locks of the one that was lost"
+    anew = _command(commands, "begin-anew", text)
+    _add_node(anew, text="node to prepare: the first member (default $GORILLA_NODE)")
+    anew.add_argument(
+        "--hold",
+        type=_seconds,
+        default=None,
+        metavar="SECONDS",
+        help="grant no locks for this long after the start; 0 if no earlier holder is at work; "
+        "default: the longest timeout of a lock (locks.max_timeout_s)",
+    )
+    anew.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+
+
+def _add_cluster(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "--cluster",
+        default=None,
+        metavar="ID|NAME",
+        help="the cluster whose latest snapshot is meant (default: the one of cluster.name)",
+    )
 
 
 def _add_token(commands: Commands) -> None:

@@ -18,7 +18,7 @@ from gorilla.daemon.children import gorillad
 from gorilla.daemon.database import database_url
 from gorilla.daemon.examples import example_config
 from gorilla.daemon.failures import Exit
-from gorilla.daemon.restore import restore
+from gorilla.daemon.restore import begin_anew, restore
 from gorilla.daemon.settings import Local, Settings
 from gorilla.daemon.supervisor import Supervisor
 from gorilla.daemon.tracing import take_over
@@ -135,6 +135,7 @@ COMMANDS: Final[dict[str, Callable[[argparse.Namespace], int]]] = {
     "migrate": migrate,
     "snapshots": snapshots,
     "restore": restore,
+    "begin-anew": begin_anew,
     "token": token,
     "init": init,
     "certificate": certificate,

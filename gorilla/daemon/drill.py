@@ -20,6 +20,7 @@ import msgspec
 
 from gorilla.api.presentation import held_lock_body
 from gorilla.config import ClusterConfig
+from gorilla.daemon.archive import chosen
 from gorilla.daemon.database import database_url
 from gorilla.daemon.drill_report import (
     LISTED_MAX,
@@ -43,7 +44,7 @@ from gorilla.domain.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
 from gorilla.service.drill import GrantedSince, changed_part, granted_since, scratch_state
 from gorilla.service.lock_reads import LeaseView
-from gorilla.service.restore import VerifiedSnapshot, all_leases, choose, hold_for, verified
+from gorilla.service.restore import VerifiedSnapshot, all_leases, hold_for, verified
 from gorilla.service.snapshots import (
     ArchiveError,
     SnapshotCorruptError,
@@ -90,6 +91,7 @@ class _Backup(msgspec.Struct, frozen=True, kw_only=True):
     """What the database and the real cluster say."""
 
     snapshot: VerifiedSnapshot
+    cluster_name: str | None
     read_s: float
     at: datetime
     """When it was read."""
@@ -158,7 +160,7 @@ def _read(arguments: argparse.Namespace, settings: Settings) -> _Backup:
             url = stack.enter_context(database_url(settings.config))
         except CommandError as error:
             raise CommandError(str(error), Exit.NO_DATABASE) from error
-        backup = asyncio.run(_asked(url, arguments.snapshot, settings))
+        backup = asyncio.run(_asked(url, arguments, settings))
     limit_s, meta = arguments.max_age, backup.snapshot.meta
     if limit_s is None:
         limit_s = AGE_S_MAX if arguments.snapshot == "latest" else math.inf
@@ -173,13 +175,13 @@ def _read(arguments: argparse.Namespace, settings: Settings) -> _Backup:
     return backup
 
 
-async def _asked(url: str, wanted: int | str, settings: Settings) -> _Backup:
+async def _asked(url: str, arguments: argparse.Namespace, settings: Settings) -> _Backup:
     archive, history = PostgresSnapshots(url), PostgresHistory(url)
     try:
         begun_s = time.monotonic()
-        number = await choose(archive, wanted if isinstance(wanted, int) else None)
-        _say(f"reading snapshot {number}")
-        snapshot = verified(await archive.load(number))
+        wanted = await chosen(archive, arguments, settings)
+        _say(f"reading snapshot {wanted.snapshot_id}")
+        snapshot = verified(await archive.load(wanted.snapshot_id))
         read_s = time.monotonic() - begun_s
         since = None
         with contextlib.suppress(ArchiveError):
@@ -191,6 +193,7 @@ async def _asked(url: str, wanted: int | str, settings: Settings) -> _Backup:
     is_same = live is not None and live.cluster_id == snapshot.meta.cluster_id
     return _Backup(
         snapshot=snapshot,
+        cluster_name=wanted.names.get(snapshot.meta.cluster_id),
         read_s=read_s,
         at=wall_time(SystemClock()),
         since=since,
@@ -250,6 +253,7 @@ def _restored(arguments: argparse.Namespace, config: ClusterConfig, backup: _Bac
         snapshot=SnapshotPart(
             id=meta.id,
             cluster_id=meta.cluster_id,
+            cluster_name=backup.cluster_name,
             node=meta.node,
             taken_at=meta.taken_at.astimezone(UTC),
             age_seconds=round(backup.age_s, 3),

@@ -8,6 +8,8 @@ from typing import Final, Literal
 
 import msgspec
 
+from gorilla.service.known_clusters import label
+
 WIDTH: Final = 98
 SHOWN_MAX: Final = 10
 """Missing locks that the text names; JSON has up to ``LISTED_MAX``."""
@@ -22,6 +24,8 @@ class SnapshotPart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
     id: int
     cluster_id: str
+    cluster_name: str | None = None
+    """None: the database does not know it."""
     node: str
     taken_at: datetime
     age_seconds: float
@@ -108,7 +112,9 @@ def as_text(report: Report) -> str:
 def _blocks(report: Report) -> Iterator[str | list[str]]:
     snapshot, restore, missing = report.snapshot, report.restore, report.missing
     yield (
-        f"Snapshot {snapshot.id} can be restored. It was taken at {_moment(snapshot.taken_at)}, "
+        f"Snapshot {snapshot.id} can be restored. It is of cluster "
+        f"{label(snapshot.cluster_id, snapshot.cluster_name)}. "
+        f"It was taken at {_moment(snapshot.taken_at)}, "
         f"{length(snapshot.age_seconds)} ago. {_count(restore.nodes, 'scratch node')} started from "
         f"it, and {_compared(restore)} came back unchanged."
     )
@@ -129,9 +135,9 @@ def _blocks(report: Report) -> Iterator[str | list[str]]:
         more = (missing.held_locks or 0) - len(shown)
         yield lines + ([f"  and {more} more"] if more > 0 else [])
     yield (
-        "Sessions, policies and access tokens would be as they were then: a token that was revoked "
-        "since would be valid again. Requests that wait for a lock are in no snapshot: their "
-        "clients must ask again."
+        "Sessions, policies and access tokens would be as they were then, but for tokens that the "
+        "audit trail shows as revoked or rotated since. Requests that wait for a lock are in no "
+        "snapshot: their clients must ask again."
     )
 
 

@@ -20,7 +20,7 @@ from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
 from gorilla.consensus.driver import Driver
 from gorilla.consensus.engine import Engine
-from gorilla.consensus.formation.node import FormationError, form, roster
+from gorilla.consensus.formation.node import FormationError, FormationOptions, form, roster
 from gorilla.consensus.gate import ConsensusGate, MembershipGate
 from gorilla.consensus.identity import Identity, IdentityError, load_or_create
 from gorilla.consensus.journal import CorruptJournalError, Journal, JournalFailedError
@@ -40,6 +40,7 @@ from gorilla.daemon.access_notice import AccessNotice
 from gorilla.daemon.background_errors import BackgroundErrors
 from gorilla.daemon.fail_stop import fail_stop
 from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.first_start import objection
 from gorilla.daemon.gauges import Gauges
 from gorilla.daemon.local_operator import LocalOperator, find_key, make_key
 from gorilla.daemon.peer_options import peer_options
@@ -180,7 +181,7 @@ class NodeProcess:
                 open_journal, reading, self._config, identity, self._metrics.observe_sync
             )
             await network.start()
-            identity = await self._formed(identity, disk, network)
+            identity = await self._formed(identity, disk, network, services)
             if self._stop.is_set():
                 return
             gate.read(identity.cluster_id or "", reading.percent)
@@ -237,9 +238,14 @@ class NodeProcess:
         return tuple(_member(member, "") for member in self._config.members)
 
     async def _formed(
-        self, identity: Identity, disk: DirectoryDisk, network: PeerNetwork
+        self, identity: Identity, disk: DirectoryDisk, network: PeerNetwork, services: Services
     ) -> Identity:
-        forming = asyncio.ensure_future(form(identity, disk, self._configured(), network))
+        options = FormationOptions(
+            objection=partial(objection, self._config, services.archive, disk, self._clock)
+        )
+        forming = asyncio.ensure_future(
+            form(identity, disk, self._configured(), network, options=options)
+        )
         stopped = asyncio.ensure_future(self._stop.wait())
         await asyncio.wait((forming, stopped), return_when=asyncio.FIRST_COMPLETED)
         stopped.cancel()

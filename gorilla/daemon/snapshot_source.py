@@ -1,5 +1,7 @@
 """The node's state as the snapshot keeper sees it (``service.snapshots.SnapshotSource``)."""
 
+from hashlib import blake2b
+
 from gorilla.service.ports import Consensus, Role
 from gorilla.service.replica import LockReplica
 from gorilla.service.snapshots import Captured
@@ -19,11 +21,14 @@ class ReplicaSource:
         return self._consensus.view().cluster_id
 
     def chain(self) -> str:
-        """Return a mark that changes with every change of a lock, but not with time alone.
+        """Return a mark that changes with every lock and access token, but not with time alone.
 
-        It is the number of the last event: every change of a lock is an event.
+        Every change of a lock is an event; a change of a token is none.
         """
-        return f"{self._replica.table.event_counter:016x}"
+        table = self._replica.table
+        secrets = b"".join(token.digest for token in table.access)
+        tokens = blake2b(secrets, digest_size=8).hexdigest() if secrets else ""
+        return f"{table.event_counter:016x}{tokens}"
 
     def leads(self) -> bool:
         """Return whether this node leads now."""

@@ -245,6 +245,7 @@ def _keeper(
         archive,
         source,
         clock,
+        name=config.cluster.name,
         interval_s=config.snapshots.interval_s,
         keep_count=config.snapshots.keep_count,
         keep_days=config.snapshots.keep_days,

@@ -6,19 +6,21 @@ which is given only once, even if the restore is not carried through.
 
 import asyncio
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
 
 from gorilla.domain.codec import FormatError, UnknownVersionError
 from gorilla.domain.lease_clock import deadline_ms
-from gorilla.domain.limits import TTL_MS_MAX
+from gorilla.domain.limits import FENCING_TOKEN_MAX, TTL_MS_MAX
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError
+from gorilla.service import restored_tokens
 from gorilla.service.archive_bytes import FORMAT_VERSION, PackingError, unpack
+from gorilla.service.known_clusters import SeveralClustersError, label, listed, of_id, of_name
 from gorilla.service.snapshots import (
     ArchiveError,
     LoadedSnapshot,
@@ -49,10 +51,16 @@ class HoldOff(msgspec.Struct, frozen=True):
     reason: str
 
 
-_TOKENS: Final = (
-    " Access tokens are as they were then: revoke again those that were revoked since (gorilla"
-    " token list)."
-)
+class Chosen(msgspec.Struct, frozen=True):
+    """The snapshot that is meant."""
+
+    snapshot_id: int
+    names: Mapping[str, str | None]
+    """The names of the archive's clusters, by their ids."""
+
+    def cluster(self, snapshot: StoredSnapshot) -> str:
+        """Return how the cluster of a snapshot is named to people."""
+        return label(snapshot.cluster_id, self.names.get(snapshot.cluster_id))
 
 
 class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,27 +76,65 @@ class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
     longest_ttl_ms: int
     reason: str
     """An explanation for the operator: what happens to new grants and to the restored locks."""
+    tokens: Sequence[str] = ()
+    """The same for access tokens, in paragraphs."""
+
+
+class PreparedAnew(msgspec.Struct, frozen=True, kw_only=True):
+    """The data that a cluster starts with when it does without the locks of the lost one."""
+
+    genesis: Sequence[bytes]
+    fencing_floor: int
 
 
 async def choose(
-    archive: SnapshotArchive, snapshot_id: int | None = None, cluster_id: str | None = None
-) -> int:
-    """Return ``snapshot_id``, or else the newest of a cluster (None: of the one that stored last).
+    archive: SnapshotArchive,
+    snapshot_id: int | None = None,
+    cluster: str | None = None,
+    name: str | None = None,
+) -> Chosen:
+    """Return ``snapshot_id``, or else the newest snapshot of the one cluster that can be meant.
+
+    Args:
+        archive: The archive of the snapshots.
+        snapshot_id: The operator's choice of a snapshot.
+        cluster: The operator's choice of a cluster: an id, its beginning, or a name.
+        name: The configured name, which counts if there is no such choice; None: any.
 
     Raises:
         SnapshotNotFoundError: There is none.
+        SeveralClustersError: More than one cluster may be meant.
         ArchiveError: The archive could not be asked.
 
     """
+    known = await archive.clusters()
+    names = {one.id: one.name for one in known}
     if snapshot_id is not None:
-        return snapshot_id
-    latest = await archive.latest(cluster_id)
-    if latest is None:
-        whose = "" if cluster_id is None else f" of cluster {cluster_id}"
+        return Chosen(snapshot_id, names)
+    stored = [one for one in known if one.newest is not None]
+    if not stored:
+        await archive.latest()  # fails if the tables are missing, and says what to do
         raise SnapshotNotFoundError(
-            f"the database has no snapshot{whose}: is GORILLA_DATABASE_URL correct?"
+            "the database has no snapshot: is GORILLA_DATABASE_URL correct? A cluster that was "
+            "lost before its first snapshot can only begin anew (gorillad begin-anew)"
         )
-    return latest.id
+    if cluster is None:
+        meant = of_name(stored, name)
+    else:
+        # A mistyped choice must not find a cluster whose name is not known.
+        meant = of_id(stored, cluster) or [one for one in of_name(stored, cluster) if one.name]
+    if not meant:
+        raise SnapshotNotFoundError(
+            f"the database has no snapshot of cluster {cluster or name}: is GORILLA_DATABASE_URL "
+            f"correct? To use one of these, name it with --cluster ID:{listed(stored)}"
+        )
+    if len(meant) > 1:
+        raise SeveralClustersError(
+            f"the database has snapshots of {len(meant)} clusters that may be meant; name one with "
+            f"--cluster ID:{listed(meant)}"
+        )
+    assert meant[0].newest is not None
+    return Chosen(meant[0].newest.id, names)
 
 
 async def verify(archive: SnapshotArchive, snapshot_id: int) -> VerifiedSnapshot:
@@ -105,11 +151,10 @@ async def verify(archive: SnapshotArchive, snapshot_id: int) -> VerifiedSnapshot
     return await asyncio.to_thread(verified, loaded)
 
 
-async def prepare_restore(  # noqa: PLR0913 - everything that decides is an input
+async def prepare_restore(
     archive: SnapshotArchive,
     snapshot_id: int | None = None,
     *,
-    cluster_id: str | None = None,
     hold_s: float | None = None,
     max_timeout_ms: int,
     node: str,
@@ -123,7 +168,6 @@ async def prepare_restore(  # noqa: PLR0913 - everything that decides is an inpu
     Args:
         archive: The archive of the snapshots.
         snapshot_id: The snapshot; None is the newest (see :func:`choose`).
-        cluster_id: The cluster whose newest one is taken, when no id is given.
         hold_s: Time without new grants (seconds); None is as long as a lost lock may last.
         max_timeout_ms: The longest timeout that the lost cluster could grant (milliseconds).
         node: Name of the node that is prepared, for the record.
@@ -135,11 +179,14 @@ async def prepare_restore(  # noqa: PLR0913 - everything that decides is an inpu
 
     """
     wished_ms = None if hold_s is None else _milliseconds(hold_s)
-    source = await verify(archive, await choose(archive, snapshot_id, cluster_id))
+    if snapshot_id is None:
+        snapshot_id = (await choose(archive)).snapshot_id
+    source = await verify(archive, snapshot_id)
     meta, table = source.meta, source.table
     left_ms = max(0, table.hold_until_ms - table.now_ms)
     longest_ms = max(max_timeout_ms, source.longest_ttl_ms)
     hold = hold_for(wished_ms, longest_ms, left_ms)
+    tokens = await _withdraw_tokens(archive, source)
     floor = await archive.reserve_fencing_floor(meta.id, node=node, hold_ms=hold.ms)
     genesis = await asyncio.to_thread(_genesis, table, floor, hold.ms, wall_ms)
     return PreparedRestore(
@@ -149,8 +196,56 @@ async def prepare_restore(  # noqa: PLR0913 - everything that decides is an inpu
         hold_ms=hold.ms,
         lock_count=table.held,
         longest_ttl_ms=source.longest_ttl_ms,
-        reason=_explained(meta, table.held, hold) + (_TOKENS if len(table.access) else ""),
+        reason=_explained(meta, table.held, hold),
+        tokens=tokens,
     )
+
+
+async def _withdraw_tokens(archive: SnapshotArchive, source: VerifiedSnapshot) -> Sequence[str]:
+    taken_ms = int(source.meta.taken_at.timestamp() * 1000)
+    from_ms = max(0, taken_ms - restored_tokens.CLOCKS_MS)
+    changes = await archive.token_changes(source.meta.cluster_id, from_ms)
+    if changes is None:
+        return [restored_tokens.UNKNOWN] if len(source.table.access) else []
+    return restored_tokens.withdraw(source.table.access, changes, taken_ms)
+
+
+async def prepare_anew(
+    archive: SnapshotArchive, *, hold_ms: int, node: str, wall_ms: int, is_automatic: bool = False
+) -> PreparedAnew:
+    """Prepare an empty first state whose fencing tokens exceed all that the archive knows of.
+
+    Args:
+        archive: The archive that knows the earlier clusters.
+        hold_ms: Time without new grants (milliseconds).
+        node: Name of the node that is prepared, for the record.
+        wall_ms: The present wall time, for display.
+        is_automatic: Whether no operator asked for it. Then half of all numbers are left alone, so
+            that the other clusters of the archive can always be restored.
+
+    Raises:
+        ArchiveError: The archive could not be asked, or no fencing tokens are left.
+
+    """
+    below = FENCING_TOKEN_MAX // 2 if is_automatic else FENCING_TOKEN_MAX
+    floor = await archive.reserve_fencing_floor(None, node=node, hold_ms=hold_ms, below=below)
+    return PreparedAnew(genesis=_genesis(LockTable(), floor, hold_ms, wall_ms), fencing_floor=floor)
+
+
+def hold_anew(hold_s: float | None, max_timeout_ms: int) -> HoldOff:
+    """Return the time without new grants in a cluster that begins anew.
+
+    Raises:
+        ValueError: ``hold_s`` is out of range.
+
+    """
+    if hold_s is None:
+        ms = deadline_ms(0, max_timeout_ms)
+        why = "as long as an earlier holder may rely on its lock; if none does, use --hold 0"
+    else:
+        ms = _milliseconds(hold_s)
+        why = "as set with --hold: an earlier holder that works for longer may get a rival"
+    return HoldOff(ms, f"No lock is granted for {_seconds(ms)} after the start, {why}.")
 
 
 def hold_for(wished_ms: int | None, longest_ms: int, left_ms: int = 0) -> HoldOff:

@@ -9,11 +9,13 @@ import contextlib
 import logging
 from collections.abc import Callable, Sequence
 from datetime import datetime
+from enum import StrEnum
 from functools import partial
 from typing import Final, Protocol
 
 import msgspec
 
+from gorilla.domain.limits import FENCING_TOKEN_MAX
 from gorilla.service.alarm import Alarm, AlarmKind, random_jitter
 from gorilla.service.archive_bytes import pack
 from gorilla.service.errors import GorillaError, SharedCauseError, StartingError
@@ -82,8 +84,8 @@ class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
     lock_count: int
     fencing_counter: int
     chain: str
-    """Running digest of the state. It changes with every change of a lock, and not with time
-    alone."""
+    """Running digest of the state. It changes with every change of a lock or an access token, and
+    not with time alone."""
     format_version: int
     digest: str
     """SHA-256 of the packed bytes, hexadecimal."""
@@ -102,6 +104,34 @@ class LoadedSnapshot(msgspec.Struct, frozen=True):
 
     meta: StoredSnapshot
     pieces: tuple[bytes, ...]
+
+
+class KnownCluster(msgspec.Struct, frozen=True, kw_only=True):
+    """A cluster that has left a trace in the archive."""
+
+    id: str
+    name: str | None = None
+    """Its ``cluster.name``; None if none was recorded."""
+    newest: StoredSnapshot | None = None
+    replaces: str | None = None
+    """The cluster that it was restored from, unless that has stored a snapshot since."""
+
+
+class TokenAct(StrEnum):
+    """What can be done to an access token; the values are the operations in the audit trail."""
+
+    CREATE = "createToken"
+    ROTATE = "rotateToken"
+    REVOKE = "revokeToken"
+
+
+class TokenChange(msgspec.Struct, frozen=True):
+    """An act on an access token that took effect, or may have."""
+
+    act: TokenAct
+    name: str
+    at_ms: int
+    """Wall time of the node that answered it."""
 
 
 class SnapshotArchive(Protocol):
@@ -132,6 +162,21 @@ class SnapshotArchive(Protocol):
         """Return the newest state of a cluster; without one, of the cluster that stored last."""
         ...
 
+    async def register(self, cluster_id: str, name: str) -> bool:
+        """Record the name of a cluster; return False if the archive has no place for it yet."""
+        ...
+
+    async def clusters(self) -> Sequence[KnownCluster]:
+        """Return all clusters, the one that stored a snapshot last first."""
+        ...
+
+    async def token_changes(self, cluster_id: str, from_ms: int) -> Sequence[TokenChange] | None:
+        """Return what was done to access tokens from a wall time on, in order; None: not known.
+
+        The clusters that were restored from this one count too.
+        """
+        ...
+
     async def load(self, snapshot_id: int) -> LoadedSnapshot:
         """Read a snapshot and verify its digest.
 
@@ -153,11 +198,20 @@ class SnapshotArchive(Protocol):
         """
         ...
 
-    async def reserve_fencing_floor(self, snapshot_id: int, *, node: str, hold_ms: int) -> int:
+    async def reserve_fencing_floor(
+        self, snapshot_id: int | None, *, node: str, hold_ms: int, below: int = FENCING_TOKEN_MAX
+    ) -> int:
         """Record a restore and return the fencing counter that its cluster starts from.
 
         It is larger than any token that a cluster of this archive has granted, or will grant after
         an earlier restore. It is never given twice, so two restores of one snapshot differ.
+
+        Args:
+            snapshot_id: None for a cluster that begins anew.
+            node: The node that is prepared, for the record.
+            hold_ms: The time without new grants, for the record.
+            below: The cluster's tokens must have room below this number.
+
         """
         ...
 
@@ -223,6 +277,7 @@ class SnapshotKeeper:
 
     Args:
         archive: None when no database is configured: the keeper then does nothing.
+        name: The name under which the cluster is recorded in the archive, if any.
         jitter: Returns a number from 0 to 1, so that nodes don't ask again all at once.
 
     """
@@ -233,6 +288,7 @@ class SnapshotKeeper:
         source: SnapshotSource,
         clock: Clock,
         *,
+        name: str | None = None,
         interval_s: float = 60.0,
         keep_count: int = 100,
         keep_days: float = 30.0,
@@ -243,6 +299,7 @@ class SnapshotKeeper:
         self._archive = archive
         self._source = source
         self._clock = clock
+        self._unregistered = name
         self._interval_s = interval_s
         self._keep = (keep_count, keep_days)
         self._alarm = Alarm(ALARM, clock, jitter)
@@ -277,6 +334,7 @@ class SnapshotKeeper:
         try:
             async with asyncio.timeout(LOOK_TIMEOUT_S):
                 self._newest = await self._archive.latest(self._source.cluster_id())
+                await self._register(self._archive)
         except TimeoutError:
             self._alarm.add(StorageUnavailableError(f"no answer within {LOOK_TIMEOUT_S:.0f} s"))
             return
@@ -338,6 +396,16 @@ class SnapshotKeeper:
             failed_total=self._alarm.total,
             last_duration_s=self._last_duration_s,
         )
+
+    async def _register(self, archive: SnapshotArchive) -> None:
+        """Record the cluster's name once. Snapshots must not fail for the lack of it."""
+        if self._unregistered is None:
+            return
+        try:
+            if await archive.register(self._source.cluster_id(), self._unregistered):
+                self._unregistered = None
+        except ArchiveError as error:
+            log.warning("the name of the cluster can't be recorded yet: %s", error)
 
     def _is_behind(self) -> bool:
         return self._newest is None or self._newest.chain != self._source.chain()

@@ -14,6 +14,7 @@ from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.service.archive_bytes import PIECE_BYTES_MAX
 from gorilla.service.snapshots import (
     ArchiveError,
+    KnownCluster,
     LoadedSnapshot,
     MaybeStoredError,
     SnapshotCorruptError,
@@ -21,7 +22,9 @@ from gorilla.service.snapshots import (
     SnapshotNotFoundError,
     StorageUnavailableError,
     StoredSnapshot,
+    TokenChange,
 )
+from gorilla.storage import clusters
 from gorilla.storage.engine import LOCK_TIMEOUT_MS, STATEMENT_TIMEOUT_MS, make_engine, settings
 from gorilla.storage.failures import translated
 from gorilla.storage.tables import restores, snapshot_pieces, snapshots
@@ -94,6 +97,21 @@ class PostgresSnapshots:
             row = (await connection.execute(wanted)).one_or_none()
         return None if row is None else _stored(row)
 
+    async def register(self, cluster_id: str, name: str) -> bool:
+        """Record the name of a cluster; return False if the tables are too old for it."""
+        async with self._transaction(_QUERY_TIMEOUT_S) as connection:
+            return await clusters.register(connection, cluster_id, name)
+
+    async def clusters(self) -> Sequence[KnownCluster]:
+        """Return all clusters, the one that stored a snapshot last first; none without tables."""
+        async with self._transaction(_QUERY_TIMEOUT_S) as connection:
+            return await clusters.known(connection)
+
+    async def token_changes(self, cluster_id: str, from_ms: int) -> Sequence[TokenChange] | None:
+        """Return what the audit trail says was done to access tokens; None if there is none."""
+        async with self._transaction(_QUERY_TIMEOUT_S) as connection:
+            return await clusters.token_changes(connection, cluster_id, from_ms)
+
     async def load(self, snapshot_id: int) -> LoadedSnapshot:
         """Read a snapshot row by row, and verify its digest.
 
@@ -131,11 +149,14 @@ class PostgresSnapshots:
             gone = await connection.execute(delete(snapshots).where(snapshots.c.id.in_(surplus)))
             return gone.rowcount
 
-    async def reserve_fencing_floor(self, snapshot_id: int, *, node: str, hold_ms: int) -> int:
-        """Record a restore and return its fencing floor, a multiple of ``FENCING_EPOCH``.
+    async def reserve_fencing_floor(
+        self, snapshot_id: int | None, *, node: str, hold_ms: int, below: int = FENCING_TOKEN_MAX
+    ) -> int:
+        """Record a restore (of no snapshot: a new beginning) and return its fencing floor.
 
-        The floor is at least one whole epoch above every stored counter and every earlier floor: no
-        cluster grants that many locks after its last snapshot. Concurrent restores take turns.
+        The floor is a multiple of ``FENCING_EPOCH``, at least one whole epoch above every stored
+        counter and every earlier floor: no cluster grants that many locks after its last snapshot.
+        Concurrent restores take turns.
 
         Raises:
             SnapshotNotFoundError: There is no snapshot with this id.
@@ -146,15 +167,15 @@ class PostgresSnapshots:
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
             turn = text("SELECT pg_advisory_xact_lock(:key)")
             await connection.execute(turn, {"key": RESTORE_LOCK})
-            meta = await _find(connection, snapshot_id)
+            meta = None if snapshot_id is None else await _find(connection, snapshot_id)
             highest = max(
                 (await connection.execute(stored)).scalar_one(),
                 (await connection.execute(given)).scalar_one(),
             )
-            floor = fencing_floor(highest)
+            floor = fencing_floor(highest, below)
             values = {
-                "snapshot_id": snapshot_id,
-                "cluster_id": meta.cluster_id,
+                "snapshot_id": snapshot_id or 0,
+                "cluster_id": "" if meta is None else meta.cluster_id,
                 "node": node,
                 "hold_ms": hold_ms,
                 "fencing_floor": floor,
@@ -174,13 +195,14 @@ class PostgresSnapshots:
                 yield connection
 
 
-def fencing_floor(highest: int) -> int:
+def fencing_floor(highest: int, below: int = FENCING_TOKEN_MAX) -> int:
     """Return the first multiple of the epoch that is at least one epoch above ``highest``."""
     floor = -(-(highest + FENCING_EPOCH) // FENCING_EPOCH) * FENCING_EPOCH
-    if floor + FENCING_EPOCH > FENCING_TOKEN_MAX:
+    if floor + FENCING_EPOCH > below:
         raise ArchiveError(
             f"no fencing tokens are left above {highest}: use other resource names in the new "
-            "cluster, or make the protected systems forget the tokens that they have seen"
+            "cluster, or make the protected systems forget the tokens that they have seen; "
+            "then give the cluster a new cluster.name, or another database"
         )
     return floor
 

@@ -28,6 +28,17 @@ metadata = MetaData(
     }
 )
 
+_BYTEWISE = {"resource": "text_pattern_ops"}
+"""Names are ordered by their bytes, so those with one prefix are together under any collation."""
+
+clusters = Table(
+    "clusters",
+    metadata,
+    Column("cluster_id", Text, primary_key=True),
+    Column("name", Text, nullable=False),
+)
+"""The ``cluster.name`` of each cluster, as its nodes had it last; never deleted."""
+
 snapshots = Table(
     "snapshots",
     metadata,
@@ -79,7 +90,8 @@ restores = Table(
     Column("fencing_floor", BigInteger, nullable=False),
     UniqueConstraint("fencing_floor"),
 )
-"""Every restore and the fencing counter it started from; never deleted."""
+"""Every restore and the fencing counter it started from; never deleted. A cluster that began anew
+has the snapshot 0 and an empty ``cluster_id``."""
 
 history_cursors = Table(
     "history_cursors",
@@ -134,7 +146,7 @@ history_holds = Table(
     Column("identity", Text),
     CheckConstraint("(ended_at IS NULL) = (ended_by IS NULL)", name="ended"),
     # No index contains the end of a hold, so writing it changes only the row itself.
-    Index(None, "cluster_id", "resource", "granted_at", "fencing_token"),
+    Index(None, "cluster_id", "resource", "granted_at", "fencing_token", postgresql_ops=_BYTEWISE),
     Index(None, "cluster_id", "owner", "granted_at", "fencing_token"),
     Index(None, "cluster_id", "granted_at", "fencing_token"),
 )
@@ -152,7 +164,7 @@ history_waits = Table(
     Column("ended_at", DateTime(timezone=True), nullable=False),
     Column("waited_ms", BigInteger, nullable=False),
     Column("why", Text, nullable=False),
-    Index(None, "cluster_id", "resource", "began_at", "number"),
+    Index(None, "cluster_id", "resource", "began_at", "number", postgresql_ops=_BYTEWISE),
     Index(None, "cluster_id", "owner", "began_at", "number"),
     Index(None, "cluster_id", "began_at", "number"),
 )

@@ -2,11 +2,14 @@
 
 import asyncio
 import re
+import shutil
 import time
 
 import pytest
 
+from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.nodes import Nodes
+from tests.support.postgres import execute, with_parts
 from tests.support.real_cluster import acquire, call, until, until_equal
 
 pytestmark = pytest.mark.e2e
@@ -138,6 +141,95 @@ def test_two_restores_of_one_snapshot_give_no_number_twice(nodes):
         given += [first, acquire(nodes.url("n1"), f"second-{number}")["id"]]
 
     assert given == sorted(set(given))
+
+
+def start_and_wait(nodes: Nodes, why: str) -> None:
+    """Start the nodes; the first one says why it forms no cluster."""
+    (nodes.directory / "n1.log").unlink(missing_ok=True)
+    nodes.start()
+    log = nodes.directory / "n1.log"
+    until(lambda: log.exists() and why in log.read_text(), f"n1 says {why!r}", 120)
+
+
+def start_recorded(nodes: Nodes, database: str) -> dict:
+    """Start a cluster and take a lock; the database knows the cluster, but has no snapshot."""
+    nodes.start()
+    asyncio.run(nodes.until_ready())
+    until(lambda: execute(database, "SELECT name FROM clusters"), "the cluster is recorded")
+    return acquire(nodes.url("n1"), "deploy")
+
+
+def test_empty_nodes_grant_nothing_until_the_lost_cluster_is_restored(nodes, database):
+    held = start_recorded(nodes, database)
+    snapshot_now(nodes)
+    lose_everything(nodes)
+
+    start_and_wait(nodes, "gorillad restore --node n1")
+    rival = call(nodes.url("n1"), "POST", f"{PATH}/deploy", {"owner": "new", "timeout": 5})
+    said = restore(nodes, hold_s=0)
+    asyncio.run(nodes.until_ready())
+
+    assert rival.status == 503
+    assert re.match(r"snapshot \d+ of cluster \w+ \(gorilla\),", said)
+    assert call(nodes.url("n2"), "GET", f"{PATH}/deploy/{held['token']}").status == 200
+
+
+@pytest.fixture
+def single(tmp_path, database):
+    made = Nodes(tmp_path, 1, GORILLA_DATABASE_URL=database)
+    yield made
+    made.close()
+
+
+def test_a_cluster_begins_anew_when_told_to_and_numbers_go_on(single, database):
+    first = start_recorded(single, database)
+    lose_everything(single)
+
+    start_and_wait(single, "gorillad begin-anew --node n1")
+    done = single.gorillad("begin-anew", "--node", "n1", "--hold", "0", "--yes")
+    assert (done.returncode, done.stderr) == (0, "")
+    asyncio.run(single.until_ready())
+    second = acquire(single.url("n1"), "deploy", "bert")
+    version = call(single.url("n1"), "GET", "/api/v1/cluster").body["clusterVersion"]
+    lose_everything(single)
+    single.environment["GORILLA_CLUSTER_DISPOSABLE"] = "true"
+    single.start()
+    asyncio.run(single.until_ready())
+
+    assert first["id"] < second["id"] < acquire(single.url("n1"), "deploy", "carl")["id"]
+    assert version == FEATURE_LEVEL
+
+
+@pytest.mark.long
+def test_a_first_start_waits_for_its_database(single, postgres_server, database):
+    single.environment["GORILLA_DATABASE_URL"] = with_parts(database, database="made_late")
+
+    start_and_wait(single, "does not exist on the server")
+    assert not single.is_ready("n1")
+    execute(postgres_server.url(), "CREATE DATABASE made_late")
+
+    asyncio.run(single.until_ready())
+
+
+@pytest.mark.long
+def test_an_empty_first_member_is_added_to_its_living_cluster(nodes, database):
+    nodes.environment["GORILLA_CLUSTER_DISPOSABLE"] = "true"
+    held = start_recorded(nodes, database)
+    nodes.kill("n1")
+    shutil.rmtree(nodes.data("n1"))
+
+    start_and_wait(nodes, "is waiting to be added")
+    member = {
+        "name": "n1",
+        "http": f"127.0.0.1:{nodes.http['n1']}",
+        "peer": f"127.0.0.1:{nodes.peer['n1']}",
+        "replaces": "n1",
+    }
+    asyncio.run(nodes.until_ready("n2", "n3"))
+    call(nodes.url("n2"), "POST", "/api/v1/cluster/members", member)
+    asyncio.run(nodes.until_ready())
+
+    assert call(nodes.url("n1"), "GET", f"{PATH}/deploy/{held['token']}").status == 200
 
 
 def test_a_restore_over_data_or_on_any_but_the_first_member_is_refused_and_touches_nothing(nodes):

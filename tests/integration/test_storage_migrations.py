@@ -37,7 +37,7 @@ def test_up_and_down_and_up_again_from_empty(empty_database):
     assert migrating.current(url) is None
     migrating.upgrade(url)
     assert migrating.is_current(url)
-    assert tables(url) == {"alembic_version"} | SNAPSHOTS | HISTORY
+    assert tables(url) == {"alembic_version", "clusters"} | SNAPSHOTS | HISTORY
 
     migrating.downgrade(url, "base")
     assert migrating.current(url) is None
@@ -62,7 +62,7 @@ def test_the_history_is_added_to_a_database_that_has_snapshots_and_goes_without_
     after = tables(empty_database)
     migrating.downgrade(empty_database, "0001")
 
-    assert after == {"alembic_version"} | SNAPSHOTS | HISTORY
+    assert after == {"alembic_version", "clusters"} | SNAPSHOTS | HISTORY
     assert tables(empty_database) == {"alembic_version"} | SNAPSHOTS
     assert execute(empty_database, "SELECT fencing_floor FROM restores") == [(5,)]
 

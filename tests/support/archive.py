@@ -5,16 +5,18 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.service.ports import FrozenState
 from gorilla.service.snapshots import (
     Captured,
+    KnownCluster,
     LoadedSnapshot,
     SnapshotCorruptError,
     SnapshotMeta,
     SnapshotNotFoundError,
     StorageUnavailableError,
     StoredSnapshot,
+    TokenChange,
 )
 
 
@@ -25,6 +27,8 @@ class MemoryArchive:
         self.down: str | None = None
         self.kept: list[LoadedSnapshot] = []
         self.floors: list[int] = []
+        self.names: dict[str, str] = {}
+        self.changes: list[TokenChange] | None = None
         self.prunes: list[tuple[int, float]] = []
 
     def _check_up(self) -> None:
@@ -51,6 +55,23 @@ class MemoryArchive:
         own = [one.meta for one in self.kept if one.meta.cluster_id == cluster_id]
         return max(own, key=lambda meta: (meta.applied_index, meta.id), default=None)
 
+    async def register(self, cluster_id: str, name: str) -> bool:
+        self._check_up()
+        self.names[cluster_id] = name
+        return True
+
+    async def clusters(self) -> Sequence[KnownCluster]:
+        self._check_up()
+        ids = dict.fromkeys([*(one.meta.cluster_id for one in self.kept[::-1]), *self.names])
+        return [
+            KnownCluster(id=one, name=self.names.get(one), newest=await self.latest(one))
+            for one in ids
+        ]
+
+    async def token_changes(self, cluster_id: str, from_ms: int) -> Sequence[TokenChange] | None:
+        self._check_up()
+        return self.changes and [one for one in self.changes if one.at_ms >= from_ms]
+
     async def load(self, snapshot_id: int) -> LoadedSnapshot:
         self._check_up()
         for one in self.kept:
@@ -65,8 +86,10 @@ class MemoryArchive:
         self.prunes.append((keep_count, keep_days))
         return 0
 
-    async def reserve_fencing_floor(self, snapshot_id: int, *, node: str, hold_ms: int) -> int:
-        highest = max([one.meta.fencing_counter for one in self.kept] + self.floors)
+    async def reserve_fencing_floor(
+        self, snapshot_id: int | None, *, node: str, hold_ms: int, below: int = FENCING_TOKEN_MAX
+    ) -> int:
+        highest = max([one.meta.fencing_counter for one in self.kept] + self.floors, default=0)
         self.floors.append((highest // FENCING_EPOCH + 2) * FENCING_EPOCH)
         return self.floors[-1]
 

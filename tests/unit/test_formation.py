@@ -103,7 +103,8 @@ def test_a_follower_says_that_it_waits_for_the_coordinator(world):
     world.connect(n1, n2)
 
     assert reasons(n2) == {
-        "n1": "it is connected; it forms the cluster when all members are connected"
+        "n1": "it is connected; it forms the cluster when all members are connected, or its log "
+        "says why not"
     }
 
 

@@ -10,7 +10,15 @@ from gorilla.domain.outcomes import Granted, Recovering, Released, Renewed
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.archive_bytes import FORMAT_VERSION
-from gorilla.service.restore import choose, hold_for, prepare_restore, verify
+from gorilla.service.known_clusters import SeveralClustersError
+from gorilla.service.restore import (
+    choose,
+    hold_anew,
+    hold_for,
+    prepare_anew,
+    prepare_restore,
+    verify,
+)
 from gorilla.service.snapshots import (
     Captured,
     SnapshotCorruptError,
@@ -126,13 +134,15 @@ async def test_new_grants_wait_for_the_longest_timeout_and_held_locks_do_not(arc
     assert isinstance(granted, Granted)
 
 
-async def test_an_operator_is_reminded_of_tokens_that_were_revoked_since(archive, table):
+async def test_without_an_audit_trail_the_operator_is_reminded_of_revoked_tokens(archive, table):
     await keep(archive, table)
-    assert "Access tokens" not in (await prepared(archive)).reason
+    assert not (await prepared(archive)).tokens
     apply(table, 2_000, CreateAccessToken("ci", b"x" * 32, (AccessGrant(1, ("",)),), "root"))
     await keep(archive, table)
 
-    assert "revoke again those that were revoked since" in (await prepared(archive)).reason
+    (told,) = (await prepared(archive)).tokens
+
+    assert "revoked or rotated since are valid again" in told
 
 
 async def test_the_reason_tells_the_operator_what_happens_and_how_to_change_it(archive, table):
@@ -166,7 +176,7 @@ async def test_a_restore_of_a_restore_keeps_the_first_hold(archive, table):
     apply(first, first.now_ms + 1_000)
     await keep(archive, first, cluster_id="c2")
 
-    second = await prepared(archive, hold_s=1)
+    second = await prepared(archive, snapshot_id=2, hold_s=1)
 
     assert second.hold_ms == HOUR_MS + HOUR_MS // 1_000 - 1_000
 
@@ -228,13 +238,58 @@ async def test_a_snapshot_of_a_later_release_is_not_called_damaged(archive, tabl
             await verify(archive, number)
 
 
-async def test_without_an_id_the_newest_of_the_cluster_is_chosen(archive, table):
-    wanted = await keep(archive, table, "c1")
-    other = await keep(archive, table, "c2")
+async def test_between_several_clusters_the_operator_chooses(archive, table):
+    wanted = await keep(archive, table, "0123456789")
+    await keep(archive, table, "c2")
 
-    assert await choose(archive, None, "c1") == wanted.id
-    assert await choose(archive) == other.id
-    assert await choose(archive, 7) == 7
+    with pytest.raises(SeveralClustersError, match="--cluster ID") as refused:
+        await choose(archive, name="gorilla")
+
+    assert [line.split()[0] for line in str(refused.value).splitlines()[1:]] == [
+        "c2:",
+        "0123456789:",
+    ]
+    assert (await choose(archive, cluster="01234567")).snapshot_id == wanted.id
+    assert (await choose(archive, 7)).snapshot_id == 7
+
+
+async def test_the_snapshot_of_a_cluster_with_another_name_is_taken_only_when_asked(archive, table):
+    shop, staging = await keep(archive, table, "c1"), await keep(archive, table, "c2")
+    archive.names |= {"c1": "shop", "c2": "staging"}
+
+    assert (await choose(archive, name="shop")).snapshot_id == shop.id
+    assert (await choose(archive, cluster="staging", name="shop")).snapshot_id == staging.id
+    with pytest.raises(SnapshotNotFoundError, match="no snapshot of cluster other"):
+        await choose(archive, name="other")
+    with pytest.raises(SeveralClustersError):
+        await choose(archive)
+
+
+async def test_a_cluster_of_an_earlier_release_may_have_any_name_but_a_mistyped_one(archive, table):
+    old = await keep(archive, table, "c1")
+    await keep(archive, table, "c2")
+    archive.names["c2"] = "gorilla"
+
+    assert (await choose(archive, name="shop")).snapshot_id == old.id
+    with pytest.raises(SeveralClustersError):
+        await choose(archive, name="gorilla")
+    with pytest.raises(SnapshotNotFoundError):
+        await choose(archive, cluster="shpo")
+
+
+async def test_a_cluster_that_begins_anew_waits_for_earlier_holders_and_numbers_rise(
+    archive, table
+):
+    await keep(archive, table)
+    hold = hold_anew(None, HOUR_MS)
+
+    anew = await prepare_anew(archive, hold_ms=hold.ms, node="n1", wall_ms=1)
+    made = LockTable.load(anew.genesis)
+    (early,) = apply(made, HOUR_MS, acquire("db"))
+    (granted,) = apply(made, hold.ms, acquire("db"))
+
+    assert isinstance(early, Recovering)
+    assert granted.lease.fencing_token > table.fencing_counter + FENCING_EPOCH
 
 
 async def test_an_empty_archive_says_to_check_the_url(archive):

@@ -1,13 +1,12 @@
 """The first start of a cluster: :func:`form` fixes, once, who its members are."""
 
 import asyncio
-import contextlib
 import logging
 import uuid
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Any, Protocol
 
 import msgspec
 
@@ -27,7 +26,7 @@ from gorilla.consensus.formation.actions import (
 from gorilla.consensus.formation.genesis import GenesisFile, GenesisReader, prepare_genesis
 from gorilla.consensus.formation.messages import Chunk, encode
 from gorilla.consensus.formation.rules import GENESIS_BYTES_MAX, Formation
-from gorilla.consensus.identity import GENESIS_FILE, Identity, save
+from gorilla.consensus.identity import GENESIS_FILE, GenesisRef, Identity, save
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.peers.joining import LINK_LOST
 from gorilla.consensus.peers.network import FormationLinks
@@ -69,11 +68,15 @@ class FormationNetwork(Protocol):
 
 @dataclass(frozen=True)
 class FormationOptions:
-    """Options of :func:`form`, for tests."""
+    """Options of :func:`form`."""
 
     genesis_bytes_max: int = GENESIS_BYTES_MAX
     progress: Callable[[tuple[AwaitedMember, ...]], None] | None = None
     """Told whom formation waits for, and why, whenever that changes (checked every second)."""
+    objection: Callable[[], Awaitable[str | None]] | None = None
+    """Asked while all members are there and empty, and the coordinator has no genesis: why they
+    must not form a cluster. It is asked every second, until it returns None or a genesis is there.
+    """
 
 
 def roster(identity: Identity, configured: Sequence[Member]) -> tuple[Member, ...]:
@@ -127,7 +130,12 @@ async def form(
         if identity.name == initial_members[0].name:
             ref = await asyncio.to_thread(prepare_genesis, disk, genesis)
     rules = Formation(
-        identity, initial_members, lambda: uuid.uuid4().hex, ref, options.genesis_bytes_max
+        identity,
+        initial_members,
+        lambda: uuid.uuid4().hex,
+        ref,
+        options.genesis_bytes_max,
+        is_held=ref is None and options.objection is not None,
     )
     run = _Run(rules, disk, initial_members, network)
     network.serve_formation(run)
@@ -138,16 +146,23 @@ async def form(
         return identity
     run.start()
     try:
-        return await _report_until_joined(run, options)
+        return await _report_until_joined(run, disk, options)
     finally:
         run.stop()
 
 
-async def _report_until_joined(run: "_Run", options: FormationOptions) -> Identity:
+async def _report_until_joined(run: "_Run", disk: Disk, options: FormationOptions) -> Identity:
     shown: tuple[AwaitedMember, ...] = ()
+    said: str | None = None
     while not run.joined.done():
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(asyncio.shield(run.joined), REPORT_EVERY_S)
+        await run.until_due(REPORT_EVERY_S)
+        if run.awaits_release and options.objection is not None:
+            why = None if GENESIS_FILE in disk.names() else await options.objection()
+            if why is None:
+                run.release(await asyncio.to_thread(prepare_genesis, disk, None))
+            elif why != said:
+                logger.warning("no cluster is formed, and no lock is granted: %s", why)
+            said = why
         waiting = run.waiting()
         if waiting and waiting != shown and not run.joined.done():
             shown = waiting
@@ -204,9 +219,24 @@ class _Run:
         self._pending: deque[Action] = deque()
         self._invited: dict[str, asyncio.Future[str | None]] = {}
         self._busy = False
+        self._complete: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def start(self) -> None:
         self._do(self._rules.start())
+
+    @property
+    def awaits_release(self) -> bool:
+        return self._rules.awaits_release
+
+    def release(self, genesis: GenesisRef | None) -> None:
+        self._do(self._rules.release(genesis))
+
+    async def until_due(self, timeout_s: float) -> None:
+        """Wait until this node has joined, or has begun to await its release."""
+        due: list[asyncio.Future[Any]] = [self.joined, self._complete]
+        await asyncio.wait(due, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        if self._complete.done():
+            self._complete = asyncio.get_running_loop().create_future()
 
     def stop(self) -> None:
         """End the wait of :func:`form`. A node that has joined continues to answer the others."""
@@ -247,6 +277,8 @@ class _Run:
 
     def _do(self, actions: Sequence[Action]) -> None:
         """Do the actions in their order, after those that an earlier event asked for."""
+        if self._rules.awaits_release and not self._complete.done():
+            self._complete.set_result(None)
         self._pending.extend(actions)
         if self._busy:
             return  # called from inside an action (a closed link, say): the loop below goes on

@@ -74,6 +74,8 @@ class Formation:
         new_cluster_id: Callable[[], str],
         genesis: GenesisRef | None = None,
         genesis_bytes_max: int = GENESIS_BYTES_MAX,
+        *,
+        is_held: bool = False,
     ) -> None:
         """Begin.
 
@@ -83,6 +85,7 @@ class Formation:
             new_cluster_id: Called when this node forms the cluster.
             genesis: The state that the cluster begins with; given to the coordinator only.
             genesis_bytes_max: Bound of a genesis from another node (bytes).
+            is_held: Whether the coordinator asks for no promise until :meth:`release`.
 
         """
         self.identity = identity
@@ -91,6 +94,7 @@ class Formation:
         self._new_cluster_id = new_cluster_id
         self._genesis = genesis
         self._genesis_bytes_max = genesis_bytes_max
+        self._is_held = is_held
         self._links: dict[str, PeerLink] = {}
         self._troubles: dict[str, str] = {}
         self._fetching: Fetching | None = None
@@ -99,6 +103,16 @@ class Formation:
     def is_coordinator(self) -> bool:
         """Whether this node is the one that forms the cluster."""
         return self._names[0] == self.identity.name
+
+    @property
+    def awaits_release(self) -> bool:
+        """Whether nothing but the hold keeps this node from forming a cluster."""
+        return self._is_held and self._can_ask()
+
+    def release(self, genesis: GenesisRef | None) -> list[Action]:
+        """The cluster may be formed, and begins with this state."""
+        self._is_held, self._genesis = False, genesis
+        return self._advance()
 
     def start(self) -> list[Action]:
         """Return what there is to do before any event (a cluster of one forms at once)."""
@@ -144,8 +158,8 @@ class Formation:
         return self._dispatch(link, body)
 
     def waiting(self) -> tuple[AwaitedMember, ...]:
-        """Return whom formation waits for and why; nobody once this node is a member."""
-        if self.identity.formed:
+        """Return whom formation waits for and why; nobody once all members are there."""
+        if self.identity.formed or self.awaits_release:
             return ()
         links = self._links.values()
         clusters = [(link.info.name, link.elsewhere) for link in links if link.elsewhere]
@@ -195,10 +209,13 @@ class Formation:
 
     # The coordinator: hears all members, collects their promises, forms the cluster.
 
-    def _advance(self) -> list[Action]:
+    def _can_ask(self) -> bool:
         if self.identity.formed or not self.is_coordinator or self._is_bound_elsewhere():
-            return []
-        if any(self._why_absent(name) is not None for name in self._others()):
+            return False
+        return all(self._why_absent(name) is None for name in self._others())
+
+    def _advance(self) -> list[Action]:
+        if self._is_held or not self._can_ask():
             return []
         links = [self._links_named(name)[0] for name in self._others()]
         if all(link.promised for link in links):
@@ -379,7 +396,10 @@ class Formation:
             return self._troubles.get(coordinator, "not heard from yet")
         if self.identity.promised_to not in (None, *(link.info.id for link in links)):
             return bound_to_another(self.identity.name, coordinator)
-        return "it is connected; it forms the cluster when all members are connected"
+        return (
+            "it is connected; it forms the cluster when all members are connected, or its log says "
+            "why not"
+        )
 
     # A formed node: tells others of its cluster.
 

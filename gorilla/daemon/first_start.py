@@ -1,0 +1,50 @@
+"""Whether empty nodes may form a cluster: not by themselves in place of one that was lost."""
+
+import asyncio
+import logging
+
+from gorilla.config import ClusterConfig
+from gorilla.consensus.disk import DirectoryDisk
+from gorilla.consensus.restored_state import keep_genesis
+from gorilla.service.known_clusters import described, of_name
+from gorilla.service.ports import Clock
+from gorilla.service.restore import prepare_anew
+from gorilla.service.snapshots import ArchiveError, SnapshotArchive
+
+log = logging.getLogger(__name__)
+
+
+async def objection(
+    config: ClusterConfig, archive: SnapshotArchive | None, disk: DirectoryDisk, clock: Clock
+) -> str | None:
+    """Return why the first member must not form a cluster without a first state; None if it may.
+
+    For a cluster that is ``disposable``, this writes the first state to ``disk``.
+    """
+    if archive is None:
+        return None
+    name, node = config.cluster.name, config.members[0].name
+    try:
+        earlier = of_name(await archive.clusters(), name)
+        if earlier and config.cluster.disposable:
+            anew = await prepare_anew(
+                archive, hold_ms=0, node=node, wall_ms=clock.wall_ms(), is_automatic=True
+            )
+            await asyncio.to_thread(keep_genesis, disk, anew.genesis)
+            log.warning("cluster.disposable: beginning anew, without the locks of earlier clusters")
+            return None
+    except ArchiveError as error:
+        return (
+            f"the first start must ask the database whether this cluster existed before: {error}. "
+            "It is asked again; to start without it, unset database.url (GORILLA_DATABASE_URL)"
+        )
+    if not earlier:
+        return None
+    more = f"; and {len(earlier) - 1} more" if earlier[1:] else ""
+    return (
+        f"all data directories are empty, but the database knows an earlier cluster "
+        f"[{described(earlier[0])}{more}], whose holders may still be at work. Bring the "
+        f"directories back, or run one of these here, with the same configuration: `gorillad "
+        f"restore --node {node}` to get its locks back, `gorillad begin-anew --node {node}` to do "
+        "without them. If that is another cluster, give each its own cluster.name"
+    )
