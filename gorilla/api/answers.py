@@ -64,6 +64,9 @@ class Stamp:
 class Answer(web.StreamResponse):
     """An answer whose body is complete."""
 
+    source: msgspec.Struct | None = None
+    """The body of the contract that was encoded, if it is one."""
+
     def __init__(
         self,
         status: int = 200,
@@ -215,7 +218,9 @@ def answer_json(
     body: msgspec.Struct, status: int = 200, headers: tuple[tuple[str, str], ...] = ()
 ) -> Answer:
     """Return an answer with a JSON body of the contract."""
-    return Answer(status, encode_json(body), headers=headers)
+    answer = Answer(status, encode_json(body), headers=headers)
+    answer.source = body
+    return answer
 
 
 def no_content(headers: tuple[tuple[str, str], ...] = ()) -> Answer:

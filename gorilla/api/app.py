@@ -34,6 +34,7 @@ from gorilla.api.requests import (
 from gorilla.api.router import Router, split_target
 from gorilla.api.routes import routes
 from gorilla.api.shedding import Shedding
+from gorilla.api.sight import filtered
 
 if TYPE_CHECKING:
     from gorilla.api.connection import Connection
@@ -127,7 +128,8 @@ def build_app(deps: ApiDependencies) -> Api:
     access = AccessCheck(deps.access)
     operations = OperationCalls(metrics, access)
     trail = None if deps.audit is None else deps.audit.trail
-    router = Router(recorded(routes(deps, documents, operations, access), trail))
+    served = recorded(routes(deps, documents, operations, access), trail)
+    router = Router(filtered(served) if access.is_on else served)
     operations.serve(router)
     documents.describe(router.routes, deps.version)
     stamp = Stamp(deps.node)

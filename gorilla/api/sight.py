@@ -1,0 +1,81 @@
+"""The filter that every answer passes: it leaves out the locks that the caller may not see.
+
+It goes by the contract, in which the name of a lock has the type ``Resource``. So a new call or
+field needs no code of its own. Two things can't be filtered afterwards, and get the caller's sight
+beforehand: pages and counts (``Caller.seen``), and sentences (``Caller.sight``).
+"""
+
+from collections.abc import Iterable
+from functools import cache
+from typing import Final, TypeVar, get_args
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import FieldInfo, fields, replace
+
+from gorilla.api.answers import Answer, encode_json
+from gorilla.api.requests import Call
+from gorilla.api.router import Handler, Route
+from gorilla.service.access.callers import Sight
+from gorilla.wire.bodies import Resource
+
+S = TypeVar("S", bound=msgspec.Struct)
+
+_RESOURCE: Final = get_args(Resource)[-1]
+"""The annotation that tells the name of a lock from other names."""
+
+
+def filtered(routes: Iterable[Route]) -> tuple[Route, ...]:
+    """Return the routes, with handlers whose answers pass :func:`visible`."""
+    return tuple(replace(route, handler=_filtering(route.handler)) for route in routes)
+
+
+def _filtering(handler: Handler) -> Handler:
+    async def handle(call: Call) -> Answer:
+        answer = await handler(call)
+        if answer.source is not None and (sight := call.caller.sight) is not None:
+            body = visible(answer.source, sight)
+            if body is not answer.source:
+                answer.source, answer.content = body, encode_json(body)
+        return answer
+
+    return handle
+
+
+def visible(body: S, sight: Sight) -> S:
+    """Return a body without those items of its lists that are, or are about, locks out of sight.
+
+    The lock that the body as a whole is about stays: the caller has named it.
+    """
+    changes: dict[str, object] = {}
+    for field in _fields_with_locks(type(body)):
+        value = shown = getattr(body, field.name)
+        if isinstance(value, msgspec.Struct):
+            shown = visible(value, sight)
+        elif isinstance(value, tuple):
+            shown = tuple(
+                visible(item, sight) if isinstance(item, msgspec.Struct) else item
+                for item in value
+                if _is_seen(item, sight)
+            )
+        if shown != value:
+            changes[field.name] = UNSET if not shown and field.default is UNSET else shown
+    return replace(body, **changes) if changes else body
+
+
+def _is_seen(item: str | msgspec.Struct, sight: Sight) -> bool:
+    if isinstance(item, str):
+        return sight(item)
+    values = (getattr(item, field.name) for field in _fields_with_locks(type(item)))
+    return all(sight(value) for value in values if isinstance(value, str))
+
+
+@cache
+def _fields_with_locks(kind: type[msgspec.Struct]) -> tuple[FieldInfo, ...]:
+    return tuple(field for field in fields(kind) if _has_locks(field.type))
+
+
+def _has_locks(annotation: object) -> bool:
+    if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
+        return bool(_fields_with_locks(annotation))
+    return annotation is _RESOURCE or any(map(_has_locks, get_args(annotation)))
