@@ -7,7 +7,8 @@ import msgspec
 from msgspec import UNSET
 
 from gorilla.api.answers import encode_json
-from gorilla.api.presentation import link_body
+from gorilla.api.presentation import link_body, requester
+from gorilla.api.sight import visible
 from gorilla.domain.events import (
     Acquired,
     Event,
@@ -99,13 +100,6 @@ class EventFilter(msgspec.Struct, frozen=True):
         is_owner = not self.owner or owner_of(event.holder) == self.owner
         return is_owner and event.lock.startswith(self.prefix)
 
-    def shown(self, event: Event) -> Event:
-        """Return an event without the locks that the watcher may not see."""
-        if self.seen is None or not isinstance(event, QueuedEvent):
-            return event
-        links = tuple(link for link in event.chain if link.lock.startswith(self.seen))
-        return event if links == event.chain else msgspec.structs.replace(event, chain=links)
-
 
 class Frames:
     """An encoder of events that keeps the latest frames."""
@@ -131,10 +125,12 @@ class Frames:
         return b"".join([self._shown(event, wanted) for event in chosen]), chosen[-1].number
 
     def _shown(self, event: Event, wanted: EventFilter) -> bytes:
-        shown = wanted.shown(event)
-        if shown is event:
+        seen = wanted.seen
+        # Only a chain of waits names other locks; all other frames are shared by their watchers.
+        if seen is None or not (isinstance(event, QueuedEvent) and event.chain):
             return self.of(event)
-        return frame_of(event.number, TYPES[type(event)], event_body(shown))
+        body = visible(event_body(event), lambda lock: lock.startswith(seen))
+        return frame_of(event.number, TYPES[type(event)], body)
 
 
 def frame_of(number: int, name: str, body: msgspec.Struct) -> bytes:
@@ -177,7 +173,8 @@ def event_body(event: Event) -> EventBody:
     if isinstance(event, QueuedEvent | LeftEvent):
         return _wait_body(event)
     if isinstance(event, GapLifted):
-        return GapLiftedEventBody(**_common(event), reason=event.reason)
+        common = {**_common(event), "owner": requester(event.holder)}
+        return GapLiftedEventBody(**common, reason=event.reason)
     return _hold_body(event)
 
 

@@ -5,6 +5,7 @@ from typing import Final
 from msgspec import UNSET
 
 from gorilla.api.answers import Answer, answer_json
+from gorilla.api.presentation import requester
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import NOT_SERVED, page_size, page_size_in
 from gorilla.api.router import Parameter, Route, Success
@@ -112,7 +113,7 @@ def _hold_body(hold: HeldOnce, at_ms: int | None) -> HoldEntryBody:
     slots, seen_ms = hold.slots, hold.last_seen_ms
     return HoldEntryBody(
         resource=hold.resource,
-        owner=hold.owner,
+        owner=requester(hold.owner),  # of a lifted gap, it is who lifted it
         identity=hold.identity or UNSET,
         fencing_token=hold.fencing_token,
         cluster_id=hold.cluster_id,

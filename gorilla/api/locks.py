@@ -9,7 +9,13 @@ from msgspec import UNSET
 
 from gorilla.api.answers import Answer, answer_json, no_content
 from gorilla.api.groups import answer_group
-from gorilla.api.presentation import explanation_body, held_lock_body, lock_body, waiter_body
+from gorilla.api.presentation import (
+    explanation_body,
+    fitting,
+    held_lock_body,
+    lock_body,
+    waiter_body,
+)
 from gorilla.api.refusals import refused, refused_token
 from gorilla.api.replays import opened
 from gorilla.api.requests import Call
@@ -288,14 +294,15 @@ class LockCalls:
         query.finish()
         view = await self._locks.show(lock, stale=stale)
         holders = tuple(map(held_lock_body, view.holders))
+        waiters = fitting(map(waiter_body, view.waiters))
         body = LockStateBody(
             resource=view.lock,
             held=view.held,
             mode="shared" if view.slots == SHARED else "exclusive",
             limit=max(1, view.slots),
             holders=holders,
-            waiters=tuple(map(waiter_body, view.waiters)),
-            more_waiters=view.more_waiters or UNSET,
+            waiters=waiters,
+            more_waiters=view.more_waiters + len(view.waiters) - len(waiters) or UNSET,
             fencing_token=view.fencing_token,
         )
         return answer_json(body, headers=age_header(view.age_ms, stale=stale))

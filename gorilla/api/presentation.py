@@ -1,6 +1,7 @@
 """The presentation of the services' data as bodies of the contract."""
 
-from typing import Literal, TypeVar
+from collections.abc import Iterable
+from typing import Final, Literal, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -15,6 +16,7 @@ from gorilla.domain.waiters import EXCLUSIVE
 from gorilla.service.locks import LeaseView, WaiterView
 from gorilla.service.sessions import ListedSession, SessionView
 from gorilla.wire.bodies import HeldLockBody, LockBody, ReleaseRequestBody, WaiterBody
+from gorilla.wire.fields import NAME_CHARS_MAX
 from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody
 from gorilla.wire.policies import PolicyBody
 from gorilla.wire.sessions import (
@@ -26,6 +28,10 @@ from gorilla.wire.sessions import (
 from gorilla.wire.times import seconds, timestamp
 
 Shown = TypeVar("Shown", LockBody, HeldLockBody)
+Listed = TypeVar("Listed", bound=msgspec.Struct)
+
+LIST_BYTES_MAX: Final = 7 * 1024 * 1024
+"""Largest list in an answer that has no pages. Clients read 16 MiB, and there may be two lists."""
 
 
 def lock_body(
@@ -110,8 +116,28 @@ def _release_requested(lease: Lease) -> ReleaseRequestBody | UnsetType:
     if wish is None:
         return UNSET
     return ReleaseRequestBody(
-        by=wish.by, reason=wish.reason or UNSET, at=timestamp(wish.wall_ms), at_ms=wish.wall_ms
+        by=requester(wish.by),
+        reason=wish.reason or UNSET,
+        at=timestamp(wish.wall_ms),
+        at_ms=wish.wall_ms,
     )
+
+
+def requester(by: str) -> str:
+    """Return who did something, within the length of an owner: 0.2.0 stored longer texts."""
+    return by[:NAME_CHARS_MAX]
+
+
+def fitting(bodies: Iterable[Listed]) -> tuple[Listed, ...]:
+    """Return the first of ``bodies``, as many as a client can read in one answer."""
+    found: list[Listed] = []
+    room = LIST_BYTES_MAX
+    for body in bodies:
+        room -= len(msgspec.json.encode(body))
+        if room < 0:
+            break
+        found.append(body)
+    return tuple(found)
 
 
 def mode_or_unset(slots: int) -> Literal["shared"] | UnsetType:
@@ -222,9 +248,11 @@ def session_state_body(view: SessionView) -> SessionStateBody:
         )
         for wait in view.waits
     )
+    locks = fitting(map(held_lock_body, view.leases))
     return SessionStateBody(
         **{name: getattr(shown, name) for name in shown.__struct_fields__},
-        locks=tuple(map(held_lock_body, view.leases)),
+        locks=locks,
+        more_locks=len(view.leases) - len(locks) or UNSET,
         waits=tuple(waits),
     )
 

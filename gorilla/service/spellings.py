@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from gorilla.domain.commands import Acquire, AcquireAll, Release, ReleaseAll
+from gorilla.domain.limits import LOCK_NAME_CHARS_MAX
 from gorilla.domain.outcomes import Granted, GrantedAll, Lease
 from gorilla.domain.reads import TableReader
 from gorilla.wire.names import composed, spellings
@@ -28,7 +29,9 @@ def granted_as(table: TableReader, lock: str) -> str:
         prefix = table.policy_of(name).prefix
         if prefix != composed(prefix):
             return name
-    return composed(lock)
+    # A name can grow in NFC. It then gets no new leases, and must still fit commands and answers.
+    name = composed(lock)
+    return name if len(name) <= LOCK_NAME_CHARS_MAX else lock
 
 
 def stored_name(table: TableReader, lock: str) -> str:

@@ -77,6 +77,12 @@ class SessionStateBody(SessionBody, frozen=True, kw_only=True):
         Meta(description="The locks that it holds, the oldest first; without tokens."),
     ]
     waits: tuple[SessionWaitBody, ...]
+    more_locks: (
+        Annotated[
+            int, Meta(ge=1, description="The number of locks that did not fit into the answer.")
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class ListedSessionBody(WireBody, frozen=True, kw_only=True):
