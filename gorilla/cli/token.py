@@ -1,5 +1,7 @@
 """``gorilla token``: access tokens, which prove who sends a request."""
 
+import contextlib
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -107,7 +109,11 @@ def show(cli: Cli, name: str) -> None:
 )
 @click.pass_obj
 def rotate(cli: Cli, name: str, overlap: float | None) -> None:
-    """Replace a token by a new one with the same rights, and print it."""
+    """Replace a token by a new one with the same rights, and print it.
+
+    After the overlap, the old one extends and releases locks for 24 hours more, and does nothing
+    else. An expired token can be rotated, too.
+    """
     _show_new(cli, _found(cli.client().tokens.rotate, name, overlap=overlap))
 
 
@@ -117,12 +123,23 @@ def rotate(cli: Cli, name: str, overlap: float | None) -> None:
 def revoke(cli: Cli, name: str) -> None:
     """Revoke a token: every node refuses it at once.
 
-    Its waits end. What it holds can't be extended any more, and is free when its time is over.
+    Its waits end. What it holds can't be extended any more, and is free when its time is over. The
+    tokens that it created stay valid; they are named.
     """
+    from gorilla.client.errors import GorillaError  # noqa: PLC0415 - loads the client
+
     tokens = cli.client().tokens
-    known = _found(tokens.show, name)
+    known, listed = _found(tokens.show, name), tokens.list()
     _found(tokens.revoke, name)
     cli.out.say(f"The token {name!r} is revoked.")
+    # It may have created one at the last moment. Who has revoked its own token can't ask again.
+    with contextlib.suppress(GorillaError):
+        listed = tokens.list()
+    if made := made_by(name, listed.tokens):
+        cli.out.warn(
+            f"The tokens that {name!r} created, itself or through them, are not revoked with it:"
+            f" {', '.join(made)}. Revoke those that you don't trust."
+        )
     _warn_of_other(cli, known)
 
 
@@ -163,6 +180,18 @@ def grants_of(
             grant["owners"] = owners
         grants.append(grant)
     return grants
+
+
+def made_by(name: str, tokens: Iterable[TokenBody]) -> list[str]:
+    """Return the names of the tokens that ``name`` created, and of those that they created."""
+    children = defaultdict[str, list[str]](list)
+    for one in tokens:
+        if one.name != name:
+            children[one.created_by].append(one.name)
+    found = children.pop(name, [])
+    for child in found:  # it grows meanwhile
+        found += children.pop(child, [])
+    return sorted(found)
 
 
 def _show_new(cli: Cli, made: TokenBody) -> None:

@@ -290,3 +290,18 @@ async def test_who_revokes_a_token_learns_of_another_one_in_the_configuration(mo
         code, told = await run("token", "revoke", "chief")
         assert code != 0
         assert "The token 'chief' is part of the configuration of gorilla-1. To end it" in told
+
+
+@pytest.mark.parametrize("who", ["root", pytest.param("temp", marks=pytest.mark.long)])
+async def test_who_revokes_a_token_learns_of_those_that_it_created(monkeypatch, who):
+    async with guarded_api() as api:
+        await api.allow("temp", grant(Right.OPERATE))
+        for name, by in (("child", "temp"), ("grandchild", "child"), ("other", "root")):
+            await api.node.tokens.create(name, (grant(Right.OPERATE),), by=by)
+        monkeypatch.setenv("GORILLA_ENDPOINTS", api.api.base_url)
+        monkeypatch.setenv("GORILLA_TOKEN", api.tokens[who])
+
+        code, told = await run("token", "revoke", "temp")
+
+    assert code == 0
+    assert "are not revoked with it: child, grandchild." in " ".join(told.split())
