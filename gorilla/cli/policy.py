@@ -81,6 +81,14 @@ def list_(cli: Cli, resource: str | None) -> None:
     multiple=True,
     help="Who may acquire the locks, as name or prefix*; repeat for several. Others are refused.",
 )
+@click.option(
+    "--no-reuse",
+    "reuse",
+    flag_value=False,
+    default=None,
+    type=bool,
+    help="Jobs with the same owner name exclude each other too.",
+)
 @click.option("--no-rules", is_flag=True, help="Set a policy without rules, to exempt its prefix.")
 @click.pass_obj
 def set_(
@@ -143,6 +151,8 @@ def _row(one: PolicyBody) -> list[Cell]:
     owners: Cell = Styled("anybody", "dim")
     if one.owners is not UNSET:
         owners = ", ".join(one.owners)
+    if one.reuse is False:
+        owners = f"{'anybody' if one.owners is UNSET else owners} (no reuse)"
     return [
         one.prefix or Styled("all locks", "dim"),
         _length(one.max_timeout),

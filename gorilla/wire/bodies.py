@@ -75,6 +75,14 @@ Reason = Annotated[
         description="The purpose, in words. Everybody can see it.",
     ),
 ]
+Repeated = Annotated[
+    bool,
+    Meta(
+        description="In answers to an acquire. true: the owner held this already, so another job "
+        "with the same owner name may be at work. false: this request began the hold, or an "
+        "attempt under the same Idempotency-Key did. Releases before 0.3.0 leave it out."
+    ),
+]
 
 
 class WireBody(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -124,6 +132,7 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     ) = UNSET
     reason: Reason | UnsetType = UNSET
     release_requested: ReleaseRequestBody | UnsetType = UNSET
+    repeated: Repeated | UnsetType = UNSET
 
 
 class HeldLockBody(WireBody, frozen=True, kw_only=True):

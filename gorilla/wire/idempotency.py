@@ -17,6 +17,8 @@ KEY_PATTERN: Final = r"^[ -~]*$"
 
 _FINGERPRINT_BYTES: Final = 16
 
+_INSTANCE: Final = "instance="
+
 _encode_sorted = msgspec.json.Encoder(order="sorted").encode
 
 
@@ -25,6 +27,20 @@ def key_of(text: str) -> str:
     if not (0 < len(text) <= KEY_CHARS_MAX and text.isascii() and text.isprintable()):
         raise FieldRuleError(f"must have 1 to {KEY_CHARS_MAX} printable ASCII characters")
     return text
+
+
+def key_in(instance: str, key: str) -> str:
+    """Return a key that names the job which sends it; ``instance`` has no semicolon.
+
+    Where an owner must not get its hold again, the keys of one instance count as one job's: they
+    continue each other's waits. It is part of the key because nodes of every release accept that.
+    """
+    return f"{_INSTANCE}{instance};{key}"
+
+
+def instance_in(key: str) -> str:
+    """Return what all keys of one instance have in common; any other key is its own instance."""
+    return key.partition(";")[0] if key.startswith(_INSTANCE) else key
 
 
 def fingerprint_of(

@@ -13,6 +13,7 @@ from gorilla.wire.bodies import (
     Mode,
     Owner,
     Reason,
+    Repeated,
     Resource,
     WireBody,
 )
@@ -75,6 +76,14 @@ KeepPlace = Annotated[
         examples=[5],
     ),
 ]
+Reuse = Annotated[
+    bool,
+    Meta(
+        description="false: a hold or a wait of the same owner counts as somebody else's, so the "
+        "request is refused or queues behind it. A retry under the same Idempotency-Key still "
+        "succeeds. Default: true, unless a policy says otherwise. Needs cluster version 3.",
+    ),
+]
 AnyMetadata = Annotated[
     Any,
     Meta(
@@ -129,6 +138,7 @@ class AcquireBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     ) = UNSET
     session: SessionId | UnsetType = UNSET
     reason: Reason | UnsetType = UNSET
+    reuse: Reuse | UnsetType = UNSET
 
 
 class AcquireAllBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -155,6 +165,7 @@ class AcquireAllBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=
     limit: Limit | UnsetType = UNSET
     session: SessionId | UnsetType = UNSET
     reason: Reason | UnsetType = UNSET
+    reuse: Reuse | UnsetType = UNSET
 
 
 class ExtendBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -177,6 +188,7 @@ class GroupBody(WireBody, frozen=True, kw_only=True):
             min_length=1, description="The secret that proves all of them; extending replaces it."
         ),
     ]
+    repeated: Repeated | UnsetType = UNSET
 
 
 class AskReleaseBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -95,6 +95,13 @@ class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=T
         | UnsetType
     ) = UNSET
     owners: Owners | UnsetType = UNSET
+    reuse: (
+        Annotated[
+            bool,
+            Meta(description="false: every request counts as one with reuse false. Default: true."),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class PolicyBody(WireBody, frozen=True, kw_only=True):
@@ -111,6 +118,10 @@ class PolicyBody(WireBody, frozen=True, kw_only=True):
         | UnsetType
     ) = UNSET
     owners: Owners | UnsetType = UNSET
+    reuse: (
+        Annotated[bool, Meta(description="false: no owner gets its hold again. Absent: it does.")]
+        | UnsetType
+    ) = UNSET
 
 
 class PolicyListBody(WireBody, frozen=True, kw_only=True):

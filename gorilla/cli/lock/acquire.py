@@ -34,6 +34,7 @@ class _AcquireRequest(TypedDict):
     mode: str | None
     limit: int | None
     owner: str | None
+    reuse: bool | None
     metadata: str | None
     reason: str | None
     session: str | None
@@ -91,6 +92,12 @@ class _Extending(TypedDict):
     help="Name of the holder. [the session's owner, or a new name each time]",
 )
 @click.option(
+    "--reuse/--no-reuse",
+    default=None,
+    help="If the owner holds the lock already, get that hold again, or treat it as somebody "
+    "else's. [get it again, with a warning]",
+)
+@click.option(
     "--metadata",
     metavar="JSON",
     help="Data to attach to the lock. Anything that is not JSON is stored as text.",
@@ -119,7 +126,7 @@ def acquire(
 
     The lock is held until you release it or its timeout has passed. If you name several RESOURCES,
     you get all of them or none. Without --owner, each run has a new owner, so two runs never share
-    a lock.
+    a lock. With --owner or --session they do, unless you add --no-reuse.
     """
     options = _checked(asked, shared=shared)
     owner = _owner(cli, asked["session"]) if options["owner"] is None else options["owner"]
@@ -127,11 +134,17 @@ def acquire(
     try:
         given = Acquiring(cli, resources, {**options, "owner": owner}, is_quiet=quiet).acquired()
     except OutcomeUnknown:
-        if is_new:
+        if is_new and options["reuse"]:
             cli.out.say(
                 f"If it was acquired, {owner} holds it. Run this again with --owner {quoted(owner)}"
             )
         raise
+    if given.repeated is True and asked["reuse"] is None:
+        cli.out.warn(
+            f"{owner!r} already held {', '.join(map(repr, resources))}: if another job has the "
+            "same owner, both are at work now. Use --no-reuse to exclude it, or --reuse if this "
+            "is intended."
+        )
     if isinstance(given, GroupBody):
         _show_group(cli, given, quiet=quiet)
     else:
@@ -271,7 +284,8 @@ def _checked(asked: _AcquireRequest, *, shared: bool) -> dict[str, Any]:
     if mode == SHARED and asked["limit"] is not None and asked["limit"] > 1:
         raise CommandError("A shared lock has no limit: leave out --limit or --shared.")
     metadata = None if asked["metadata"] is None else json_or_text(asked["metadata"])
-    return {**asked, "mode": mode, "metadata": metadata}
+    # The client is not to warn: the command does, in terms of its options.
+    return {**asked, "mode": mode, "metadata": metadata, "reuse": asked["reuse"] is not False}
 
 
 def _owner(cli: Cli, session: str | None) -> str:

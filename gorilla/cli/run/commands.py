@@ -94,6 +94,9 @@ class _RunRequest(TypedDict):
     help="Name of the holder, for people and policies. Runs of one owner exclude each other too.",
 )
 @click.option(
+    "--no-reuse", is_flag=True, expose_value=False, help="Always on: no run gets another's hold."
+)
+@click.option(
     "--reason", metavar="TEXT", help="What you need the lock for; shown to those who wait."
 )
 @click.option(

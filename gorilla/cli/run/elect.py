@@ -71,6 +71,9 @@ class _ElectRequest(TypedDict):
     help="End the command, and everything that it started, after this time.",
 )
 @click.option("--owner", metavar="NAME", help="Name of the candidate, for people and policies.")
+@click.option(
+    "--no-reuse", is_flag=True, expose_value=False, help="Always on: no run gets another's hold."
+)
 @click.option("--reason", metavar="TEXT", help="Why you want to lead; shown to those who wait.")
 @click.option("--once", is_flag=True, help="Exit when leadership is lost; don't campaign again.")
 @click.option("--restart", is_flag=True, help="Campaign again when the command exits by itself.")

@@ -283,8 +283,12 @@ class Acquirer:
                 timeout=wish.timeout_s,
                 mode=wish.mode,
                 limit=wish.limit,
+                reuse=True,
             )
             client.release(wish.resource, lock.token, failed=True)
+        except LockHeld as error:
+            # Under a policy without reuse, its own hold is not returned.
+            return error.holder is None or error.holder.owner != wish.owner
         except RequestRefused:
             return True
         except GorillaError:

@@ -8,10 +8,12 @@ from typing_extensions import Unpack
 
 from gorilla.client._async.events import AsyncEvents
 from gorilla.client.calls import Call, groups, history, incidents, locks, machines, overviews
+from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.history import HistoryQuery, Moment
 from gorilla.client.calls.options import AcquireOptions, fields_of
 from gorilla.client.core.events import Following
 from gorilla.client.core.pages import Cursor, each
+from gorilla.client.core.remarks import warn_if_repeated
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.wait import acquire_in_slices
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
@@ -46,8 +48,12 @@ class AsyncPlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> LockBody:
         """Acquire a lock; it is held until it is released, or its timeout is over."""
-        body, make = AcquireBody(**fields_of(options)), partial(locks.acquire, resource)
-        return await acquire_in_slices(self._asker, make, body, idempotency_key)
+        body = AcquireBody(**fields_of(options))
+        make = partial(locks.acquire, resource, instance=new_instance())
+        lock = await acquire_in_slices(self._asker, make, body, idempotency_key)
+        if options.get("reuse") is None:
+            warn_if_repeated(lock)
+        return lock
 
     async def release(
         self,
@@ -88,7 +94,11 @@ class AsyncPlainCalls:
     ) -> GroupBody:
         """Acquire several locks at once: all of them, or none."""
         body = AcquireAllBody(resources=tuple(resources), **fields_of(options))
-        return await acquire_in_slices(self._asker, groups.acquire, body, idempotency_key)
+        make = partial(groups.acquire, instance=new_instance())
+        group = await acquire_in_slices(self._asker, make, body, idempotency_key)
+        if options.get("reuse") is None:
+            warn_if_repeated(group)
+        return group
 
     async def extend_group(
         self,

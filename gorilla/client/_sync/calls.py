@@ -9,10 +9,12 @@ from typing_extensions import Unpack
 
 from gorilla.client._sync.events import Events
 from gorilla.client.calls import Call, groups, history, incidents, locks, machines, overviews
+from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.history import HistoryQuery, Moment
 from gorilla.client.calls.options import AcquireOptions, fields_of
 from gorilla.client.core.events import Following
 from gorilla.client.core.pages import Cursor, each_now
+from gorilla.client.core.remarks import warn_if_repeated
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runner import run_now
 from gorilla.client.core.wait import acquire_in_slices
@@ -48,8 +50,12 @@ class PlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> LockBody:
         """Acquire a lock; it is held until it is released, or its timeout is over."""
-        body, make = AcquireBody(**fields_of(options)), partial(locks.acquire, resource)
-        return run_now(acquire_in_slices(self._asker, make, body, idempotency_key))
+        body = AcquireBody(**fields_of(options))
+        make = partial(locks.acquire, resource, instance=new_instance())
+        lock = run_now(acquire_in_slices(self._asker, make, body, idempotency_key))
+        if options.get("reuse") is None:
+            warn_if_repeated(lock)
+        return lock
 
     def release(
         self,
@@ -90,7 +96,11 @@ class PlainCalls:
     ) -> GroupBody:
         """Acquire several locks at once: all of them, or none."""
         body = AcquireAllBody(resources=tuple(resources), **fields_of(options))
-        return run_now(acquire_in_slices(self._asker, groups.acquire, body, idempotency_key))
+        make = partial(groups.acquire, instance=new_instance())
+        group = run_now(acquire_in_slices(self._asker, make, body, idempotency_key))
+        if options.get("reuse") is None:
+            warn_if_repeated(group)
+        return group
 
     def extend_group(
         self,

@@ -13,11 +13,16 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
+from gorilla.wire.idempotency import key_in
+
 T = TypeVar("T")
 S = TypeVar("S", bound=msgspec.Struct)
 
 KEY_BYTES: Final = 18
 """Random bytes of an idempotency key: 144 bits."""
+
+INSTANCE_BYTES: Final = 9
+"""Random bytes of an instance, which only has to differ from the others of its owner."""
 
 JSON: Final = "application/json"
 
@@ -125,6 +130,13 @@ def write(
     )
 
 
+def of_instance(call: "Call[T]", instance: str) -> "Call[T]":
+    """Return the same call with a key that names ``instance``, unless the caller chose the key."""
+    if not instance or call.key is None or call.bare is None:
+        return call
+    return replace(call, key=key_in(instance, call.key))
+
+
 def never_twice(call: "Call[T]") -> "Call[T]":
     """Return the same call, marked as unsafe to repeat without its key."""
     return replace(call, bare=None if call.bare is None else False)
@@ -167,6 +179,11 @@ def waiting(make: Callable[[float], "Call[T]"], wait_s: float, *, fixed: bool) -
 def new_key() -> str:
     """Return a new random idempotency key."""
     return secrets.token_urlsafe(KEY_BYTES)
+
+
+def new_instance() -> str:
+    """Return a new random name for the requests of one job."""
+    return secrets.token_urlsafe(INSTANCE_BYTES)
 
 
 @cache

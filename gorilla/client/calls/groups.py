@@ -5,20 +5,20 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from gorilla.client.calls.call import Call, decoder, nothing, segment, waiting, write
+from gorilla.client.calls.call import Call, decoder, nothing, of_instance, segment, waiting, write
 from gorilla.client.calls.locks import LOCKS, wait_of
 from gorilla.wire.lock_requests import AcquireAllBody, ExtendBody, GroupBody
 
 _GROUPS: Final = "/api/v1/groups"
 
 
-def acquire(body: AcquireAllBody, key: str | None = None) -> Call[GroupBody]:
+def acquire(body: AcquireAllBody, key: str | None = None, *, instance: str = "") -> Call[GroupBody]:
     """Acquire several locks, all or none, and queue for them as long as the body says."""
 
     def make(wait_s: float) -> Call[GroupBody]:
         keep_place = body.keep_place if wait_s else UNSET
         asked = replace(body, wait=wait_s or UNSET, keep_place=keep_place)
-        return write("POST", LOCKS, decoder(GroupBody), asked, key=key)
+        return of_instance(write("POST", LOCKS, decoder(GroupBody), asked, key=key), instance)
 
     return waiting(make, wait_of(body), fixed=key is not None)
 

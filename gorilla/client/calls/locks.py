@@ -12,6 +12,7 @@ from gorilla.client.calls.call import (
     decoder,
     never_twice,
     nothing,
+    of_instance,
     read,
     segment,
     waiting,
@@ -43,13 +44,16 @@ def wait_of(body: AcquireBody | AcquireAllBody) -> float:
     return 0.0 if body.wait is UNSET else float(body.wait)
 
 
-def acquire(resource: str, body: AcquireBody, key: str | None = None) -> Call[LockBody]:
+def acquire(
+    resource: str, body: AcquireBody, key: str | None = None, *, instance: str = ""
+) -> Call[LockBody]:
     """Acquire a lock, and queue for it as long as the body says."""
 
     def make(wait_s: float) -> Call[LockBody]:
         keep_place = body.keep_place if wait_s else UNSET
         asked = replace(body, wait=wait_s or UNSET, keep_place=keep_place)
-        return write("POST", _lock(resource), decoder(LockBody), asked, key=key)
+        call = write("POST", _lock(resource), decoder(LockBody), asked, key=key)
+        return of_instance(call, instance)
 
     return waiting(make, wait_of(body), fixed=key is not None)
 

@@ -8,7 +8,7 @@ class AcquireOptions(TypedDict, total=False):
     """Options of a request for a lock; for one that is left out or None, the cluster's default."""
 
     owner: Required[str]
-    """The owner that asks. If the same owner asks again, it gets the same lock."""
+    """The owner that asks. If the same owner asks again, it gets the same lock (see ``reuse``)."""
     timeout: float | None
     """Seconds; may be left out with ``session``."""
     wait: float | None
@@ -27,6 +27,9 @@ class AcquireOptions(TypedDict, total=False):
     """Data that others can read: any JSON value of at most 4 KiB."""
     reason: str | None
     """What it is held for, in words."""
+    reuse: bool | None
+    """False: a hold of the same owner counts as somebody else's. True: get that hold again. By
+    default it is returned too, with a warning in the log."""
 
 
 def fields_of(options: AcquireOptions) -> dict[str, Any]:
@@ -37,6 +40,8 @@ def fields_of(options: AcquireOptions) -> dict[str, Any]:
 
     """
     fields = {name: value for name, value in options.items() if value is not None}
+    if fields.get("reuse") is True:
+        del fields["reuse"]  # the default, which nodes of earlier releases would refuse
     for name in ("timeout", "wait", "keep_place"):
         value = fields.get(name, 0.0)
         if not (isinstance(value, int | float) and isfinite(value) and value >= 0):

@@ -27,6 +27,8 @@ class Rules(TypedDict, total=False):
     """Whether a hold that was released as failed begins a ``min_gap`` like any other."""
     owners: Sequence[str] | None
     """The owners that may acquire the locks: names, or prefixes of names followed by ``*``."""
+    reuse: bool | None
+    """False: every request counts as one with ``reuse=False``."""
 
 
 def listed(resource: str | None = None, *, stale: bool = False) -> Call[PolicyListBody]:

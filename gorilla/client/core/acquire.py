@@ -16,6 +16,7 @@ from gorilla.client.core.keepalive import Extension
 from gorilla.client.core.kinds import Group, Kind, OneLock
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.patience import Patience
+from gorilla.client.core.remarks import warn_if_repeated
 from gorilla.client.core.retry import LAST_S, Answered, Requester
 from gorilla.client.core.wait import AT_ONCE, Slice, ask as ask_slice
 from gorilla.client.errors import (
@@ -69,6 +70,8 @@ class Wanted:
         wait_s: How long to queue (seconds); None: as long as it takes.
         extends: Whether to extend it in the background.
         max_lifetime_s: How long it is extended at most (seconds).
+        reuse: Whether to accept a hold that the owner has already; None: with a warning.
+        instance: Names the thread or task that asks, so that it is not its own rival.
 
     """
 
@@ -84,6 +87,8 @@ class Wanted:
     session: Hold | None = None
     extends: bool = True
     max_lifetime_s: float | None = None
+    reuse: bool | None = None
+    instance: str = ""
 
     def __post_init__(self) -> None:
         """Check what can be checked here.
@@ -102,6 +107,8 @@ class Wanted:
         _positive("max_lifetime", self.max_lifetime_s)
         if self.wait_s is not None and not (isfinite(self.wait_s) and self.wait_s >= 0):
             raise ValueError("wait: must be 0 or more seconds, or None to wait without a limit")
+        if not isinstance(self.reuse, bool | None):
+            raise TypeError("reuse: must be True, False or None")
         if self.mode not in {EXCLUSIVE, SHARED}:
             raise ValueError(f"mode: must be {EXCLUSIVE!r} or {SHARED!r}")
 
@@ -121,8 +128,9 @@ class Wanted:
         if self.timeout_s is not None:
             fields["timeout"] = min(self.timeout_s, at_most_s)
         if self.is_group:
-            return groups.acquire(AcquireAllBody(resources=self.resources, **fields))
-        return locks.acquire(self.resources[0], AcquireBody(**fields))
+            body = AcquireAllBody(resources=self.resources, **fields)
+            return groups.acquire(body, instance=self.instance)
+        return locks.acquire(self.resources[0], AcquireBody(**fields), instance=self.instance)
 
     def kind_of(self, body: GroupBody | LockBody) -> "OneLock | Group":
         """Return the kind of hold that ``body`` grants."""
@@ -147,6 +155,7 @@ class Wanted:
             "limit": _or_unset(self.limit),
             "session": session,
             "reason": _or_unset(self.reason),
+            "reuse": False if self.reuse is False else UNSET,
         }
 
 
@@ -251,18 +260,30 @@ async def _clear(
 async def _is_new(
     asker: Requester, errands: Cleanup, wanted: Wanted, owner: str, body: GroupBody | LockBody
 ) -> bool:
-    """Return whether the grant is new; if it is left over from an earlier hold, release it."""
+    """Return whether the grant can be used; if it is left over from an earlier hold, release it.
+
+    The cluster says whether it is new. If it is not, or an older cluster does not say, only this
+    client knows whether it has held it before.
+    """
     kind: OneLock | Group = wanted.kind_of(body)
     given = kind.locks
-    is_old = any(errands.numbers.is_old(lock.resource, owner, lock.fencing_token) for lock in given)
-    if is_old or any(secret in errands.doubts for secret in kind.secrets):
+    if body.repeated is not False and _was_held(errands, kind, owner):
         with suppress(NotFound):
             await asker.ask(wanted.release_of(body), deadline_s=RELEASE_S)
         errands.doubts.discard(kind.secrets)
         return False
     for lock in given:
         errands.numbers.note(lock.resource, owner, lock.fencing_token)
+    # Nobody else has an owner that was made here, but others may know the id of a session.
+    if wanted.reuse is None and (wanted.owner is not None or wanted.session is not None):
+        warn_if_repeated(body)
     return True
+
+
+def _was_held(errands: Cleanup, kind: OneLock | Group, owner: str) -> bool:
+    """Return whether this client has had the hold before, or may still be releasing it."""
+    seen = (errands.numbers.is_old(lock.resource, owner, lock.fencing_token) for lock in kind.locks)
+    return any(seen) or any(secret in errands.doubts for secret in kind.secrets)
 
 
 async def _begun(

@@ -91,7 +91,8 @@ class HoldBase(HeldView):
         self._keeper = keeper
         self._registered = registered
         self._wishes = wishes
-        self._locks = about(wanted.resources, owner)
+        self.registered_as = about(wanted.resources, owner)
+        """Its locks in the registry of the client."""
         self.frame = 0
         self.actor = ""
         """The thread or task that entered its block."""
@@ -165,7 +166,7 @@ class HoldBase(HeldView):
             RuntimeError: No further thread can be started.
 
         """
-        self._registered.fill(self._locks, self)
+        self._registered.fill(self.registered_as, self)
         if self._keeper is None:
             return
         # A hold that the program forgot to release is not extended for ever.
@@ -195,7 +196,7 @@ class HoldBase(HeldView):
         if isinstance(error, GorillaError | OtherLoop) or os.getpid() != self._pid:
             return
         self.discard()
-        self._registered.errands.begin(self._last_errand(), self._locks)
+        self._registered.errands.begin(self._last_errand(), self.registered_as)
 
     def forsake(self) -> None:
         """Release it from the garbage collector: nothing else can end its block any more.
@@ -207,7 +208,7 @@ class HoldBase(HeldView):
         self._hold.released()
         if self._keeper is not None:
             self._keeper.abandon()
-        self._registered.errands.begin_elsewhere(self._last_errand, self._locks)
+        self._registered.errands.begin_elsewhere(self._last_errand, self.registered_as)
 
     def _last_errand(self) -> "Errand":
         return let_go(self._asker, self._registered.errands, self._extension, ERRAND_S)
@@ -325,7 +326,7 @@ class HoldBase(HeldView):
         self._forget()
 
     def _forget(self) -> None:
-        self._registered.forget(self._locks, self)
+        self._registered.forget(self.registered_as, self)
 
     @asynccontextmanager
     async def _exclusive_request(self) -> AsyncIterator[None]:

@@ -24,7 +24,12 @@ class LockOptions(TypedDict, total=False):
     owner: str | None
     """The owner that holds it. By default, every thread or task is an owner of its own, and all
     that is acquired in a session belongs to the session's owner. An owner that asks twice gets the
-    same lock, so programs that must exclude each other need different owners."""
+    same lock, so programs that must exclude each other need different owners, or
+    ``reuse=False``."""
+    reuse: bool | None
+    """False: a hold of the same owner in another thread, task or program counts as somebody else's;
+    this needs cluster version 3. True: take that hold over. By default it is taken over too, with a
+    warning in the log."""
     metadata: Any
     """Data that others can read: any JSON value of at most 4 KiB."""
     reason: str | None
@@ -65,6 +70,7 @@ _NAMES: Final = {
     "mode": "mode",
     "limit": "limit",
     "owner": "owner",
+    "reuse": "reuse",
     "metadata": "metadata",
     "reason": "reason",
 }

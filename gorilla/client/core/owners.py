@@ -85,6 +85,11 @@ class Owners:
         return f"{self._name}.{next(self._numbers)}"
 
 
+def instance_of(actor: str) -> str:
+    """Return the unique part of an owner that :class:`Owners` made; it is short, and ASCII."""
+    return actor.rpartition("/")[2]
+
+
 class Registry(Generic[H]):
     """What a client holds and asks for: it never asks for a lock twice under one owner.
 

@@ -29,6 +29,8 @@ class Patience:
     def __init__(self, asker: Requester, wanted: "Wanted") -> None:
         """Begin the wait."""
         self._wanted = wanted
+        self._is_unique = wanted.owner is None or wanted.reuse is False
+        """Whether no other thread, task or program counts as the same holder."""
         self._slices = Slices(asker, wanted.wait_s)
         self._replaced = 0
         self._cleared = 0
@@ -43,22 +45,22 @@ class Patience:
         if self._slices.go_on(error):
             return True
         if isinstance(error, WaitReplaced):
-            # An owner's name that was made here is unique. So it was a late request of an earlier
-            # call, whose answer nobody waits for any more.
+            # For a unique holder it was a late request of an earlier call, whose answer nobody
+            # waits for any more.
             self._replaced += 1
-            return self._wanted.owner is None and self._replaced <= REPLACED_MAX
+            return self._is_unique and self._replaced <= REPLACED_MAX
         is_outage = isinstance(error, Unavailable | OutcomeUnknown)
         return is_outage and self._wanted.wait_s is None
 
     def is_own(self, error: ModeConflict) -> bool:
         """Return whether only something left over from this very owner is in the way.
 
-        The client knows what it holds, and an owner's name that was made here is unique.
+        The client knows what it holds, and nobody else counts as a unique holder.
         """
         self._cleared += 1
         conflict = error.conflict
         is_own = conflict is not None and conflict.why != "slots"
-        return is_own and self._wanted.owner is None and self._cleared <= RESOURCES_MAX
+        return is_own and self._is_unique and self._cleared <= RESOURCES_MAX
 
     def pause_s(self) -> float:
         """Return how long to pause while no node can serve."""

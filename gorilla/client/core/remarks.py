@@ -1,4 +1,4 @@
-"""Warnings that a program's log gets once for each lock."""
+"""Warnings about grants, for a program's log."""
 
 import logging
 import threading
@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Final
 
 from gorilla.wire.bodies import LockBody
+from gorilla.wire.lock_requests import GroupBody
 
 log: Final = logging.getLogger("gorilla.client")
 
@@ -54,6 +55,19 @@ class Remarks:
             name,
             given_s,
             asked_s,
+        )
+
+
+def warn_if_repeated(given: LockBody | GroupBody) -> None:
+    """Warn if the cluster has returned a hold that the owner had already."""
+    if given.repeated is True:
+        locks = given.locks if isinstance(given, GroupBody) else (given,)
+        log.warning(
+            "%r already held %r (fencing token %d): if another job has the same owner, both are at "
+            "work now. Pass reuse=False to exclude it, or reuse=True if this is intended",
+            locks[0].owner,
+            ", ".join(lock.resource for lock in locks),
+            locks[0].fencing_token,
         )
 
 
