@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from gorilla.api.requests import Call
-from gorilla.api.router import Route
+from gorilla.api.router import NO_LOCK_TOKEN, Route
 from gorilla.api.slowdown import Slowdown
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.domain.limits import TOKEN_GRACE_MS
@@ -23,6 +23,7 @@ from gorilla.service.access.callers import (
     NOBODY,
     AccessError,
     Caller,
+    ForbiddenError,
     Identity,
     UnauthenticatedError,
 )
@@ -60,6 +61,8 @@ class Need(msgspec.Struct, frozen=True):
 
     right: Right
     scope: Scope
+    hint: str = ""
+    """Comes first in a refusal: the caller may have meant another call."""
 
 
 _LOOK_AT_LOCK: Final = Need(Right.LOOK, Scope.LOCK)
@@ -96,7 +99,7 @@ NEEDS: Final[Mapping[str, Need | None]] = MappingProxyType(
         "listSessions": _OPERATE,
         "getCluster": _LOOK,
         "listFindings": _LOOK,
-        "forceRelease": _BREAK,
+        "forceRelease": Need(Right.BREAK, Scope.LOCK, NO_LOCK_TOKEN),
         "requestRelease": _BREAK,
         "liftGap": _BREAK,
         "setPolicy": Need(Right.OPERATE, Scope.SOME),
@@ -315,7 +318,11 @@ def check(need: Need, call: Call) -> None:
             return  # the handler refuses the request
     elif need.scope is Scope.ALL:
         lock = ""
-    call.caller.require(need.right, lock)
+    try:
+        call.caller.require(need.right, lock)
+    except ForbiddenError as error:
+        error.args = (f"{need.hint} {error}".lstrip(),)
+        raise
 
 
 def _proof_of_call(call: Call) -> Proof | None:

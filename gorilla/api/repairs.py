@@ -16,7 +16,7 @@ from gorilla.api.route_parts import (
     only_consistency,
     replayed_header,
 )
-from gorilla.api.router import Parameter, Route, Success
+from gorilla.api.router import NO_LOCK_TOKEN, Parameter, Route, Success
 from gorilla.domain.outcomes import Done, Held, NotFound, ReleaseRequested, Revoked
 from gorilla.service.repairs import RepairService
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
@@ -58,7 +58,7 @@ class RepairCalls:
         by = _query_or_body_text(call, query, body, "by")
         token = _fencing_token(call, query, body)
         if not is_given:
-            call.errors.add("reason", "is required, in the query or in the body")
+            call.errors.add("reason", f"is required only to force a release. {NO_LOCK_TOKEN}")
         query.note_unknown()
         key = call.key(body)
         body.finish()
@@ -176,7 +176,8 @@ def _force_route(calls: RepairCalls) -> Route:
         "longer valid, and the next in the queue gets the lock. With fencingToken, only that hold "
         "is ended. If it is already over, nothing is done, and holder_changed says who has the "
         "lock. The event records who did it and why. You can also send all parameters as members "
-        "of a JSON body.",
+        "of a JSON body. To release your own lock, use releaseLock, whose path ends with the "
+        "token.",
         takes_key=True,
         query=(
             Parameter(

@@ -34,6 +34,12 @@ SLASH: Final = (
 )
 """The hint for a path that may contain a name with a slash."""
 
+NO_LOCK_TOKEN: Final = (
+    "To release your own lock, end the path with the token from the acquire: DELETE "  # noqa: S105
+    "/api/v1/locks/NAME/TOKEN. Without it, this call ends the hold of whoever has the lock now."
+)
+"""The hint for a forced release that may be a release whose token was left out."""
+
 _TWICE: Final = "It contains /api/v1 twice: remove it from the address that the client was given."
 _NAME: Final = "{resource}"
 _BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")

@@ -330,3 +330,14 @@ async def test_only_who_may_do_as_much_makes_a_token_with_the_name_of_a_configur
         ]
 
     assert [answered.status for answered in answers] == [403, 201]
+
+
+@pytest.mark.parametrize(("right", "expected"), [(Right.LOCK, 403), (Right.BREAK, 400)])
+async def test_a_release_without_its_token_is_told_to_add_the_token(right, expected):
+    async with guarded_api() as api:
+        await api.allow("one", grant(right))
+
+        answered = await api.ask("one", "DELETE", "/api/v1/locks/a")
+
+    assert answered.status == expected
+    assert "To release your own lock" in answered.json["detail"]
