@@ -70,12 +70,28 @@ export class Gorilla {
   #good = 0; // the endpoint that answered last
   #name;
   #slice;
+  #token;
 
-  /** @param {string | string[]} endpoints URLs of nodes, or of what stands before them. */
-  constructor(endpoints, { name = "js", slice = SLICE_S } = {}) {
+  /**
+   * @param {string | string[]} endpoints URLs of nodes, or of what stands before them.
+   * @param {{name?: string, slice?: number, token?: string | (() => string)}} options `token` is the
+   *   access token, or a function that returns the present one for each request.
+   */
+  constructor(endpoints, { name = "js", slice = SLICE_S, token } = {}) {
     this.#endpoints = [endpoints].flat().map((url) => url.replace(/\/+$/, ""));
     this.#name = name;
     this.#slice = slice;
+    this.#token = typeof token === "function" ? token : () => token;
+    this.#authorization();
+  }
+
+  #authorization() {
+    const token = this.#token() ?? "";
+    // The error of fetch would show the token.
+    if (typeof token !== "string" || !/^\s*[!-~]*\s*$/.test(token)) {
+      throw new TypeError("token: must be a string of one word");
+    }
+    return token.trim() ? { Authorization: `Bearer ${token.trim()}` } : {};
   }
 
   /**
@@ -171,6 +187,10 @@ export class Gorilla {
       if (ms < (asked ? ATTEMPT_MS_MIN : 1)) break;
       const url = this.#endpoints[index] + path;
       const answer = await this.#try(method, url, { body: body?.(), key, signal, ms });
+      if (answer.status === 401 && asked < count - 1) {
+        last = answer.body.detail;
+        continue; // its clock or its settings may be wrong: ask the others
+      }
       if (answer.isDone) {
         this.#good = index;
         if (answer.status < 300) return answer;
@@ -196,7 +216,7 @@ export class Gorilla {
       signal?.throwIfAborted();
       const response = await fetch(url, {
         method,
-        headers,
+        headers: { ...headers, ...this.#authorization() },
         body: body && JSON.stringify(body),
         signal: signal ? AbortSignal.any([signal, limit]) : limit,
       });

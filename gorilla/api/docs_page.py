@@ -47,6 +47,7 @@ _QUERY: Final = {"reason": "it hangs", "prefix": "deploy/", "q": "shop"}
 """Examples for the parameters that a query must have."""
 
 _VARIABLES: Final = """G=<span id="address">http://127.0.0.1:4000</span>
+AUTH="Authorization:${GORILLA_TOKEN:+ Bearer $GORILLA_TOKEN}"  # your access token, if you need one
 TOKEN=…    # from the answer to an acquire
 GROUP=…    # from the answer to an acquire of several locks
 SESSION=…  # the id from the answer to the opening of a session"""
@@ -72,8 +73,7 @@ def docs_page(document: dict[str, Any]) -> str:
         '<p><a href="./">The locks of this cluster</a> · <a href="openapi.json">This document for '
         "programs</a></p>",
         f"<p>The examples use these variables:</p><pre>{_VARIABLES}</pre>",
-        "<p>Where access is controlled, add <code>-H &quot;Authorization: Bearer "
-        "$GORILLA_TOKEN&quot;</code>.</p>",
+        "<p>Where access is enforced, set <code>GORILLA_TOKEN</code> first.</p>",
     ]
     calls = list(_calls(document))
     everyday = [call for name in _EVERYDAY for call in calls if call[2]["operationId"] == name]
@@ -157,6 +157,8 @@ def _curl(method: str, path: str, operation: dict[str, Any]) -> str:
             query[name] = _QUERY.get(name, "…")
     words = ["curl"] if method == "get" else ["curl", "-X", method.upper()]
     words.append(f'"$G{path}{"?" if query else ""}{urlencode(query)}"')
+    if "security" not in operation:
+        words.append('-H "$AUTH"')
     if "requestBody" in operation:
         example = operation["requestBody"]["content"]["application/json"]["example"]
         body = shlex.quote(msgspec.json.encode(example).decode())

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
+from gorilla.api.access import NEEDS
 from gorilla.api.router import Parameter, Route, Success
 from gorilla.api.shapes import REFERENCE, Schema, plain, shared
 from gorilla.wire.access import TokenName
@@ -41,6 +42,17 @@ _KEYED: Final = (ProblemCode.IDEMPOTENCY_CONFLICT, ProblemCode.QUOTA_EXCEEDED)
 
 _EVERYWHERE: Final = (ProblemCode.INVALID_REQUEST, ProblemCode.INTERNAL)
 """Problems that any call may answer with: the request is invalid, or the node has failed."""
+
+_GUARDED: Final = (ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN, ProblemCode.RATE_LIMITED)
+"""Problems that any call which needs a right may answer with, where access is enforced."""
+
+_ACCESS_TOKEN: Final = {
+    "type": "http",
+    "scheme": "bearer",
+    "description": "An access token, or a token of an identity provider that the cluster trusts. "
+    "Where access is enforced, a call needs one, or a client certificate. This is not the token of "
+    "a lock, which goes into the path.",
+}
 
 _DESCRIPTION: Final = (
     "A distributed lock service. Every node serves every call. A write is answered once a majority "
@@ -128,10 +140,11 @@ def document_of(routes: Sequence[Route], version: str) -> dict[str, Any]:
         },
         "servers": [{"url": "/", "description": "Any node, or a load balancer in front of them."}],
         "tags": [{"name": name, "description": text} for name, text in _TAGS],
-        "security": [],
+        "security": [{"accessToken": []}, {}],  # {}: access may be open
         "paths": _paths(routes),
         "components": {
             "schemas": _schemas(routes),
+            "securitySchemes": {"accessToken": _ACCESS_TOKEN},
             "headers": {
                 name: {"description": text, "required": True, "schema": {"type": "string"}}
                 for name, text in _HEADERS.items()
@@ -195,6 +208,8 @@ def _operation(route: Route) -> dict[str, Any]:
         "description": route.description,
         "responses": _responses(route),
     }
+    if ProblemCode.UNAUTHENTICATED not in _problems(route):
+        operation["security"] = []
     parameters = [*_path_parameters(route.template), *map(_query_parameter, route.query)]
     if route.takes_key:
         parameters.append(_KEY_PARAMETER)
@@ -235,11 +250,16 @@ def _responses(route: Route) -> dict[str, Any]:
             **_links(success),
         }
     }
-    keyed = _KEYED if route.takes_key else ()
-    codes = sorted({*_EVERYWHERE, *keyed, *route.problems}, key=_status_of)
+    codes = sorted(_problems(route), key=_status_of)
     for status, of_status in groupby(codes, key=_status_of):
         responses[str(status)] = _problem_response(status, list(of_status))
     return responses
+
+
+def _problems(route: Route) -> set[ProblemCode]:
+    keyed = _KEYED if route.takes_key else ()
+    guarded = () if NEEDS[route.operation_id] is None else _GUARDED
+    return {*_EVERYWHERE, *keyed, *guarded, *route.problems}
 
 
 def _status_of(code: ProblemCode) -> int:

@@ -37,3 +37,12 @@ def test_the_guides_are_found():
 @pytest.mark.parametrize("name", PAGES)
 def test_every_command_of_a_guide_does_what_the_page_says(name: str, environment, tmp_path: Path):
     run_shell_of(f"guides/{name}", environment, tmp_path)
+
+
+@pytest.mark.long
+def test_the_guide_to_the_shell_works_where_access_is_enforced(tmp_path: Path):
+    with running_nodes(tmp_path, count=1, GORILLA_ACCESS_MODE="enforce") as nodes:
+        token = nodes.gorillad("token", "bootstrap", "--node", "n1").stdout.strip()
+        variables = {"GORILLA": nodes.url("n1"), "GORILLA_TOKEN": token}
+
+        run_shell_of("guides/shell", variables, tmp_path / "shell")

@@ -33,7 +33,7 @@ def environment(tmp_path_factory):
 
 
 def test_the_cases_are_found():
-    assert len(NAMES) == len(set(NAMES)) == 20
+    assert len(NAMES) == len(set(NAMES)) == 21
 
 
 @pytest.mark.parametrize("name", NAMES)

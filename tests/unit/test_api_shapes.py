@@ -174,7 +174,19 @@ def test_every_operation_has_a_name_of_its_own_and_a_tag_that_is_described():
     assert len(set(names)) == len(names)
     assert all(name.isalnum() and name[0].islower() for name in names)
     assert all(len(one["tags"]) == 1 and set(one["tags"]) <= described for one in operations)
-    assert whole["security"] == []
+
+
+def test_the_document_says_which_calls_take_a_token_and_how_they_refuse():
+    whole = document()
+    operations = {
+        one["operationId"]: one for methods in whole["paths"].values() for one in methods.values()
+    }
+
+    assert whole["security"] == [{"accessToken": []}, {}]
+    assert whole["components"]["securitySchemes"]["accessToken"]["scheme"] == "bearer"
+    assert {"401", "403", "429"} <= set(operations["acquireLock"]["responses"])
+    for one in operations.values():
+        assert ("security" in one) == (one["tags"][0] in {"machines", "people"}), one
 
 
 def test_the_events_of_a_stream_are_one_shape_told_apart_by_their_type():

@@ -2,6 +2,7 @@
 // URL at which nobody listens.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
+import http from "node:http";
 import test from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -34,6 +35,27 @@ async function forced(resource) {
   const path = `/api/v1/locks/${encodeURIComponent(resource)}?reason=test`;
   await gorilla.ask("DELETE", path, { key: randomUUID() });
 }
+
+test("a token goes with every request, and to the next node after a 401", async () => {
+  const seen = [];
+  const doubter = http.createServer((request, response) => {
+    seen.push(request.headers.authorization);
+    response.writeHead(401).end(JSON.stringify({ code: "unauthenticated", detail: "Who?" }));
+  });
+  await new Promise((listening) => doubter.listen(0, "127.0.0.1", listening));
+  const url = `http://127.0.0.1:${doubter.address().port}`;
+  let present = "first";
+  const alone = new Gorilla(url, { token: () => present });
+
+  await assert.rejects(alone.acquire(fresh("token")), { code: "unauthenticated" });
+  present = "second\n";
+  await assert.rejects(alone.acquire(fresh("token")), Refused);
+  await new Gorilla([url, ...nodes], { token: "third" }).withLock(fresh("token"), {}, () => 0);
+
+  assert.deepEqual(seen, ["Bearer first", "Bearer second", "Bearer third"]);
+  assert.throws(() => new Gorilla(url, { token: "a\nb" }), /^TypeError: token: must be/);
+  doubter.close();
+});
 
 test("a lock is held for longer than its timeout, and free afterwards", async () => {
   const resource = fresh("held, with a slash");
