@@ -40,10 +40,9 @@ NAMES: Final = {
 
 PHRASES: Final = {
     "client for asyncio": "client that blocks",
-    "one object for each event loop": "one object for a whole program, whatever its threads",
-    ", for one event loop: the one in which it is used first": (
-        "; any number of threads may use one"
-    ),
+    "object for one event loop at a time": "object for a whole program, whatever its threads",
+    ", for one event loop at a time": "; any number of threads may use one",
+    ", and once its event loop is closed,": ",",
     "async with": "with",
     "task": "thread",
 }

@@ -376,12 +376,12 @@ class AlreadyHeld(GorillaError):
 
 
 class ForkedError(GorillaError):
-    """A client or lock from before a fork was used in the child process."""
+    """A hold, stream or call from before a fork was used in the child process."""
 
     @override
     def __str__(self) -> str:
         return (
-            "this object was created before a fork, in another process: create a client in this "
+            "this object was created before a fork, in another process: ask for it again in this "
             "one (locks stay with the process that acquired them)"
         )
 

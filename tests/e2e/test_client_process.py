@@ -43,13 +43,14 @@ FORKS = {
         if child == 0:
             found = 0
             for number, use in enumerate((
-                held.release, held.extend, held.status, lambda: client.show(name),
-                client.lock(name, timeout=3).acquire, client.session(ttl=3).open,
+                held.release, held.extend, held.status,
             )):
                 try:
                     use()
                 except ForkedError:
                     found |= 1 << number
+            with client.lock(name + "-own", timeout=3) as own:
+                found |= (own.owner != held.owner) << 3
             client.close()
             os._exit(found)
         tell(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
@@ -69,13 +70,14 @@ FORKS = {
                         async def uses():
                             found = 0
                             for number, use in enumerate((
-                                held.release, held.extend, held.status, lambda: client.show(name),
-                                client.lock(name, timeout=3).acquire, client.session(ttl=3).open,
+                                held.release, held.extend, held.status,
                             )):
                                 try:
                                     await use()
                                 except ForkedError:
                                     found |= 1 << number
+                            async with client.lock(name + "-own", timeout=3) as own:
+                                found |= (own.owner != held.owner) << 3
                             await client.close()
                             return found
                         found = asyncio.run(uses())
@@ -147,7 +149,7 @@ async def test_a_child_of_a_fork_is_told_and_the_lock_stays_with_its_parent(
 ):
     lock = new_name()
     with running(FORKS[face], lock, place) as script:
-        assert await asyncio.to_thread(script.line) == str(0b111111)
+        assert await asyncio.to_thread(script.line) == str(0b1111)
         owner = await asyncio.to_thread(script.line)
         assert owner
         assert await asyncio.to_thread(script.end) == 0

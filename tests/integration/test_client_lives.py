@@ -138,25 +138,30 @@ async def test_a_program_that_is_interrupted_leaves_the_queue_at_once():
 
 SCRIPT_FORKS = """
 import asyncio, os, sys
-from gorilla.client import AsyncClient, Client, ForkedError
+from gorilla.client import AsyncClient, Client, ForkedError, LockHeld
 client = Client(sys.argv[1])
 events = client.events(positions=True)
+lock = client.lock("a", timeout=600)
+held = lock.acquire()
+inside = (session := client.session(600).open()).lock("inside")
 client.health(); next(events)
 child = os.fork()
 if child == 0:
     told = []
-    for ask in (client.health, lambda: client.acquire("a", owner="o", timeout=3),
-                lambda: client.cluster.status(), lambda: next(events),
-                lambda: list(client.list_locks())):
+    for ask in (lambda: next(events), held.release, held.check, lock.release, lock.extend,
+                lock.locked, lambda: lock.__exit__(None, None, None), inside.acquire):
         try:
             ask()
         except ForkedError as error:
             told.append("created before a fork" in str(error))
+    try:
+        lock.acquire()
+    except LockHeld:
+        told.append(True)
     client.close()
-    with Client(settings=client.settings) as mine:
-        told.append(mine.health().status == "ok")
-    os._exit(0 if told == [True] * 6 else 1)
+    os._exit(0 if told == [True] * 9 else 1)
 print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), client.health().status)
+held.extend(); session.end()
 client.close()
 
 async def main():
@@ -174,7 +179,7 @@ asyncio.run(main())
 """
 
 
-async def test_a_child_that_was_forked_can_not_use_its_parents_client_nor_hurt_it():
+async def test_a_child_that_was_forked_can_not_use_what_its_parent_holds_nor_hurt_it():
     async with running_api() as api:
         done = await asyncio.to_thread(
             subprocess.run,
@@ -183,6 +188,77 @@ async def test_a_child_that_was_forked_can_not_use_its_parents_client_nor_hurt_i
         )  # fmt: skip
 
     assert (done.stdout, done.stderr) == ("0 ok\n0 ok\n", "")
+
+
+SCRIPT_PRELOADED = """
+import asyncio, gc, os, sys, traceback
+from gorilla.client import AsyncClient, Client
+client, other = Client(sys.argv[1]), AsyncClient(sys.argv[1])
+lock, other_lock = client.lock("a", timeout=600), other.lock("a", timeout=600)
+session, other_session, cluster = client.session(600), other.session(600), client.cluster
+
+@lock
+def work():
+    lock.extend()
+    return cluster.status() and lock.locked() and client.show("a").holders[0].owner
+
+async def other_work():
+    async with other_session, other_lock as held:
+        await other_lock.extend()
+        await other.cluster.status()
+    await other_lock.acquire()
+    await other_lock.release()
+    return held.owner
+
+def everything():
+    assert not lock.locked()
+    lock.acquire(); lock.release(); session.open().end()
+    for owner in (work(), asyncio.run(other_work()), asyncio.run(other_work())):
+        assert f":{os.getpid()}/" in owner
+        print(owner.partition("/")[2], flush=True)
+    gc.collect()
+
+def in_child(depth):
+    if os.fork():
+        assert os.wait()[1] == 0
+        return
+    try:
+        everything()
+        if depth:
+            in_child(depth - 1)
+    except BaseException:
+        traceback.print_exc()
+    os._exit(0)
+
+in_child(0); everything(); in_child(1); everything()
+client.close()
+
+async def suspended():
+    async with other_lock:
+        yield
+
+async def leave(generator):
+    await anext(generator)
+
+asyncio.run(leave(kept := suspended()))
+"""
+
+
+async def test_a_module_level_client_works_after_a_fork_and_in_every_asyncio_run():
+    """Each has owners of its own, and no connection or lock is left behind."""
+    async with running_api() as api:
+        done = await asyncio.to_thread(
+            subprocess.run,
+            [sys.executable, "-W", "error::ResourceWarning", "-W", "ignore::DeprecationWarning",
+             "-c", SCRIPT_PRELOADED, api.base_url],
+            capture_output=True, text=True, timeout=120, check=False,
+        )  # fmt: skip
+
+        assert done.stderr == ""
+        assert not api.node.replica.table.holders("a")
+    owners = done.stdout.split()
+    assert len(owners) == 15
+    assert len(set(owners)) == 14  # only the parent's thread asks twice
 
 
 async def test_a_long_wait_that_is_interrupted_as_it_begins_leaves_no_thread(monkeypatch):

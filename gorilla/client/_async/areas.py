@@ -1,7 +1,7 @@
 """The calls under ``client.sessions``, ``.policies``, ``.cluster``, ``.snapshots``, ``.tokens``."""
 
 from collections.abc import Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from msgspec import UNSET
 from typing_extensions import Unpack
@@ -11,6 +11,7 @@ from gorilla.client.calls.access import Grant
 from gorilla.client.calls.cluster import ChangeOptions
 from gorilla.client.calls.policies import Rules
 from gorilla.client.core.retry import Requester
+from gorilla.client.core.runtime import Runtimes
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
@@ -24,7 +25,7 @@ T = TypeVar("T")
 class _Area:
     """The calls of one kind."""
 
-    def __init__(self, asker: Requester) -> None:
+    def __init__(self, asker: Requester | Runtimes[Any]) -> None:
         self._asker = asker
 
     async def _value(self, call: Call[T], endpoint: str | None = None) -> T:

@@ -38,6 +38,9 @@ class AsyncHolder(HolderBase[H]):
         block, is_statement = entered_block(self)
         caller = currentframe().f_back if is_statement else None  # type: ignore[union-attr]
         frame = 0 if caller is None else id(caller)
+        return await self._here()._hold_for(block, frame)  # noqa: SLF001 - its own kind
+
+    async def _hold_for(self, block: Block[H] | None, frame: int) -> H:
         return await self._hold(partial(self._enter, block, frame, self._owners.of_task()))
 
     def _leave(
@@ -56,7 +59,7 @@ class AsyncHolder(HolderBase[H]):
         """
         held = block.held
         if held is None:
-            return self._finish_by_name(error)
+            return self._here()._finish_by_name(error)  # noqa: SLF001 - its own kind
         # The statement drops its ``__aexit__`` now; from here on, the block ends with the
         # coroutine.
         held.extend_no_more()

@@ -1,4 +1,4 @@
-"""The client for asyncio: one object for each event loop."""
+"""The client for asyncio: one object for one event loop at a time."""
 
 from types import TracebackType
 from typing import Self
@@ -14,14 +14,17 @@ from gorilla.client._async.batching import TaskGathering
 from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client._async.factory import AsyncHolds
 from gorilla.client.core.cleanup import BackgroundCleanup
+from gorilla.client.core.ports import Io
 from gorilla.client.core.setup import ClientBase
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.aiohttp import AsyncIo
 from gorilla.client.transports.tokens import proving
 
 
-class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase):
-    """A client of a cluster, for one event loop: the one in which it is used first.
+class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
+    """A client of a cluster, for one event loop at a time.
+
+    After a fork, and once its event loop is closed, it begins anew.
 
     Attributes:
         sessions: Calls on sessions.
@@ -84,14 +87,13 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase):
             attempt_s=attempt_s,
             wait_slice_s=wait_slice_s,
         )
-        self._io = AsyncIo(settings)
-        gathering = TaskGathering(proving(self._io, settings))
-        super().__init__(settings, gathering, BackgroundCleanup())
-        self.sessions = AsyncSessions(self._asker)
-        self.policies = AsyncPolicies(self._asker)
-        self.cluster = AsyncCluster(self._asker)
-        self.snapshots = AsyncSnapshots(self._asker)
-        self.tokens = AsyncTokens(self._asker)
+        super().__init__(settings, _connect)
+        self._followed = self._runtimes
+        self.sessions = AsyncSessions(self._runtimes)
+        self.policies = AsyncPolicies(self._runtimes)
+        self.cluster = AsyncCluster(self._runtimes)
+        self.snapshots = AsyncSnapshots(self._runtimes)
+        self.tokens = AsyncTokens(self._runtimes)
 
     async def close(self) -> None:
         """Release what is still held, and close all connections.
@@ -121,3 +123,8 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase):
     ) -> None:
         """Close the client."""
         await self.close()
+
+
+def _connect(settings: ClientSettings) -> tuple[AsyncIo, Io, BackgroundCleanup]:
+    transport = AsyncIo(settings)
+    return transport, TaskGathering(proving(transport, settings)), BackgroundCleanup()

@@ -1,6 +1,7 @@
 """Makes the locks, sessions and elections of the client for asyncio."""
 
 from collections.abc import Sequence
+from typing import Any
 
 from typing_extensions import Unpack, override
 
@@ -19,6 +20,7 @@ from gorilla.client.core.options import (
 )
 from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
+from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase, SessionHolder, WantedSession
 from gorilla.client.core.shutdown import let_all_go
 from gorilla.wire.bodies import HeldLockBody
@@ -30,6 +32,8 @@ class MakesAsyncLocks:
     _asker: Requester
     _owners: Owners
     _registered: Registered
+    _followed: Runtimes[Any] | None = None
+    """The runtimes in which its locks work; None for a session, which has only its own."""
 
     def lock(self, resource: str, **options: Unpack[AsyncLockOptions]) -> AsyncLock[AsyncHeldLock]:
         """Return a lock, which is not acquired yet.
@@ -47,6 +51,7 @@ class MakesAsyncLocks:
             self._owners,
             self._registered,
             *described((resource,), options, self._session()),
+            self._followed,
         )
 
     def semaphore(
@@ -73,6 +78,7 @@ class MakesAsyncLocks:
             self._owners,
             self._registered,
             *described(tuple(resources), options, self._session(), is_group=True),
+            self._followed,
         )
 
     def _session(self) -> SessionBase | None:
@@ -115,6 +121,8 @@ class AsyncSession(SessionHolder[AsyncHeldSession], AsyncHolder[AsyncHeldSession
             OutcomeUnknown: It may have been opened; it then expires after its ttl.
 
         """
+        if (here := self._here()) is not self:
+            return await here.open()
         return await self._hold(lambda _held: None)
 
     @override
@@ -154,7 +162,9 @@ class AsyncHolds(MakesAsyncLocks):
 
         """
         wanted = WantedSession(ttl_s=ttl, owner=owner, metadata=metadata)
-        return AsyncSession(self._asker, self._owners, self._registered, wanted, on_lost)
+        return AsyncSession(
+            self._asker, self._owners, self._registered, wanted, on_lost, self._followed
+        )
 
     def election(self, name: str, **options: Unpack[AsyncLockOptions]) -> AsyncLock[AsyncHeldLock]:
         """Return an election: a lock whose holder is the leader.

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING, Final
 
 from typing_extensions import override
@@ -84,10 +83,8 @@ class KeepaliveTask(Keeper):
         self._woken.set()
 
     @override
-    @contextlib.asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
-        async with self._turn:
-            yield
+    def turn(self) -> contextlib.AbstractAsyncContextManager[None]:
+        return self._turn
 
     @override
     def watch(self, held: "weakref.ref[HoldBase]") -> None:

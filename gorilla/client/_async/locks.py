@@ -127,9 +127,15 @@ class AsyncLock(LockBase[H], AsyncHolder[H]):
 
         """
         # It may be awaited by another task, as by that of ``asyncio.wait_for``.
-        return self._acquire(self._owners.of_caller())
+        return self._acquire(self._caller())
+
+    def _caller(self) -> str | None:
+        """Return the owner of this task; None outside of a loop."""
+        return self._here()._owners.of_caller()  # noqa: SLF001 - its own kind
 
     async def _acquire(self, actor: str | None) -> H:
+        if (here := self._here()) is not self:
+            return await here._acquire(actor)  # noqa: SLF001 - its own kind
         return await self._hold(partial(self._acquired.push, actor or self._actor()))
 
     def release(self) -> Coroutine[Any, Any, None]:
@@ -141,9 +147,12 @@ class AsyncLock(LockBase[H], AsyncHolder[H]):
             GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
 
         """
-        return self._release(self._owners.of_caller())
+        return self._release(self._caller())
 
     async def _release(self, actor: str | None) -> None:
+        if (here := self._here()) is not self:
+            await here._release(actor)  # noqa: SLF001 - its own kind
+            return
         actor = actor or self._actor()
         held = self._acquired.last(actor) or self._nothing()
         try:
@@ -159,10 +168,11 @@ class AsyncLock(LockBase[H], AsyncHolder[H]):
             LockLost: It is no longer held.
 
         """
-        return self._extend(self._owners.of_caller(), timeout)
+        return self._extend(self._caller(), timeout)
 
     async def _extend(self, actor: str | None, timeout_s: float | None) -> None:
-        await self._own(actor or self._actor()).extend(timeout_s)
+        here = self._here()
+        await here._own(actor or here._actor()).extend(timeout_s)  # noqa: SLF001 - its own kind
 
     @override
     def _actor(self) -> str:

@@ -2,7 +2,7 @@
 """The calls under ``client.sessions``, ``.policies``, ``.cluster``, ``.snapshots``, ``.tokens``."""
 
 from collections.abc import Sequence
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from msgspec import UNSET
 from typing_extensions import Unpack
@@ -13,6 +13,7 @@ from gorilla.client.calls.cluster import ChangeOptions
 from gorilla.client.calls.policies import Rules
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runner import run_now
+from gorilla.client.core.runtime import Runtimes
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
@@ -26,7 +27,7 @@ T = TypeVar("T")
 class _Area:
     """The calls of one kind."""
 
-    def __init__(self, asker: Requester) -> None:
+    def __init__(self, asker: Requester | Runtimes[Any]) -> None:
         self._asker = asker
 
     def _value(self, call: Call[T], endpoint: str | None = None) -> T:

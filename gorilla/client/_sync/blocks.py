@@ -40,6 +40,9 @@ class Holder(HolderBase[H]):
         block, is_statement = entered_block(self)
         caller = currentframe().f_back if is_statement else None  # type: ignore[union-attr]
         frame = 0 if caller is None else id(caller)
+        return self._here()._hold_for(block, frame)  # noqa: SLF001 - its own kind
+
+    def _hold_for(self, block: Block[H] | None, frame: int) -> H:
         return self._hold(partial(self._enter, block, frame, self._owners.of_thread()))
 
     def _leave(
@@ -60,7 +63,10 @@ class Holder(HolderBase[H]):
         if held is not None:
             self._finish(held, error)
             block.leave()
-            return
+        else:
+            self._here()._finish_by_name(error)  # noqa: SLF001 - its own kind
+
+    def _finish_by_name(self, error: BaseException | None) -> None:
         lost = None
         for one in self._ended(self._owners.of_thread(), error):
             try:

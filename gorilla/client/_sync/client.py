@@ -9,14 +9,17 @@ from gorilla.client._sync.batching import ThreadGathering
 from gorilla.client._sync.calls import PlainCalls
 from gorilla.client._sync.factory import Holds
 from gorilla.client.core.cleanup import Cleanup
+from gorilla.client.core.ports import Io
 from gorilla.client.core.setup import ClientBase
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.tokens import proving
 from gorilla.client.transports.urllib3 import BlockingIo
 
 
-class Client(Holds, PlainCalls, ClientBase):
+class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
     """A client of a cluster; any number of threads may use one.
+
+    After a fork, it begins anew.
 
     Attributes:
         sessions: Calls on sessions.
@@ -79,14 +82,13 @@ class Client(Holds, PlainCalls, ClientBase):
             attempt_s=attempt_s,
             wait_slice_s=wait_slice_s,
         )
-        self._io = BlockingIo(settings)
-        gathering = ThreadGathering(proving(self._io, settings))
-        super().__init__(settings, gathering, Cleanup())
-        self.sessions = Sessions(self._asker)
-        self.policies = Policies(self._asker)
-        self.cluster = Cluster(self._asker)
-        self.snapshots = Snapshots(self._asker)
-        self.tokens = Tokens(self._asker)
+        super().__init__(settings, _connect)
+        self._followed = self._runtimes
+        self.sessions = Sessions(self._runtimes)
+        self.policies = Policies(self._runtimes)
+        self.cluster = Cluster(self._runtimes)
+        self.snapshots = Snapshots(self._runtimes)
+        self.tokens = Tokens(self._runtimes)
 
     def close(self) -> None:
         """Release what is still held, and close all connections.
@@ -116,3 +118,8 @@ class Client(Holds, PlainCalls, ClientBase):
     ) -> None:
         """Close the client."""
         self.close()
+
+
+def _connect(settings: ClientSettings) -> tuple[BlockingIo, Io, Cleanup]:
+    transport = BlockingIo(settings)
+    return transport, ThreadGathering(proving(transport, settings)), Cleanup()

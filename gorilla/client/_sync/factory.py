@@ -2,6 +2,7 @@
 """Makes the locks, sessions and elections of the client that blocks."""
 
 from collections.abc import Sequence
+from typing import Any
 
 from typing_extensions import Unpack, override
 
@@ -21,6 +22,7 @@ from gorilla.client.core.options import (
 from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runner import run_now
+from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase, SessionHolder, WantedSession
 from gorilla.client.core.shutdown import let_all_go
 from gorilla.wire.bodies import HeldLockBody
@@ -32,6 +34,8 @@ class MakesLocks:
     _asker: Requester
     _owners: Owners
     _registered: Registered
+    _followed: Runtimes[Any] | None = None
+    """The runtimes in which its locks work; None for a session, which has only its own."""
 
     def lock(self, resource: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:
         """Return a lock, which is not acquired yet.
@@ -49,6 +53,7 @@ class MakesLocks:
             self._owners,
             self._registered,
             *described((resource,), options, self._session()),
+            self._followed,
         )
 
     def semaphore(self, resource: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:
@@ -71,6 +76,7 @@ class MakesLocks:
             self._owners,
             self._registered,
             *described(tuple(resources), options, self._session(), is_group=True),
+            self._followed,
         )
 
     def _session(self) -> SessionBase | None:
@@ -113,6 +119,8 @@ class Session(SessionHolder[HeldSession], Holder[HeldSession]):
             OutcomeUnknown: It may have been opened; it then expires after its ttl.
 
         """
+        if (here := self._here()) is not self:
+            return here.open()
         return self._hold(lambda _held: None)
 
     @override
@@ -152,7 +160,7 @@ class Holds(MakesLocks):
 
         """
         wanted = WantedSession(ttl_s=ttl, owner=owner, metadata=metadata)
-        return Session(self._asker, self._owners, self._registered, wanted, on_lost)
+        return Session(self._asker, self._owners, self._registered, wanted, on_lost, self._followed)
 
     def election(self, name: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:
         """Return an election: a lock whose holder is the leader.

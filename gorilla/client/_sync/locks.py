@@ -95,6 +95,8 @@ class Lock(LockBase[H], Holder[H]):
             OutcomeUnknown: It may have been acquired; asking again is safe.
 
         """
+        if (here := self._here()) is not self:
+            return here.acquire()
         return self._hold(partial(self._acquired.push, self._actor()))
 
     def release(self) -> None:
@@ -106,6 +108,9 @@ class Lock(LockBase[H], Holder[H]):
             GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
 
         """
+        if (here := self._here()) is not self:
+            here.release()
+            return
         actor = self._actor()
         held = self._acquired.last(actor) or self._nothing()
         try:
@@ -121,6 +126,9 @@ class Lock(LockBase[H], Holder[H]):
             LockLost: It is no longer held.
 
         """
+        if (here := self._here()) is not self:
+            here.extend(timeout)
+            return
         self._own(self._actor()).extend(timeout)
 
     @override

@@ -52,15 +52,16 @@ class Acquired(Generic[H]):
     def remove(self, actor: str, held: H) -> None:
         """Forget ``held``."""
         with self._guard:
-            left = [one for one in self._given.pop(actor, []) if one() is not held]
+            left = [one for one in self._given.get(actor, []) if one() is not held]
             if left:
                 self._given[actor] = left
+            else:
+                self._given.pop(actor, None)
         self._kept.discard(held)
 
     def all(self) -> list[H]:
         """Return all holds."""
-        with self._guard:
-            return [held for given in self._given.values() for one in given if (held := one())]
+        return [held for given in self._given.copy().values() for one in given if (held := one())]
 
     def _going_on(self, actor: str) -> list[weakref.ref[H]]:
         """Return what ``actor`` still holds, and stop keeping the rest alive."""

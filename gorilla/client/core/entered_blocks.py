@@ -91,5 +91,4 @@ class Entered(Generic[H]):
 
     def all(self) -> list[H]:
         """Return what they hold."""
-        with self._guard:
-            return [held for _, held in self._blocks]
+        return [held for _, held in self._blocks.copy()]

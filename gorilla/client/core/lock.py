@@ -3,7 +3,7 @@
 from abc import abstractmethod
 from dataclasses import replace
 from math import inf
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, Self, TypeVar
 
 from typing_extensions import override
 
@@ -16,6 +16,7 @@ from gorilla.client.core.hold import Callbacks, HoldBase, Registered, log
 from gorilla.client.core.keepalive import Extension
 from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
+from gorilla.client.core.runtime import Runtime, Runtimes
 from gorilla.client.core.session import SessionBase
 from gorilla.client.core.with_blocks import HolderBase
 from gorilla.client.errors import AlreadyHeld, CoolingDown, ForkedError, LockHeld
@@ -30,7 +31,7 @@ LOOK_S: Final = 0.05
 class LockBase(HolderBase[H], Generic[H]):
     """A lock that can be acquired."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917  what a client has, and what is wanted
         self,
         asker: Requester,
         owners: Owners,
@@ -38,6 +39,7 @@ class LockBase(HolderBase[H], Generic[H]):
         wanted: Wanted,
         wishes: Callbacks,
         within: SessionBase | None = None,
+        runtimes: Runtimes[Any] | None = None,
     ) -> None:
         """Describe the lock and its session; no request is sent yet."""
         self._asker = asker
@@ -46,6 +48,7 @@ class LockBase(HolderBase[H], Generic[H]):
         self._wanted = wanted
         self._wishes = wishes
         self._within = within
+        self._runtimes = runtimes
         self._acquired: Acquired[H] = Acquired()
         self._have_blocks(is_exclusive=wanted.is_exclusive)
 
@@ -55,16 +58,25 @@ class LockBase(HolderBase[H], Generic[H]):
         It sends no request: ``client.show`` tells what others hold.
 
         Raises:
-            ForkedError: In another process: what is held is not its own.
+            ForkedError: What is held was acquired before a fork, and is the parent's.
 
         """
-        if self._registered.is_forked:
+        if (here := self._here()) is not self:
+            return here.locked()
+        is_locked = any(not held.is_over for held in self._all())
+        is_inherited = not is_locked and any(not held.is_over for held in self._inherited)
+        if is_inherited or self._registered.is_forked:
             raise ForkedError
-        return any(not held.is_over for held in self._all())
+        return is_locked
 
+    @override
+    def _anew(self, runtime: Runtime[Any]) -> Self:
+        parts = (runtime.asker, runtime.owners, runtime.registered)
+        return type(self)(*parts, self._wanted, self._wishes)
+
+    @override
     def _all(self) -> list[H]:
-        blocks = [held for block in list(self._blocks) if (held := block.held) is not None]
-        return [*blocks, *self._entered.all(), *self._acquired.all()]
+        return [*super()._all(), *self._acquired.all()]
 
     def _own(self, actor: str) -> H:
         """Return what ``actor`` holds through this object.
@@ -82,8 +94,9 @@ class LockBase(HolderBase[H], Generic[H]):
         # A lost hold stays in the list until its block ends.
         return min(own, key=lambda held: held.is_over) if own else self._nothing()
 
-    @staticmethod
-    def _nothing() -> H:
+    def _nothing(self) -> H:
+        if self._inherited:
+            raise ForkedError
         raise RuntimeError(
             "this thread or task has acquired nothing through this object: keep the result of "
             "acquire(), and call its release(); a block releases its lock at its end"

@@ -5,7 +5,7 @@ from abc import abstractmethod
 from dataclasses import dataclass
 from functools import partial
 from math import isfinite
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Self, TypeVar
 from weakref import WeakSet
 
 from msgspec import UNSET
@@ -20,6 +20,7 @@ from gorilla.client.core.kinds import Life
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
+from gorilla.client.core.runtime import Runtime, Runtimes
 from gorilla.client.core.with_blocks import HolderBase
 from gorilla.client.errors import GorillaError, LockLost
 from gorilla.wire.sessions import SessionBody
@@ -181,6 +182,7 @@ class SessionHolder(HolderBase[S]):
         registered: Registered,
         wanted: WantedSession,
         on_lost: OnLost | None,
+        runtimes: Runtimes[Any] | None = None,
     ) -> None:
         """Describe the session; no request is sent yet."""
         self._asker = asker
@@ -188,7 +190,13 @@ class SessionHolder(HolderBase[S]):
         self._registered = registered
         self._wanted = wanted
         self._on_lost = on_lost
+        self._runtimes = runtimes
         self._have_blocks(is_exclusive=False)
+
+    @override
+    def _anew(self, runtime: Runtime[Any]) -> Self:
+        parts = (runtime.asker, runtime.owners, runtime.registered)
+        return type(self)(*parts, self._wanted, self._on_lost)
 
     @abstractmethod
     def _held(self, extension: Extension, owner: str) -> S:

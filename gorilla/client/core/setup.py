@@ -1,32 +1,43 @@
 """The common base of ``Client`` and ``AsyncClient``."""
 
-import os
-import random
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, Generic, NoReturn, TypeVar
 
 from typing_extensions import override
 
-from gorilla.client.core.cleanup import Cleanup
-from gorilla.client.core.endpoints import Endpoints
-from gorilla.client.core.owners import Owners, Registry
-from gorilla.client.core.ports import Io
+from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
+from gorilla.client.core.runtime import Connect, Runtimes, Transport
 from gorilla.client.settings import ClientSettings
 
 if TYPE_CHECKING:
     from gorilla.client.core.hold import Registered
 
+T = TypeVar("T", bound=Transport)
 
-class ClientBase:
+
+class ClientBase(Generic[T]):
     """The common part of both faces of a client."""
 
-    def __init__(self, settings: ClientSettings, io: Io, errands: Cleanup) -> None:
-        """Ask through ``io`` as ``settings`` say; ``errands`` clears up after interrupted calls."""
-        endpoints = Endpoints(settings.endpoints, random.Random(os.urandom(16)))  # noqa: S311
+    def __init__(self, settings: ClientSettings, connect: Connect[T]) -> None:
+        """Ask as ``settings`` say, through what ``connect`` makes in each process and loop."""
         self._settings = settings
-        self._asker = Requester(io, endpoints, settings)
-        self._owners = Owners(settings.name)
-        self._registered: Registered = Registry(errands)
+        self._runtimes = Runtimes(settings, connect)
+
+    @property
+    def _io(self) -> T:
+        return self._runtimes.current().transport
+
+    @property
+    def _asker(self) -> Requester:
+        return self._runtimes.current().asker
+
+    @property
+    def _owners(self) -> Owners:
+        return self._runtimes.current().owners
+
+    @property
+    def _registered(self) -> "Registered":
+        return self._runtimes.current().registered
 
     @property
     def settings(self) -> ClientSettings:

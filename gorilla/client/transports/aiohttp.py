@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import os
 import socket
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from weakref import WeakSet, finalize
@@ -84,6 +84,9 @@ class AsyncIo(Io):
         self._session: ClientSession | None = None
         self._outdated: list[ClientSession] = []
         """Sessions with earlier certificates, in which requests may still be under way."""
+        self._under_way = 0
+        self._loop_end: AsyncGenerator[None, None] | None = None
+        self._is_loop_ending = False
         self._tls: TlsFiles | None = None
         if any(endpoint.startswith("https:") for endpoint in settings.endpoints):
             self._tls = TlsFiles(settings, self._end_session)
@@ -125,6 +128,7 @@ class AsyncIo(Io):
         attempt = Attempt()
         waiting = asyncio.timeout(timeout_s)
         try:
+            self._under_way += 1
             async with waiting:
                 if call.wait_s:
                     self._waits.add(waiting)
@@ -140,6 +144,9 @@ class AsyncIo(Io):
             raise self.failure(attempt, error) from error
         finally:
             self._waits.discard(waiting)
+            self._under_way -= 1
+            if self._is_loop_ending and not self._under_way:
+                await self._close_sessions()
         if self._tls is not None and tls is not None:
             self._tls.check(answer, tls)
         return answer
@@ -181,6 +188,18 @@ class AsyncIo(Io):
         """Call ``work`` in a thread."""
         return await asyncio.to_thread(work)
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether it is open, but belongs to another process or to an event loop that is closed."""
+        is_left = os.getpid() != self._pid or (self._loop is not None and self._loop.is_closed())
+        if not is_left or self._closing.is_set():
+            return False
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            return False  # also in a child that goes on with a task of its parent
+        return True
+
     def check(self) -> None:
         """Check that it may be used here.
 
@@ -213,13 +232,34 @@ class AsyncIo(Io):
         self._closing.set()
         for stream in list(self._streams):
             await stream.close()
+        await self._close_sessions()
+        loop_end, self._loop_end = self._loop_end, None
+        if loop_end is not None and not self._is_loop_ending:
+            await loop_end.aclose()
+
+    async def _close_sessions(self) -> None:
         self._end_session()
         while self._outdated:
             await self._outdated.pop().close()
 
+    async def _until_loop_ends(self) -> AsyncGenerator[None, None]:
+        """Close the connections while their loop still can: at its end, it closes all generators.
+
+        Other generators may just be releasing their locks; the last request closes them then.
+        """
+        try:
+            yield
+        finally:
+            self._is_loop_ending = True
+            if not self._under_way and os.getpid() == self._pid:
+                await self._close_sessions()
+
     async def _request(
         self, endpoint: str, call: "Call[Any]", attempt: Attempt, timeout_s: float
     ) -> ClientResponse:
+        if self._loop_end is None:
+            self._loop_end = self._until_loop_ends()
+            await anext(self._loop_end)
         if self._session is None:
             self._session = self._make_session()
         return await self._session.request(

@@ -151,6 +151,11 @@ class BlockingIo(Io):
                 self._tls.check(answer, tls)
             return Opened(answer, None)
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether it is open, but belongs to another process."""
+        return os.getpid() != self._pid and not self._closing.is_set()
+
     def check(self) -> None:
         """Check that it may be used.
 
