@@ -88,7 +88,7 @@ def build_history(
     source = ReplicaHistorySource(consensus, replica)
     keep = Retention(days=config.history.keep_days, rows=config.history.keep_rows)
     why_none = NOT_CONFIGURED if config.history.enabled else SWITCHED_OFF
-    audit = None if store is None else _audit_store(store)
+    audit = None if store is None else _audit_store(store, source)
     return NodeHistory(
         writer=HistoryWriter(store, events, source, clock, keep=keep),
         service=HistoryService(store, events, source, why_none=why_none),
@@ -106,7 +106,7 @@ def _store(config: ClusterConfig) -> "PostgresHistory | None":
     return PostgresHistory(config.database.url.reveal())
 
 
-def _audit_store(store: "PostgresHistory") -> AuditStore:
+def _audit_store(store: "PostgresHistory", source: ReplicaHistorySource) -> AuditStore:
     from gorilla.storage.audit import PostgresAudit  # noqa: PLC0415  as above
 
-    return PostgresAudit(store)
+    return PostgresAudit(store, source.fencing_counter)

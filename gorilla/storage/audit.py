@@ -3,7 +3,8 @@
 It shares the connections of the history.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from operator import attrgetter
 from typing import Any, Final
 
 import msgspec
@@ -45,8 +46,12 @@ _ADD: Final = text(
 class PostgresAudit:
     """The audit trails of any number of clusters, written by all of their nodes."""
 
-    def __init__(self, history: PostgresHistory) -> None:
-        """Use the connections of ``history``, which also closes them."""
+    def __init__(self, history: PostgresHistory, fencing_counter: Callable[[], int] = int) -> None:
+        """Use the connections of ``history``, which also closes them.
+
+        The cluster's ``fencing_counter`` tells what it was restored from before its history does.
+        """
+        self._fencing_counter = fencing_counter
         self._history = history
 
     async def add(self, cluster_id: str, records: Sequence[AuditRecord]) -> None:
@@ -61,14 +66,17 @@ class PostgresAudit:
         """Answer a question from the records of a cluster and of those it was restored from."""
         async with self._history.transaction(FIND_TIMEOUT_MS) as connection:
             encoding = encoding_of(connection)
-            line = await history_search.clusters(connection, cluster_id)
+            line = await history_search.clusters(connection, cluster_id, self._fencing_counter())
             wanted = (
                 select(audit)
-                .where(audit.c.cluster_id.in_(line), *_matching(question, encoding))
+                .where(*_matching(question, encoding))
                 .order_by(audit.c.first_at.desc(), audit.c.id.desc())
                 .limit(question.limit + 1)
             )
-            rows = (await connection.execute(wanted)).all()
+            rows: list[Row[Any]] = []
+            for one in line:  # only within one cluster does the index give the order
+                rows += await connection.execute(wanted.where(audit.c.cluster_id == one))
+        rows.sort(key=attrgetter("first_at", "id"), reverse=True)
         found = tuple(_record(row, encoding) for row in rows[: question.limit])
         return AuditPage(found, len(rows) > question.limit)
 

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 import msgspec
-from sqlalchemy import TextClause, func, insert, select, text, update
+from sqlalchemy import TextClause, func, insert, text, update
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
@@ -32,7 +32,7 @@ from gorilla.storage.engine import LOCK_TIMEOUT_MS, make_engine, settings
 from gorilla.storage.failures import translated
 from gorilla.storage.history_rows import ADD_WAITS, HOLD_STATEMENTS, LOSE_HOLDS, HoldStatements
 from gorilla.storage.history_times import moment
-from gorilla.storage.tables import history_cursors as cursors, history_gaps, restores
+from gorilla.storage.tables import history_cursors as cursors, history_gaps
 from gorilla.storage.urls import parse
 
 WRITE_TIMEOUT_MS: Final = 15_000
@@ -87,7 +87,9 @@ class PostgresHistory:
                 "began_number": beginning.number + 1,
                 "began_at": None if beginning.is_whole else at,
                 "unsettled_since": None if beginning.is_whole else at,
-                "predecessor": await _predecessor(connection, claim, beginning),
+                "predecessor": await history_search.predecessor(
+                    connection, claim.cluster_id, beginning.fencing_floor
+                ),
             }
             adding = postgresql.insert(cursors).values(values).on_conflict_do_nothing()
             if (await connection.execute(adding)).rowcount:
@@ -212,6 +214,7 @@ class PostgresHistory:
                     statement_timeout=statement_ms,
                     lock_timeout=min(statement_ms, LOCK_TIMEOUT_MS),
                     idle_in_transaction_session_timeout=IDLE_TIMEOUT_MS,
+                    jit="off",  # compiling a condition on many prefixes takes longer than the query
                 )
                 # Created together with the column for identities.
                 is_there = func.to_regclass("history_audit").is_not(None).label("has_identity")
@@ -296,17 +299,3 @@ def _as_named(found: Found, encoding: str) -> Found:
         for entry in found.entries
     ]
     return msgspec.structs.replace(found, entries=tuple(entries))
-
-
-async def _predecessor(
-    connection: AsyncConnection, claim: Claim, beginning: Beginning
-) -> str | None:
-    """Return the cluster from whose snapshot this one was restored, if this database knows it."""
-    if not beginning.fencing_floor:
-        return None
-    wanted = select(restores.c.cluster_id).where(
-        restores.c.fencing_floor == beginning.fencing_floor,
-        restores.c.cluster_id != claim.cluster_id,
-    )
-    found: str | None = (await connection.execute(wanted)).scalar_one_or_none()
-    return found

@@ -1,18 +1,22 @@
 """Searches the history of a cluster and of those from which it was restored."""
 
 from collections.abc import Iterable, Sequence
+from datetime import timedelta
+from operator import attrgetter
 from typing import Any, Final
 
 import msgspec
 from sqlalchemy import (
+    ARRAY,
+    BigInteger,
     ColumnElement,
     Row,
     Table,
-    and_,
-    case,
+    any_,
     exists,
     false,
     func,
+    literal,
     or_,
     select,
     tuple_,
@@ -20,6 +24,7 @@ from sqlalchemy import (
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.domain.events import WaitEndReason
+from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.history_records import (
     GAPS_MAX,
     EndedBy,
@@ -31,10 +36,16 @@ from gorilla.service.history_records import (
     Question,
     WaitedOnce,
 )
+from gorilla.storage import history_prefixes
 from gorilla.storage.encodings import writable
 from gorilla.storage.history_rows import read_state
 from gorilla.storage.history_times import milliseconds, moment, optional_milliseconds
-from gorilla.storage.tables import history_gaps, history_holds as holds, history_waits as waits
+from gorilla.storage.tables import (
+    history_gaps,
+    history_holds as holds,
+    history_waits as waits,
+    restores,
+)
 from gorilla.wire.names import spellings
 
 ANCESTORS_MAX: Final = 8
@@ -47,7 +58,7 @@ class _Part(msgspec.Struct, frozen=True):
     cluster_id: str
     state: HistoryState
     until_ms: int
-    """The time when the cluster restored from it began; without meaning for the first part."""
+    """The time when the cluster restored from it began; 0 for the first part."""
 
 
 async def find(
@@ -83,9 +94,28 @@ async def find(
     )
 
 
-async def clusters(connection: AsyncConnection, cluster_id: str) -> list[str]:
+async def clusters(connection: AsyncConnection, cluster_id: str, fencing_counter: int) -> list[str]:
     """Return the ids of a cluster and of those that it was restored from, the latest first."""
-    return [part.cluster_id for part in await _line(connection, cluster_id)] or [cluster_id]
+    line = await _line(connection, cluster_id)
+    if line:
+        return [part.cluster_id for part in line]
+    # Its history has not begun yet.
+    lost = await predecessor(connection, cluster_id, fencing_counter)
+    return [cluster_id] if lost is None else [cluster_id, *await clusters(connection, lost, 0)]
+
+
+async def predecessor(
+    connection: AsyncConnection, cluster_id: str, fencing_counter: int
+) -> str | None:
+    """Return the cluster from whose snapshot this one was restored, if this database knows it."""
+    floor = fencing_counter - fencing_counter % FENCING_EPOCH
+    if not floor:
+        return None
+    wanted = select(restores.c.cluster_id).where(
+        restores.c.fencing_floor == floor, restores.c.cluster_id.not_in([cluster_id, ""])
+    )
+    found: str | None = await connection.scalar(wanted)
+    return found
 
 
 async def _line(connection: AsyncConnection, cluster_id: str) -> list[_Part]:
@@ -115,50 +145,67 @@ async def _rows(
     encoding: str,
     columns: "Iterable[ColumnElement[Any]]",
 ) -> "Sequence[Row[Any]]":
-    """Read the matching rows, and one more if there are more."""
-    is_hold = table is holds
-    began = table.c.granted_at if is_hold else table.c.began_at
-    number = table.c.fencing_token if is_hold else table.c.number
-    wanted = select(*columns).where(
-        _in_line(table, line, began),
-        *_lasted(table, line, question),
-        *_matching(table, question, encoding),
-    )
-    if question.before is not None:
-        at_ms, last = question.before
-        wanted = wanted.where(tuple_(began, number) < tuple_(moment(at_ms), last))
-    ordered = wanted.order_by(began.desc(), number.desc()).limit(question.limit + 1)
-    return (await connection.execute(ordered)).all()
+    """Read the matching rows, and one more if there are more.
+
+    Each cluster has a query of its own: only within one does an index give the order.
+    """
+    began, number = _place(table)
+    prefixes = await history_prefixes.indexed(connection, question, encoding)
+    rows: list[Row[Any]] = []
+    for at, part in enumerate(line):
+        wanted = select(*columns).where(
+            *_of_part(table, part, line[:at]), *_lasted(table, part, question)
+        )
+        if question.before is not None:
+            at_ms, last = question.before
+            wanted = wanted.where(tuple_(began, number) < tuple_(moment(at_ms), last))
+        few = None
+        if prefixes:
+            few = await history_prefixes.few_rows(connection, table, part.cluster_id, prefixes)
+        order = began
+        if few is None:
+            wanted = wanted.where(*_under_prefixes(table, question, encoding))
+        else:
+            wanted = wanted.where(number == any_(literal(few, ARRAY(BigInteger))))
+            order = began + timedelta()  # keeps PostgreSQL off the index of time
+        wanted = wanted.where(*_matching(table, question, encoding))
+        ordered = wanted.order_by(order.desc(), number.desc()).limit(question.limit + 1)
+        rows += await connection.execute(ordered)
+    rows.sort(key=attrgetter(began.name, number.name), reverse=True)
+    return rows[: question.limit + 1]
 
 
-def _in_line(
-    table: Table, line: Sequence[_Part], began: "ColumnElement[Any]"
-) -> "ColumnElement[bool]":
-    """Select each cluster's rows, except those that a later cluster continues or does not know."""
-    choices = [table.c.cluster_id == line[0].cluster_id]
-    for at, part in enumerate(line[1:], start=1):
-        choice = [table.c.cluster_id == part.cluster_id, began < moment(part.until_ms)]
-        if table is holds:
-            # The hold returned with the restore, and its row continues in the later cluster.
-            later = holds.alias("later")
-            choice.append(
-                ~exists().where(
-                    later.c.cluster_id.in_([one.cluster_id for one in line[:at]]),
-                    later.c.fencing_token == holds.c.fencing_token,
-                )
+def _place(table: Table) -> "tuple[ColumnElement[Any], ColumnElement[Any]]":
+    """Return the columns by which rows are ordered."""
+    if table is holds:
+        return holds.c.granted_at, holds.c.fencing_token
+    return waits.c.began_at, waits.c.number
+
+
+def _of_part(table: Table, part: _Part, after: Sequence[_Part]) -> "list[ColumnElement[bool]]":
+    """Select a cluster's rows, except those that a cluster ``after`` it continues or lacks."""
+    conditions = [table.c.cluster_id == part.cluster_id]
+    if after:
+        conditions.append(_place(table)[0] < moment(part.until_ms))
+    if after and table is holds:
+        # The hold returned with the restore, and its row continues in the later cluster.
+        later = holds.alias("later")
+        conditions.append(
+            ~exists().where(
+                later.c.cluster_id.in_([one.cluster_id for one in after]),
+                later.c.fencing_token == holds.c.fencing_token,
             )
-        choices.append(and_(*choice))
-    return or_(*choices)
+        )
+    return conditions
 
 
-def _lasted(table: Table, line: Sequence[_Part], question: Question) -> "list[ColumnElement[bool]]":
+def _lasted(table: Table, part: _Part, question: Question) -> "list[ColumnElement[bool]]":
     """Select rows that overlap the requested time and have ended, or not, as requested."""
-    began = table.c.granted_at if table is holds else table.c.began_at
+    began, _ = _place(table)
     ended: ColumnElement[Any] = table.c.ended_at
-    if len(line) > 1:
+    if part.until_ms:
         # A hold of a lost cluster ended with the cluster, as far as anybody knows.
-        lost = [(table.c.cluster_id == part.cluster_id, moment(part.until_ms)) for part in line[1:]]
-        ended = func.coalesce(ended, case(*lost))
+        ended = func.coalesce(ended, moment(part.until_ms))
     conditions = []
     if question.to_ms is not None:
         conditions.append(began <= moment(question.to_ms))
@@ -182,6 +229,14 @@ def _matching(table: Table, question: Question, encoding: str) -> "list[ColumnEl
         conditions.append(table.c.resource.in_(names))
     if question.owner is not None:
         conditions.append(table.c.owner == writable(question.owner, encoding))
+    if question.ended_by is not None and table is holds:
+        conditions.append(holds.c.ended_by == question.ended_by.value)
+    return conditions
+
+
+def _under_prefixes(table: Table, question: Question, encoding: str) -> "list[ColumnElement[bool]]":
+    """Select rows by the requested prefix, and by those that the caller may see."""
+    conditions: list[ColumnElement[bool]] = []
     if question.prefix:
         beginnings = [writable(one, encoding) for one in spellings(question.prefix)]
         conditions.append(or_(*(func.starts_with(table.c.resource, one) for one in beginnings)))
@@ -189,8 +244,6 @@ def _matching(table: Table, question: Question, encoding: str) -> "list[ColumnEl
         seen = [writable(one, encoding) for one in question.seen]
         of_seen = (func.starts_with(table.c.resource, one) for one in seen)
         conditions.append(or_(false(), *of_seen))
-    if question.ended_by is not None and table is holds:
-        conditions.append(holds.c.ended_by == question.ended_by.value)
     return conditions
 
 
