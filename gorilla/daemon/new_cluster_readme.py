@@ -30,9 +30,9 @@ The first start needs all nodes. On your own machine, use the cluster with:
     gorilla token create anna --may operate --may break --may lock
     gorilla token create ci-shop --may lock --prefix deploy/
 
-When there is another token with the right `operate`, remove the table `[[access.token]]` from
-`cluster.toml` on each machine and restart the nodes one by one. After that, `operator.token` is
-worthless.
+When there is another token with all these rights, like anna's, remove the table `[[access.token]]`
+from `cluster.toml` on each machine and restart the nodes one by one. After that, `operator.token`
+is worthless. A token can only give the rights that it has.
 
 {renewing}"""
 
