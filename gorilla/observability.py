@@ -256,6 +256,9 @@ class Metrics:
             "waiting_here", "Requests that wait for locks on this node."
         )
         self.sessions = self._gauge("sessions", "Sessions in this node's copy of the lock table.")
+        self.gaps = self._gauge(
+            "running_gaps", "Running gaps between grants, in this node's copy of the lock table."
+        )
         self.idempotency_keys = self._gauge(
             "idempotency_keys", "Idempotency keys in this node's copy of the lock table."
         )

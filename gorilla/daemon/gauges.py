@@ -80,6 +80,7 @@ class Gauges:
         metrics.waiters.set(len(table.waiters))
         metrics.waiting_here.set(len(self._services.locks.waits))
         metrics.sessions.set(table.session_count)
+        metrics.gaps.set(table.gap_count)
         metrics.idempotency_keys.set(table.key_count)
         metrics.connections.set(self._connections())
         if self._journal is not None:

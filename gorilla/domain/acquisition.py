@@ -57,7 +57,7 @@ _BLOCKERS_SHOWN: Final = 10
 def acquire(book: WorkingState, command: Acquire, origin: str, retry: Retry = NO_RETRY) -> Fresh:
     """Grant a lock, queue for it, or return the refusal."""
     lock = command.lock
-    plain = not (command.session or book.policies or book.cooling)
+    plain = not (command.session or book.policies or book.gaps.current.due_ms)
     if plain and book.records.get(lock) is None and not book.waiters.queue(lock):
         return book.refusal() or grant_plain(book, command)
     return _ask(book, command, (lock,), origin, retry)
@@ -266,7 +266,7 @@ def _take_place(book: WorkingState, wait: Waiter, asked: Waiter, *, may_wait: bo
 def _blocked(book: WorkingState, asked: Waiter, lock: str) -> Held | Reserved | Cooling | None:
     """Return what blocks a newcomer at ``lock``, or None."""
     if book.is_cooling(lock):
-        return Cooling(lock, book.cooling[lock] - book.now_ms)
+        return Cooling(lock, book.gaps.until_ms(lock) - book.now_ms)
     holders, most = book.records.holders(lock), book.holders_max(lock)
     before = len(holders)
     alone = bool(holders) and holders[0].slots == EXCLUSIVE

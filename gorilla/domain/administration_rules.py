@@ -24,6 +24,8 @@ def set_policy(book: WorkingState, command: SetPolicy) -> Fresh:
         return Done(changed=False)
     if known is None and len(book.policies) >= book.bounds.policies:
         return Full("policies_max")
+    if (refusal := gaps.no_room_for_change(book)) is not None:
+        return refusal
     before_ms = gaps.least_ms(book, policy.prefix)
     book.rule(policy, policy.prefix)
     gaps.follow(book, policy.prefix, before_ms)
@@ -34,6 +36,8 @@ def drop_policy(book: WorkingState, command: DropPolicy) -> Fresh:
     """Remove a policy."""
     if book.policies.get(command.prefix) is None:
         return NotFound()
+    if (refusal := gaps.no_room_for_change(book)) is not None:
+        return refusal
     before_ms = gaps.least_ms(book, command.prefix)
     book.rule(None, command.prefix)
     gaps.follow(book, command.prefix, before_ms)

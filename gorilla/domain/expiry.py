@@ -7,7 +7,7 @@ over: before a command is applied, everything overdue ends at its locks and in i
 
 from collections.abc import Callable, Iterable
 
-from gorilla.domain import timers
+from gorilla.domain import gaps, timers
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
@@ -20,6 +20,7 @@ from gorilla.domain.commands import (
     OpenSession,
 )
 from gorilla.domain.events import WaitEndReason
+from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Session
 from gorilla.domain.versions import BOUNDED_LEVEL
 from gorilla.domain.waiters import Waiter
@@ -36,6 +37,10 @@ def end_due(book: WorkingState) -> None:
     ended = 0
     while (not most or ended < most) and (places := _end_next_timer(book)):
         ended += places
+    if book.gaps.aside:
+        gaps.adjust_some(book)
+    if book.keys.is_portioned:
+        book.keys.forget_old(book.now_ms, most)
     if is_bounded and is_any_due(book):
         book.overdue = Overdue(book)
     book.wake()
@@ -43,10 +48,17 @@ def end_due(book: WorkingState) -> None:
 
 def is_any_due(book: WorkingState) -> bool:
     """Return whether something is due that has not been ended."""
-    return any(
-        due_ms is not None and due_ms <= book.now_ms
-        for due_ms in (book.expiry.next_ms(), book.timers.next_ms())
-    )
+    return next_due_ms(book) <= book.now_ms
+
+
+def next_due_ms(book: WorkingState) -> int:
+    """Return the cluster time at which the next lease, wait, session or gap ends, or NEVER_MS."""
+    first_ms, gap_ends = NEVER_MS, book.gaps.current
+    gap_ms = gap_ends.next_ms() if gap_ends.due_ms else None
+    for due_ms in (book.expiry.next_ms(), book.timers.next_ms(), gap_ms):
+        if due_ms is not None and due_ms < first_ms:
+            first_ms = due_ms
+    return first_ms
 
 
 def _end_next_lease(book: WorkingState) -> bool:
@@ -60,22 +72,29 @@ def _end_next_lease(book: WorkingState) -> bool:
 
 def _end_next_timer(book: WorkingState) -> int:
     """End the next wait, session or gap that is due; return the number of things ended."""
+    if book.gaps.current.due_ms and _end_next_gap(book):
+        return 1
     key = book.timers.pop_due(book.now_ms)
     if key is None:
         return 0
     kind, what = key
-    if isinstance(what, str):
-        assert kind == timers.COOLING
-        del book.cooling[what]
-        book.touch(what)
-    elif kind == timers.SESSION:
+    if kind == timers.SESSION:
         session = book.sessions.numbered(what)
         return 1 + book.end_session(session, WaitEndReason.SESSION_ENDED, expired=True)
-    else:
-        waiter = book.waiters.get(what)
-        assert waiter is not None
-        book.leave(waiter, _why_over(waiter))
+    waiter = book.waiters.get(what)
+    assert waiter is not None
+    book.leave(waiter, _why_over(waiter))
     return 1
+
+
+def _end_next_gap(book: WorkingState) -> bool:
+    """End the next gap that is due, unless a wait or session is due as early."""
+    other_ms = book.timers.next_ms()
+    latest_ms = book.now_ms if other_ms is None else min(book.now_ms, other_ms - 1)
+    lock = book.gaps.current.pop_due(latest_ms)
+    if lock is not None:
+        book.touch(lock)
+    return lock is not None
 
 
 def _why_over(waiter: Waiter) -> WaitEndReason:
@@ -134,7 +153,7 @@ class Overdue:
             if lease.expires_at_ms <= book.now_ms:
                 book.end(lease)
                 book.record_end(lease, expired=True)
-        if book.cooling.get(lock, book.now_ms + 1) <= book.now_ms:
+        if not book.is_cooling(lock):
             book.cool(lock, book.now_ms)
         for waiter in [x for x in book.waiters.queue(lock).values() if x.due_ms <= book.now_ms]:
             book.leave(waiter, _why_over(waiter))

@@ -3,13 +3,14 @@
 A gap begins with a grant and is stored as the cluster time of its end. While it lasts, it follows
 the present policy of its lock: if that is dropped, shortened or lengthened, the gap changes,
 counted from the same grant. A gap that is over stays over. At cluster version 1, a gap never
-changes.
+changes. From version 3 on, one entry adjusts only a portion of them (``running_gaps``).
 """
 
 from gorilla.domain.commands import LiftGap
 from gorilla.domain.events import GapLifted
 from gorilla.domain.outcomes import Done, Fresh, Full, Lease, NotFound
-from gorilla.domain.versions import REPAIR_LEVEL
+from gorilla.domain.running_gaps import GapChange
+from gorilla.domain.versions import BOUNDED_GAPS_LEVEL, REPAIR_LEVEL
 from gorilla.domain.working_state import WorkingState
 
 
@@ -30,15 +31,33 @@ def follow(book: WorkingState, prefix: str, before_ms: int) -> None:
     longer_ms = least_ms(book, prefix) - before_ms
     if not longer_ms or book.cluster_version < REPAIR_LEVEL:
         return
-    ruling = book.policies.of(prefix)
-    moved = [
-        (lock, until_ms + longer_ms)
-        for lock, until_ms in book.cooling.items()
-        if until_ms > book.now_ms and lock.startswith(prefix) and book.policies.of(lock) is ruling
-    ]
-    # Sorted, so that waiters get their turns in an order that a reloaded state has too.
-    for lock, until_ms in sorted(moved):
-        book.cool(lock, until_ms)
+    others = (policy.prefix for policy in book.policies if policy.prefix != prefix)
+    exempt = tuple(other for other in others if other.startswith(prefix))
+    change = GapChange(book.now_ms, prefix, exempt, longer_ms)
+    if book.cluster_version < BOUNDED_GAPS_LEVEL:
+        moved = [gap for gap in book.gaps.current.due_ms.items() if change.moves(*gap)]
+        # Sorted, so that waiters get their turns in an order that a reloaded state has too.
+        for lock, until_ms in sorted(moved):
+            book.cool(lock, until_ms + longer_ms)
+    elif book.gaps:
+        book.gaps.put_aside(change)
+        # The gap of a lock with waiters is always current: its end gives them their turn.
+        for lock in book.waiters.queued_locks():
+            book.adjust_gap(lock)
+        adjust_some(book)
+
+
+def adjust_some(book: WorkingState) -> None:
+    """Let a portion of the gaps follow the changes that they have missed."""
+    left = book.bounds.entry_ends
+    while (lock := book.gaps.next_aside()) is not None and left:
+        book.adjust_gap(lock)
+        left -= 1
+
+
+def no_room_for_change(book: WorkingState) -> Full | None:
+    """Return the refusal of a change of policies while too many are pending, or None."""
+    return Full("gap_changes_max") if len(book.gaps.aside) >= book.bounds.gap_changes else None
 
 
 def follow_from_now_on(book: WorkingState) -> None:
@@ -46,7 +65,7 @@ def follow_from_now_on(book: WorkingState) -> None:
 
     If the policy has changed since, the start of a gap is unknown, so none gets longer.
     """
-    for lock, until_ms in sorted(book.cooling.items()):
+    for lock, until_ms in sorted(book.gaps.current.due_ms.items()):
         book.cool(lock, min(until_ms, book.now_ms + book.policies.of(lock).least_gap_ms))
 
 

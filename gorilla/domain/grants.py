@@ -21,6 +21,7 @@ from gorilla.domain.outcomes import (
     Rule,
 )
 from gorilla.domain.policies import NO_POLICY, lowered, matches
+from gorilla.domain.versions import BOUNDED_GAPS_LEVEL
 from gorilla.domain.waiters import Waiter
 from gorilla.domain.working_state import WorkingState
 
@@ -76,6 +77,10 @@ def no_room(book: WorkingState, asked: Waiter) -> Recovering | Full | None:
             book.overdue.end_at(lock for _, lock in book.sessions.leases(asked.session))
         if book.sessions.lease_count(asked.session) > most:
             return Full("session_leases_max")
+    if refusal is None and book.policies and book.cluster_version >= BOUNDED_GAPS_LEVEL:
+        begun = sum(bool(book.policies.of(lock).gap_ms) for lock in asked.locks)
+        if begun and book.is_full(lambda: len(book.gaps) + begun > book.bounds.gaps):
+            return Full("gaps_max")
     return refusal
 
 

@@ -48,11 +48,18 @@ def is_same_request(known: bytes, asked: bytes) -> bool:
 
 
 class KeyMemory:
-    """The keys in order of use. Only age makes a key forgotten, never a lack of room."""
+    """The keys in order of use. Only age makes a key forgotten, never a lack of room.
+
+    Attributes:
+        is_portioned: Whether old keys are removed in portions, by :meth:`forget_old`, and count as
+            forgotten until then. Otherwise :meth:`find` removes all of them.
+
+    """
 
     def __init__(self, bounds: Bounds, records: Iterable[KeyRecord] = ()) -> None:
         """Take records in order of use, the oldest first."""
         self._bounds = bounds
+        self.is_portioned = False
         self._records = OrderedDict((record.key, record) for record in records)
         self._bytes = sum(record.size for record in self._records.values())
 
@@ -74,13 +81,39 @@ class KeyMemory:
         return None
 
     def find(self, key: str, now_ms: int) -> KeyRecord | None:
-        """Return the record of ``key``, or None; forget keys that are too old at ``now_ms``."""
-        while self._records:
+        """Return the record of ``key``, or None if it is unknown or too old at ``now_ms``.
+
+        Afterwards, no old key takes the room that another one needs.
+        """
+        if self.is_portioned:
+            self._make_room(now_ms)
+        else:
+            self.forget_old(now_ms, len(self._records))
+        record = self._records.get(key)
+        if record is None or now_ms - record.at_ms > self._bounds.key_kept_ms:
+            return None
+        return record
+
+    def forget_old(self, now_ms: int, most: int) -> int:
+        """Forget up to ``most`` keys that are too old at ``now_ms``; return how many."""
+        forgotten = 0
+        while self._records and forgotten < most:
             oldest = next(iter(self._records.values()))
             if now_ms - oldest.at_ms <= self._bounds.key_kept_ms:
                 break
             self._forget(oldest.key)
-        return self._records.get(key)
+            forgotten += 1
+        return forgotten
+
+    def next_old_ms(self) -> int | None:
+        """Return the cluster time from which the oldest key is too old; None without keys."""
+        for oldest in self._records.values():
+            return oldest.at_ms + self._bounds.key_kept_ms + 1
+        return None
+
+    def _make_room(self, now_ms: int) -> None:
+        while self.full() is not None and self.forget_old(now_ms, 1):
+            continue
 
     def keep(
         self, key: str, fingerprint: bytes, outcome: Fresh, now_ms: int, *, granted_bytes: int = 0
@@ -99,6 +132,8 @@ class KeyMemory:
 
         """
         self._forget(key)
+        if self.is_portioned:
+            self._make_room(now_ms)
         if isinstance(outcome, NOT_KEPT) or len(self._records) >= self._bounds.keys:
             return
         size = granted_bytes if isinstance(outcome, Queued) else len(_encoder.encode(outcome))

@@ -81,7 +81,8 @@ ENTRY_DEADLOCK_STEPS_MAX: Final = 200_000
 
 ENTRY_ENDS_MAX: Final = 500
 """Expired leases that one entry ends, from cluster version 2 on, and as many waits, gaps and leases
-of sessions (some 5 ms each)."""
+of sessions (some 5 ms each). From version 3 on, it also forgets as many idempotency keys, and
+adjusts as many gaps to a changed policy."""
 
 SESSIONS_MAX: Final = 200_000
 
@@ -98,11 +99,22 @@ largest size of its grant. In memory they take up to about twice that."""
 KEY_KEPT_MS: Final = 660_000
 """Cluster time for which an idempotency key is remembered: ten minutes, and one to be sure."""
 
+KEY_CLEANUP_DELAY_MS: Final = 10_000
+"""Time for which an old key may stay until an entry is written only to forget it, so that such an
+entry finds many."""
+
 KEY_CHARS_MAX: Final = 255
 FINGERPRINT_BYTES_MAX: Final = 32
 
 POLICIES_MAX: Final = 256
 POLICY_OWNERS_MAX: Final = 64
+
+GAPS_MAX: Final = 1_000_000
+"""Gaps that run, from cluster version 3 on. None is ever dropped: a grant that would begin another
+is refused with ``Full``."""
+
+GAP_CHANGES_MAX: Final = POLICIES_MAX
+"""Changes of policies that gaps have yet to follow; that takes seconds, with very many gaps."""
 
 MEMBERS_NOTED_MAX: Final = 64
 
@@ -164,6 +176,8 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True):
     keys_bytes: int = KEYS_BYTES_MAX
     key_kept_ms: int = KEY_KEPT_MS
     policies: int = POLICIES_MAX
+    gaps: int = GAPS_MAX
+    gap_changes: int = GAP_CHANGES_MAX
     events: int = EVENTS_REMEMBERED_MAX
     access_tokens: int = ACCESS_TOKENS_MAX
 

@@ -87,6 +87,11 @@ class TableReader:
         return len(self._book.keys)
 
     @property
+    def gap_count(self) -> int:
+        """Number of gaps that run."""
+        return len(self._book.gaps)
+
+    @property
     def members(self) -> tuple[str, ...]:
         """Names of the members as they were recorded last, in order."""
         return self._book.members
@@ -124,7 +129,7 @@ class TableReader:
 
     def cooling_until_ms(self, lock: str) -> int:
         """Return the cluster time before which ``lock`` is not granted again; 0: none."""
-        return self._book.cooling.get(lock, 0)
+        return self._book.gaps.until_ms(lock)
 
     def find(self, lock: str, secret: str) -> Lease | None:
         """Return the lease of ``lock`` that ``secret`` proves, or None."""

@@ -67,6 +67,7 @@ def restored_state(
         policies=frozen.policies,
         access=frozen.access,
         cooling=frozen.cooling,
+        gap_changes=frozen.gap_changes,
         # Events between the last one and the new counter are lost: a watcher that resumes from an
         # earlier event is told of a gap.
         events=[],

@@ -7,7 +7,7 @@ A snapshot is a sequence of frames, each a 4-byte big-endian length and a msgpac
    lock name, fencing tokens of free locks (oldest first), origins (longest idle first), their
    outcomes (by origin, in the order given), waiters (by ticket), sessions (by number), idempotency
    keys (oldest first), policies (by prefix), pauses between grants (by lock), the latest events,
-   access tokens (by name);
+   access tokens (by name), pending changes of gaps (oldest first), their gaps (by change and lock);
 3. the trailer: a hash over everything before it.
 
 A reader accepts the bytes however they are cut.
@@ -22,6 +22,7 @@ level 3.
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from hashlib import blake2b, sha256
+from heapq import merge
 from itertools import chain, islice, pairwise, repeat
 from typing import Final, TypeVar
 
@@ -36,6 +37,7 @@ from gorilla.domain.key_memory import KeyRecord
 from gorilla.domain.lock_records import LockRecord
 from gorilla.domain.origin_memory import Origin
 from gorilla.domain.outcomes import Outcome, Session
+from gorilla.domain.running_gaps import GapChange, GapEnds
 from gorilla.domain.waiters import Waiter
 
 SNAPSHOT_VERSION: Final = 3
@@ -112,6 +114,7 @@ _policies_decoder: Final = msgspec.msgpack.Decoder(list[Policy])
 _cooling_decoder: Final = msgspec.msgpack.Decoder(list[_CoolingItem])
 _events_decoder: Final = msgspec.msgpack.Decoder(list[Event])
 _access_decoder: Final = msgspec.msgpack.Decoder(list[AccessToken])
+_gap_changes_decoder: Final = msgspec.msgpack.Decoder(list[tuple[GapChange, int]])
 _trailer_decoder: Final = msgspec.msgpack.Decoder(bytes)
 
 
@@ -127,12 +130,14 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     sessions: list[Session] = []
     keys: list[KeyRecord] = []
     policies: list[Policy] = []
-    cooling: list[tuple[str, int]] = []
+    cooling: GapEnds = ()
     """For each lock in a gap: the cluster time until which it is not granted again."""
     events: list[Event] = []
     """The latest events, the oldest first."""
     access: list[AccessToken] = []
     """The access tokens in order of their names."""
+    gap_changes: list[tuple[GapChange, GapEnds]] = []
+    """Changes of policies, each with further gaps that have yet to follow it and all later ones."""
 
     @property
     def format_version(self) -> int:
@@ -180,7 +185,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         added: dict[int, tuple[int, ...]] = {
             1: (),
             2: (len(self.access),),
-            3: (len(self.access),),
+            3: (len(self.access), len(self.gap_changes)),
         }
         version = self.format_version
         return _encoder.encode((_MAGIC, version, self.marks, counts + added[version]))
@@ -197,10 +202,12 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         yield _packed(self.sessions)
         yield _packed(self.keys)
         yield _packed(self.policies)
-        yield _packed(self.cooling)
+        yield _packed_in_order(self.cooling)
         yield _packed(map(_readable, self.events))
         has_former = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
         yield _packed(self.access if has_former else (astuple(one)[:-1] for one in self.access))
+        yield _packed((change, len(gaps)) for change, gaps in self.gap_changes)
+        yield from (_packed_in_order(gaps) for _, gaps in self.gap_changes)
 
 
 def read(chunks: Iterable[bytes]) -> FrozenTable:
@@ -238,6 +245,15 @@ def _packed(items: Iterable[object]) -> Iterator[bytes | None]:
         yield _array(room)
 
 
+def _packed_in_order(gaps: GapEnds) -> Iterator[bytes | None]:
+    """Do as :func:`_packed` with the gaps sorted by lock; sorting them at once would be a pause."""
+    rest, runs = iter(gaps), []
+    while run := sorted(islice(rest, _STEP_ITEMS)):
+        runs.append(run)
+        yield None
+    yield from _packed(merge(*runs))
+
+
 def _array(encoded: list[bytes]) -> bytes:
     """Return the msgpack array of encoded items."""
     count = len(encoded)
@@ -272,6 +288,10 @@ class _Reader:
         cooling = self._section(_cooling_decoder, next(counts))
         events = self._section(_events_decoder, next(counts))
         access = self._section(_access_decoder, next(counts))
+        gap_changes: list[tuple[GapChange, GapEnds]] = [
+            (change, self._section(_cooling_decoder, count))
+            for change, count in self._section(_gap_changes_decoder, next(counts))
+        ]
         self._trailer()
         if not all(one.lock < following.lock for one, following in pairwise(records)):
             raise MalformedSnapshotError("the locks are not in order")
@@ -289,6 +309,7 @@ class _Reader:
             cooling=cooling,
             events=[_as_it_was(event) for event in events],
             access=access,
+            gap_changes=gap_changes,
         )
 
     def _header(self) -> _Header:

@@ -60,7 +60,13 @@ from gorilla.domain.origin_memory import FORGOTTEN, OriginMemory
 from gorilla.domain.outcomes import Fresh, Outcome, Turn
 from gorilla.domain.reads import TableReader
 from gorilla.domain.snapshot_format import FrozenTable, Marks
-from gorilla.domain.versions import BOUNDED_LEVEL, FEATURE_LEVEL, REPAIR_LEVEL, require_support
+from gorilla.domain.versions import (
+    BOUNDED_LEVEL,
+    FEATURE_LEVEL,
+    KEY_EXPIRY_LEVEL,
+    REPAIR_LEVEL,
+    require_support,
+)
 from gorilla.domain.working_state import WorkingState
 
 _CHAIN_BYTES: Final = 16
@@ -157,7 +163,8 @@ class LockTable(TableReader):
             sessions=book.sessions.copy_sessions(),
             keys=book.keys.copy_records(),
             policies=list(book.policies),
-            cooling=sorted(book.cooling.items()),
+            cooling=book.gaps.copy_current(),
+            gap_changes=book.gaps.copy_aside(),
             events=list(book.recent_events),
             access=list(book.access),
         )
@@ -169,10 +176,21 @@ class LockTable(TableReader):
     def next_expiry_ms(self) -> int | None:
         """Return the cluster time of the next expiry, of whatever kind, or None."""
         book = self._book
-        due = [book.expiry.next_ms(), book.timers.next_ms()]
+        due_ms = expiry.next_due_ms(book)
         if book.waiters:
-            due += map(self._lost_ms, book.waiters.origins())
-        return min((due_ms for due_ms in due if due_ms is not None), default=None)
+            due_ms = min(due_ms, *map(self._lost_ms, book.waiters.origins()))
+        return None if due_ms == limits.NEVER_MS else due_ms
+
+    def next_cleanup_ms(self) -> int | None:
+        """Return the cluster time at which an entry has gaps to adjust or keys to forget, or None.
+
+        Unlike an expiry, this changes no answer, so reads don't wait for it.
+        """
+        book = self._book
+        if book.gaps.aside:
+            return book.now_ms
+        old_ms = book.keys.next_old_ms() if book.keys.is_portioned else None
+        return None if old_ms is None else old_ms + limits.KEY_CLEANUP_DELAY_MS
 
     def unconfirmed(self, origin: str) -> int:
         """Return the number of remembered outcomes of ``origin`` (see OUTCOMES_PER_ORIGIN_MAX)."""
@@ -206,6 +224,7 @@ class LockTable(TableReader):
     def _raise_to(self, cluster_version: int) -> None:
         book = self._book
         before, book.cluster_version = book.cluster_version, cluster_version
+        book.keys.is_portioned = cluster_version >= KEY_EXPIRY_LEVEL
         if before < REPAIR_LEVEL <= cluster_version:
             gaps.follow_from_now_on(book)
             book.wake()

@@ -50,6 +50,12 @@ FORMER_SECRETS_LEVEL: Final = 3
 """An access token keeps its former secrets for their grace period, and can be rotated after it has
 expired."""
 
+BOUNDED_GAPS_LEVEL: Final = 3
+"""The number of gaps has a bound, and they follow a changed policy in portions."""
+
+KEY_EXPIRY_LEVEL: Final = 3
+"""Every entry forgets a portion of the old idempotency keys, and none forgets all at once."""
+
 FEATURE_LEVEL: Final = 3
 """The highest level that this software supports."""
 

@@ -23,10 +23,12 @@ from gorilla.domain.limits import Bounds
 from gorilla.domain.lock_records import LockRecord, LockRecords
 from gorilla.domain.outcomes import Full, Lease, Recovering, Session, TimedOut, Turn
 from gorilla.domain.policies import Policies
+from gorilla.domain.running_gaps import RunningGaps
 from gorilla.domain.sessions import Sessions
 from gorilla.domain.snapshot_format import FrozenTable
 from gorilla.domain.timers import Timers
 from gorilla.domain.usage import Usage, Used
+from gorilla.domain.versions import KEY_EXPIRY_LEVEL
 from gorilla.domain.wait_for import WaitForGraph
 from gorilla.domain.waiters import Party, Waiter, Waiters, first_in_line
 
@@ -59,8 +61,9 @@ class WorkingState:
         self.policies = Policies(frozen.policies)
         self.access = AccessTokens(frozen.access)
         self.keys = KeyMemory(bounds, frozen.keys)
-        self.cooling = dict(frozen.cooling)
-        self.timers = Timers()
+        self.keys.is_portioned = self.cluster_version >= KEY_EXPIRY_LEVEL
+        self.gaps = RunningGaps(frozen.cooling, frozen.gap_changes)
+        self.timers = Timers[tuple[int, int]]()
         self.groups: dict[str, dict[int, str]] = {}
         """For each group's secret: its locks by fencing token."""
         self.events: list[Event] = []
@@ -84,8 +87,6 @@ class WorkingState:
             self.timers.set((timers.SESSION, session.number), session.expires_at_ms)
             if SEPARATOR in session.holder:
                 self.usage.count(Used.SESSIONS, session.holder, 1)
-        for lock, until_ms in self.cooling.items():
-            self.timers.set((timers.COOLING, lock), until_ms)
 
     # Time
 
@@ -107,16 +108,20 @@ class WorkingState:
 
     def is_cooling(self, lock: str) -> bool:
         """Return whether ``lock`` is within the gap before its next grant."""
-        return bool(self.cooling) and self.cooling.get(lock, 0) > self.now_ms
+        gaps = self.gaps
+        return bool(gaps.current.due_ms or gaps.aside) and gaps.until_ms(lock) > self.now_ms
 
     def cool(self, lock: str, until_ms: int) -> None:
         """Block new grants of ``lock`` until ``until_ms``; if that has passed, end its gap."""
         if until_ms > self.now_ms:
-            self.cooling[lock] = until_ms
-            self.timers.set((timers.COOLING, lock), until_ms)
-        elif self.cooling.pop(lock, None) is not None:
-            self.timers.discard((timers.COOLING, lock))
+            self.gaps.set(lock, until_ms)
+        elif self.gaps.discard(lock):
             self.touch(lock)
+
+    def adjust_gap(self, lock: str) -> None:
+        """Make the gap of ``lock`` current, if it has one, so that its end is noticed in time."""
+        if lock not in self.gaps.current.due_ms:
+            self.cool(lock, self.gaps.until_ms(lock))
 
     def refusal(self, grants: int = 1) -> Recovering | Full | None:
         """Return why ``grants`` more leases can't be granted for any lock, or None."""
@@ -230,6 +235,8 @@ class WorkingState:
         """Add ``waiter`` at the end of its queues."""
         for lock in waiter.locks:
             if not self.waiters.queue(lock):
+                if self.gaps.aside:
+                    self.adjust_gap(lock)
                 for lease in self.records.holders(lock):
                     self._contend(lease, 1)
         self.waiters.add(waiter)

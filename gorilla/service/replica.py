@@ -23,7 +23,7 @@ TIME_MARK_MS: Final = 2_000
 """Longest time without an entry while a lock is held (milliseconds of cluster time).
 
 The next leader continues cluster time from the last entry. So each change of leader makes a lease
-end later, by at most this and the time without a leader. With no lock held, nothing is written.
+end later, by at most this and the time without a leader. With no lock held, none is written.
 """
 
 REST_MS: Final = 10
@@ -180,12 +180,17 @@ class LockReplica:
         return None if due_ms is None else max(0, due_ms - self._running.now_ms()) / 1_000
 
     def _next_due_ms(self) -> int | None:
-        """Return the cluster time of the next pulse: for an expiry, or as a time mark."""
-        expiry_ms, composed_ms = self.table.next_expiry_ms(), self._composed_ms or 0
+        """Return the cluster time of the next pulse: for an expiry, a cleanup or a time mark."""
+        table, composed_ms = self.table, self._composed_ms or 0
+        expiry_ms = table.next_expiry_ms()
+        # An entry in flight does its portion of the cleanup too.
+        cleanup_ms = table.next_cleanup_ms() if self._composed_ms is None else None
+        if cleanup_ms is not None:
+            cleanup_ms = max(cleanup_ms, table.now_ms + REST_MS)
         if expiry_ms is None or expiry_ms <= composed_ms:
-            return None
-        mark_ms = max(self.table.now_ms, composed_ms) + TIME_MARK_MS
-        return max(min(expiry_ms, mark_ms), self._rests_until_ms)
+            return cleanup_ms
+        mark_ms = max(table.now_ms, composed_ms) + TIME_MARK_MS
+        return max(min(expiry_ms, mark_ms, cleanup_ms or mark_ms), self._rests_until_ms)
 
     def _accepts(self, data: bytes) -> bool:
         try:

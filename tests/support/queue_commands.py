@@ -1,10 +1,12 @@
 """What may be asked of a lock table, drawn so that it is often about something that is there."""
 
 import random
+from hashlib import blake2b
 
 from msgspec.structs import replace
 
 from gorilla.domain import commands as c
+from gorilla.domain.key_memory import REQUEST_BYTES
 from tests.support.domain import entry
 from tests.support.queue_state import State, Wait
 
@@ -43,7 +45,7 @@ class Draw:
         said = entry(now_ms, *(self.batch(origin) for origin in speaking))
         if state.version == 1 and chance.random() < 1 / 15:
             # What its batches ask for was drawn at the former version.
-            return replace(said, raises_to=2)
+            return replace(said, raises_to=2 + said.stamp.now_ms % 2)
         return said
 
     def batch(self, origin: str) -> c.Batch:
@@ -64,10 +66,10 @@ class Draw:
             request = self.requests[key]
             if isinstance(request, c.Acquire | c.AcquireAll):
                 request = self.again(request)
-            return c.Once(key, repr(self.requests[key]).encode(), request)
+            return c.Once(key, _fingerprint(self.requests[key]), request)
         kinds = [self.plain, self.acquire, self.acquire_all]
         self.requests[key] = request = self.chance.choice(kinds)()
-        return c.Once(key, repr(request).encode(), request)
+        return c.Once(key, _fingerprint(request), request)
 
     def again(self, request: c.Plain) -> c.Plain:
         """Return a request as another node would pass it on: with a secret of its own."""
@@ -216,3 +218,8 @@ class Draw:
     def look(self) -> c.Plain:
         members = tuple(self.chance.sample(ORIGINS, 2))
         return c.NoteMembers(self.state.members_index + self.chance.choice([0, 1]), members)
+
+
+def _fingerprint(request: c.Plain) -> bytes:
+    """Return the fingerprint of a request without an identity."""
+    return blake2b(repr(request).encode(), digest_size=REQUEST_BYTES).digest()

@@ -17,6 +17,7 @@ from gorilla.domain.events import (
 from gorilla.domain.expiry_index import ExpiryIndex
 from gorilla.domain.lock_names import LockNames
 from gorilla.domain.outcomes import Lease
+from gorilla.domain.running_gaps import RunningGaps
 from gorilla.domain.table import LockTable
 from gorilla.domain.timers import Timers
 from tests.support.domain import over_the_wire, reloaded
@@ -160,7 +161,9 @@ def check_indexes(table: LockTable) -> None:
 def walked(thing: Any) -> Any:
     """Return all that there is below ``thing``, without what is only left to be swept up."""
     if isinstance(thing, Timers):
-        return thing._due_ms
+        return thing.due_ms
+    if isinstance(thing, RunningGaps):
+        return thing.copy_current(), thing.copy_aside()
     if isinstance(thing, ExpiryIndex):
         return [bucket.leases for _, bucket in sorted(thing._buckets.items())]
     if isinstance(thing, LockNames):

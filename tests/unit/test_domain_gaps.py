@@ -1,10 +1,14 @@
 """The least time between two grants: it follows its policy, is lifted, and forgives what failed."""
 
+import random
+from collections import Counter
+
 import pytest
 
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
+    Command,
     DropPolicy,
     ForceOne,
     LiftGap,
@@ -13,10 +17,15 @@ from gorilla.domain.commands import (
     SetPolicy,
 )
 from gorilla.domain.events import Forced, GapLifted
-from gorilla.domain.outcomes import Cooling, Done, Granted, Held, NotFound, Revoked
+from gorilla.domain.limits import Bounds
+from gorilla.domain.outcomes import Cooling, Done, Full, Granted, Held, NotFound, Revoked
+from gorilla.domain.restore import restored
+from gorilla.domain.table import LockTable
+from gorilla.domain.versions import BOUNDED_GAPS_LEVEL
 from gorilla.service.history_changes import fold
 from gorilla.service.history_records import EndedBy
-from tests.support.domain import Caller, acquire, raised, release, reloaded
+from tests.support.domain import Caller, acquire, pulse, raised, raising, release, reloaded
+from tests.support.selection import sized
 
 
 @pytest.fixture
@@ -69,12 +78,13 @@ def test_a_policy_that_leaves_gaps_as_long_as_they_are_looks_at_none(caller: Cal
         items = None  # type: ignore[assignment]
 
     ran(caller)
-    book = caller.table._book
-    book.cooling = Unseen(book.cooling)
+    current = caller.table._book.gaps.current
+    current.due_ms = Unseen(current.due_ms)
 
     caller.ask(1, SetPolicy(Policy("db", gap_ms=60_000, owners=("ann",))))
     caller.ask(2, SetPolicy(Policy("other")))
 
+    assert caller.table._book.gaps.current is current
     assert caller.table.cooling_until_ms("db") == 60_000
 
 
@@ -96,6 +106,127 @@ def test_a_gap_that_is_over_stays_over(caller: Caller):
     caller.ask(2_500, SetPolicy(Policy("db", gap_ms=60_000)))
 
     assert isinstance(caller.ask(2_501, acquire()), Granted)
+
+
+def with_gaps(count: int, level: int = BOUNDED_GAPS_LEVEL, **bounds: int) -> Caller:
+    """Return a caller of a table in which ``mail/0`` and so on have gaps until 60 s."""
+    caller = Caller(LockTable(raised(level).freeze(), Bounds(**bounds)))
+    caller.ask(0, SetPolicy(Policy("mail/", gap_ms=60_000)))
+    for number in range(count):
+        caller.granted(0, acquire(f"mail/{number}"))
+        caller.ask(0, release(f"mail/{number}"))
+    return caller
+
+
+def test_a_change_is_in_force_at_once_though_each_entry_adjusts_only_a_portion_of_the_gaps():
+    caller = with_gaps(10, entry_ends=3)
+
+    caller.ask(1, SetPolicy(Policy("mail/", gap_ms=90_000)))
+
+    table, adjusted = caller.table, []
+    while True:
+        assert {table.cooling_until_ms(f"mail/{n}") for n in range(10)} == {90_000}
+        assert table.gap_count == 10
+        adjusted.append(len(table.freeze().cooling))
+        if table.next_cleanup_ms() is None:
+            break
+        pulse(table, 70_000)  # after their former end
+    assert adjusted == [3, 6, 9, 10]
+
+
+def test_a_restore_keeps_the_gaps_that_have_yet_to_follow_a_change():
+    caller = with_gaps(10, entry_ends=3)
+    caller.ask(1, SetPolicy(Policy("mail/", gap_ms=90_000)))
+
+    table = restored(caller.table, fencing_floor=0, hold_ms=0)
+
+    assert {table.cooling_until_ms(f"mail/{n}") for n in range(10)} == {90_000}
+
+
+LOCKS = [f"{prefix}{n}" for prefix in ("a/", "a/b/", "a/b/c/", "d/") for n in range(4)]
+
+
+def drawn(chance: random.Random) -> Command:
+    prefix, lock = chance.choice(["", "a/", "a/b/", "a/b/c/", "d/"]), chance.choice(LOCKS)
+    commands = {
+        SetPolicy(Policy(prefix, gap_ms=chance.choice([0, 300, 2_000, 9_000]))): 6,
+        DropPolicy(prefix): 1,
+        LiftGap(lock, "eve", "why"): 1,
+        Acquire(lock, "ann", 1, "s"): 4,
+        AcquireAll(tuple(sorted(chance.sample(LOCKS, 3))), "bob", 1, "g"): 8,
+    }
+    return chance.choices(list(commands), list(commands.values()))[0]
+
+
+def test_gaps_that_follow_in_portions_end_exactly_when_those_do_that_follow_at_once():
+    seen: Counter[object] = Counter()
+    for seed in range(sized(4, 100)):
+        chance, now_ms = random.Random(seed), 0
+        at_once = with_gaps(0, BOUNDED_GAPS_LEVEL - 1)
+        steady, restarting = (with_gaps(0, entry_ends=1) for _ in range(2))
+        for _ in range(100):
+            now_ms += chance.choice([2, 2, 2, 100, 400])
+            command = drawn(chance)
+            restarting.table = reloaded(restarting.table)
+
+            expected = at_once.ask(now_ms, command)
+
+            assert steady.ask(now_ms, command) == expected == restarting.ask(now_ms, command), seed
+            assert steady.table.digest() == restarting.table.digest(), seed
+            for lock in LOCKS:
+                ends_ms = {max(now_ms, x.table.cooling_until_ms(lock)) for x in (at_once, steady)}
+                assert len(ends_ms) == 1, (seed, lock)
+            seen["several pending"] += len(steady.table.freeze().gap_changes) > 1
+            seen[type(expected)] += 1
+    assert min(seen["several pending"], seen[Cooling]) > 20, seen
+
+
+@pytest.mark.parametrize("queues_first", [True, False])
+def test_who_queues_has_its_turn_when_a_shortened_gap_ends_however_many_others_there_are(
+    queues_first: bool,
+):
+    caller = with_gaps(10, entry_ends=1)
+    commands = [
+        Acquire("mail/9", "bob", 1_000, "b", wait_ms=50_000),
+        SetPolicy(Policy("mail/", gap_ms=100)),
+    ]
+    caller.at(1, *(commands if queues_first else reversed(commands)))
+
+    turns = [turn for _ in range(4) for turn in pulse(caller.table, 100).turns]
+
+    assert [(turn.secret, turn.left) for turn in turns] == [("b", None)]
+    assert caller.table.next_cleanup_ms() is not None, "its turn did not wait for the others"
+
+
+def test_at_the_bound_a_grant_that_would_begin_a_gap_is_refused_and_no_gap_is_dropped():
+    caller = with_gaps(2, gaps=3)
+
+    assert caller.ask(1, AcquireAll(("mail/2", "mail/3"), "ann", 1_000, "g")) == Full("gaps_max")
+    caller.granted(1, acquire("mail/2"))
+    assert caller.ask(2, acquire("mail/3")) == Full("gaps_max")
+
+    assert caller.ask(2, acquire("mail/0")) == Cooling("mail/0", 59_998)
+    caller.granted(2, acquire("without a gap"))
+    caller.granted(60_000, acquire("mail/3"))
+
+
+def test_more_gaps_than_the_bound_from_before_cluster_version_3_all_stay():
+    caller = with_gaps(5, BOUNDED_GAPS_LEVEL - 1, gaps=3)
+
+    caller.table.apply(raising(1, BOUNDED_GAPS_LEVEL))
+    caller.table = reloaded(caller.table)
+
+    assert {caller.table.cooling_until_ms(f"mail/{n}") for n in range(5)} == {60_000}
+    assert caller.ask(2, acquire("mail/5")) == Full("gaps_max")
+
+
+def test_a_change_of_policies_is_refused_while_too_many_are_pending():
+    caller = with_gaps(10, entry_ends=1, gap_changes=1)
+    caller.ask(1, SetPolicy(Policy("mail/", gap_ms=90_000)))
+
+    assert caller.ask(1, SetPolicy(Policy("mail/", gap_ms=1))) == Full("gap_changes_max")
+    assert caller.ask(1, DropPolicy("mail/")) == Full("gap_changes_max")
+    assert caller.table.policies == [Policy("mail/", gap_ms=90_000)]
 
 
 def test_a_gap_is_lifted_by_somebody_for_a_reason_and_the_next_grant_begins_another(caller: Caller):

@@ -15,7 +15,8 @@ from gorilla.domain.outcomes import (
     TimedOut,
 )
 from gorilla.domain.table import LockTable
-from tests.support.domain import Caller, outcomes, raised, raising, reloaded
+from gorilla.domain.versions import KEY_EXPIRY_LEVEL
+from tests.support.domain import Caller, outcomes, pulse, raised, raising, reloaded
 
 KEPT_MS = 10_000
 WAIT_MS = 30_000
@@ -199,3 +200,46 @@ def test_before_cluster_version_3_all_identities_share_the_keys():
     caller.granted(1, by("a", wants("ant", "a/x")))
 
     assert caller.ask(2, by("b", wants("bee", "b/x"))) == KeyConflict()
+
+
+def with_old_keys(level: int, **bounds: int) -> Asking:
+    """Return a caller whose keys ``k0`` to ``k9`` are all too old at its next request."""
+    asking = Asking(entry_ends=3, **bounds)
+    asking.table.apply(raising(0, level))
+    for number in range(10):
+        asking.ask(wants("ann", f"db{number}"), f"k{number}")
+    asking.now_ms += KEPT_MS
+    return asking
+
+
+@pytest.mark.parametrize(
+    ("level", "counts"), [(KEY_EXPIRY_LEVEL, [7, 4, 1, 0]), (KEY_EXPIRY_LEVEL - 1, [10] * 4)]
+)
+def test_old_keys_go_in_portions_with_any_entry_from_cluster_version_3_on(level, counts):
+    asking = with_old_keys(level)
+
+    left = []
+    for _ in counts:
+        asking.caller.table = reloaded(asking.table)
+        pulse(asking.table, asking.now_ms + 1)
+        left.append(asking.table.key_count)
+
+    assert left == counts
+    assert asking.table.next_cleanup_ms() is None
+
+
+def test_an_old_key_that_is_not_removed_yet_counts_as_forgotten():
+    asking = with_old_keys(KEY_EXPIRY_LEVEL)
+
+    assert isinstance(asking.ask(wants("bob", "other"), "k9"), Granted)
+    assert asking.table.key_count == 7
+
+
+def test_old_keys_that_are_not_removed_yet_make_room_for_new_ones():
+    asking = with_old_keys(KEY_EXPIRY_LEVEL, keys=10)
+    commands = [Once(f"new{n}", b"f", wants("bob", f"other{n}")) for n in range(11)]
+
+    *granted, refused = outcomes(asking.caller.at(asking.now_ms + 1, *commands))
+
+    assert {type(outcome) for outcome in granted} == {Granted}
+    assert refused == Full("idempotency_keys_max")

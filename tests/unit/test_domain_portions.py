@@ -89,7 +89,7 @@ def test_a_command_finds_what_it_would_if_all_had_ended_at_once():
             assert given(applied.outcomes) == given(expected.outcomes), seed
             seen["left over"] += is_any_left(table) and bool(applied.outcomes)
             rest = LockTable(table.freeze(), bounds)
-            while is_any_left(rest):
+            while is_any_left(rest) or rest.next_cleanup_ms() == rest.now_ms:
                 pulse(rest, rest.now_ms)
             assert what_counts(rest) == what_counts(at_once), seed
     assert seen["left over"] > RUNS

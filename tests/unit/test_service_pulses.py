@@ -1,5 +1,6 @@
 """The pulses of a leader when more is due than one entry ends."""
 
+from gorilla.domain.commands import DropPolicy, Once, Policy, Release, SetPolicy
 from gorilla.domain.lease_clock import deadline_ms
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
@@ -48,3 +49,42 @@ def test_nodes_rest_between_portions_of_what_is_due_unless_a_read_waits():
     stand.pass_ms(REST_MS + 1)
     assert stand.replica.next_pulse_in_s() == 0
     assert stand.replica.table.held == 2
+
+
+def cleaned_up(stand: Stand) -> int:
+    """Apply pulses until the next cleanup is none; return their number. No read waits for them."""
+    pulses = 0
+    while stand.replica.table.next_cleanup_ms() is not None:
+        assert not stand.replica.pulse_due()
+        assert stand.compose() is None, "nodes rest between portions"
+        stand.pass_ms(stand.replica.next_pulse_in_s() * 1_000 + 0.5)
+        pulse = stand.compose()
+        assert pulse is not None
+        assert stand.compose() is None, "one is on its way"
+        stand.apply(pulse)
+        pulses += 1
+    return pulses
+
+
+def test_an_idle_leader_has_old_keys_forgotten_and_then_writes_nothing():
+    stand = Stand()
+    stand.replica.table = LockTable(raised().freeze(), Bounds(entry_ends=2))
+    stand.replica.lead(1)
+    stand.propose(*(Once(f"k{n}", b"f", Release("db", "s")) for n in range(5)))
+
+    assert cleaned_up(stand) == 3
+
+    assert stand.replica.table.key_count == 0
+    assert stand.replica.next_pulse_in_s() is None
+
+
+def test_an_idle_leader_has_all_gaps_follow_a_changed_policy():
+    stand = Stand()
+    stand.replica.table = LockTable(raised().freeze(), Bounds(entry_ends=2))
+    stand.replica.lead(1)
+    policy = SetPolicy(Policy("", gap_ms=60_000))
+    stand.propose(policy, *(acquire(f"db{n}") for n in range(7)), DropPolicy(""))
+
+    assert cleaned_up(stand) == 3
+
+    assert stand.replica.table.gap_count == 0
