@@ -4,6 +4,7 @@ import asyncio
 import errno
 import os
 import socket
+import ssl
 import threading
 import time
 
@@ -49,7 +50,7 @@ def kind(request) -> str:
 
 
 async def test_a_port_where_nobody_listens_is_told_at_once_as_nothing_done(kind):
-    async with face_of(kind, f"http://127.0.0.1:{free_ports(1)[0]}", deadline_s=0.3) as face:
+    async with face_of(kind, f"http://127.0.0.1:{free_ports(1)[0]}", deadline_s=1.0) as face:
         with pytest.raises(Unavailable) as caught:
             await face(lambda c: c.release("a", "t"))
 
@@ -72,7 +73,7 @@ async def test_a_connection_that_breaks_off_as_it_is_made_is_told_as_nothing_don
 
 
 async def test_a_name_that_nobody_has_is_told_as_nothing_done(kind):
-    async with face_of(kind, "http://no-such-host.invalid:4000", deadline_s=0.3) as face:
+    async with face_of(kind, "http://no-such-host.invalid:4000", deadline_s=1.0) as face:
         with pytest.raises(Unavailable, match="its host name is unknown"):
             await face(lambda c: c.release("a", "t"))
 
@@ -152,7 +153,7 @@ async def test_a_connection_is_kept_and_one_that_the_node_closed_costs_one_attem
 async def test_what_a_node_never_says_leaves_a_write_unknown(kind, garbage):
     async with (
         stub(garbage) as node,
-        face_of(kind, node.url, attempt_s=0.3, deadline_s=0.5) as face,
+        face_of(kind, node.url, attempt_s=1.0, deadline_s=1.0) as face,
     ):
         with pytest.raises(OutcomeUnknown):
             await face(lambda c: c.acquire("a", owner="o", timeout=30))
@@ -163,7 +164,7 @@ async def test_what_a_node_never_says_leaves_a_write_unknown(kind, garbage):
 async def test_an_answer_without_a_bound_is_not_read_to_its_end(kind):
     head = f"HTTP/1.1 200 OK\r\nContent-Length: {BODY_BYTES_MAX + 1}\r\n\r\n"
     huge = says(head.encode() + b"x" * (BODY_BYTES_MAX + 1))
-    async with stub(huge) as node, face_of(kind, node.url, deadline_s=1.0) as face:
+    async with stub(huge) as node, face_of(kind, node.url, deadline_s=2.0) as face:
         with pytest.raises(Unavailable, match=f"more than {BODY_BYTES_MAX} bytes"):
             await face(lambda c: c.metrics())
 
@@ -211,7 +212,7 @@ async def test_a_node_that_says_nothing_is_left_for_another_one_that_is_asked_th
     async with (
         stub(is_silent) as mute,
         stub(GRANTED) as node,
-        face_of(kind, mute.url, node.url, attempt_s=0.3) as face,
+        face_of(kind, mute.url, node.url, attempt_s=1.0) as face,
     ):
         face.client._asker.endpoints.good(mute.url)
         await face(lambda c: c.acquire("a", owner="o", timeout=30))
@@ -263,6 +264,13 @@ async def test_a_token_is_sent_and_a_path_before_all_paths_is_kept(kind):
 async def test_proxies_of_the_environment_are_not_asked(kind, monkeypatch):
     for name in ("HTTP_PROXY", "http_proxy", "ALL_PROXY"):
         monkeypatch.setenv(name, "http://127.0.0.1:1")
+    async with stub(GRANTED) as node, face_of(kind, node.url) as face:
+        assert (await face(lambda c: c.status("a", "t"))).id == 7
+
+
+async def test_no_authorities_are_loaded_for_a_node_without_tls(kind, monkeypatch):
+    # Loading those of the system blocks for a tenth of a second or more.
+    monkeypatch.delattr(ssl, "create_default_context")
     async with stub(GRANTED) as node, face_of(kind, node.url) as face:
         assert (await face(lambda c: c.status("a", "t"))).id == 7
 

@@ -220,6 +220,9 @@ class AsyncIo(Io):
     async def _request(
         self, endpoint: str, call: "Call[Any]", attempt: Attempt, timeout_s: float
     ) -> ClientResponse:
+        if self._tls is None and endpoint.startswith("https:"):  # only this call names it
+            self._tls = TlsFiles(self._settings, self._end_session)
+            self._end_session()
         if self._session is None:
             self._session = self._make_session()
         return await self._session.request(
@@ -241,11 +244,9 @@ class AsyncIo(Io):
     def _make_session(self) -> ClientSession:
         tracing = TraceConfig()
         tracing.on_request_headers_sent.append(_on_sending)
-        if self._tls is None:
-            # For an https endpoint that only one call names.
-            self._tls = TlsFiles(self._settings, self._end_session)
+        tls = True if self._tls is None else self._tls.context
         connector = TCPConnector(
-            limit=0, keepalive_timeout=KEPT_S, ssl=self._tls.context, socket_factory=_socket_of
+            limit=0, keepalive_timeout=KEPT_S, ssl=tls, socket_factory=_socket_of
         )
         return ClientSession(
             connector=connector,
