@@ -31,6 +31,7 @@ class Guarded(Nodes):
 
     def prepare(self) -> None:
         made = self.gorillad("token", "bootstrap", "--node", "n1")
+        assert made.returncode == 0, made.stderr
         self.tokens["operator"] = made.stdout.strip()
         with self.client() as client:
             for name, prefixes in (("ci-shop", ["deploy/", "cron/"]), ("short", [""])):

@@ -138,6 +138,11 @@ class Clock:
             raise Alarm
 
 
+def is_over(until_s: float, interruptions: int) -> bool:
+    """On a busy machine, the time may pass before anything was interrupted."""
+    return time.monotonic() > until_s + (0 if interruptions else 30)
+
+
 def signals(url: str, rng: random.Random, until_s: float, ends: Counter[str]) -> object:
     """Let a signal handler raise at random moments."""
     client = Client(url)
@@ -161,7 +166,7 @@ def signals(url: str, rng: random.Random, until_s: float, ends: Counter[str]) ->
             ends[type(error).__name__] += 1
 
     for number in itertools.count():
-        if time.monotonic() > until_s:
+        if is_over(until_s, ends["interrupted"]):
             break
         try:
             one(f"cut/signals/{os.getpid()}/{number}")
@@ -282,7 +287,7 @@ async def tasks(url: str, rng: random.Random, until_s: float, ends: Counter[str]
 
     async def one_after_the_other(actor: int) -> None:
         number = actor
-        while time.monotonic() < until_s:
+        while not is_over(until_s, ends["cancelled"]):
             number += TASKS
             try:
                 async with asyncio.timeout(rng.uniform(0, cut_s)):
