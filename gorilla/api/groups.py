@@ -2,6 +2,8 @@
 
 from typing import Final
 
+from msgspec import UNSET, UnsetType
+
 from gorilla.api.answers import Answer, answer_json, no_content
 from gorilla.api.presentation import lock_body
 from gorilla.api.refusals import refused
@@ -72,14 +74,20 @@ class GroupCalls:
             caller.require_each(Right.LOCK, await self._repairs.locks_of(secret))
 
 
-def answer_group(leases: tuple[Lease, ...], remaining_ms: int, *, replayed: bool) -> Answer:
+def answer_group(
+    leases: tuple[Lease, ...],
+    remaining_ms: int,
+    *,
+    replayed: bool,
+    repeated: bool | UnsetType = UNSET,
+) -> Answer:
     """Return the answer for a group; ``remaining_ms`` is of the lock that ends first."""
     least_ms = 0 if replayed else 1
     locks = tuple(
-        lock_body(lease, left_ms, lease.expires_wall_ms, least_ms=least_ms)
+        lock_body(lease, left_ms, lease.expires_wall_ms, least_ms=least_ms, repeated=repeated)
         for lease, left_ms in zip(leases, _left_ms(leases, remaining_ms), strict=True)
     )
-    body = GroupBody(locks=locks, group=leases[0].group)
+    body = GroupBody(locks=locks, group=leases[0].group, repeated=repeated)
     return answer_json(body, headers=replayed_header(replayed=replayed))
 
 

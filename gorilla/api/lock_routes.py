@@ -50,6 +50,7 @@ _NOT_GRANTED: Final = (
     Code.FORBIDDEN,
     Code.SESSION_NOT_FOUND,
     Code.QUOTA_EXCEEDED,
+    Code.UPGRADE_UNFINISHED,
     *WRITE,
     Code.RECOVERING,
 )
@@ -86,6 +87,7 @@ def _grant_routes(calls: LockCalls) -> tuple[Route, ...]:
             description="Grants the lock if nobody holds it. If the owner already holds it, the "
             "answer has the same id and token, and the lock is held until the later of the old "
             "expiry and now + timeout. So you can safely repeat the request after a lost answer. "
+            "Such an answer says repeated. If two jobs may have the same owner, send reuse false. "
             "With wait, the request queues, first come, first served. With keepPlace, the owner's "
             "next request continues from the same place.",
             takes_key=True,

@@ -21,7 +21,7 @@ from gorilla.api.route_parts import (
 )
 from gorilla.api.router import Parameter, Route, Success
 from gorilla.domain.access import Right
-from gorilla.domain.commands import Policy
+from gorilla.domain.commands import NoReusePolicy, Policy
 from gorilla.domain.outcomes import Done, NotFound
 from gorilla.service.access.permissions import within
 from gorilla.service.policies import PolicyService
@@ -120,7 +120,8 @@ def _prefix(call: Call) -> str:
 
 
 def _policy(prefix: str, body: Body, errors: Errors) -> Policy:
-    policy = Policy(
+    kind = NoReusePolicy if body.optional("reuse", bool_of, None) is False else Policy
+    policy = kind(
         prefix,
         ttl_ms_max=body.optional("maxTimeout", timeout_ms_of, 0),
         lifetime_ms_max=body.optional("maxLifetime", timeout_ms_of, 0),

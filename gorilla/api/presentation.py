@@ -35,7 +35,12 @@ LIST_BYTES_MAX: Final = 7 * 1024 * 1024
 
 
 def lock_body(
-    lease: Lease, remaining_ms: int, expires_wall_ms: int, *, least_ms: int = 1
+    lease: Lease,
+    remaining_ms: int,
+    expires_wall_ms: int,
+    *,
+    least_ms: int = 1,
+    repeated: bool | UnsetType = UNSET,
 ) -> LockBody:
     """Present a lease to its holder.
 
@@ -44,6 +49,7 @@ def lock_body(
         remaining_ms: Time for which its holder may rely on it.
         expires_wall_ms: The end of that time by the wall clock.
         least_ms: Least time to show, since a live lease always has some time left.
+        repeated: For an acquire, whether its holder had it before.
 
     """
     holder = lease.holder
@@ -61,6 +67,7 @@ def lock_body(
         expire_at=timestamp(expires_wall_ms),
         expire_at_ms=expires_wall_ms,
         fencing_token=lease.fencing_token,
+        repeated=repeated,
     )
     return _with_more(body, lease)
 
@@ -72,7 +79,7 @@ def held_lock_body(view: LeaseView) -> HeldLockBody:
     body = HeldLockBody(
         id=lease.fencing_token,
         owner=owner,
-        identity=UNSET if owner == lease.holder else identity_of(lease.holder),
+        identity=UNSET if owner == lease.holder else identity_of(lease.holder) or UNSET,
         resource=lease.lock,
         timeout=seconds(max(1, view.remaining_ms)),
         metadata=msgspec.Raw(lease.metadata),
@@ -268,6 +275,7 @@ def policy_body(policy: Policy) -> PolicyBody:
         min_gap=_rule(policy.least_gap_ms),
         failed_runs_count=UNSET if policy.failures_count else False,
         owners=policy.owners or UNSET,
+        reuse=UNSET if policy.reuse else False,
     )
 
 

@@ -20,7 +20,7 @@ from gorilla.domain.grants import (
     position,
 )
 from gorilla.domain.held_locks import extended, held_refusal, is_over, with_its_session
-from gorilla.domain.holders import SEPARATOR, owner_of
+from gorilla.domain.holders import SEPARATOR, instance_of, owner_of, with_instance
 from gorilla.domain.lease_clock import deadline_ms
 from gorilla.domain.links import Link
 from gorilla.domain.outcomes import (
@@ -82,7 +82,7 @@ def _ask(
         known = book.sessions.get(command.session)
         if known is None:
             return SessionNotFound()
-        if known.holder != command.holder:
+        if known.holder != command.holder and known.holder != with_instance(command.holder, ""):
             return NotHolder(known.holder)
         session = known.number
     wait_ms = max(0, min(command.wait_ms, limits.WAIT_MS_MAX))
@@ -124,7 +124,7 @@ def _renew_own(book: WorkingState, asked: Waiter) -> Fresh | None:
             own.append(lease)
     if not own:
         return None
-    refusal = _differs(book, asked, own)
+    refusal = _reuse_refusal(book, asked, own) or _differs(book, asked, own)
     if refusal is not None:
         return refusal
     leases = tuple(_marked_known(book, _longer(book, lease, asked.ttl_ms)) for lease in own)
@@ -132,6 +132,15 @@ def _renew_own(book: WorkingState, asked: Waiter) -> Fresh | None:
     if asked.is_group:
         return GrantedAll(leases, left_ms, is_new=False)
     return Granted(leases[0], left_ms, is_new=False)
+
+
+def _reuse_refusal(book: WorkingState, asked: Waiter, own: list[Lease]) -> Held | None:
+    """Refuse a request that has no instance because its node did not know the policy yet."""
+    if book.policies.forbid_reuse and not instance_of(asked.holder):
+        for lease in own:
+            if not book.policies.of(lease.lock).reuse:
+                return held_refusal(book, lease, lease.lock if asked.is_group else "")
+    return None
 
 
 def _differs(book: WorkingState, asked: Waiter, own: list[Lease]) -> Mismatch | None:

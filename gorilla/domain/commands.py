@@ -6,7 +6,7 @@ new ones are appended with a default and never reordered. A node that doesn't kn
 the bytes: if it ignored the field, its state would differ from that of other nodes.
 """
 
-from typing import Final
+from typing import ClassVar, Final
 
 import msgspec
 
@@ -200,6 +200,9 @@ class Policy(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
     owners: tuple[str, ...] = ()
     """The owners that may take the locks: names, or prefixes of names that end in ``*``."""
 
+    reuse: ClassVar[bool] = True
+    """Whether an owner that asks again may get its own hold."""
+
     @property
     def least_gap_ms(self) -> int:
         """Least time from one grant of a lock to its next, whether or not a failed run counts."""
@@ -217,6 +220,21 @@ class SetPolicy(
     """Set ``policy``, which replaces an earlier one of the same prefix."""
 
     policy: Policy
+
+
+class NoReusePolicy(Policy, frozen=True, gc=False):
+    """A policy under which every request is a rival of the others of its owner.
+
+    It is a type and not a field, because a field would change the bytes of every policy.
+    """
+
+    reuse: ClassVar[bool] = False
+
+
+class SetNoReusePolicy(SetPolicy, frozen=True, tag=40, gc=False):
+    """As :class:`SetPolicy`; the tag records the type of the policy."""
+
+    policy: NoReusePolicy
 
 
 class DropPolicy(
@@ -299,6 +317,7 @@ Plain = (
     | ReleaseAll
     | RenewAll
     | SetPolicy
+    | SetNoReusePolicy
     | DropPolicy
     | NoteMembers
     | TakeBack

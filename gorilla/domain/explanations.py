@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.chains import chain
-from gorilla.domain.holders import identity_of, owner_of
+from gorilla.domain.holders import identity_of, instance_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.links import Link
 from gorilla.domain.outcomes import Lease
@@ -21,6 +21,7 @@ class ExplainedHolder(msgspec.Struct, frozen=True, kw_only=True):
     holder: str
     identity: str = ""
     """The identity that it proved; empty: none."""
+    instance: str = ""
     since_wall_ms: int
     until_wall_ms: int
     """The latest end of its hold, unless it is extended."""
@@ -42,6 +43,7 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     """The owner that asks; None: a newcomer."""
     identity: str = ""
     """The identity that it proved; empty: none, or it does not matter."""
+    instance: str = ""
     held: bool
     position: int | None = None
     """The owner's place in the queue, from 1; None: it does not queue."""
@@ -84,6 +86,9 @@ def explain(
             None,
             lease.session,
         )
+        if is_own and owner is not None and (mine is not None or session is not None):
+            # It waits or was refused, so it is not merely some job with that owner name.
+            is_own = instance_of(lease.holder) == instance_of(owner)
         (own if is_own else others).append(lease)
     first = next(iter(queue.values())) if ahead else None
     holders = tuple(_holder(table, lease, now_ms) for lease in others[:HOLDERS_SHOWN])
@@ -91,6 +96,7 @@ def explain(
         lock=lock,
         owner=None if owner is None else owner_of(owner),
         identity=identity_of(owner or ""),
+        instance=instance_of(owner or ""),
         held=bool(table.holders(lock)),
         position=position,
         ready=mine is not None and table.has_turn(mine),
@@ -126,6 +132,7 @@ def _holder(table: TableReader, lease: Lease, now_ms: int) -> ExplainedHolder:
     return ExplainedHolder(
         holder=owner_of(lease.holder),
         identity=identity_of(lease.holder),
+        instance=instance_of(lease.holder),
         since_wall_ms=lease.created_wall_ms,
         until_wall_ms=now_ms + table.wall_offset_ms + left_ms,
         remaining_ms=left_ms,
@@ -175,6 +182,8 @@ def _hold_sentence(found: Explanation) -> str:
         where = " in another session, or in none,"
         if first.identity != found.identity:
             where = f" with another identity, {first.identity!r},"
+        elif first.instance != found.instance:
+            where = " in another job with the same owner name,"
     return (
         f"{first.holder!r}{why}{hold} {found.lock!r}{where} for at most {left_s:g} s more, unless "
         "it is extended."

@@ -18,6 +18,8 @@ class Policies:
         self._lengths: list[int] = []
         self.count_holders = False
         """Whether any policy limits the number of holders."""
+        self.forbid_reuse = False
+        """Whether any policy does."""
         self._measure()
 
     def __len__(self) -> int:
@@ -53,6 +55,7 @@ class Policies:
     def _measure(self) -> None:
         self._lengths = sorted({len(prefix) for prefix in self._policies}, reverse=True)
         self.count_holders = any(policy.holders_max for policy in self._policies.values())
+        self.forbid_reuse = not all(policy.reuse for policy in self._policies.values())
 
 
 def matches(owners: tuple[str, ...], owner: str) -> bool:

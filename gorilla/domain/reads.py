@@ -25,6 +25,8 @@ class TableReader:
         """The access tokens; for reading only."""
         self.usage = book.usage
         """What each identity has; for reading only."""
+        self.policy_index = book.policies
+        """The policies by prefix; for reading only."""
 
     @property
     def term(self) -> int:

@@ -7,7 +7,8 @@ A snapshot is a sequence of frames, each a 4-byte big-endian length and a msgpac
    lock name, fencing tokens of free locks (oldest first), origins (longest idle first), their
    outcomes (by origin, in the order given), waiters (by ticket), sessions (by number), idempotency
    keys (oldest first), policies (by prefix), pauses between grants (by lock), the latest events,
-   access tokens (by name), pending changes of gaps (oldest first), their gaps (by change and lock);
+   access tokens (by name), pending changes of gaps (oldest first), their gaps (by change and lock),
+   policies that forbid reuse (by prefix);
 3. the trailer: a hash over everything before it.
 
 A reader accepts the bytes however they are cut.
@@ -31,7 +32,7 @@ from msgspec.structs import astuple, force_setattr
 
 from gorilla.domain.access import AccessToken
 from gorilla.domain.codec import FormatError, UnknownVersionError
-from gorilla.domain.commands import Policy
+from gorilla.domain.commands import NoReusePolicy, Policy
 from gorilla.domain.events import Event, GapLifted, ReleaseAsked
 from gorilla.domain.key_memory import KeyRecord
 from gorilla.domain.lock_records import LockRecord
@@ -111,6 +112,7 @@ _waiters_decoder: Final = msgspec.msgpack.Decoder(list[Waiter])
 _sessions_decoder: Final = msgspec.msgpack.Decoder(list[Session])
 _keys_decoder: Final = msgspec.msgpack.Decoder(list[KeyRecord])
 _policies_decoder: Final = msgspec.msgpack.Decoder(list[Policy])
+_no_reuse_decoder: Final = msgspec.msgpack.Decoder(list[NoReusePolicy])
 _cooling_decoder: Final = msgspec.msgpack.Decoder(list[_CoolingItem])
 _events_decoder: Final = msgspec.msgpack.Decoder(list[Event])
 _access_decoder: Final = msgspec.msgpack.Decoder(list[AccessToken])
@@ -170,6 +172,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         return running.hexdigest()
 
     def _header(self) -> bytes:
+        no_reuse = sum(not policy.reuse for policy in self.policies)
         counts: tuple[int, ...] = (
             len(self.records),
             len(self.fencing_tokens),
@@ -178,14 +181,14 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             len(self.waiters),
             len(self.sessions),
             len(self.keys),
-            len(self.policies),
+            len(self.policies) - no_reuse,
             len(self.cooling),
             len(self.events),
         )
         added: dict[int, tuple[int, ...]] = {
             1: (),
             2: (len(self.access),),
-            3: (len(self.access), len(self.gap_changes)),
+            3: (len(self.access), len(self.gap_changes), no_reuse),
         }
         version = self.format_version
         return _encoder.encode((_MAGIC, version, self.marks, counts + added[version]))
@@ -201,13 +204,14 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         yield _packed(self.waiters)
         yield _packed(self.sessions)
         yield _packed(self.keys)
-        yield _packed(self.policies)
+        yield _packed(policy for policy in self.policies if policy.reuse)
         yield _packed_in_order(self.cooling)
         yield _packed(map(_readable, self.events))
         has_former = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
         yield _packed(self.access if has_former else (astuple(one)[:-1] for one in self.access))
         yield _packed((change, len(gaps)) for change, gaps in self.gap_changes)
         yield from (_packed_in_order(gaps) for _, gaps in self.gap_changes)
+        yield _packed(policy for policy in self.policies if not policy.reuse)
 
 
 def read(chunks: Iterable[bytes]) -> FrozenTable:
@@ -292,6 +296,7 @@ class _Reader:
             (change, self._section(_cooling_decoder, count))
             for change, count in self._section(_gap_changes_decoder, next(counts))
         ]
+        policies += self._section(_no_reuse_decoder, next(counts))
         self._trailer()
         if not all(one.lock < following.lock for one, following in pairwise(records)):
             raise MalformedSnapshotError("the locks are not in order")
@@ -305,7 +310,7 @@ class _Reader:
             waiters=waiters,
             sessions=sessions,
             keys=keys,
-            policies=policies,
+            policies=sorted(policies, key=lambda policy: policy.prefix),
             cooling=cooling,
             events=[_as_it_was(event) for event in events],
             access=access,

@@ -39,11 +39,12 @@ from gorilla.domain.commands import (
     SetPolicy,
     TakeBack,
 )
+from gorilla.domain.holders import INSTANCE_CHARS
 
 _TEXTS: Final[Mapping[str, tuple[int, int]]] = MappingProxyType(
     {
         "lock": (1, limits.LOCK_NAME_CHARS_MAX),
-        "holder": (1, limits.HOLDER_CHARS_MAX),
+        "holder": (1, limits.HOLDER_CHARS_MAX + 1 + INSTANCE_CHARS),
         "by": (0, limits.HOLDER_CHARS_MAX),
         "secret": (1, limits.SECRET_CHARS_MAX),
         "new_secret": (1, limits.SECRET_CHARS_MAX),

@@ -24,6 +24,7 @@ from gorilla.domain.commands import (
     LiftGap,
     Once,
     ReleaseFailed,
+    SetNoReusePolicy,
     SetPolicy,
 )
 
@@ -56,6 +57,9 @@ BOUNDED_GAPS_LEVEL: Final = 3
 KEY_EXPIRY_LEVEL: Final = 3
 """Every entry forgets a portion of the old idempotency keys, and none forgets all at once."""
 
+REUSE_LEVEL: Final = 3
+"""Holders may have an instance, and a policy may demand one."""
+
 FEATURE_LEVEL: Final = 3
 """The highest level that this software supports."""
 
@@ -67,6 +71,7 @@ COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {
     RotateAccessToken: ACCESS_LEVEL,
     RevokeAccessToken: ACCESS_LEVEL,
     NoteAccessTokens: ACCESS_LEVEL,
+    SetNoReusePolicy: REUSE_LEVEL,
 }
 """The level that introduced each command; commands that are not listed are of the first level."""
 
@@ -99,7 +104,7 @@ def require_support(cluster_version: int, level: int) -> None:
 def command_level(command: Command, levels: Mapping[type[Command], int] = COMMAND_LEVELS) -> int:
     """Return the lowest cluster version at which ``command`` may be written."""
     plain = command.command if isinstance(command, Once) else command
-    if isinstance(plain, SetPolicy) and not plain.policy.failures_count:
+    if type(plain) is SetPolicy and not plain.policy.failures_count:
         return REPAIR_LEVEL
     return levels.get(type(plain), FIRST_LEVEL)
 

@@ -72,13 +72,14 @@ _NO_QUEUE: Final[Mapping[int, Waiter]] = MappingProxyType({})
 
 
 class Waiters:
-    """All waiters by ticket, with indexes by lock, party and origin."""
+    """All waiters by ticket, with indexes by lock, party, session and origin."""
 
     def __init__(self, waiters: Iterable[Waiter] = ()) -> None:
         """Take waiters in order of their tickets."""
         self._waiters: dict[int, Waiter] = {}
         self._queues: dict[str, dict[int, Waiter]] = {}
         self._of_party: dict[Party, dict[int, None]] = {}
+        self._of_session: dict[int, dict[int, None]] = {}
         self._of_origin: dict[str, dict[int, None]] = {}
         self._places: dict[str, QueuePlaces] = {}
         """Indexes of long queues in which a place was asked for."""
@@ -126,6 +127,10 @@ class Waiters:
         found = {ticket for lock in wanted for ticket in self.queue(lock) if ticket in tickets}
         return [self._waiters[ticket] for ticket in sorted(found)]
 
+    def of_session(self, number: int) -> list[Waiter]:
+        """Return the waits in a session, of whatever instance, in order of tickets."""
+        return [self._waiters[ticket] for ticket in self._of_session.get(number, ())]
+
     def of_origin(self, origin: str, most: int | None = None) -> list[Waiter]:
         """Return the waiters of a node process in order of tickets, or the first ``most``."""
         tickets = sorted(self._of_origin.get(origin, ()))[:most]
@@ -150,6 +155,8 @@ class Waiters:
             if lock in self._places:
                 self._places[lock].add(ticket, waiter.holder)
         self._of_party.setdefault(waiter.party, {})[ticket] = None
+        if waiter.session:
+            self._of_session.setdefault(waiter.session, {})[ticket] = None
         self._of_origin.setdefault(waiter.origin, {})[ticket] = None
 
     def replace(self, waiter: Waiter) -> None:
@@ -179,6 +186,8 @@ class Waiters:
             elif lock in self._queues:
                 self._count_ahead(self.last(lock), -1)
         _take_out(self._of_party, waiter.party, ticket)
+        if waiter.session:
+            _take_out(self._of_session, waiter.session, ticket)
         _take_out(self._of_origin, waiter.origin, ticket)
 
     def is_ahead(self, party: Party) -> bool:

@@ -335,7 +335,7 @@ class WorkingState:
     def end_session(self, session: Session, left: WaitEndReason, *, expired: bool) -> int:
         """End ``session`` with its leases and waits; return the number of leases."""
         self.timers.discard((timers.SESSION, session.number))
-        for waiter in self.waiters.of_party((session.holder, session.number)):
+        for waiter in self.waiters.of_session(session.number):
             self.leave(waiter, left)
         ended = 0
         for token, lock in self.sessions.leases(session.number):

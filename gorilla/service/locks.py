@@ -5,11 +5,13 @@ Refusals are return values; a request that can't be served raises (:mod:`~gorill
 
 import asyncio
 import contextlib
+from hashlib import blake2b
 
 from msgspec.structs import replace
 
 from gorilla.domain import limits
 from gorilla.domain.commands import Acquire, AcquireAll, Release, ReleaseFailed, Renew
+from gorilla.domain.holders import INSTANCE_CHARS, with_instance
 from gorilla.domain.outcomes import (
     Cooling,
     Deadlock,
@@ -31,9 +33,9 @@ from gorilla.domain.outcomes import (
     SessionNotFound,
     TtlTooShort,
 )
-from gorilla.domain.versions import REPAIR_LEVEL
+from gorilla.domain.versions import REPAIR_LEVEL, REUSE_LEVEL
 from gorilla.service.access.ownership import holder_for
-from gorilla.service.errors import NotServedError
+from gorilla.service.errors import NotServedError, UpgradeUnfinishedError
 from gorilla.service.keys import Key
 from gorilla.service.lock_reads import (
     LOOKED_AT_MAX,
@@ -50,6 +52,7 @@ from gorilla.service.replica import LockReplica
 from gorilla.service.settings import LockSettings
 from gorilla.service.spellings import (
     PASSING,
+    granted_as,
     proved_as,
     release_of_passing,
     renamed,
@@ -57,6 +60,7 @@ from gorilla.service.spellings import (
 )
 from gorilla.service.submission import SECRET_CHARS, Submitter, may_be_secret, new_secret
 from gorilla.service.waits import WaitEnded, Waits
+from gorilla.wire.idempotency import instance_in
 
 __all__ = [
     "LOOKED_AT_MAX",
@@ -110,6 +114,27 @@ class LockService(LockReader):
             # It may have been opened at another node a moment ago.
             await self._moments.confirmed_ms()
         return holder_for(self.replica.table, owner, identity, locks, session)
+
+    def allows_reuse(self, locks: tuple[str, ...]) -> bool:
+        """Return whether the policies let an owner get its hold of ``locks`` again."""
+        table = self.replica.table
+        return all(table.policy_of(granted_as(table, lock)).reuse for lock in locks)
+
+    async def rival(self, owner: str, key: Key | None) -> str:
+        """Return ``owner`` with an instance that only retries under ``key`` share.
+
+        Raises:
+            UpgradeUnfinishedError: The cluster version has no instances.
+            NotServedError: No leader confirmed the cluster version.
+
+        """
+        if self.replica.table.cluster_version < REUSE_LEVEL:
+            await self._moments.confirmed_ms()  # this node may lag behind
+            if (version := self.replica.table.cluster_version) < REUSE_LEVEL:
+                raise UpgradeUnfinishedError(REUSE_LEVEL, version)
+        name = self._make_secret() if key is None else instance_in(key.key)
+        digest = blake2b(name.encode(), digest_size=INSTANCE_CHARS // 2)
+        return with_instance(owner, digest.hexdigest())
 
     def not_held(self, holder: str, locks: tuple[str, ...]) -> int:
         """Return how many of ``locks`` the holder does not have yet."""

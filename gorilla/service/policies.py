@@ -2,7 +2,7 @@
 
 import msgspec
 
-from gorilla.domain.commands import DropPolicy, Policy, SetPolicy
+from gorilla.domain.commands import DropPolicy, NoReusePolicy, Policy, SetNoReusePolicy, SetPolicy
 from gorilla.domain.outcomes import Done, Full, NotFound, Replayed
 from gorilla.service.keys import Key
 from gorilla.service.moments import ReadPoints
@@ -42,7 +42,10 @@ class PolicyService:
         self, policy: Policy, *, key: Key | None = None
     ) -> Done | Full | Replayed | KeyRefusal:
         """Set the policy of the locks under ``policy.prefix``; present leases stay as they are."""
-        outcome = await self._commands.submit_if_known(SetPolicy(policy), key)
+        command = (
+            SetNoReusePolicy(policy) if isinstance(policy, NoReusePolicy) else SetPolicy(policy)
+        )
+        outcome = await self._commands.submit_if_known(command, key)
         assert isinstance(outcome, Done | Replayed | KeyRefusal)
         return outcome
 

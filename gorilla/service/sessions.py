@@ -119,7 +119,7 @@ class SessionService:
         session = table.session(session_id)
         if session is None:
             return SessionNotFound()
-        waiters = table.waiters.of_party((session.holder, session.number))
+        waiters = table.waiters.of_session(session.number)
         return SessionView(
             session,
             remaining_ms(now_ms, session.expires_at_ms),
@@ -158,7 +158,7 @@ class SessionService:
         if session is None:
             return "", ()
         held = table.session_locks(session)
-        waiters = table.waiters.of_party((session.holder, session.number))
+        waiters = table.waiters.of_session(session.number)
         return session.holder, (*held, *(lock for waiter in waiters for lock in waiter.locks))
 
     def _view(self, lease: Lease, now_ms: int) -> LeaseView:

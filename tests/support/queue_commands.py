@@ -3,10 +3,12 @@
 import random
 from hashlib import blake2b
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from gorilla.domain import commands as c
+from gorilla.domain.holders import holder_of
 from gorilla.domain.key_memory import REQUEST_BYTES
+from gorilla.domain.versions import REUSE_LEVEL
 from tests.support.domain import entry
 from tests.support.queue_state import State, Wait
 
@@ -28,6 +30,8 @@ class Draw:
 
     def __init__(self, seed: int, state: State) -> None:
         self.chance = random.Random(seed)
+        self.rivals = random.Random(f"rivals {seed}")
+        """Draws what must not reuse the hold of its owner."""
         self.state = state
         self.counted = 0
         self.numbers = dict.fromkeys(ORIGINS, 0)
@@ -99,6 +103,8 @@ class Draw:
         holder = SESSIONS.get(session, chance.choice(HOLDERS))
         if chance.random() < 1 / 30:
             holder = chance.choice(HOLDERS)
+        if self.state.version >= REUSE_LEVEL and self.rivals.random() < 1 / 3:
+            holder = holder_of(holder, "", self.rivals.choice(["one", "two"]))
         slots = SLOTS[first]
         if slots == 1 and chance.random() < 1 / 3:
             slots = c.SHARED
@@ -200,6 +206,8 @@ class Draw:
         policy = c.Policy(prefix, **{name: rules[name] for name in chosen})  # type: ignore[arg-type]
         if self.state.version > 1 and chance.random() < 1 / 2:
             policy = replace(policy, gap_ms=-policy.gap_ms)
+        if self.state.version >= REUSE_LEVEL and self.rivals.random() < 1 / 2:
+            return c.SetNoReusePolicy(c.NoReusePolicy(*astuple(policy)))
         return c.SetPolicy(policy)
 
     def repair(self) -> c.Plain:

@@ -21,7 +21,7 @@ from gorilla.domain.outcomes import (
 )
 from tests.support.lock_model import kept_ms
 from tests.support.queue_rules import Given, Rules, bare
-from tests.support.queue_state import BOUNDS, Answer, Hold, Wait, answer
+from tests.support.queue_state import BOUNDS, Answer, Hold, Wait, answer, owner
 
 
 def gist(outcome: Outcome) -> Answer:
@@ -111,7 +111,7 @@ class Model(Rules):
             session = next((each for each in self.sessions if each.id == command.session), None)
             if session is None:
                 return answer("SessionNotFound"), ()
-            if session.holder != command.holder:
+            if session.holder != owner(command.holder):
                 return answer("NotHolder", session.holder), ()
             number = session.number
         most = [self.policy(lock).wait_ms_max or command.wait_ms for lock in locks]
@@ -136,7 +136,9 @@ class Model(Rules):
         for lock in asked.locks:
             policy = self.policy(lock)
             names = [
-                name for name in policy.owners if name in (asked.holder, asked.holder[0] + "*")
+                name
+                for name in policy.owners
+                if name in (owner(asked.holder), asked.holder[0] + "*")
             ]
             if policy.owners and not names:
                 return answer("PolicyRefused", policy.prefix, "owners", 0)
@@ -145,6 +147,12 @@ class Model(Rules):
         return None
 
     def once_more(self, asked: Wait, own: list[Hold]) -> Given:
+        for hold in own:
+            if isinstance(self.policy(hold.lock), c.NoReusePolicy) and hold.holder == owner(
+                hold.holder
+            ):
+                named = hold.lock if asked.is_group else ""
+                return answer("Held", hold.holder, hold.token, named, left=self.left(hold)), ()
         for hold in own:
             if hold.slots != asked.slots:
                 changes = {(0, 1): "upgrade", (1, 0): "downgrade"}
@@ -208,9 +216,9 @@ class Model(Rules):
         if not self.fits(asked.slots, [hold.slots for hold in holds], lock):
             first = min(holds, key=self.ends)
             named = lock if asked.is_group else ""
-            return answer("Held", first.holder, first.token, named, left=self.left(first))
+            return answer("Held", owner(first.holder), first.token, named, left=self.left(first))
         if not self.fits(asked.slots, self.before(lock), lock):
-            return answer("Reserved", lock, self.queue(lock)[0].holder)
+            return answer("Reserved", lock, owner(self.queue(lock)[0].holder))
         return None
 
     def no_room(self, asked: Wait) -> Answer | None:

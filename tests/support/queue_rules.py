@@ -5,7 +5,7 @@ from typing import Any
 from gorilla.domain import commands as c
 from gorilla.domain.limits import NEVER_MS
 from tests.support.lock_model import kept_ms, shown_ms
-from tests.support.queue_state import BOUNDS, Answer, Hold, Session, State, answer
+from tests.support.queue_state import BOUNDS, Answer, Hold, Session, State, answer, owner
 
 Given = tuple[Answer, Any]
 """An answer, and (lock, secret) of each lease in it, or the id of the session in it."""
@@ -77,9 +77,9 @@ class Rules(State):
             meant = [hold for hold in holds if hold.token == command.fencing_token]
             if holds and not meant:
                 last = holds[-1]
-                return bare("Held", last.holder, last.token, "", left=self.left(last))
+                return bare("Held", owner(last.holder), last.token, "", left=self.left(last))
             holds = meant
-        names = tuple(hold.holder for hold in holds)
+        names = tuple(owner(hold.holder) for hold in holds)
         for hold in holds:
             if isinstance(command, c.AskRelease):
                 self.note("ReleaseAsked", hold.lock, hold.holder, hold.token)
@@ -113,7 +113,7 @@ class Rules(State):
     def renew(self, command: c.Renew | c.RenewAll) -> Given:
         holds = self.proven(command)
         for hold in holds:
-            if command.holder not in (None, hold.holder):
+            if command.holder not in (None, hold.holder, owner(hold.holder)):
                 return bare("NotHolder", hold.holder)
             left_ms = shown_ms(hold.ends_ms - self.now_ms) if hold.ends_ms != NEVER_MS else 0
             if command.ttl_ms < left_ms:

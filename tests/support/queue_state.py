@@ -32,6 +32,11 @@ Answer = tuple[str, int | None, tuple[Any, ...]]
 Party = tuple[str, int]
 
 
+def owner(holder: str) -> str:
+    """Return a holder without the instance that makes it a rival of the others of its owner."""
+    return holder.partition("\x1f")[0]
+
+
 def answer(name: str, *rest: Any, left: int | None = None) -> Answer:
     return (name, left, rest)
 

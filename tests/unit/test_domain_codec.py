@@ -189,8 +189,8 @@ def test_commands_within_the_limits_are_valid(command: Command):
     [
         (acquire(lock=""), "lock must have 1 to 255 characters"),
         (acquire(lock="x" * 256), "lock must have 1 to 255 characters"),
-        (acquire(holder=""), "holder must have 1 to 511 characters"),
-        (acquire(holder="x" * 512), "holder must have 1 to 511 characters"),
+        (acquire(holder=""), "holder must have 1 to 536 characters"),
+        (acquire(holder="x" * 537), "holder must have 1 to 536 characters"),
         (acquire(secret=""), "secret must have 1 to 64 characters"),
         (
             acquire(metadata=b"x" * (limits.METADATA_BYTES_MAX + 1)),
@@ -205,7 +205,7 @@ def test_commands_within_the_limits_are_valid(command: Command):
         (release(secret="x" * 65), "secret must have 1 to 64 characters"),
         (renew(new_secret=""), "new_secret must have 1 to 64 characters"),
         (renew(ttl_ms=-1), f"ttl_ms must be between 1 and {limits.TTL_MS_MAX}"),
-        (renew(holder=""), "holder must have 1 to 511 characters"),
+        (renew(holder=""), "holder must have 1 to 536 characters"),
     ],
 )
 def test_a_command_beyond_a_limit_is_named_with_it(command: Command, fault: str):

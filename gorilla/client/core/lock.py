@@ -14,7 +14,7 @@ from gorilla.client.core.cleanup import about
 from gorilla.client.core.handover import Beginning
 from gorilla.client.core.hold import Callbacks, HoldBase, Registered, log
 from gorilla.client.core.keepalive import Extension
-from gorilla.client.core.owners import Owners
+from gorilla.client.core.owners import Owners, instance_of
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtime, Runtimes
 from gorilla.client.core.session import SessionBase
@@ -117,8 +117,13 @@ class LockBase(HolderBase[H], Generic[H]):
         # A session has one owner, whoever acquires in it.
         named = wanted.owner or (None if within is None else within.owner)
         owner = named or self._actor()
+        instance, asker = instance_of(self._actor()), owner
+        if named is not None and wanted.reuse is False:
+            # The cluster tells it from all others with that owner, so this client need not.
+            instance += "-rival"
+            asker = f"{owner} ({instance})"
         try:
-            await self._reserve(begun, owner)
+            await self._reserve(begun, asker)
         except AlreadyHeld as error:
             if self._registered.is_around(begun.locks):
                 # The wait would never end: the block that holds it can't end before this call.
@@ -126,9 +131,10 @@ class LockBase(HolderBase[H], Generic[H]):
             if named is None:
                 owner = await self._reserve_beside(begun, error)
             else:
-                wanted = await self._reserve_later(begun, owner, error)
-        extension = await self._take(begun, wanted, owner)
+                wanted = await self._reserve_later(begun, asker, error)
+        extension = await self._take(begun, replace(wanted, instance=instance), owner)
         held = begun.held = self._held(extension, owner)
+        held.registered_as = begun.locks
         await held.begin()
         if within is not None:
             within.adopt(held)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from gorilla.domain.holders import holder_of, is_same, owner_of
+from gorilla.domain.holders import holder_of, instance_of, is_same, owner_of, with_instance
 from gorilla.domain.table import LockTable
 
 
@@ -17,24 +17,25 @@ def holder_for(
 
     Args:
         table: The present state of this node.
-        owner: The owner that the caller names.
+        owner: The owner that the caller names, with the request's instance if it has one.
         identity: The caller's identity; empty while identities do not count.
         locks: The locks that it asks for.
         session: The secret of its session, if it has one.
 
     """
+    owner, instance = owner_of(owner), instance_of(owner)
     if session:
         known = table.session(session)
         if known is not None and is_same(known.holder, owner, identity):
-            return known.holder
-    holder = holder_of(owner, identity)
+            return with_instance(known.holder, instance)
+    holder, anonymous = holder_of(owner, identity, instance), holder_of(owner, "", instance)
     for lock in locks:
         leases = table.holders(lock)
         if any(lease.holder == holder for lease in leases):
             return holder
         for lease in leases:
-            if is_same(lease.holder, owner, identity):
+            if is_same(lease.holder, owner, identity) and instance_of(lease.holder) == instance:
                 return lease.holder
-        if identity and table.waiters.first_of(lock, owner) is not None:
-            return owner_of(holder)
+        if identity and table.waiters.first_of(lock, anonymous) is not None:
+            return anonymous
     return holder
