@@ -47,7 +47,7 @@ class Links:
         heard = self._heard.get(peer)
         return None if heard is None else self._clock() - heard
 
-    def __contains__(self, peer: str) -> bool:
+    def __contains__(self, peer: object) -> bool:
         """Return whether ``peer`` is connected."""
         return peer in self._heard
 
