@@ -47,6 +47,7 @@ from gorilla.service.access.callers import ANYBODY, Caller
 from gorilla.service.errors import GorillaError
 from gorilla.service.incidents import Incidents
 from gorilla.service.locks import LeaseView, LockService
+from gorilla.service.spellings import stored_name
 from gorilla.service.waits import WaitEnded
 from gorilla.wire.bodies import HolderBody, LockListBody, LockStateBody
 from gorilla.wire.fields import (
@@ -214,11 +215,25 @@ class LockCalls:
             return ProblemError(problem.code, detail, headers=problem.headers)
         if isinstance(outcome, Reserved) and outcome.holder == holders.owner_of(asked["holder"]):
             problem = _in_its_own_way(problem, outcome)
+        if isinstance(outcome, Held) and asked["slots"] == SHARED and not replayed:
+            problem = self._with_bound(problem, outcome.lock or locks[0])
         is_gone = isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP
         if isinstance(outcome, Held | Reserved | WaitEnded) and not (replayed or is_gone):
             named = "" if isinstance(outcome, WaitEnded) else outcome.lock
             _explain(problem, self._explained((named,) if named else locks, asked, caller))
         return problem
+
+    def _with_bound(self, problem: ProblemError, lock: str) -> ProblemError:
+        """Name the limit if that is why a shared lock takes no further holder."""
+        table = self._locks.replica.table
+        holding = table.holders(stored_name(table, lock))
+        if len(holding) < table.bounds.slots or holding[0].slots != SHARED:
+            return problem
+        detail = (
+            f"The cluster's limit slots_max is reached: {len(holding):,} owners share {lock!r}. "
+            "Queue for a place (wait), or ask again later."
+        )
+        return ProblemError(problem.code, detail, extra={**problem.extra, "bound": "slots_max"})
 
     def _explained(
         self, locks: tuple[str, ...], asked: "_AcquireRequest", caller: Caller

@@ -124,5 +124,12 @@ class ProblemBody(WireBody, frozen=True, kw_only=True):
     conflict: ConflictBody | UnsetType = UNSET
     policy: BrokenRuleBody | UnsetType = UNSET
     bound: (
-        Annotated[str, Meta(description="With quota_exceeded: the name of the limit.")] | UnsetType
+        Annotated[
+            str,
+            Meta(
+                description="The name of the limit: with quota_exceeded, and with lock_held if a "
+                "shared lock has as many holders as the cluster allows."
+            ),
+        ]
+        | UnsetType
     ) = UNSET

@@ -8,6 +8,7 @@ import pytest
 from gorilla.api.problem_answers import problem_answer, problem_of
 from gorilla.api.refusals import refusal, refused
 from gorilla.domain import limits
+from gorilla.domain.access import Right
 from gorilla.domain.links import Link
 from gorilla.domain.outcomes import (
     Clash,
@@ -28,9 +29,11 @@ from gorilla.domain.outcomes import (
     TimedOut,
     TtlTooShort,
 )
+from gorilla.domain.table import LockTable
 from gorilla.service.snapshots import MaybeStoredError, StorageUnavailableError
 from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import ProblemCode as Code
+from tests.support.access import grant, guarded_api
 
 CIRCLE = Deadlock((Link("anna", "b", "bert", True), Link("bert", "a", "anna", False)))
 
@@ -123,3 +126,27 @@ def test_a_policy_names_its_rule_as_its_body_does():
 )
 def test_what_is_wrong_with_the_database_ends_as_a_sentence_does(error, told):
     assert str(problem_of(error, "id")) == told
+
+
+async def test_one_sharer_more_than_the_cluster_allows_is_told_the_name_of_the_limit():
+    async with guarded_api() as api:
+        replica = api.node.replica
+        replica.table = LockTable(replica.table.freeze(), limits.Bounds(slots=2))
+        await api.allow("ci", grant(Right.LOCK))
+        for owner in ("ann", "bob"):
+            await api.acquire("ci", "db", owner=owner, mode="shared")
+        await api.acquire("ci", "alone", owner="ann")
+
+        third = await api.acquire("ci", "db", owner="cay", mode="shared")
+        writer = await api.acquire("ci", "db", owner="cay")
+        reader = await api.acquire("ci", "alone", owner="cay", mode="shared")
+
+    assert (third.status, third.json["code"], third.json["bound"]) == (
+        409,
+        "lock_held",
+        "slots_max",
+    )
+    assert "limit slots_max is reached: 2 owners share 'db'" in third.json["detail"]
+    assert [(x.json["code"], "bound" in x.json) for x in (writer, reader)] == [
+        ("lock_held", False)
+    ] * 2
