@@ -255,7 +255,7 @@ def _keeper(
 def lock_settings(config: ClusterConfig) -> LockSettings:
     """Return the limits of locks from the configuration."""
     return LockSettings(
-        max_timeout_ms=round(config.locks.max_timeout_s * 1000),
+        max_timeout_ms=max(1, round(config.locks.max_timeout_s * 1000)),
         max_wait_ms=round(config.locks.max_wait_s * 1000),
         request_deadline_s=config.locks.request_deadline_s,
         leader_grace_s=config.locks.leader_grace_s,

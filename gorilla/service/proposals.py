@@ -151,11 +151,14 @@ class Proposals:
             self._forget(pending)
 
     def touch(self) -> None:
-        """Send the table a heartbeat from this origin; it does not matter if that is lost."""
-        if self._draining or self._forgotten or self._open_anew_is_due():
+        """Send the table a heartbeat from this origin; it does not matter if that is lost.
+
+        It never opens the origin, so it is safe however long ago the last outcome came.
+        """
+        if self._draining or self._forgotten:
             return
         offer, self._next_offer = self._next_offer, self._next_offer + 1
-        batch = Batch(self.origin, self._advance_confirmed(), self._opening, ())
+        batch = Batch(self.origin, self._advance_confirmed(), opens=False, commands=())
         self._consensus.offer(offer, codec.encode_batch(batch))
 
     def poke(self) -> None:

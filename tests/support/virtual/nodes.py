@@ -205,6 +205,9 @@ class _Listening:
     def __len__(self) -> int:
         return 0
 
+    def stop(self) -> None:
+        """Do nothing: callers of a node that stops get its refusal."""
+
 
 async def _serve(api: Api, host: str, port: int, _tls: None) -> ApiServer:
     """Serve an API at a simulated address, else as :func:`gorilla.api.server.serve` does."""
