@@ -146,6 +146,13 @@ _IN_GRACE: Final = _NOT_COUNTED | {"getLock", "showSession"}
 _MAKE_HOLDERS: Final = frozenset({"acquireLock", "acquireLocks", "openSession"})
 """Calls that write the caller's identity into the state."""
 
+_LASTING: Final = frozenset({
+    "forceRelease", "requestRelease", "liftGap", "setPolicy", "dropPolicy",
+    "addMember", "removeMember", "moveMember", "transferLeadership", "drainMember", "undrainMember",
+    "createToken", "rotateToken", "revokeToken",
+})  # fmt: skip
+"""Calls that can't be taken back if a node learns too late that their token was revoked."""
+
 
 class AccessCheck:
     """The check of callers.
@@ -194,6 +201,8 @@ class AccessCheck:
         assert self._control is not None
         proof = proof_of(request.headers) or certificate_of(request.transport, request.headers.get)
         try:
+            if is_bound and route.operation_id in _LASTING:
+                return await self._control.identify_confirmed(proof), ""
             return await self._control.identify(proof), ""
         except UnauthenticatedError as error:
             if route.operation_id in _IN_GRACE and (ended := self._control.in_grace(error)):
@@ -209,6 +218,16 @@ class AccessCheck:
             if is_bound:
                 raise
             return NOBODY, ""  # an issuer that is down refuses nobody yet
+
+    def check_answered(self, route: Route, call: Call) -> None:
+        """Check the caller of a read again: to answer it, this node may have had to catch up.
+
+        Raises:
+            UnauthenticatedError: Its token has ended.
+
+        """
+        if not route.writes and route.operation_id not in _IN_GRACE:
+            call.caller.check_valid()
 
     def check_operation(self, route: Route, call: Call) -> None:
         """Check an operation of a batch like a request; its caller is that of the batch."""
@@ -254,8 +273,10 @@ class AccessCheck:
         assert self._control is not None
         record = partial(self._record, call, operation, True)  # noqa: FBT003  bound by position
         proof = _proof_of_call(call)
+        control = self._control
+        identify = control.identify_confirmed if operation in _LASTING else control.identify
         try:
-            identity = await self._control.identify(proof)
+            identity = await identify(proof)
         except UnauthenticatedError as error:
             record(error.identity, error)
             if proof is not None:

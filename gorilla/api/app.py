@@ -99,7 +99,10 @@ class Api:
             )
             if self._access.is_on:
                 await self._access.admit(request, route, call)
-            answer = await route.handler(call)
+                answer = await route.handler(call)
+                self._access.check_answered(route, call)
+            else:
+                answer = await route.handler(call)
         except Exception as error:
             answer = self._failed(error, request_id)
         answer.stamp(self.stamp.lines(request_id), self.limits.reader_s_max)

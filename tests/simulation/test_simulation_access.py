@@ -8,6 +8,7 @@ from gorilla.service.replica import LockReplica
 from tests.support.selection import long
 from tests.support.sim.patching import replaced
 from tests.support.virtual.access import (
+    MEMBERS,
     GuardedCluster,
     NoWayOnError,
     StrangerServedError,
@@ -27,6 +28,40 @@ def run(scenario, seed: int) -> GuardedCluster:
 @pytest.mark.parametrize("scenario", [formation, upgrade, restore])
 def test_nobody_without_proof_is_served(scenario, seed):
     assert run(scenario, seed).answers[401] >= 20
+
+
+@pytest.mark.parametrize("seed", [1, *map(long, range(2, 6))])
+def test_a_node_that_was_away_serves_no_token_that_was_revoked_meanwhile(seed):
+    tokens, locks = "/api/v1/access/tokens", "/api/v1/locks"
+    everything = {"grants": [{"may": ["lock", "break", "operate"]}]}
+    with GuardedCluster(seed) as cluster:
+        for name in MEMBERS:
+            cluster.start(name)
+        cluster.ready(*MEMBERS)
+
+        def operate(*request):
+            return cluster.obtain("n1", lambda: cluster.local_proof("n1"), *request)
+
+        stolen = operate("POST", tokens, {"name": "stolen", **everything})["token"]
+        operate("POST", f"{locks}/db", {"owner": "job", "timeout": 600})
+        cluster.wait(2)
+        cluster.crash("n3")
+        operate("GET", locks)
+        assert cluster.ask("n1", cluster.local_proof("n1"), "DELETE", f"{tokens}/stolen")[0] == 204
+        cluster.restart("n3")
+
+        verdicts = cluster.first_verdicts(
+            "n3",
+            stolen,
+            ("POST", tokens, {"name": "another", **everything}),
+            ("DELETE", f"{locks}/db?reason=mine"),
+            ("POST", f"{locks}/theirs", {"owner": "thief", "timeout": 600}),
+            ("GET", locks),
+        )
+
+        assert verdicts == [401] * 4
+        assert operate("GET", tokens)["tokens"] == []
+        assert [one["resource"] for one in operate("GET", locks)["locks"]] == ["db"]
 
 
 def open_while(is_unsure):

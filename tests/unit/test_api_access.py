@@ -5,7 +5,8 @@ import re
 
 import pytest
 
-from gorilla.api.access import NEEDS, Scope
+from gorilla.api.access import _LASTING, NEEDS, Scope
+from gorilla.api.acts import is_act
 from gorilla.domain.access import Right
 from gorilla.service.access.control import AccessMode
 from gorilla.service.access.rules import ConfiguredRule, RuleKind
@@ -341,3 +342,11 @@ async def test_a_release_without_its_token_is_told_to_add_the_token(right, expec
 
     assert answered.status == expected
     assert "To release your own lock" in answered.json["detail"]
+
+
+async def test_every_act_but_a_snapshot_waits_for_revocations_and_is_no_part_of_a_batch():
+    async with guarded_api() as api:
+        acts = [route for route in api.api.api.router.routes if is_act(route)]
+
+    assert {route.operation_id for route in acts} - {"takeSnapshot"} == _LASTING
+    assert not any(route.is_operation for route in acts)

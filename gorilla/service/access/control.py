@@ -52,9 +52,9 @@ _NO_PROOF: Final = (
 _UNKNOWN: Final = "The token is not known to this cluster: it was revoked, replaced or mistyped."
 
 FINALISE: Final = (
-    f"Access tokens need cluster version {ACCESS_LEVEL}. To go on, set cluster.finalise_level to"
-    f" {ACCESS_LEVEL} on every node, restart them one by one, and run `gorillad token bootstrap`"
-    " (docs/operations/access.md)."
+    f"Access tokens need cluster version {ACCESS_LEVEL}. When no node runs 0.1.0, set"
+    f" cluster.finalise_level to {ACCESS_LEVEL} on every node, restart them one by one, and run"
+    " `gorillad token bootstrap` (docs/operations/access.md)."
 )
 """The remedy for a cluster that has access control, and is still at the first version."""
 
@@ -250,6 +250,15 @@ class AccessControl:
         if known.token is not None:
             self._used.add(identity.name)
         return identity
+
+    async def identify_confirmed(self, proof: Proof | None) -> Identity:
+        """Do as :meth:`identify`, but know of every revocation that was acknowledged before."""
+        identity = await self.identify(proof)
+        known = None if proof is None else self._known.get(proof)
+        if known is None or known.token is None:
+            return identity  # the state of the cluster has no say in it
+        await self._up_to_date()
+        return await self.identify(proof)
 
     def left_ms(self, identity: Identity) -> int:
         """Return the time until a proof ends that has an end; negative if it has ended."""

@@ -175,6 +175,19 @@ class GuardedCluster(VirtualCluster):
         """Send a request to a node, and let time pass until it is answered."""
         return self.result(self._outside, self._ask(name, token, *request))
 
+    def first_verdicts(self, name: str, token: str, *requests: tuple[Any, ...]) -> list[int]:
+        """Repeat all requests side by side until a node decides on them; return the statuses."""
+
+        async def verdict(request: tuple[Any, ...]) -> int:
+            while (status := (await self._ask(name, token, *request))[0]) in {0, 503}:
+                await asyncio.sleep(0.005)
+            return status
+
+        async def verdicts() -> list[int]:
+            return await asyncio.gather(*map(verdict, requests))
+
+        return self.result(self._outside, verdicts())
+
     def obtain(self, name: str, token: Callable[[], str], *request: Any) -> Any:
         """Repeat a request while the cluster says so, and return the body of its success."""
         until_s = self.scheduler.now + PATIENCE_S
