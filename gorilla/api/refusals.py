@@ -44,6 +44,9 @@ FULL_RETRY_AFTER_S: Final = 5.0
 _OVERLOADED: Final = {"locks_max", "fencing_token_max"}
 """Bounds of the whole cluster's leases, for which the published answer is 503."""
 
+_OF_ONE: Final = {"waiters_per_lock_max", "session_leases_max", "deadlock_steps_max"}
+"""Bounds of one lock, session or request; the others are of the whole cluster."""
+
 _CLASHES: Final = {
     Clash.UPGRADE: "The owner holds {lock} in mode shared and asks for it exclusively: release it "
     "first, then acquire it.",
@@ -155,7 +158,8 @@ def _too_short(outcome: TtlTooShort) -> ProblemError:
 
 @refusal.register
 def _full(outcome: Full) -> ProblemError:
-    detail = f"The cluster's limit {outcome.bound} is reached."
+    shared = "" if outcome.bound in _OF_ONE else "; all callers share it"
+    detail = f"The cluster's limit {outcome.bound} is reached{shared}."
     if outcome.bound in _OVERLOADED:
         return ProblemError(ProblemCode.OVERLOADED, detail)
     return ProblemError(

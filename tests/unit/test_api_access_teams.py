@@ -5,6 +5,8 @@ import asyncio
 import pytest
 
 from gorilla.domain.access import Right
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
 from tests.support.access import grant, guarded_api
 from tests.support.domain import raised
 from tests.support.service import Node
@@ -98,3 +100,14 @@ async def test_operate_alone_lists_and_revokes_the_tokens_of_its_locks_and_gets_
 
     assert [one["name"] for one in tokens] == listed
     assert [one.status for one in answers] == [403, 403, 200, 204, 403 if prefix else 204]
+
+
+async def test_a_limit_that_another_team_has_used_up_says_that_it_is_shared():
+    node = Node(table=LockTable(raised().freeze(), Bounds(policies=1)))
+    async with guarded_api(node=node) as api:
+        for team in "ab":
+            await api.allow(team, of(team, Right.OPERATE))
+            path = f"/api/v1/policies?prefix={team}/"
+            answered = await api.ask(team, "PUT", path, json={"minGap": 60})
+
+    assert "policies_max is reached; all callers share it." in answered.json["detail"]
