@@ -28,6 +28,7 @@ def restore(arguments: argparse.Namespace) -> int:
     member = _first_member(arguments, settings)
     prepared, cluster = _prepare(arguments, settings, member.name)
     _tell(prepared, cluster)
+    _tell_access(prepared, settings)
     _finish(arguments, settings, member.name, prepared.genesis)
     return Exit.DONE
 
@@ -167,6 +168,19 @@ def _tell(prepared: "PreparedRestore", cluster: str) -> None:
     for paragraph in (prepared.reason, *prepared.tokens):
         _say(paragraph)
     _say(f"New fencing tokens are greater than {prepared.fencing_floor}.")
+
+
+def _tell_access(prepared: "PreparedRestore", settings: Settings) -> None:
+    from gorilla.domain.versions import ACCESS_LEVEL  # noqa: PLC0415 - the lock table
+
+    config = settings.config
+    version = max(prepared.cluster_version, config.cluster.finalise_level)
+    if config.access.mode == "enforce" and version < ACCESS_LEVEL:
+        _say(
+            f"The snapshot has cluster version {prepared.cluster_version}, at which nodes that"
+            f" enforce access grant no locks. Set cluster.finalise_level to {ACCESS_LEVEL} on every"
+            " node, and create the first token with `gorillad token bootstrap`."
+        )
 
 
 def _say(paragraph: str) -> None:

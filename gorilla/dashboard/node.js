@@ -105,6 +105,7 @@ function alarms(cluster) {
   told.push(...certificateAlarms(cluster.certificate));
   const access = cluster.access || { mode: "open", setting: "open", exposed: false };
   if (access.mode !== access.setting) told.push("This node does not check callers yet, although access.mode is " + access.setting + ": finalise the upgrade.");
+  else if (access.mode === "enforce" && cluster.clusterVersion === 1) told.push("This node enforces access, and grants no locks at cluster version 1: finalise the upgrade.");
   else if (access.exposed) told.push("Access is open: whoever can reach this node may break every lock. docs/operations/access.md says how to change that.");
   return told.map((parts) => ["warn", ...[parts].flat()]);
 }

@@ -78,6 +78,7 @@ class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
     """An explanation for the operator: what happens to new grants and to the restored locks."""
     tokens: Sequence[str] = ()
     """The same for access tokens, in paragraphs."""
+    cluster_version: int
 
 
 class PreparedAnew(msgspec.Struct, frozen=True, kw_only=True):
@@ -198,6 +199,7 @@ async def prepare_restore(
         longest_ttl_ms=source.longest_ttl_ms,
         reason=_explained(meta, table.held, hold),
         tokens=tokens,
+        cluster_version=table.cluster_version,
     )
 
 

@@ -201,3 +201,6 @@ async def test_the_page_has_the_alarm_of_open_access(nodes, tmp_path):
             alarms = await page.evaluate(f"alarms({json.dumps(cluster)}).join()")
             assert told in alarms
             assert bool(alarms) is bool(told)
+        unfinished = {"access": {"mode": "enforce", "setting": "enforce"}, "clusterVersion": 1}
+        alarms = await page.evaluate(f"alarms({json.dumps(cluster | unfinished)}).join()")
+        assert "grants no locks" in alarms
