@@ -13,7 +13,8 @@ services:
     volumes:
       - postgres:/var/lib/postgresql
     healthcheck:
-      test: ["CMD-SHELL", "pg_isready -U gorilla"]
+      # Over TCP: the temporary server that creates the database listens only on a socket.
+      test: ["CMD-SHELL", "pg_isready -h 127.0.0.1 -U gorilla"]
       interval: 2s
       timeout: 2s
       retries: 30

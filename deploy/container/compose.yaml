@@ -10,10 +10,7 @@ name: gorilla
 
 x-node: &node
   image: gorilla
-  pull_policy: build # there is no such image on Docker Hub
-  build:
-    context: ../..
-    dockerfile: deploy/container/Dockerfile
+  pull_policy: never # n1 builds it; there is no such image on Docker Hub
   environment:
     # Name=http/peer. Clients on this machine use the published ports, the nodes each other's names.
     GORILLA_MEMBERS: >-
@@ -46,6 +43,11 @@ x-node: &node
 services:
   n1:
     <<: *node
+    # Only here: builds of the same tag run at once, and all but the first fail.
+    pull_policy: build
+    build:
+      context: ../..
+      dockerfile: deploy/container/Dockerfile
     command: [run, --node, n1]
     ports: ["127.0.0.1:4000:4000"]
     volumes: ["n1:/var/lib/gorilla"]

@@ -10,6 +10,7 @@ import aiohttp
 import pytest
 
 from gorilla.api.snapshots import TAKE_S_MAX
+from gorilla.client.settings import ATTEMPT_S, WAIT_SLICE_S
 from gorilla.config import load_config
 from gorilla.wire.membership import CHANGE_S_MAX
 from tests.support.balanced import DEADLINE_S, FLOOD_BYTES, HEARTBEAT_S, balancing, silent
@@ -314,6 +315,16 @@ async def test_a_stream_that_one_node_refuses_is_asked_of_another_and_nothing_el
         answers = [await balanced.ask(method, path) for _ in range(6)]
         assert 503 in [status for status, _, _ in answers]
         assert len(balanced.asked()) == 6
+
+
+def test_a_reload_cuts_off_no_request_that_has_a_place_in_a_queue(shipped):
+    locks = load_config(ROOT / "cluster.example.toml", {}).locks
+    [limit] = re.findall(
+        r"(?m)^ *(?:hard-stop-after|worker_shutdown_timeout) (\d+)s", shipped.text()
+    )
+
+    assert int(limit) > WAIT_SLICE_S + ATTEMPT_S
+    assert int(limit) > locks.max_wait_s + locks.request_deadline_s + locks.leader_grace_s
 
 
 def test_a_balancer_has_more_patience_than_a_node_and_keeps_connections_for_less(shipped):

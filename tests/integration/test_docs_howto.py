@@ -23,7 +23,8 @@ pytestmark = pytest.mark.integration
 
 PROGRAMS = Path(sys.executable).parent
 RUN_S_MAX = 120.0
-REFUSED = 200
+SYSTEMD_CODES = 200
+"""From this exit code on, systemd says that it could not start the command."""
 PIPELINES = "howto/deploy-pipelines"
 
 
@@ -139,6 +140,17 @@ async def test_cron_mails_what_was_said_when_the_job_fails_or_cannot_run(
     assert "Nothing was done" in dead.stdout
 
 
+async def test_a_refused_run_leaves_the_log_of_the_running_one_alone(place: Place, endpoint: str):
+    settings, command = crontab("howto/cron", place)
+    (place.directory / "again").write_text(command)
+    job = "#!/bin/sh\necho first\nsh again\necho second\nexit 5\n"  # cron starts it again meanwhile
+    (place.directory / "backup.sh").write_text(job)
+
+    failed = await place.run(command, **(settings | {"GORILLA_ENDPOINTS": endpoint}))
+
+    assert failed.stdout == "first\nsecond\n"
+
+
 def unit(place: Place) -> configparser.SectionProxy:
     service, timer = (block.code for block in blocks_of("howto/cron", "ini"))
     parsed = configparser.ConfigParser(interpolation=None)
@@ -161,7 +173,7 @@ async def test_the_service_succeeds_when_it_ran_and_when_it_was_not_its_turn(
     refused = await place.run(words, **environment)
 
     assert done.returncode == 0
-    assert refused.returncode == int(service["SuccessExitStatus"]) == REFUSED
+    assert refused.returncode == int(service["SuccessExitStatus"]) < SYSTEMD_CODES
     assert place.ran == ["backup.sh "]
 
 
