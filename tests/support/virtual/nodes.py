@@ -180,7 +180,7 @@ class VirtualCluster:
             replaced(
                 history,
                 _store=lambda _config: self._history,
-                _audit_store=lambda _store: MemoryAudit(),
+                _audit_store=lambda *_: MemoryAudit(),
             )
         )
         disabled = logging.root.manager.disable
