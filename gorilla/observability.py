@@ -321,6 +321,10 @@ class Metrics:
             "1 while other machines can reach the API and nobody is asked who they are (the "
             "alarm), else 0.",
         )
+        self.access_tokens_expiring = self._gauge(
+            "access_tokens_expiring",
+            "Access tokens in their last 7 days and in the last quarter of their lifetime.",
+        )
         self.access_refusals = self._counter(
             "access_refusals",
             "Requests without the right to what they asked for: refused, or served all the same "

@@ -272,6 +272,14 @@ groups:
           summary: "{{ $labels.instance }} can't use its new certificate files and keeps the old certificate."
           runbook_url: docs/operations/alerts.md#gorillacertificaterefused
 
+      - alert: GorillaTokenEndsSoon
+        expr: max by (job) (gorilla_access_tokens_expiring) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "Access tokens of {{ $labels.job }} that expire soon: {{ $value }}."
+          runbook_url: docs/operations/alerts.md#gorillatokenendssoon
+
       - alert: GorillaOpenAccess
         expr: gorilla_access_exposed == 1
         for: 10m

@@ -210,6 +210,7 @@ def _token_body(token: AccessToken, secret: str, configured_on: str) -> TokenBod
         created_by=token.by,
         created_at=timestamp(token.created_wall_ms),
         created_at_ms=token.created_wall_ms,
+        ttl=seconds(token.ttl_ms) if token.ttl_ms else UNSET,
         expire_at=timestamp(token.ends_wall_ms) if token.ends_wall_ms else UNSET,
         expire_at_ms=token.ends_wall_ms or UNSET,
         used_at=timestamp(token.used_wall_ms) if token.used_wall_ms else UNSET,

@@ -15,6 +15,8 @@ from gorilla.observability import Metrics
 from gorilla.service.background import Recurring
 from gorilla.service.history_health import HistoryHealth
 from gorilla.service.ports import Consensus, Role
+from gorilla.service.time import SystemClock
+from gorilla.wire.access import is_expiring
 
 PERIOD_S = 1.0
 
@@ -46,6 +48,8 @@ class Gauges:
         self._acts: Counter[tuple[str, bool]] = Counter()
         self._audit_lost = 0
         self._copying = Recurring(asyncio.get_running_loop(), "metrics", self._copy, PERIOD_S)
+        # There may be thousands of tokens: they are counted only when somebody asks.
+        metrics.access_tokens_expiring.set_function(self._expiring_tokens)
 
     def watch_journal(self, journal: Journal) -> None:
         """Also report the size of the journal."""
@@ -139,6 +143,13 @@ class Gauges:
             metrics.access_acts.labels(operation, "done" if is_done else "failed").inc(count)
         metrics.audit_records_lost.inc(trail.lost - self._audit_lost)
         self._refused, self._acts, self._audit_lost = refused, acts, trail.lost
+
+    def _expiring_tokens(self) -> int:
+        now_ms = SystemClock().wall_ms()
+        return sum(
+            is_expiring((token.ends_wall_ms - now_ms) / 1e3, token.ttl_ms / 1e3)
+            for token in self._services.replica.table.access
+        )
 
     def _copy_history(self) -> None:
         health, metrics, before = (

@@ -28,6 +28,9 @@ PATTERNS_MAX: Final = 64
 TOKEN_NAME_PATTERN: Final = r"^[A-Za-z0-9][A-Za-z0-9._@/+-]{0,99}$"  # noqa: S105  of a name
 DIGEST_PATTERN: Final = r"^[0-9a-f]{64}$"
 
+NOTICE_S: Final = 7 * 86_400
+"""The end of a token is announced this long before (seconds)."""
+
 RIGHTS: Final = ("look", "lock", "break", "operate")
 
 _TOKEN_NAME: Final = re.compile(TOKEN_NAME_PATTERN)
@@ -124,6 +127,10 @@ class TokenBody(WireBody, frozen=True, kw_only=True):
     created_by: Annotated[str, Meta(description="The identity that created it.")]
     created_at: Timestamp
     created_at_ms: Milliseconds
+    ttl: (
+        Annotated[Seconds, Meta(description="How long it is valid when it is new or rotated.")]
+        | UnsetType
+    ) = UNSET
     expire_at: Timestamp | UnsetType = UNSET
     expire_at_ms: Milliseconds | UnsetType = UNSET
     used_at: (
@@ -218,6 +225,11 @@ class CallerBody(WireBody, frozen=True, kw_only=True):
         | UnsetType
     ) = UNSET
     grace_until_ms: Milliseconds | UnsetType = UNSET
+
+
+def is_expiring(left_s: float, ttl_s: float) -> bool:
+    """Return whether a token is in its last week, and in the last quarter of its lifetime."""
+    return 0 < left_s <= min(NOTICE_S, ttl_s / 4)
 
 
 def token_name_of(text: str) -> str:

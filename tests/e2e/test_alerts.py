@@ -213,6 +213,7 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
         set(),
     ),
     ("GorillaCertificateRefused", shown("gorilla_tls_certificate_refused", "1"), set()),
+    ("GorillaTokenEndsSoon", shown("gorilla_access_tokens_expiring", "1"), set()),
     ("GorillaOpenAccess", shown("gorilla_access_exposed", "1", "follower"), set()),
 ]
 

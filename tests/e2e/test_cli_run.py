@@ -51,6 +51,19 @@ def test_the_lock_is_held_while_the_command_runs_and_its_exit_code_is_ours(goril
     assert gorilla.show("a")["held"] is False
 
 
+@pytest.mark.parametrize(
+    ("number", "told"),
+    [
+        (9, "gorilla: SIGKILL killed the command, or a program that it ran (exit code 137).\n"),
+        (13, ""),
+    ],
+)
+def test_a_signal_that_killed_the_command_is_named_as_a_shell_does(number, told, gorilla):
+    done = gorilla("run", f"killed-{number}", "--", "sh", "-c", f"kill -{number} $$")
+
+    assert (done.returncode, done.stderr) == (128 + number, told)
+
+
 def test_the_command_finds_the_lock_in_its_environment_and_no_secret(gorilla):
     facts = facts_of(gorilla("run", "facts", "--", sys.executable, "-S", "-c", PRINTS))
 

@@ -64,6 +64,8 @@ def test_who_is_no_node_or_lets_nobody_in_says_so_itself():
 
     assert around.best is None
     assert around.no_answer() is error
+    assert "refused: Who are you?" in shown(around)
+    assert "No node answers" not in shown(around)
     with pytest.raises(Unauthenticated):
         leaders_view(Looks(n1=error))
 

@@ -12,6 +12,7 @@ from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.gate import ConsensusGate
 from gorilla.daemon.gauges import Gauges
 from gorilla.daemon.use_cases import build_services
+from gorilla.domain.access import AccessToken
 from gorilla.observability import Metrics
 from gorilla.service.access.audit import DONE
 from gorilla.service.access.callers import UnauthenticatedError
@@ -98,3 +99,21 @@ async def test_without_a_database_no_snapshot_seems_new_and_no_history_complete(
         return [metrics.registry.get_sample_value(name) for name in names]
 
     assert all(map(math.isnan, await shown(lambda: 0, read=read)))
+
+
+async def test_tokens_that_expire_soon_are_counted():
+    day_ms, now_ms = 86_400_000, SystemClock().wall_ms()
+    # Days of its lifetime, and days that are left.
+    tokens = {"soon": (90, 6), "later": (90, 8), "over": (90, -1), "short": (2, 1)}
+
+    def prepare(services):
+        access = services.replica.table.access
+        access.set(AccessToken("endless", b"endless", (), "root", 0))
+        for name, (ttl, left) in tokens.items():
+            ends_ms = now_ms + left * day_ms
+            access.set(AccessToken(name, name.encode(), (), "root", 0, ttl * day_ms, ends_ms))
+
+    def read(metrics):
+        return metrics.registry.get_sample_value("gorilla_access_tokens_expiring")
+
+    assert await shown(lambda: 0, prepare, read) == 1

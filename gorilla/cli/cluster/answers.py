@@ -1,6 +1,7 @@
 """Reports which nodes answered a status request, and what to do if nobody leads. No I/O."""
 
 from collections.abc import Sequence
+from typing import Final
 
 import msgspec
 
@@ -39,14 +40,20 @@ def _queried_address(one: Address) -> QueriedAddress:
     )
 
 
+_REFUSED: Final = (
+    "The nodes refuse this client; gorilla context show says where its token comes from."
+)
+_SILENT: Final = (
+    "No node answers. Check that the nodes are running and that the endpoints are right; "
+    "gorilla context show says where they come from."
+)
+
+
 def remedy_of(around: Around) -> str:
     """Return what to do if nobody leads, or an empty text if somebody does."""
     best = around.best
     if best is None:
-        return (
-            "No node answers. Check that the nodes are running and that the endpoints are right; "
-            "gorilla context show says where they come from."
-        )
+        return _REFUSED if around.denied else _SILENT
     if around.has_leader:
         return ""
     if not best.cluster_id:
@@ -91,7 +98,8 @@ def answers_table(answers: Sequence[Address]) -> Table:
 def _answer_row(one: Address) -> list[Cell]:
     view = one.view
     if view is None:
-        return [one.url, None, Styled(f"no answer: {one.failure.rstrip('.')}", "bad")]
+        what = "refused" if one.is_denied else "no answer"
+        return [one.url, None, Styled(f"{what}: {one.failure.rstrip('.')}", "bad")]
     if view.starting is not None:
         says = Styled(f"it is starting: {view.starting}", "warn")
     elif view.leader is None:

@@ -51,7 +51,7 @@ cluster.add_command(policy)
 def status(cli: Cli, *, watch: bool, interval: float) -> int:
     """Show the leader, the members, how many may fail, and what is wrong.
 
-    All endpoints are asked at the same time, each for its own view; this takes at most three
+    All endpoints are asked at the same time, each for its own view; this takes at most four
     seconds. The exit code is 69 if there is no leader or no answer. What is known is still shown.
     """
     from gorilla.cli.cluster.live import document_of, watch as watched  # noqa: PLC0415

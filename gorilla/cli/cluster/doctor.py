@@ -66,8 +66,8 @@ def doctor(
 
     The doctor asks every endpoint, and every member that the endpoints report. It checks whether
     they are up, agree, run the same version, are ready and keep up with the leader; their clocks,
-    disks and database; the load balancer, TLS, and how long a lock takes. It changes nothing
-    except a temporary lock.
+    disks and database; the load balancer, TLS, tokens that end soon, and how long a lock takes. It
+    changes nothing except a temporary lock.
 
     Exit codes: 0 healthy, maybe with warnings; 3 something is bad (with --strict, also for a
     warning); 69 no node answered; 77 every node that answered refused your token.
@@ -90,12 +90,14 @@ def _findings(evidence: "Evidence") -> Iterator["Finding"]:
     from gorilla.cli.cluster.checks_access import check_entrance  # noqa: PLC0415
     from gorilla.cli.cluster.checks_cluster import check_cluster  # noqa: PLC0415
     from gorilla.cli.cluster.checks_machines import check_machines  # noqa: PLC0415
+    from gorilla.cli.cluster.checks_tokens import check_tokens  # noqa: PLC0415
     from gorilla.cli.cluster.exposure import check_access  # noqa: PLC0415
 
     yield from check_entrance(evidence)
     yield from check_cluster(evidence)
     yield from check_machines(evidence)
     yield from check_access(evidence)
+    yield from check_tokens(evidence)
 
 
 def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> "Evidence":
@@ -115,11 +117,14 @@ def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> "Evi
         addresses = examination.again(addresses)
     if wait_s:
         addresses = [_waited(cli, one, wait_s) for one in addresses]
+    caller, tokens = examination.tokens(addresses)
     return Made(
         settings=_settings(cli, client),
         addresses=tuple(addresses),
         trips=trips,
         now=datetime.fromtimestamp(wall_s(), UTC),
+        caller=caller,
+        tokens=tokens,
     )
 
 

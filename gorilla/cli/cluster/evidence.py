@@ -8,6 +8,7 @@ import msgspec
 from gorilla.cli.cluster.impact import knowledge
 from gorilla.client.errors import Forbidden, GorillaError, Unauthenticated, Unavailable
 from gorilla.diagnosis.node import NodeReport
+from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.cluster import ClusterBody, MemberBody
 
 
@@ -186,3 +187,7 @@ class Evidence(Around, frozen=True, kw_only=True):
     trips: Trips | None
     now: datetime
     """The time on this machine's wall clock."""
+    caller: CallerBody | None = None
+    """What a node says of this client's token; None if it has none, or nothing was said."""
+    tokens: tuple[TokenBody, ...] = ()
+    """The access tokens that this client may list."""

@@ -13,10 +13,12 @@ from gorilla.cli.cluster.certificates import certificate_of_server
 from gorilla.cli.cluster.evidence import Address, Around, Look
 from gorilla.cli.cluster.parallel import each
 from gorilla.cli.cluster.probe import OK, ClusterProbe
+from gorilla.client.calls import Call, access
 from gorilla.client.calls.machines import metrics, ready
 from gorilla.client.core.ports import AttemptFailed, HttpAnswer
 from gorilla.client.core.refusals import raised, refusal_of
 from gorilla.client.errors import RequestRefused
+from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.problems import ProblemCode
 
 ANSWER_S_MAX: Final = 3.0
@@ -65,6 +67,26 @@ class Examination:
     def again(self, addresses: list[Address]) -> list[Address]:
         """Ask the addresses that answered again, and also for readiness, metrics and nodes."""
         return each(addresses, self._second)
+
+    def tokens(self, addresses: list[Address]) -> tuple[CallerBody | None, tuple[TokenBody, ...]]:
+        """Return who this client is, and the tokens that it may list, as far as a node tells."""
+        url = next((one.url for one in addresses if one.given and one.looks), None)
+        caller = None if url is None else self._read(url, access.whoami())
+        if url is None or caller is None or caller.identity is None:
+            return None, ()
+        # Without the right, the request would be recorded as a refusal.
+        may_list = any("operate" in grant.may for grant in caller.grants)
+        listed = self._read(url, access.listed()) if may_list else None
+        settings = self._looker.settings
+        has_token = (settings.token, settings.token_file) != (None, None)
+        return caller if has_token else None, () if listed is None else listed.tokens
+
+    def _read(self, url: str, call: Call[T]) -> T | None:
+        with suppress(AttemptFailed, msgspec.MsgspecError):
+            answer = self._looker.send(url, call, ANSWER_S_MAX)
+            if answer.status == OK:
+                return call.decode(answer.body)
+        return None
 
     def _first_given(self, url: str) -> Address:
         return self._first(url, member=None, given=True)

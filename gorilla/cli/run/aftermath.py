@@ -33,6 +33,11 @@ def deadly_signal(code: int) -> int | None:
     return code - 128 if code - 128 in _DEADLY else None
 
 
+def signal_name(number: int) -> str:
+    """Return the name of a signal; most real-time signals have only a number."""
+    return {one.value: one.name for one in signal.Signals}.get(number, f"signal {number}")
+
+
 class Aftermath:
     """The processes that are left of one run, and what to do about them."""
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 from gorilla.cli.app import PROGRAM, Cli
 from gorilla.cli.failures import CommandError, Exit, explained
+from gorilla.cli.run.aftermath import deadly_signal, signal_name
 from gorilla.cli.run.child import Command
 from gorilla.cli.run.deadlines import Why
 from gorilla.cli.run.guard import start_guard
@@ -19,6 +20,7 @@ from gorilla.cli.run.process_tree import named
 from gorilla.cli.run.protocol import Ended, NotStarted
 from gorilla.cli.run.revocation import TIMEOUT_S_MIN, RevocationWatcher
 from gorilla.cli.run.task import Task, WaitAborted
+from gorilla.cli.run.token_end import FIRST_S, TokenWatcher
 from gorilla.cli.run.wrapper import Wrapper, belongs_to_terminal
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
@@ -34,6 +36,9 @@ _CODES: Final[dict[Why | None, Exit]] = {
     Why.INTERRUPTED: Exit.INTERRUPTED,
 }
 """Exit codes for commands that were ended for one of these reasons."""
+
+_UNTOLD: Final = (signal.SIGINT, signal.SIGPIPE)
+"""As in shells, these are not reported: they come from Ctrl-C, and from ``| head``."""
 
 _NOT_FOUND: Final = frozenset({2, 20})  # ENOENT, ENOTDIR
 
@@ -76,6 +81,8 @@ class Job:
         self._wish = wish
         self._client: Client | None = None
         self._watching: Client | None = None
+        self._token: TokenWatcher | None = None
+        self._was_granted = False
         os.environ.pop("GORILLA_LOCK_TOKEN", None)  # it may belong to another lock
         has_terminal = belongs_to_terminal()
         self._has_terminal = has_terminal
@@ -93,6 +100,8 @@ class Job:
         _trace: TracebackType | None,
     ) -> None:
         """End the guard."""
+        if self._token is not None:
+            self._token.end(FIRST_S if self._was_granted else 0.0)
         self.wrapper.close()
 
     def say(self, sentence: str) -> None:
@@ -108,6 +117,7 @@ class Job:
 
         """
         client = self._cli.client() if self._client is None else self._client
+        self._token = self._token or TokenWatcher(client.settings, self._cli.out.warn)
         taker = Acquirer(client, self._wish, self.wrapper.lost, self._cli.out)
         try:
             grip = self.wrapper.take(taker.take)
@@ -119,6 +129,7 @@ class Job:
                 )
             raise
         assert isinstance(grip, AcquiredLock)
+        self._was_granted = True
         return grip
 
     def run(
@@ -207,8 +218,19 @@ class Job:
                 f"{code}"
             )
             return Ran(Exit.LOST, was_lost=True)
+        if ended.why is None:
+            self._say_signal(code)
         self._note_interrupt(code)
         return Ran(code)
+
+    def _say_signal(self, code: int) -> None:
+        """Say if a signal killed the command: the shell around sees only an exit code."""
+        number = deadly_signal(code)
+        if number is not None and number not in _UNTOLD:
+            self.say(
+                f"{signal_name(number)} killed the command, or a program that it ran "
+                f"(exit code {code})"
+            )
 
     def _note_interrupt(self, code: int) -> None:
         """After Ctrl-C, end by SIGINT like the command, so that a shell ends its script too."""

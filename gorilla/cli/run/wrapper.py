@@ -12,7 +12,7 @@ from math import inf
 from typing import Final
 
 from gorilla.cli.failures import CommandError, Exit
-from gorilla.cli.run.aftermath import ENDS, deadly_signal
+from gorilla.cli.run.aftermath import ENDS, deadly_signal, signal_name
 from gorilla.cli.run.deadlines import Why
 from gorilla.cli.run.guard import Guard
 from gorilla.cli.run.kernel import IS_LINUX, Arrived, Signals, Watch
@@ -289,7 +289,7 @@ class Wrapper:
         elif number is None:
             what = "the command has ended as requested"
         else:
-            what = f"the command was ended by {signal.Signals(number).name}"
+            what = f"the command was ended by {signal_name(number)}"
         insisting = (
             f"; press Ctrl-C {INSISTS} times within {INSISTS_WITHIN_S:g} s to kill them"
             if self._has_terminal
