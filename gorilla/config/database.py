@@ -46,7 +46,7 @@ class HistorySection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw
 
 
 class DatabaseSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Where snapshots and the history are stored. Locks never depend on it."""
+    """Where snapshots and the history are stored. Only the first start waits for it."""
 
     url: Annotated[
         Secret,

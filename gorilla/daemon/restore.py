@@ -24,7 +24,7 @@ WIDTH: Final = 98
 
 def restore(arguments: argparse.Namespace) -> int:
     """Prepare a restore, ask for confirmation, and write it to the data directory."""
-    settings = Settings(arguments, local=Local.IF_CREATED)
+    settings = Settings(arguments)
     member = _first_member(arguments, settings)
     prepared, cluster = _prepare(arguments, settings, member.name)
     _tell(prepared, cluster)

@@ -60,6 +60,10 @@ class Recording:
         return sorted(leads, key=lambda name: -leads[name])
 
 
+# The clusters share one database.
+SETTINGS = {"GORILLA_SNAPSHOTS_INTERVAL_S": "1", "GORILLA_CLUSTER_DISPOSABLE": "true"}
+
+
 @pytest.fixture(scope="module")
 def server():
     with reachable_directory() as directory:
@@ -71,7 +75,7 @@ def server():
 
 @pytest.fixture
 def nodes(tmp_path, server):
-    settings = {"GORILLA_DATABASE_URL": server.url(), "GORILLA_SNAPSHOTS_INTERVAL_S": "1"}
+    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS}
     with running_nodes(tmp_path, **settings) as running:
         yield running
 
@@ -87,7 +91,7 @@ def work(urls: list[str], number: int, stop: threading.Event) -> None:
 @pytest.fixture(scope="module")
 def recording(tmp_path_factory, server):
     """Ten seconds of three nodes at work."""
-    settings = {"GORILLA_DATABASE_URL": server.url(), "GORILLA_SNAPSHOTS_INTERVAL_S": "1"}
+    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS}
     stop = threading.Event()
     with running_nodes(tmp_path_factory.mktemp("normal"), **settings) as running:
         urls = [running.url(name) for name in running.names]

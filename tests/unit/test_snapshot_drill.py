@@ -206,5 +206,5 @@ def test_it_says_what_is_known_to_be_missing(missing, sentence):
 def test_it_says_what_no_restore_brings_back():
     told = " ".join(as_text(REPORT).split())
 
-    assert "a token that was revoked since would be valid again" in told
+    assert "but for tokens that the audit trail shows as revoked or rotated since" in told
     assert "Requests that wait for a lock are in no snapshot" in told
