@@ -5,7 +5,7 @@ from collections.abc import Coroutine
 from functools import partial
 from typing import Any, TypedDict, TypeVar
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from gorilla.api.answers import Answer, answer_json, no_content
 from gorilla.api.groups import answer_group
@@ -46,6 +46,7 @@ from gorilla.domain.usage import Used
 from gorilla.service.access.callers import ANYBODY, Caller
 from gorilla.service.errors import GorillaError
 from gorilla.service.incidents import Incidents
+from gorilla.service.keys import Key
 from gorilla.service.locks import LeaseView, LockService
 from gorilla.service.spellings import stored_name
 from gorilla.service.waits import WaitEnded
@@ -53,6 +54,7 @@ from gorilla.wire.bodies import HolderBody, LockListBody, LockStateBody
 from gorilla.wire.fields import (
     Body,
     Errors,
+    bool_of,
     kept_place_ms_of,
     metadata_of,
     name_of,
@@ -95,12 +97,14 @@ class LockCalls:
         lock = call.resource()
         body = await call.body()
         asked = _acquire_request_of(body, call.errors)
-        caller = call.caller
-        if caller is not ANYBODY or self._locks.replica.has_tokens:
-            asked["holder"] = await self._holder(caller, asked, (lock,))
+        caller, key = call.caller, call.key(body)
+        reuse = body.optional("reuse", bool_of, None)
+        replica = self._locks.replica
+        may_be_rival = reuse is False or replica.table.policy_index.forbid_reuse
+        if may_be_rival or caller is not ANYBODY or replica.has_tokens:
+            await self._choose_holder(caller, asked, (lock,), key, reuse=reuse)
         if (fault := self._locks.name_fault(lock, asked["holder"])) is not None:
             call.errors.add("resource", fault)
-        key = call.key(body)
         body.finish()
         if caller is not ANYBODY:
             self._require(caller, (lock,), asked)
@@ -118,7 +122,9 @@ class LockCalls:
         if caller is not ANYBODY and caller.is_over:
             await self._refuse_late(caller, outcome, replayed=replayed)
         if isinstance(outcome, Granted):
-            return _answer_lease(outcome.lease, outcome.remaining_ms, replayed=replayed)
+            return _answer_lease(
+                outcome.lease, outcome.remaining_ms, replayed=replayed, repeated=not outcome.is_new
+            )
         raise self._not_granted(outcome, (lock,), asked, caller, replayed=replayed)
 
     async def acquire_all(self, call: Call) -> Answer:
@@ -126,13 +132,12 @@ class LockCalls:
         body = await call.body()
         locks = body.required("resources", resources_of)
         asked = _acquire_request_of(body, call.errors)
-        caller = call.caller
-        if caller is not ANYBODY or self._locks.replica.has_tokens:
-            asked["holder"] = await self._holder(caller, asked, locks or ())
+        caller, key = call.caller, call.key(body)
+        reuse = body.optional("reuse", bool_of, None)
+        await self._choose_holder(caller, asked, locks or (), key, reuse=reuse)
         for number, lock in enumerate(locks or ()):
             if (fault := self._locks.name_fault(lock, asked["holder"])) is not None:
                 call.errors.add("resources", f"number {number} {fault}")
-        key = call.key(body)
         body.finish()
         assert locks is not None
         self._require(caller, locks, asked)
@@ -149,15 +154,29 @@ class LockCalls:
         if caller is not ANYBODY and caller.is_over:
             await self._refuse_late(caller, outcome, replayed=replayed)
         if isinstance(outcome, GrantedAll):
-            return answer_group(outcome.leases, outcome.remaining_ms, replayed=replayed)
+            return answer_group(
+                outcome.leases, outcome.remaining_ms, replayed=replayed, repeated=not outcome.is_new
+            )
         raise self._not_granted(outcome, locks, asked, caller, replayed=replayed)
 
-    async def _holder(
-        self, caller: Caller, asked: "_AcquireRequest", locks: tuple[str, ...]
-    ) -> str:
-        """Return the holder as which the caller asks."""
-        owner, identity = asked["holder"], caller.holder_identity
-        return await self._locks.holder(owner, identity, locks, asked["session"])
+    async def _choose_holder(
+        self,
+        caller: Caller,
+        asked: "_AcquireRequest",
+        locks: tuple[str, ...],
+        key: Key | None,
+        *,
+        reuse: bool | None,
+    ) -> None:
+        """Replace the owner in ``asked`` by the holder as which the caller asks."""
+        owner = asked["holder"]
+        if reuse is False or not self._locks.allows_reuse(locks):
+            owner = await self._locks.rival(owner, key)
+            if key is None:
+                asked["keep_ms"] = 0  # no later request could continue from its place
+        if caller is not ANYBODY or self._locks.replica.has_tokens:
+            owner = await self._locks.holder(owner, caller.holder_identity, locks, asked["session"])
+        asked["holder"] = owner
 
     def _require(self, caller: Caller, locks: tuple[str, ...], asked: "_AcquireRequest") -> None:
         """Check that the caller may acquire all of ``locks``."""
@@ -213,10 +232,8 @@ class LockCalls:
         if isinstance(outcome, NotHolder):
             detail = "The session belongs to another owner."
             return ProblemError(problem.code, detail, headers=problem.headers)
-        if isinstance(outcome, Reserved) and outcome.holder == holders.owner_of(asked["holder"]):
-            problem = _in_its_own_way(problem, outcome)
-        if isinstance(outcome, Held) and asked["slots"] == SHARED and not replayed:
-            problem = self._with_bound(problem, outcome.lock or locks[0])
+        if isinstance(outcome, Held | Reserved):
+            problem = _in_its_own_way(problem, outcome, asked["holder"])
         is_gone = isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP
         if isinstance(outcome, Held | Reserved | WaitEnded) and not (replayed or is_gone):
             named = "" if isinstance(outcome, WaitEnded) else outcome.lock
@@ -383,11 +400,21 @@ def _acquire_request_of(body: Body, errors: Errors) -> _AcquireRequest:
     )
 
 
-def _in_its_own_way(problem: ProblemError, outcome: Reserved) -> ProblemError:
-    detail = (
-        f"{outcome.holder!r} already queues for {outcome.lock!r}, in another session or together "
-        "with other locks, and that request comes first: let it end, or queue too (wait)."
-    )
+def _in_its_own_way(problem: ProblemError, outcome: Held | Reserved, holder: str) -> ProblemError:
+    """Return the problem, with a better detail if the caller's own owner name is in the way."""
+    owner = holders.owner_of(holder)
+    if outcome.holder != owner:
+        return problem
+    if holders.instance_of(holder):
+        how = "holds the lock" if isinstance(outcome, Held) else "queued for the lock earlier"
+        detail = f"Another job with the owner name {owner!r} {how}, and reuse is off."
+    elif isinstance(outcome, Reserved):
+        detail = (
+            f"{owner!r} already queues for {outcome.lock!r}, in another session or together "
+            "with other locks, and that request comes first: let it end, or queue too (wait)."
+        )
+    else:
+        return problem
     return ProblemError(problem.code, detail, extra=problem.extra, headers=problem.headers)
 
 
@@ -405,7 +432,11 @@ def _explain(problem: ProblemError, found: Explanation) -> None:
         )
 
 
-def _answer_lease(lease: Lease, remaining_ms: int, *, replayed: bool) -> Answer:
+def _answer_lease(
+    lease: Lease, remaining_ms: int, *, replayed: bool, repeated: bool | UnsetType = UNSET
+) -> Answer:
     least_ms = 0 if replayed else 1
-    body = lock_body(lease, remaining_ms, lease.expires_wall_ms, least_ms=least_ms)
+    body = lock_body(
+        lease, remaining_ms, lease.expires_wall_ms, least_ms=least_ms, repeated=repeated
+    )
     return answer_json(body, headers=replayed_header(replayed=replayed))

@@ -118,6 +118,8 @@ class LockService(LockReader):
     def allows_reuse(self, locks: tuple[str, ...]) -> bool:
         """Return whether the policies let an owner get its hold of ``locks`` again."""
         table = self.replica.table
+        if not table.policy_index.forbid_reuse:
+            return True
         return all(table.policy_of(granted_as(table, lock)).reuse for lock in locks)
 
     async def rival(self, owner: str, key: Key | None) -> str:

@@ -21,6 +21,8 @@ class Caller(asyncio.Protocol):
         self.owner = owner
         self.token = ""
         """The proof that it sends, if any."""
+        self.key = ""
+        """The idempotency key that it sends, if any."""
         self._transport: asyncio.WriteTransport | None = None
         self._reply: asyncio.Future[Reply] | None = None
 
@@ -75,6 +77,8 @@ class Caller(asyncio.Protocol):
         head = f"{method} {path} HTTP/1.1\r\nHost: gorilla\r\n"
         if self.token:
             head += f"Authorization: Bearer {self.token}\r\n"
+        if self.key:
+            head += f"Idempotency-Key: {self.key}\r\n"
         if content:
             head += f"Content-Type: application/json\r\nContent-Length: {len(content)}\r\n"
         self._reply = self.machine.loop.create_future()
