@@ -110,27 +110,36 @@ export class Gorilla {
   /**
    * Take a lock. Times are seconds; `wait` may be Infinity.
    * @param {{timeout?: number, wait?: number, owner?: string, signal?: AbortSignal, mode?: string,
-   *   limit?: number, metadata?: unknown, reason?: string}} options
+   *   limit?: number, metadata?: unknown, reason?: string, reuse?: boolean}} options
    */
-  async acquire(resource, { timeout = 30, wait = 0, owner, signal, ...more } = {}) {
-    const who = owner ?? `${this.#name}/${newId()}`;
+  async acquire(resource, { timeout = 30, wait = 0, owner, reuse, signal, ...more } = {}) {
+    const id = newId();
+    const who = { owner: owner ?? `${this.#name}/${id}`, ...(reuse === false && { reuse }) };
+    // Where reuse is off, also by a policy, this keeps its attempts from being each other's rivals.
+    const key = () => `instance=${id};${newId()}`;
     const path = `/api/v1/locks/${encodeURIComponent(resource)}`;
     let granted;
     try {
-      granted = await this.#queue(path, { owner: who, timeout, ...more }, wait, signal);
+      granted = await this.#queue(path, { ...who, timeout, ...more }, wait, { key, signal });
+      if (granted.body.repeated && owner !== undefined && reuse === undefined) {
+        console.warn(
+          `gorilla: ${owner} already held ${resource}: if another job has the same owner, both are ` +
+            "at work now. Pass reuse: false to exclude it, or reuse: true if this is intended.",
+        );
+      }
       // After a wait the lease counts from the grant, which nobody here saw: ask what is left.
       const isLate = granted.body.waited !== undefined;
       const answer = isLate ? await this.ask("GET", `${path}/${granted.body.token}`) : granted;
       return new Lock(this, answer, timeout);
     } catch (error) {
       const isNothing = !granted && (error instanceof Refused || error instanceof Unavailable);
-      if (!isNothing && owner === undefined) this.#undo(path, who);
+      if (!isNothing && (owner === undefined || reuse === false)) this.#undo(path, who, key);
       throw error;
     }
   }
 
   /** Ask for a lock; a long wait is made of several requests, each keeping its place for the next. */
-  async #queue(path, wanted, wait, signal) {
+  async #queue(path, wanted, wait, { key, signal }) {
     const began = new Moment();
     for (let keeps = true, longest = this.#slice; ; ) {
       const left = wait - began.ago / 1000;
@@ -143,7 +152,7 @@ export class Gorilla {
         return { ...wanted, wait: rest, ...(isKept && { keepPlace: KEEP_PLACE_S }) };
       };
       try {
-        return await this.ask("POST", path, { body, signal, patience: slice * 1000 });
+        return await this.ask("POST", path, { body, key, signal, patience: slice * 1000 });
       } catch (error) {
         const isUnknown = error.problem?.errors?.some(({ field }) => field === "keepPlace");
         const isOver = wait - began.ago / 1000 <= 0.1 && !isKept; // a kept place is given up
@@ -156,14 +165,14 @@ export class Gorilla {
     }
   }
 
-  /** Let go of what may have been granted unseen: under an owner of its own it is surely ours. */
-  async #undo(path, owner) {
+  /** Let go of what may have been granted unseen: with an owner of its own, or without reuse, it is ours. */
+  async #undo(path, who, key) {
     const limits = { deadline: RELEASE_MS };
     try {
       const seen = await this.ask("GET", path, limits);
-      if (!seen.body.holders.some((holder) => holder.owner === owner)) return;
-      const body = () => ({ owner, timeout: 1 });
-      const found = await this.ask("POST", path, { body, ...limits });
+      if (!seen.body.holders.some((holder) => holder.owner === who.owner)) return;
+      const body = () => ({ ...who, timeout: 1 });
+      const found = await this.ask("POST", path, { body, key, ...limits });
       await this.ask("DELETE", `${path}/${found.body.token}`, limits);
     } catch (error) {
       if (!(error instanceof GorillaError)) throw error; // else it expires
@@ -172,7 +181,8 @@ export class Gorilla {
 
   /**
    * Ask the nodes, one after the other, until an answer is definite or the time is over.
-   * Writes must be the same under `key` however often they are asked; an acquire is by its owner.
+   * Writes must be the same under `key` however often they are asked; `key` may be a function that
+   * returns one for each attempt.
    */
   async ask(method, path, { body, key, signal, patience = 0, ...limits } = {}) {
     const { deadline = DEADLINE_MS, attempt = ATTEMPT_MS } = limits;
@@ -210,7 +220,7 @@ export class Gorilla {
   async #try(method, url, { body, key, signal, ms }) {
     const sent = new Moment();
     const headers = { ...(body && { "Content-Type": "application/json" }) };
-    if (key) headers["Idempotency-Key"] = key;
+    if (key) headers["Idempotency-Key"] = typeof key === "function" ? key() : key;
     const limit = AbortSignal.timeout(Math.ceil(ms));
     try {
       signal?.throwIfAborted();

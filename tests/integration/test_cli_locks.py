@@ -56,6 +56,23 @@ def test_metadata_is_kept_as_it_was_typed(shell, typed, kept):
         assert re.sub(r"\n *|(?<=:) ", "", found[1]) == f"[{kept}]"
 
 
+def test_a_second_run_of_one_owner_is_warned_or_with_no_reuse_refused(shell):
+    acquire = ("lock", "acquire", "a", "--timeout", "60", "--owner", "me", "--quiet")
+
+    first, again, meant = shell(*acquire), shell(*acquire), shell(*acquire, "--reuse")
+    refused = shell(*acquire, "--no-reuse")
+    policy = shell.done("policy", "set", "a", "--no-reuse")
+    ruled = shell(*acquire)
+
+    assert first.out == again.out == meant.out
+    assert first.err == meant.err == ""
+    assert "'me' already held 'a'" in again.err
+    assert "--no-reuse" in again.err
+    assert "(no reuse)" in policy
+    assert [(one.code, one.out) for one in (refused, ruled)] == [(Exit.CONFLICT, "")] * 2
+    assert "same owner name" in refused.err
+
+
 def test_the_answer_is_shown_to_people_with_what_they_need(shell):
     shown = shell.done("lock", "acquire", "a", "--timeout", "90", "--owner", "me", "--shared")
 
@@ -249,7 +266,7 @@ def test_who_does_not_know_whether_it_has_a_lock_is_told_how_to_ask_again():
     first, second = ran.err.splitlines()
     assert ran.code == Exit.UNKNOWN
     owner = re.fullmatch(
-        r"If it was acquired, (\S+) holds it. Run this again with --owner \1", first
+        r"If it was acquired, (\S+) holds it. Run this again with --reuse --owner \1", first
     )
     assert owner is not None
     assert second.endswith("or try again: both are safe.")

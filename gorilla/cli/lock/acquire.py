@@ -136,7 +136,8 @@ def acquire(
     except OutcomeUnknown:
         if is_new and options["reuse"]:
             cli.out.say(
-                f"If it was acquired, {owner} holds it. Run this again with --owner {quoted(owner)}"
+                f"If it was acquired, {owner} holds it. Run this again with "
+                f"--reuse --owner {quoted(owner)}"
             )
         raise
     if given.repeated is True and asked["reuse"] is None:

@@ -57,6 +57,29 @@ test("a token goes with every request, and to the next node after a 401", async 
   doubter.close();
 });
 
+test("calls with one owner share a lock with a warning, and not at all without reuse", async (t) => {
+  const warn = t.mock.method(console, "warn", () => undefined);
+  const [resource, owner] = [fresh("twins"), "twin"];
+  const first = await gorilla.acquire(resource, { owner });
+  assert.equal(warn.mock.callCount(), 0);
+  const again = await gorilla.acquire(resource, { owner });
+  assert.equal(again.fencingToken, first.fencingToken);
+  assert.match(warn.mock.calls[0].arguments[0], /twin already held .* reuse: false/);
+
+  await assert.rejects(gorilla.acquire(resource, { owner, reuse: false }), { code: "lock_held" });
+  const sliced = new Gorilla(nodes, { slice: 0.1 });
+  const asked = t.mock.method(sliced, "ask");
+  const waiting = sliced.acquire(resource, { owner, reuse: false, wait: 60 });
+  await until(() => asked.mock.callCount() > 2, "it waits in several requests");
+  assert.equal((await show(resource)).waiters.length, 1);
+  await first.release();
+  await again.release();
+
+  const next = await waiting;
+  assert(next.fencingToken > first.fencingToken);
+  await next.release();
+});
+
 test("a lock is held for longer than its timeout, and free afterwards", async () => {
   const resource = fresh("held, with a slash");
   const numbers = [];
