@@ -93,7 +93,7 @@ def _grant_routes(calls: LockCalls) -> tuple[Route, ...]:
             takes_key=True,
             body=AcquireBody,
             body_rules=ONE_OF_TIMEOUT_AND_SESSION,
-            example={"owner": "worker-1", "timeout": 30, "metadata": ["build", 7]},
+            example={"owner": "worker-1", "timeout": 30, "reuse": False, "metadata": ["build", 7]},
             success=Success(
                 status=200, description="The lock is granted.", body=LockBody, follows=LEASE_FOLLOWS
             ),
@@ -142,7 +142,13 @@ def _several_route(calls: LockCalls) -> Route:
         takes_key=True,
         body=AcquireAllBody,
         body_rules=ONE_OF_TIMEOUT_AND_SESSION,
-        example={"resources": ["a", "b"], "owner": "worker-1", "timeout": 30, "wait": 10},
+        example={
+            "resources": ["a", "b"],
+            "owner": "worker-1",
+            "timeout": 30,
+            "wait": 10,
+            "reuse": False,
+        },
         success=Success(
             status=200,
             description="All of the locks are granted.",

@@ -304,7 +304,8 @@ class OutcomeUnknown(_NoAnswer):
     """No definite answer came in time: the request may have taken effect, or may still do so.
 
     Asking again is safe: the same idempotency key gets the first answer again, and the same owner
-    gets the same lock. A lock that was granted without an answer expires after its timeout.
+    gets the same lock, unless reuse is off. A lock that was granted without an answer expires after
+    its timeout.
     """
 
 

@@ -87,5 +87,5 @@ def welcome(
         tell("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
     demo = quoted(f"{urls[0]}/api/v1/locks/demo")
     tell(f"try: curl -X POST {demo} -H 'Content-Type: application/json' \\")
-    tell("""       -d '{"owner": "me", "timeout": 60}'""")
+    tell("""       -d '{"owner": "me", "timeout": 60, "reuse": false}'""")
     tell("Ctrl-C stops everything; the locks are still there at the next start")

@@ -10,7 +10,7 @@ function startParts() {
     element("p", "lead", "Gorilla gives a lock to one holder at a time, whatever machine it is on: a deployment, a cron job, a script that must not run twice at once."),
     ...(isGuarded ? [element("p", "", "Put your access token into the variable GORILLA_TOKEN first.")] : []),
     element("h2", "", "Acquire a lock for a minute"),
-    example("curl -X POST " + quoted(node + "/api/v1/locks/my-job") + " " + proof + "-H 'Content-Type: application/json' -d '{\"owner\": \"me\", \"timeout\": 60}'"),
+    example("curl -X POST " + quoted(node + "/api/v1/locks/my-job") + " " + proof + "-H 'Content-Type: application/json' -d '{\"owner\": \"me\", \"timeout\": 60, \"reuse\": false}'"),
     element("h2", "", "Run a command under a lock"),
     example("gorilla run my-job --endpoint " + quoted(node) + " -- echo done"),
     element("h2", "", "Use it in Python"),
