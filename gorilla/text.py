@@ -97,7 +97,7 @@ def bytes_in(path: Path) -> bytes:
     with path.open("rb") as file:
         data = file.read(FILE_BYTES_MAX + 1)
     if len(data) > FILE_BYTES_MAX:
-        why = f"it is larger than {FILE_BYTES_MAX >> 20} MiB; is it the right file?"
+        why = f"it is larger than {FILE_BYTES_MAX >> 20} MiB"
         raise OSError(errno.EFBIG, why, str(path))
     return data
 

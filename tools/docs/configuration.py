@@ -92,6 +92,9 @@ Files may have a byte-order mark, UTF-16 encoding or Windows line endings. White
 value is ignored, also in a file that contains a secret; only `cluster.secret` itself is used as it
 is. `~` at the beginning of a path is the home directory of the user that runs `gorillad`.
 
+A file may have at most 1 MiB. A setting that ends in `_file` takes the name of a file: a key or
+secret in its place is refused, and not shown in the message.
+
 ## .env files
 
 `--env-file` reads what docker compose reads from a `.env` file:
