@@ -16,7 +16,7 @@ from gorilla.domain.waiters import EXCLUSIVE
 from gorilla.service.locks import LeaseView, WaiterView
 from gorilla.service.sessions import ListedSession, SessionView
 from gorilla.wire.bodies import HeldLockBody, LockBody, ReleaseRequestBody, WaiterBody
-from gorilla.wire.fields import NAME_CHARS_MAX
+from gorilla.wire.fields import NAME_CHARS_MAX, is_deeper
 from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody
 from gorilla.wire.policies import PolicyBody
 from gorilla.wire.sessions import (
@@ -32,6 +32,9 @@ Listed = TypeVar("Listed", bound=msgspec.Struct)
 
 LIST_BYTES_MAX: Final = 7 * 1024 * 1024
 """Largest list in an answer that has no pages. Clients read 16 MiB, and there may be two lists."""
+
+SHOWN_DEPTH_MAX: Final = 200
+"""Deepest metadata that is shown as it is. Releases up to 0.2.0 stored any depth."""
 
 
 def lock_body(
@@ -59,7 +62,7 @@ def lock_body(
         resource=lease.lock,
         token=lease.secret,
         timeout=seconds(max(least_ms, remaining_ms)),
-        metadata=msgspec.Raw(lease.metadata),
+        metadata=_metadata(lease.metadata),
         created_at=timestamp(lease.created_wall_ms),
         created_at_ms=lease.created_wall_ms,
         updated_at=timestamp(lease.updated_wall_ms),
@@ -82,7 +85,7 @@ def held_lock_body(view: LeaseView) -> HeldLockBody:
         identity=UNSET if owner == lease.holder else identity_of(lease.holder) or UNSET,
         resource=lease.lock,
         timeout=seconds(max(1, view.remaining_ms)),
-        metadata=msgspec.Raw(lease.metadata),
+        metadata=_metadata(lease.metadata),
         created_at=timestamp(lease.created_wall_ms),
         created_at_ms=lease.created_wall_ms,
         updated_at=timestamp(lease.updated_wall_ms),
@@ -145,6 +148,13 @@ def fitting(bodies: Iterable[Listed]) -> tuple[Listed, ...]:
             break
         found.append(body)
     return tuple(found)
+
+
+def _metadata(stored: bytes) -> msgspec.Raw:
+    """Present metadata; as its JSON text if it is so deep that readers would fail on the answer."""
+    if len(stored) > 2 * SHOWN_DEPTH_MAX and is_deeper(stored, SHOWN_DEPTH_MAX):
+        return msgspec.Raw(msgspec.json.encode([stored.decode()]))
+    return msgspec.Raw(stored)
 
 
 def mode_or_unset(slots: int) -> Literal["shared"] | UnsetType:
@@ -222,7 +232,7 @@ def session_body(session: Session, remaining_ms: int, *, least_ms: int = 1) -> S
         number=session.number,
         owner=owner_of(session.holder),
         ttl=seconds(session.ttl_ms),
-        metadata=msgspec.Raw(session.metadata),
+        metadata=_metadata(session.metadata),
         created_at=timestamp(session.created_wall_ms),
         created_at_ms=session.created_wall_ms,
         updated_at=timestamp(session.updated_wall_ms),

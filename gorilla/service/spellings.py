@@ -29,9 +29,7 @@ def granted_as(table: TableReader, lock: str) -> str:
         prefix = table.policy_of(name).prefix
         if prefix != composed(prefix):
             return name
-    # A name can grow in NFC. It then gets no new leases, and must still fit commands and answers.
-    name = composed(lock)
-    return name if len(name) <= LOCK_NAME_CHARS_MAX else lock
+    return _composed_if_it_fits(lock)
 
 
 def stored_name(table: TableReader, lock: str) -> str:
@@ -59,7 +57,7 @@ def proved_as(table: TableReader, lock: str, secret: str) -> str:
 def prefix_known_as(table: TableReader, prefix: str) -> str:
     """Return the spelling of ``prefix`` that has a policy, or else its NFC form."""
     ruled = {policy.prefix for policy in table.policies}
-    return next((one for one in spellings(prefix) if one in ruled), composed(prefix))
+    return next((one for one in spellings(prefix) if one in ruled), _composed_if_it_fits(prefix))
 
 
 def ways_to(table: TableReader, locks: tuple[str, ...]) -> list[tuple[str, ...]]:
@@ -96,6 +94,12 @@ def release_of_passing(outcome: object) -> Release | ReleaseAll | None:
     if isinstance(outcome, Granted) and outcome.lease.secret.startswith(PASSING):
         return Release(outcome.lease.lock, outcome.lease.secret)
     return None
+
+
+def _composed_if_it_fits(name: str) -> str:
+    """Return a name in NFC, unless it grows too long for commands and answers that way."""
+    grown = composed(name)
+    return grown if len(grown) <= LOCK_NAME_CHARS_MAX else name
 
 
 def _is_used(table: TableReader, name: str) -> bool:

@@ -8,6 +8,7 @@ import math
 import re
 from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
+from itertools import accumulate
 from typing import Final, TypeVar
 
 import msgspec
@@ -20,6 +21,9 @@ NAME_CHARS_MAX: Final = 255
 
 METADATA_BYTES_MAX: Final = 4 * 1024
 """Largest ``metadata``, as a JSON list without spaces."""
+
+METADATA_DEPTH_MAX: Final = 32
+"""Most lists and objects within each other in ``metadata``. Some readers stop at 64 in all."""
 
 TOKEN_CHARS_MAX: Final = 64
 
@@ -44,6 +48,7 @@ _FIELD_NAME_CHARS_MAX: Final = 64
 
 _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _JSON_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
+_NO_BRACKETS: Final = re.compile(rb'"(?:[^"\\]|\\.)*"|[^][{}"]+')
 _MALFORMED = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 _NULL: Final = msgspec.Raw(b"null")
@@ -173,7 +178,20 @@ def metadata_of(raw: bytes) -> bytes:
         raise FieldRuleError("must be JSON that common parsers can read") from error
     if len(compact) > METADATA_BYTES_MAX:
         raise FieldRuleError(f"must have at most {METADATA_BYTES_MAX} bytes as JSON")
+    if is_deeper(compact, METADATA_DEPTH_MAX):
+        raise FieldRuleError(
+            f"must have at most {METADATA_DEPTH_MAX} levels of lists and objects; send deeper data"
+            " as a string"
+        )
     return compact if compact.startswith(b"[") else b"[" + compact + b"]"
+
+
+def is_deeper(json: bytes, levels: int) -> bool:
+    """Return whether valid JSON has more than so many levels, without decoding it."""
+    if json.count(b"[") + json.count(b"{") <= levels:
+        return False
+    steps = (1 if bracket in b"[{" else -1 for bracket in _NO_BRACKETS.sub(b"", json))
+    return max(accumulate(steps), default=0) > levels
 
 
 def string_of(raw: bytes) -> str:

@@ -87,8 +87,8 @@ Reuse = Annotated[
 AnyMetadata = Annotated[
     Any,
     Meta(
-        description="Any JSON value of at most 4 KiB. A list stays as it is; any other value "
-        "becomes a list with one item.",
+        description="Any JSON value of at most 4 KiB and 32 levels. A list stays as it is; any "
+        "other value becomes a list with one item.",
         examples=[["build", 7]],
     ),
 ]

@@ -198,6 +198,14 @@ def test_metadata_that_readers_could_not_decode_is_refused(raw: bytes):
         metadata_of(raw)
 
 
+@pytest.mark.parametrize(("opening", "closing"), [(b"[", b"]"), (b'{"]\\"}":', b"}")])
+def test_metadata_has_at_most_32_levels(opening: bytes, closing: bytes):
+    assert metadata_of(opening * 32 + b'"[[{"' + closing * 32)
+    assert metadata_of(b"[" + b"[]," * 100 + b"[]]")
+    with pytest.raises(FieldRuleError, match="at most 32 levels"):
+        metadata_of(opening * 33 + b"0" + closing * 33)
+
+
 # bodies and queries
 
 
