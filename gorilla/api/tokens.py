@@ -13,9 +13,10 @@ from gorilla.api.access import AccessCheck
 from gorilla.api.answers import Answer, answer_json, no_content
 from gorilla.api.refusals import refused
 from gorilla.api.requests import Call
-from gorilla.api.route_parts import BODY, NOT_SERVED, WRITE
-from gorilla.api.router import Route, Success
+from gorilla.api.route_parts import BODY, NOT_SERVED, PAGE_MAX, WRITE, page_size_in
+from gorilla.api.router import Parameter, Route, Success
 from gorilla.domain.access import AccessGrant, AccessToken, Right, rights_of
+from gorilla.domain.limits import ACCESS_TOKENS_MAX
 from gorilla.domain.outcomes import Done, NotFound
 from gorilla.service.access.audit_records import without_tokens
 from gorilla.service.access.callers import Caller
@@ -34,7 +35,8 @@ from gorilla.wire.access import (
     given_token_name_of,
     grants_of,
 )
-from gorilla.wire.fields import timeout_ms_of, wait_ms_of
+from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
+from gorilla.wire.fields import NAME_CHARS_MAX, name_of, timeout_ms_of, wait_ms_of
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 from gorilla.wire.times import seconds, timestamp
 
@@ -45,6 +47,24 @@ _TOKENS: Final = f"{_ACCESS}/tokens"
 _TOKEN: Final = f"{_TOKENS}/{{name}}"
 
 _DENIED: Final = (Code.UNAUTHENTICATED, Code.FORBIDDEN)
+
+_PAGE: Final = (
+    Parameter(
+        name="limit",
+        description="The largest number of tokens to return; default: all.",
+        schema={"type": "integer", "minimum": 1, "maximum": PAGE_MAX},
+    ),
+    Parameter(
+        name="cursor",
+        description="The cursor of the previous page, unchanged.",
+        schema={
+            "type": "string",
+            "minLength": 1,
+            "maxLength": NAME_CHARS_MAX,
+            "pattern": NO_CONTROL_CHARACTERS,
+        },
+    ),
+)
 
 
 class TokenCalls:
@@ -79,12 +99,19 @@ class TokenCalls:
     async def list(self, call: Call) -> Answer:
         """``GET /api/v1/access/tokens``: those that the caller may manage."""
         caller = await self._operator(call, "listTokens")
-        tokens = await self._tokens.list()
+        query = call.query()
+        after = query.optional("cursor", name_of, "")
+        # Clients of 0.2.0 know no pages, and must not miss a token.
+        limit = page_size_in(query) if query.has("limit") else ACCESS_TOKENS_MAX
+        call.errors.raise_if_any()
         oversee = caller.identity.permissions.oversee
-        shown = tuple(self._body(token) for token in tokens if oversee(token.grants))
+        shown, has_more = await self._tokens.page(
+            lambda token: self._body(token) if oversee(token.grants) else None, after, limit
+        )
         rules = [rule for rule in self._access.configured_rules if oversee((rule.grant,))]
         configured = tuple(map(_rule_body, rules)) or UNSET
-        return answer_json(TokenListBody(tokens=shown, configured=configured))
+        cursor = shown[-1].name if has_more else UNSET
+        return answer_json(TokenListBody(tokens=shown, configured=configured, cursor=cursor))
 
     async def create(self, call: Call) -> Answer:
         """``POST /api/v1/access/tokens``."""
@@ -255,6 +282,7 @@ def _list_routes(calls: TokenCalls) -> tuple[Route, ...]:
             description="The tokens that you may manage: those for whose locks you have the right "
             "operate, and those that allow no more than yours. Beside them are such rules of the "
             "answering node's settings.",
+            query=_PAGE,
             success=Success(status=200, description="Tokens.", body=TokenListBody),
             problems=(*_DENIED, *NOT_SERVED),
         ),

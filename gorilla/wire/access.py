@@ -184,6 +184,10 @@ class TokenListBody(WireBody, frozen=True, kw_only=True):
         ]
         | UnsetType
     ) = UNSET
+    cursor: (
+        Annotated[str, Meta(description="The cursor for the next page, if there is one.")]
+        | UnsetType
+    ) = UNSET
 
 
 class CallerBody(WireBody, frozen=True, kw_only=True):

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from msgspec import UNSET
+from msgspec.structs import replace
 from typing_extensions import Unpack
 
 from gorilla.client.calls import Call, access, cluster, policies, sessions
@@ -166,7 +167,12 @@ class Tokens(_Area):
 
     def list(self) -> TokenListBody:
         """Return the tokens that the caller may manage."""
-        return self._value(access.listed())
+        page = self._value(access.listed(access.PAGE))
+        tokens = list(page.tokens)
+        while page.cursor is not UNSET:
+            page = self._value(access.listed(access.PAGE, page.cursor))
+            tokens += page.tokens
+        return replace(page, tokens=tuple(tokens))
 
     def show(self, name: str) -> TokenBody:
         """Return the rights of a token, and when it was last used."""

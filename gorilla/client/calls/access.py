@@ -22,6 +22,9 @@ from gorilla.wire.access import (
 _ACCESS: Final = "/api/v1/access"
 _TOKENS: Final = f"{_ACCESS}/tokens"
 
+PAGE: Final = 200
+"""Tokens on a page. So many of the largest still fit into an answer."""
+
 _PREFIX: Final = "gorilla_"
 _RANDOM_BYTES: Final = 18
 """Random bytes of a token: 144 bits."""
@@ -44,9 +47,9 @@ def whoami() -> Call[CallerBody]:
     return read(_ACCESS, CallerBody)
 
 
-def listed() -> Call[TokenListBody]:
-    """Ask for all tokens that the caller may manage."""
-    return read(_TOKENS, TokenListBody)
+def listed(limit: int | None = None, cursor: str | None = None) -> Call[TokenListBody]:
+    """Ask for the tokens that the caller may manage; nodes of 0.2.0 always send all."""
+    return read(_TOKENS, TokenListBody, {"limit": limit, "cursor": cursor})
 
 
 def show(name: str) -> Call[TokenBody]:

@@ -1,6 +1,9 @@
 """The service for access tokens: create, list, rotate, revoke."""
 
 import secrets
+from collections.abc import Callable
+from itertools import islice
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -13,8 +16,14 @@ from gorilla.domain.access import (
 )
 from gorilla.domain.outcomes import Done, Full, NotFound
 from gorilla.service.access.control import TOKEN_PREFIX, digest_of
+from gorilla.service.long_reads import LongReads
 from gorilla.service.moments import ReadPoints
 from gorilla.service.submission import SECRET_BYTES, Submitter
+
+STEP_TOKENS: Final = 25
+"""Tokens that are presented between two pauses: about a millisecond."""
+
+T = TypeVar("T")
 
 
 class NewToken(msgspec.Struct, frozen=True):
@@ -33,6 +42,7 @@ class TokenService:
         self._commands = commands
         self._moments = moments
         self._replica = commands.replica
+        self._reads = LongReads(commands.loop)
 
     async def create(
         self,
@@ -90,6 +100,28 @@ class TokenService:
         """Return all tokens in order of their names."""
         await self._moments.confirmed_ms()
         return tuple(self._replica.table.access)
+
+    async def page(
+        self, present: Callable[[AccessToken], T | None], after: str, limit: int
+    ) -> tuple[tuple[T, ...], bool]:
+        """Return some tokens in order of their names, and whether more follow.
+
+        Args:
+            present: Returns the form in which a token is shown, or None to leave it out.
+            after: Only tokens whose names come after this one.
+            limit: The most tokens to return.
+
+        """
+        left = iter([token for token in await self.list() if token.name > after])
+        found: list[T] = []
+
+        def step() -> bool:
+            some = tuple(islice(left, STEP_TOKENS))
+            found.extend(one for one in map(present, some) if one is not None)
+            return len(some) < STEP_TOKENS or len(found) > limit
+
+        await self._reads.finish(step)
+        return tuple(found[:limit]), len(found) > limit
 
     async def find(self, name: str) -> AccessToken | None:
         """Return the token of this name, or None."""
