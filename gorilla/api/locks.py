@@ -234,6 +234,8 @@ class LockCalls:
             return ProblemError(problem.code, detail, headers=problem.headers)
         if isinstance(outcome, Held | Reserved):
             problem = _in_its_own_way(problem, outcome, asked["holder"])
+        if isinstance(outcome, Held) and asked["slots"] == SHARED and not replayed:
+            problem = self._with_bound(problem, outcome.lock or locks[0])
         is_gone = isinstance(outcome, WaitEnded) and outcome.why is WaitEndReason.HUNG_UP
         if isinstance(outcome, Held | Reserved | WaitEnded) and not (replayed or is_gone):
             named = "" if isinstance(outcome, WaitEnded) else outcome.lock
