@@ -152,7 +152,9 @@ export class Gorilla {
         return { ...wanted, wait: rest, ...(isKept && { keepPlace: KEEP_PLACE_S }) };
       };
       try {
-        return await this.ask("POST", path, { body, key, signal, patience: slice * 1000 });
+        // Each attempt of a wait asks for the time that is left, which takes a key of its own.
+        const options = { body, key: wait ? key : key(), signal, patience: slice * 1000 };
+        return await this.ask("POST", path, options);
       } catch (error) {
         const isUnknown = error.problem?.errors?.some(({ field }) => field === "keepPlace");
         const isOver = wait - began.ago / 1000 <= 0.1 && !isKept; // a kept place is given up
@@ -172,7 +174,7 @@ export class Gorilla {
       const seen = await this.ask("GET", path, limits);
       if (!seen.body.holders.some((holder) => holder.owner === who.owner)) return;
       const body = () => ({ ...who, timeout: 1 });
-      const found = await this.ask("POST", path, { body, key, ...limits });
+      const found = await this.ask("POST", path, { body, key: key(), ...limits });
       await this.ask("DELETE", `${path}/${found.body.token}`, limits);
     } catch (error) {
       if (!(error instanceof GorillaError)) throw error; // else it expires

@@ -33,7 +33,7 @@ def environment(tmp_path_factory):
 
 
 def test_the_cases_are_found():
-    assert len(NAMES) == len(set(NAMES)) == 21
+    assert len(NAMES) == len(set(NAMES)) == 22
 
 
 @pytest.mark.parametrize("name", NAMES)
