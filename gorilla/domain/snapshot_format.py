@@ -296,7 +296,7 @@ class _Reader:
             (change, self._section(_cooling_decoder, count))
             for change, count in self._section(_gap_changes_decoder, next(counts))
         ]
-        policies += self._section(_no_reuse_decoder, next(counts))
+        no_reuse = self._section(_no_reuse_decoder, next(counts))
         self._trailer()
         if not all(one.lock < following.lock for one, following in pairwise(records)):
             raise MalformedSnapshotError("the locks are not in order")
@@ -310,7 +310,7 @@ class _Reader:
             waiters=waiters,
             sessions=sessions,
             keys=keys,
-            policies=sorted(policies, key=lambda policy: policy.prefix),
+            policies=sorted([*policies, *no_reuse], key=lambda policy: policy.prefix),
             cooling=cooling,
             events=[_as_it_was(event) for event in events],
             access=access,
