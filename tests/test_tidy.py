@@ -125,6 +125,82 @@ def test_no_exception_is_swallowed_without_a_word():
     assert found == []
 
 
+NODE_ROOMS = ("api", "consensus", "daemon", "identity", "service", "storage")
+SCHEDULING = {"call_at", "call_later", "call_soon", "create_task", "ensure_future", "gather"}
+MAY_SCHEDULE = {
+    "the mechanism itself": {"service/background.py": "start"},
+    "an error stops the node": {
+        "consensus/driver.py": "wake _run",
+        "daemon/use_cases.py": "call_soon call_at",
+        "service/proposals.py": "_schedule_flush",
+        "service/time.py": "_arm",
+    },
+    "awaited, so its error is raised where somebody waits": {
+        "api/operations.py": "run",
+        "api/shared_answers.py": "find",
+        "consensus/membership/leader.py": "make",
+        "consensus/peers/dialer.py": "_resolve",
+        "daemon/history.py": "run",
+        "daemon/node.py": "_formed",
+        "identity/issuers.py": "run",
+        "identity/key_cache.py": "read",
+        "service/access/control.py": "_up_to_date",
+    },
+    "once, for one connection, request or event": {
+        "api/entrance.py": "take",
+        "api/event_feed.py": "_arm _on_news",
+        "api/listener.py": "_let_in _pause",
+        "api/plain_connection.py": "_serve _go_on",
+        "consensus/driver.py": "_say_leader _fail",
+        "consensus/membership/requests.py": "_receive_request",
+        "consensus/peers/link.py": "connection_made _close_transport",
+        "service/waits.py": "_on_answer _note_place _claim_again _on_claim _keep_place",
+    },
+    "it only ends a pause": {
+        "api/shared_answers.py": "_make_later",
+        "api/slowdown.py": "wait",
+        "daemon/node.py": "_elapsed",
+        "service/history.py": "_work",
+        "service/long_reads.py": "_pause",
+    },
+    "a command that runs nodes, not a node": {
+        "daemon/children.py": "__init__",
+        "daemon/cluster_watch.py": "_leader",
+        "daemon/drill.py": "_live",
+        "daemon/scratch_cluster.py": "until_ready",
+        "daemon/supervisor.py": "_run_nodes _start _until_stop _stop_nodes",
+    },
+}
+"""The functions that hand work to the event loop themselves, by the reason why that is safe."""
+
+
+def scheduling_functions() -> Iterator[tuple[str, str]]:
+    for path in python_files("gorilla"):
+        name = path.relative_to(ROOT / "gorilla")
+        nodes = ast.walk(ast.parse(text_of(path))) if name.parts[0] in NODE_ROOMS else ()
+        for function in nodes:
+            if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef) and any(
+                isinstance(call, ast.Call)
+                and getattr(call.func, "attr", "") in SCHEDULING
+                and "keep_running(" not in ast.unparse(call)
+                for call in ast.walk(function)
+            ):
+                yield name.as_posix(), function.name
+
+
+def test_no_background_work_of_a_node_can_end_unnoticed():
+    allowed = {
+        (path, function)
+        for paths in MAY_SCHEDULE.values()
+        for path, functions in paths.items()
+        for function in functions.split()
+    }
+
+    assert set(scheduling_functions()) == allowed, (
+        "use Recurring or keep_running (gorilla/service/background.py), or give the reason here"
+    )
+
+
 def test_every_noqa_and_type_ignore_names_its_rule():
     blanket = re.compile(r"#\s*(?:noqa(?!: [A-Z])|type:\s*ignore(?!\[))")
 

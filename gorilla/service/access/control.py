@@ -17,6 +17,7 @@ from gorilla.service.access.callers import Identity, TokenEndedError, Unauthenti
 from gorilla.service.access.limits import IdentityLimits, Quotas
 from gorilla.service.access.permissions import Permissions
 from gorilla.service.access.refusals import Refusals
+from gorilla.service.background import Recurring
 from gorilla.service.errors import GorillaError, StartingError
 from gorilla.service.ports import Clock
 from gorilla.service.replica import LockReplica
@@ -173,7 +174,9 @@ class AccessControl:
         self._loop = loop
         self._verifiers: tuple[Verifier, ...] = ()
         self._prove: Callable[[ClientCertificate], Proved] = _prove_nothing
-        self._sweeping: object = None
+        self._sweeping = Recurring(
+            loop, "expiry of access tokens", self._sweep, SWEEP_S, lambda: self._known
+        )
         self._noted_s = loop.time()
         self._known: dict[Proof, _Known] = {}
         self._confirming: asyncio.Future[object] | None = None
@@ -239,7 +242,7 @@ class AccessControl:
                 self._forget_some()
             # Of several requests that came with a new proof at once, all get the same identity.
             known = self._known.setdefault(proof, known)
-            self._sweep_later()
+            self._sweeping.start()
         identity = known.identity
         if 0 < identity.ends_wall_ms <= self._clock.wall_ms():
             self._end(proof)
@@ -341,20 +344,12 @@ class AccessControl:
         for proof in idle[: IDENTITIES_MAX // 10]:
             del self._known[proof]
 
-    def _sweep_later(self) -> None:
-        """Sweep once a second for as long as there is an identity."""
-        if self._sweeping is None:
-            self._sweeping = self._loop.call_at(self._loop.time() + SWEEP_S, self._sweep)
-
     def _sweep(self) -> None:
-        self._sweeping = None
         self.sweep()
         if self._used and self._loop.time() - self._noted_s >= NOTE_EVERY_S:
             self._noted_s = self._loop.time()
             with contextlib.suppress(GorillaError):  # nothing depends on it
                 self._note_uses()
-        if self._known:
-            self._sweep_later()
 
     def sweep(self) -> None:
         """End the identities whose proofs are over."""
