@@ -1,6 +1,7 @@
 """The certificate of a node for its clients: renewed files are used without a restart."""
 
 import asyncio
+import logging
 from datetime import UTC, datetime
 from typing import Final
 
@@ -12,6 +13,9 @@ from gorilla.service.background import Recurring
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.ports import Clock
 from gorilla.tls.files import CertificateFiles, Check
+from gorilla.tls.strict import warnings_of_node
+
+log = logging.getLogger(__name__)
 
 LOOK_EVERY_S: Final = 5.0
 """Interval between two looks at the files (seconds)."""
@@ -106,5 +110,9 @@ def certificate_of(
     if not settings.cert_file:
         return None
     certificate = NodeCertificate(settings, clock, check)
+    for text in warnings_of_node(
+        settings.cert_file, settings.peer_ca_file, settings.client_ca_file
+    ):
+        log.warning("%s", text)
     certificate.start()
     return certificate

@@ -17,6 +17,7 @@ from gorilla.daemon.settings import Settings
 from gorilla.service.snapshots import StorageUnavailableError
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.tls.files import CertificateError, CertificateFiles, read_certificates, untimely
+from gorilla.tls.strict import warnings_of_node
 
 
 def check_config(arguments: argparse.Namespace) -> int:
@@ -136,8 +137,8 @@ def _comments(choices: Sequence[Choice]) -> Iterator[str]:
             )
 
 
-def _untimely_files(config: ClusterConfig) -> Iterator[str]:
-    """Yield what is wrong with the certificates that are not valid now."""
+def _certificate_notes(config: ClusterConfig) -> Iterator[str]:
+    """Yield what is wrong with the certificates that are not valid now, or not for every client."""
     tls, now = config.tls, wall_time(SystemClock())
     if not tls.cert_file:
         return
@@ -146,6 +147,7 @@ def _untimely_files(config: ClusterConfig) -> Iterator[str]:
     for name in filter(None, dict.fromkeys((tls.client_ca_file, tls.peer_ca_file))):
         if fault := untimely(name, read_certificates(name), now):
             yield fault
+    yield from warnings_of_node(tls.cert_file, tls.peer_ca_file, tls.client_ca_file)
 
 
 def _hints(config: ClusterConfig) -> list[str]:
@@ -162,7 +164,7 @@ def _hints(config: ClusterConfig) -> list[str]:
             "locks.leader_grace_s is shorter than an election may take: clients get 503 during "
             "elections"
         )
-    hints += _untimely_files(config)
+    hints += _certificate_notes(config)
     hints += [
         f"access.issuer {issuer.name}: there is no file {issuer.keys} here with its keys"
         for issuer in config.rules.issuer

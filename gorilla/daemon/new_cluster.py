@@ -24,6 +24,7 @@ from gorilla.service.access.tokens import new_token
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.text import bytes_in
 from gorilla.tls.authority import Authority, request, roots
+from gorilla.tls.strict import warnings_of_authorities
 
 DATA: Final = "/var/lib/gorilla"
 HTTP_PORT: Final = 4_000
@@ -83,14 +84,17 @@ def init(arguments: argparse.Namespace) -> int:
         ca_cert=arguments.ca_cert,
         ca_key=arguments.ca_key,
     )
+    now = wall_time(SystemClock())
+    authority, chain = _trust(cluster, now)
     part = directory.with_name(f"{directory.name}.part-{secrets.token_hex(4)}")
     try:
         part.mkdir(mode=_DIRECTORY_MODE, parents=True)
-        _write_all(part, cluster)
+        _write_all(part, cluster, authority, roots(chain), now)
         part.rename(directory)
     finally:
         shutil.rmtree(part, ignore_errors=True)
     sys.stdout.write((directory / "README.md").read_text())
+    _warn_of(chain)
     return Exit.DONE
 
 
@@ -107,7 +111,13 @@ def certificate(arguments: argparse.Namespace) -> int:
         raise CommandError(f"{directory / there[0]} exists already: move it away first")
     _write(directory, files)
     sys.stdout.write(f"{directory / arguments.name}.pem and .key are written\n")
+    _warn_of(authority.certificates)
     return Exit.DONE
+
+
+def _warn_of(authorities: bytes) -> None:
+    sys.stdout.flush()  # so that the warnings come last, where they are seen
+    sys.stderr.writelines(f"warning: {text}\n" for text in warnings_of_authorities(authorities))
 
 
 def _machine(text: str) -> Machine:
@@ -136,12 +146,14 @@ def _authority(certificates: Path, key: Path) -> Authority:
         raise CommandError(f"{certificates} and {key} can't be used: {error}") from error
 
 
-def _roots(certificates: Path) -> bytes:
-    """Return the root certificates of an authority whose key others have."""
+def _chain(certificates: Path) -> bytes:
+    """Return the certificates of an authority whose key others have; a root is among them."""
+    chain = _read(certificates)
     try:
-        return roots(_read(certificates))
+        roots(chain)
     except ValueError as error:
         raise CommandError(f"{certificates} can't be used: {error}") from error
+    return chain
 
 
 def _read(file: Path) -> bytes:
@@ -151,9 +163,9 @@ def _read(file: Path) -> bytes:
         raise CommandError(f"{file} can't be read: {error.strerror}") from error
 
 
-def _write_all(part: Path, cluster: NewCluster) -> None:
-    now = wall_time(SystemClock())
-    authority, trusted = _trust(cluster, now)
+def _write_all(
+    part: Path, cluster: NewCluster, authority: Authority | None, trusted: bytes, now: datetime
+) -> None:
     if authority and cluster.ca_cert is None:
         _write(part / "authority", {"ca.pem": authority.trusted, "ca.key": authority.key})
     token = new_token()
@@ -182,7 +194,7 @@ def _write_all(part: Path, cluster: NewCluster) -> None:
 
 
 def _trust(cluster: NewCluster, now: datetime) -> tuple[Authority | None, bytes]:
-    """Return the authority, unless others have its key, and the root certificates to trust."""
+    """Return the authority, unless others have its key, and its certificates up to the root."""
     if cluster.ca_cert is None:
         if cluster.ca_key is not None:
             raise CommandError("--ca-key needs --ca-cert", Exit.USAGE)
@@ -190,8 +202,8 @@ def _trust(cluster: NewCluster, now: datetime) -> tuple[Authority | None, bytes]
     elif cluster.ca_key is not None:
         authority = _authority(cluster.ca_cert, cluster.ca_key)
     else:
-        return None, _roots(cluster.ca_cert)
-    return authority, authority.trusted
+        return None, _chain(cluster.ca_cert)
+    return authority, authority.certificates
 
 
 def _configuration(cluster: NewCluster, token: str) -> bytes:

@@ -86,6 +86,11 @@ class Authority:
         return _pem(self._chain[-1:])
 
     @property
+    def certificates(self) -> bytes:
+        """Its certificate and those above it (PEM)."""
+        return _pem(self._chain)
+
+    @property
     def key(self) -> bytes:
         """Its private key (PEM)."""
         return _key_bytes(self._key)

@@ -113,7 +113,7 @@ def test_the_previous_secret_may_stand_in_a_file_and_needs_a_new_one(tmp_path):
 
 def test_the_certificate_that_the_manual_makes_can_be_used(tmp_path):
     page = (ROOT / "docs" / "operations" / "tls.md").read_text()
-    commands = re.search(r"```sh\n(openssl .*?)```", page, re.DOTALL)
+    commands = re.search(r"```sh\n(openssl req -x509 -newkey .*?)```", page, re.DOTALL)
 
     subprocess.run(["sh", "-ec", commands[1]], cwd=tmp_path, check=True, capture_output=True)
 

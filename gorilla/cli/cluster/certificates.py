@@ -124,13 +124,21 @@ def certificate_of_server(
     url: str, settings: ClientSettings, timeout_s: float
 ) -> Certificate | None:
     """Return the data of a server's certificate, accepted or not; None if there is none to see."""
-    try:
-        der = _shown(url, tls_of(settings), timeout_s)
-        return Certificate(ends=_end_or_none(der))
-    except ssl.SSLCertVerificationError as error:
-        failure = error.verify_message or str(error)
-    except (OSError, ValueError):
-        return None
+    failure = ""
+    # First as Python 3.13 verifies, then as earlier ones do, whichever runs here.
+    for strictness in (ssl.VERIFY_X509_STRICT, ssl.VERIFY_DEFAULT):
+        try:
+            context = tls_of(settings)
+            is_strict_here = ssl.VERIFY_X509_STRICT in context.verify_flags
+            context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | strictness
+            ends = _end_or_none(_shown(url, context, timeout_s))
+        except ssl.SSLCertVerificationError as error:
+            failure = error.verify_message or str(error)
+        except (OSError, ValueError):
+            return None
+        else:
+            own = failure if is_strict_here else ""
+            return Certificate(ends=ends, failure=own, strict_failure=failure)
     unchecked = tls_of(settings)
     unchecked.check_hostname = False
     unchecked.verify_mode = ssl.CERT_NONE

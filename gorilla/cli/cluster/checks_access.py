@@ -111,7 +111,7 @@ def _passed(address: Address) -> Finding:
 def _certificates(evidence: Evidence) -> Iterator[Finding]:
     for address in evidence.addresses:
         if address.certificate is not None:
-            yield _certificate(address.host, address.certificate, evidence.now)
+            yield from _of_server(address.host, address.certificate, evidence.now)
     with_tls = [one for one in evidence.nodes if one.view is not None and one.view.certificate]
     for address in evidence.nodes:
         yield from _own_certificate(address, evidence.now)
@@ -125,6 +125,18 @@ def _certificates(evidence: Evidence) -> Iterator[Finding]:
     if evidence.settings.client_certificate is not None:
         certificate = evidence.settings.client_certificate
         yield _certificate("client certificate", certificate, evidence.now)
+
+
+def _of_server(about: str, certificate: Certificate, now: datetime) -> Iterator[Finding]:
+    if why := certificate.strict_failure.rstrip("."):
+        yield (bad if certificate.failure else warning)(
+            Check.TLS,
+            about,
+            f"Clients on Python 3.13 or later refuse its certificate: {why}.",
+            "Issue the faulty certificate again (docs/operations/tls.md#strict-clients).",
+        )
+    if not (certificate.strict_failure and certificate.failure):
+        yield _certificate(about, certificate, now)
 
 
 def _certificate(about: str, certificate: Certificate, now: datetime) -> Finding:

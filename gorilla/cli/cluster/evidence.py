@@ -33,6 +33,8 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
     """The end of its validity; None if it can't be read."""
     failure: str = ""
     """The reason why this client does not accept it; empty if it does."""
+    strict_failure: str = ""
+    """The reason why only strict clients refuse it, such as those on Python 3.13."""
 
 
 class Passed(msgspec.Struct, frozen=True, kw_only=True):

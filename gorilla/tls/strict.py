@@ -1,0 +1,74 @@
+"""What strict clients miss in certificates that nodes accept.
+
+Since 3.13, Python verifies with OpenSSL's ``X509_STRICT``. These are its rules on the extensions
+that a certificate must have. They only lead to warnings: clusters run with such certificates.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+
+from gorilla.tls.files import read_certificates
+
+_UNREADABLE: Final = (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
+
+
+def warnings_of_node(cert_file: str, *ca_files: str) -> Iterator[str]:
+    """Yield a warning for each faulty one of a node's certificate and those above it.
+
+    Raises:
+        CertificateError: A file can't be read.
+
+    """
+    own, *others = read_certificates(cert_file)
+    others += [one for name in ca_files if name for one in read_certificates(name)]
+    chain = [own]
+    while above := next((one for one in others if _has_issued(one, chain)), None):
+        chain.append(above)
+    yield from _warnings([own], is_authority=False)
+    yield from _warnings(chain[1:], is_authority=True)
+
+
+def warnings_of_authorities(pem: bytes) -> Iterator[str]:
+    """Yield a warning for each faulty one of these authorities."""
+    return _warnings(x509.load_pem_x509_certificates(pem), is_authority=True)
+
+
+def _has_issued(authority: x509.Certificate, chain: Sequence[x509.Certificate]) -> bool:
+    """Return whether it is the next one of a chain. Its name is not enough: it may be reused."""
+    try:
+        chain[-1].verify_directly_issued_by(authority)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return authority not in chain and chain[-1].subject != chain[-1].issuer
+
+
+def _warnings(certificates: Iterable[x509.Certificate], *, is_authority: bool) -> Iterator[str]:
+    for one in certificates:
+        try:
+            name = one.subject.rfc4514_string()
+            missing = ", ".join(_missing(one, is_authority=is_authority))
+        except _UNREADABLE:
+            continue  # OpenSSL may read it; the doctor asks that
+        if missing:
+            yield (
+                f"clients on Python 3.13 or later refuse the certificate of {name}, because it "
+                f"lacks {missing}: issue it again (docs/operations/tls.md#strict-clients)"
+            )
+
+
+def _missing(certificate: x509.Certificate, *, is_authority: bool) -> Iterator[str]:
+    is_critical = {type(one.value): one.critical for one in certificate.extensions}
+    if is_authority:
+        if not is_critical.get(x509.BasicConstraints):
+            yield "critical basicConstraints"
+        if x509.KeyUsage not in is_critical:
+            yield "keyUsage"
+        if x509.SubjectKeyIdentifier not in is_critical:
+            yield "subjectKeyIdentifier"
+    is_issued = certificate.subject != certificate.issuer
+    has_extensions = certificate.version is x509.Version.v3
+    if is_issued and has_extensions and x509.AuthorityKeyIdentifier not in is_critical:
+        yield "authorityKeyIdentifier"
