@@ -132,6 +132,7 @@ groups:
             or label_replace(gorilla_waiters / 200000, "limit", "waiters", "", "")
             or label_replace(gorilla_sessions / 200000, "limit", "sessions", "", "")
             or label_replace(gorilla_idempotency_keys / 500000, "limit", "keys", "", "")
+            or label_replace(gorilla_running_gaps / 1000000, "limit", "gaps", "", "")
           ) > 0.8
         for: 5m
         labels: {severity: warning}
@@ -246,6 +247,14 @@ groups:
         annotations:
           summary: "The time of day of {{ $labels.instance }} is {{ $value | humanizeDuration }} off."
           runbook_url: docs/operations/alerts.md#gorillaclockwrong
+
+      - alert: GorillaBackgroundFails
+        expr: gorilla_background_failing > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Background work of {{ $labels.instance }} fails with an unexpected error."
+          runbook_url: docs/operations/alerts.md#gorillabackgroundfails
   - name: gorilla-security
     rules:
       - alert: GorillaCertificateEnds

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from gorilla.client import Client
-from gorilla.domain.limits import KEYS_MAX, LOCKS_MAX, SESSIONS_MAX, WAITERS_MAX
+from gorilla.domain.limits import GAPS_MAX, KEYS_MAX, LOCKS_MAX, SESSIONS_MAX, WAITERS_MAX
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.alerting import (
@@ -175,6 +175,7 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
     ("GorillaRequestsFail", shown(ANSWERS_503, "0+6000"), set()),
     ("GorillaWaitsGrow", shown("gorilla_waiters", "1000+10"), set()),
     ("GorillaLimitNear", shown("gorilla_locks_held", f"{LOCKS_MAX * 0.85}"), set()),
+    ("GorillaLimitNear", shown("gorilla_running_gaps", f"{GAPS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_sessions", f"{SESSIONS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_idempotency_keys", f"{KEYS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_waiters", f"{WAITERS_MAX * 0.85}"), {"GorillaWaitsGrow"}),
@@ -216,6 +217,7 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
         shown("gorilla_tls_certificate_end_seconds", f"{BEGIN_S + 20 * DAY_S}"),
         set(),
     ),
+    ("GorillaBackgroundFails", shown("gorilla_background_failing", "1", "follower"), set()),
     ("GorillaCertificateRefused", shown("gorilla_tls_certificate_refused", "1"), set()),
     ("GorillaTokenEndsSoon", shown("gorilla_access_tokens_expiring", "1"), set()),
     ("GorillaOpenAccess", shown("gorilla_access_exposed", "1", "follower"), set()),
