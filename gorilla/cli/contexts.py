@@ -12,6 +12,7 @@ For each value, the first of these that has it wins. ``~/.config/gorilla/config.
 
 import difflib
 import math
+import os
 import stat
 import tomllib
 from collections.abc import Mapping
@@ -305,7 +306,8 @@ class _Lookup:
         return token
 
     def warn_if_readable(self, path: Path) -> None:
-        if path.stat().st_mode & _READABLE_BY_OTHERS:
+        # On a read-only volume, as Kubernetes mounts tokens, nobody could follow the advice.
+        if path.stat().st_mode & _READABLE_BY_OTHERS and not os.statvfs(path).f_flag & os.ST_RDONLY:
             self.warnings.append(
                 f"{path} contains a token, and other users can read it: chmod 600 {quoted(path)}"
             )

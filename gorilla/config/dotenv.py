@@ -1,4 +1,4 @@
-"""``.env`` files, read as docker compose reads them.
+"""``.env`` files, read much as docker compose reads them.
 
 A value may be quoted, also over several lines, and may be followed by a comment. ``${NAME}`` is
 replaced except in single quotes. Variables that do not begin with ``GORILLA_`` belong to other

@@ -40,6 +40,8 @@ def tracing_notes(environment: Mapping[str, str]) -> Iterator[str]:
         yield "traces can't be sent: OTEL_EXPORTER_OTLP_ENDPOINT must begin with http:// or https://"
     if _first(environment, *_PROTOCOLS).lower() == "grpc":
         yield "traces are sent over HTTP, not gRPC: collectors usually take them on port 4318"
+    if "tracecontext" not in (_first(environment, "OTEL_PROPAGATORS").lower() or "tracecontext"):
+        yield "OTEL_PROPAGATORS is ignored: a request joins a trace only by its header traceparent"
 
 
 def take_over(environment: Mapping[str, str]) -> None:

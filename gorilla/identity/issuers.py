@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import math
 from collections.abc import Callable, Sequence
+from hashlib import sha256
 from typing import Any, Final
 
 import jwt
@@ -37,6 +38,18 @@ _HEADER_BEGINNING: Final = "ey"
 _DOTS: Final = 2
 
 
+def _identity(issuer: str, subject: str) -> str:
+    """Return ``issuer:subject``, or if that is too long, its beginning with a digest of all of it.
+
+    The digest stands before the colon, where no subject can imitate it.
+    """
+    whole = f"{issuer}:{subject}"
+    if len(whole) <= IDENTITY_CHARS_MAX:
+        return whole
+    digest = sha256(subject.encode()).hexdigest()[:32]
+    return f"{issuer}#{digest}:{subject}"[:IDENTITY_CHARS_MAX].rstrip()
+
+
 class TrustedIssuer:
     """One issuer, with its keys and its rules."""
 
@@ -57,12 +70,9 @@ class TrustedIssuer:
         except jwt.ExpiredSignatureError:
             claims, is_expired = self._claims(token, key, may_be_expired=True), True
         config = self._config
-        identity = f"{config.name}:{claims['sub']}"
-        if len(identity) > IDENTITY_CHARS_MAX or not identity.isprintable():
-            raise self._refusal(
-                f"its sub must have printable characters, {IDENTITY_CHARS_MAX} at most with the"
-                " name of the issuer"
-            )
+        if not claims["sub"].isprintable():
+            raise self._refusal("its sub must have printable characters")
+        identity = _identity(config.name, claims["sub"])
         grants = grants_for(config.rule, claims)
         if not grants:
             raise self._refusal(

@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from gorilla.config.access import IssuerConfig, IssuerRule
-from gorilla.domain.limits import TOKEN_GRACE_MS
+from gorilla.domain.limits import IDENTITY_CHARS_MAX, TOKEN_GRACE_MS
 from gorilla.identity import key_cache, sources
 from gorilla.identity.issuers import TrustedIssuers
 from gorilla.service.access.callers import UnauthenticatedError
@@ -93,7 +93,6 @@ async def test_tokens_are_checked_with_the_key_that_they_name(algorithm):
         ({"aud": None}, '"aud"'),
         ({"iss": None}, "issuer None"),
         ({"sub": 7}, "Subject must be a string"),
-        ({"sub": "x" * 253}, "255 at most"),
         ({"sub": "root\x1fci"}, "printable"),
         ({"environment": None}, "it has no environment, repository_id = '74'"),
         ({"repository_id": "75"}, "repository_id = '75'"),
@@ -102,6 +101,22 @@ async def test_tokens_are_checked_with_the_key_that_they_name(algorithm):
 async def test_a_token_with_wrong_claims_is_refused_with_the_reason(changes, why):
     async with running_issuer() as issuer:
         assert why in await refused(trusting(issuer), issuer.token(**changes))
+
+
+async def test_a_long_subject_has_an_identity_that_fits_and_is_nobody_elses():
+    async with running_issuer() as issuer:
+        issuers = trusting(issuer)
+
+        async def identity(subject):
+            return (await issuers.verify(issuer.token(sub=subject))).identity
+
+        first, again, other = [await identity("x" * 254 + end) for end in "aab"]
+        imitated = await identity(first.partition(":")[2])
+
+        assert await identity("x" * 252) == "ci:" + "x" * 252
+    assert first == again
+    assert first not in {other, imitated}
+    assert len(first) <= IDENTITY_CHARS_MAX
 
 
 async def test_a_token_that_the_issuer_did_not_sign_is_refused():

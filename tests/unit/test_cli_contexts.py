@@ -1,7 +1,9 @@
 """Which cluster is meant, and who asks: each value has a place, and wrong files are explained."""
 
+import os
 import stat
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -143,6 +145,15 @@ def test_a_token_that_others_can_read_is_warned_of(home, tmp_path):
 
     assert warning == f"{file} contains a token, and other users can read it: chmod 600 {file}"
     assert "config.toml contains a token" in other
+
+
+def test_a_token_on_a_read_only_volume_is_not_warned_of(home, tmp_path, monkeypatch):
+    file = tmp_path / "token"
+    file.write_text("secret-word")
+    file.chmod(0o644)
+    monkeypatch.setattr(os, "statvfs", lambda _path: SimpleNamespace(f_flag=os.ST_RDONLY))
+
+    assert not settled(home.parent, GORILLA_TOKEN_FILE=str(file)).warnings
 
 
 @pytest.mark.parametrize(

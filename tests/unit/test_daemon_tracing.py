@@ -62,6 +62,13 @@ def test_addresses_and_protocols_that_can_not_work_are_noted():
     assert ["port 4318" in note for note in tracing_notes(grpc)] == [True]
 
 
+@pytest.mark.parametrize(("propagators", "expected"), [("b3", [True]), ("b3,tracecontext", [])])
+def test_traces_that_come_without_traceparent_are_noted(propagators, expected):
+    notes = tracing_notes({**ENDPOINT, "OTEL_PROPAGATORS": propagators})
+
+    assert ["traceparent" in note for note in notes] == expected
+
+
 @pytest.mark.usefixtures("_levels_restored")
 def test_a_node_starts_without_spans_if_a_variable_is_impossible(monkeypatch, caplog):
     for name, value in {**ENDPOINT, "OTEL_BSP_MAX_QUEUE_SIZE": "8"}.items():

@@ -65,7 +65,7 @@ def test_strict_clients_accept_what_the_manual_makes(tmp_path):
     [
         (USAGE, "", "keyUsage"),
         ("=critical,CA:TRUE", "=CA:TRUE", "critical basicConstraints"),
-        ("-nodes", f"-nodes {NO_OWN_ID} {NO_ISSUER_ID}", "subjectKeyIdentifier"),
+        ("-nodes", f"-nodes -config /dev/null {NO_OWN_ID} {NO_ISSUER_ID}", "subjectKeyIdentifier"),
         ("CA:FALSE", f"CA:FALSE {NO_ISSUER_ID}", "authorityKeyIdentifier"),
     ],
 )

@@ -97,7 +97,7 @@ secret in its place is refused, and not shown in the message.
 
 ## .env files
 
-`--env-file` reads what docker compose reads from a `.env` file:
+`--env-file` reads a `.env` file much as docker compose does:
 
 | written | read |
 | --- | --- |
@@ -111,9 +111,17 @@ secret in its place is refused, and not shown in the message.
 | `A=${B:-y}`, `A=${B:+y}` | `y` if `B` is empty or not set; `y` if it is neither |
 | `A='${B}'` | `${B}` |
 
-There are two differences, which prevent unnoticed changes of passwords: `$$` stays as it is, and so
-does `$B` if `B` is not set, whereas `${B}` is then an error. Lines that do not set a `GORILLA_`
-variable never cause an error.
+Lines that do not set a `GORILLA_` variable never cause an error. If both programs read a file, put
+comments on their own lines and passwords in single quotes, because these differ:
+
+| written | `gorillad` | docker compose |
+| --- | --- | --- |
+| `A=$$` | `$$` | `$` |
+| `A=$B`, `A=${B}`, if `B` is not set | `$B`, an error | empty |
+| `A= # comment` | not set | `# comment` |
+| a tab instead of the space before `#` | a comment | part of the value |
+| `A="\\b"`, `A="\\v"`, `A="\\0101"` | as written | escapes |
+| `A: b` | an error | `b` |
 
 For systemd's `EnvironmentFile=` and for `docker run --env-file`, a comment after a value is part of
 the value. `docker run --env-file` also keeps quotes. `gorillad check-config` reports such comments.
