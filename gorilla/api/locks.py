@@ -65,6 +65,7 @@ from gorilla.wire.fields import (
     timeout_ms_of,
     wait_ms_of,
 )
+from gorilla.wire.idempotency import INSTANCE_PREFIX
 from gorilla.wire.lock_requests import (
     EXCLUSIVE,
     limit_of,
@@ -122,8 +123,9 @@ class LockCalls:
         if caller is not ANYBODY and caller.is_over:
             await self._refuse_late(caller, outcome, replayed=replayed)
         if isinstance(outcome, Granted):
+            repeated = _repeated(outcome, key, reuse=reuse)
             return _answer_lease(
-                outcome.lease, outcome.remaining_ms, replayed=replayed, repeated=not outcome.is_new
+                outcome.lease, outcome.remaining_ms, replayed=replayed, repeated=repeated
             )
         raise self._not_granted(outcome, (lock,), asked, caller, replayed=replayed)
 
@@ -154,8 +156,9 @@ class LockCalls:
         if caller is not ANYBODY and caller.is_over:
             await self._refuse_late(caller, outcome, replayed=replayed)
         if isinstance(outcome, GrantedAll):
+            repeated = _repeated(outcome, key, reuse=reuse)
             return answer_group(
-                outcome.leases, outcome.remaining_ms, replayed=replayed, repeated=not outcome.is_new
+                outcome.leases, outcome.remaining_ms, replayed=replayed, repeated=repeated
             )
         raise self._not_granted(outcome, locks, asked, caller, replayed=replayed)
 
@@ -400,6 +403,16 @@ def _acquire_request_of(body: Body, errors: Errors) -> _AcquireRequest:
         session=session,
         reason=body.optional("reason", text_of, ""),
     )
+
+
+def _repeated(
+    outcome: Granted | GrantedAll, key: Key | None, *, reuse: bool | None
+) -> bool | UnsetType:
+    """Return the field ``repeated``; the answer to a plain first request stays as it always was."""
+    if not outcome.is_new:
+        return True
+    knows_it = reuse is not None or (key is not None and key.key.startswith(INSTANCE_PREFIX))
+    return False if knows_it else UNSET
 
 
 def _in_its_own_way(problem: ProblemError, outcome: Held | Reserved, holder: str) -> ProblemError:

@@ -79,8 +79,8 @@ Repeated = Annotated[
     bool,
     Meta(
         description="In answers to an acquire. true: the owner held this already, so another job "
-        "with the same owner name may be at work. false: this request began the hold, or an "
-        "attempt under the same Idempotency-Key did. Releases before 0.3.0 leave it out."
+        "with the same owner name may be at work. false, only if the request has reuse or its "
+        "Idempotency-Key names an instance: it began the hold, or an attempt under its key did."
     ),
 ]
 

@@ -17,7 +17,8 @@ KEY_PATTERN: Final = r"^[ -~]*$"
 
 _FINGERPRINT_BYTES: Final = 16
 
-_INSTANCE: Final = "instance="
+INSTANCE_PREFIX: Final = "instance="
+"""The beginning of a key that names an instance (see :func:`key_in`)."""
 
 _encode_sorted = msgspec.json.Encoder(order="sorted").encode
 
@@ -35,12 +36,12 @@ def key_in(instance: str, key: str) -> str:
     Where an owner must not get its hold again, the keys of one instance count as one job's: they
     continue each other's waits. It is part of the key because nodes of every release accept that.
     """
-    return f"{_INSTANCE}{instance};{key}"
+    return f"{INSTANCE_PREFIX}{instance};{key}"
 
 
 def instance_in(key: str) -> str:
     """Return what all keys of one instance have in common; any other key is its own instance."""
-    return key.partition(";")[0] if key.startswith(_INSTANCE) else key
+    return key.partition(";")[0] if key.startswith(INSTANCE_PREFIX) else key
 
 
 def fingerprint_of(

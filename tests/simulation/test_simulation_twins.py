@@ -50,7 +50,7 @@ class Copies:
             status, lock = await self.ask("POST", "/api/v1/locks/db", wish)
             if status == 200:
                 self.grants.append(lock["fencingToken"])
-                self.faults["repeated"] += lock["repeated"]
+                self.faults["repeated"] += lock.get("repeated", False)
                 self.faults["two at work"] += self._working
                 self._working += 1
                 await asyncio.sleep(0.2)

@@ -95,7 +95,8 @@ def expect_lock(answered: Answered, status: int = 200) -> dict[str, Any]:
     assert answered.headers["content-type"] == "application/json"
     lock = answered.json
     assert isinstance(lock, dict)
-    assert set(lock) == LOCK_FIELDS
+    assert set(lock) - {"repeated"} == LOCK_FIELDS
+    assert lock.get("repeated", True) is True
     assert lock["fencingToken"] == lock["id"]
     assert all(TIMESTAMP.fullmatch(lock[name]) for name in ("createdAt", "updatedAt", "expireAt"))
     return lock

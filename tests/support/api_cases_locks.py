@@ -58,6 +58,7 @@ async def acquire_by_the_holder_gives_the_same_lock_until_the_later_expiry(
     caller = Caller(session, base_url)
     first = await caller.held(timeout=30)
     shorter = await caller.held(timeout=1)
+    assert ("repeated" in first, shorter["repeated"]) == (False, True)
     longer = await caller.held(timeout=600)
 
     assert {lock["id"] for lock in (first, shorter, longer)} == {first["id"]}

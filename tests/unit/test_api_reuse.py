@@ -52,9 +52,14 @@ async def test_an_answer_says_whether_the_owner_had_the_hold_already(kind):
     api = Api()
 
     keys = ("first", "first", "second", "second", None)
+    knowing = [
+        await api.acquire("locks/a", "instance=a;1"),
+        await api.acquire("locks/b", reuse=True),
+    ]
     answers = [await api.acquire(key=key, **kind) for key in keys]
 
-    assert [one["repeated"] for one in answers] == [False, False, True, True, True]
+    assert [one.get("repeated") for one in answers] == [None, None, True, True, True]
+    assert [one["repeated"] for one in knowing] == [False, False]
     assert all(lock["repeated"] for lock in answers[-1].get("locks", ()))
 
 
@@ -155,10 +160,10 @@ async def test_a_policy_turns_reuse_off_whatever_a_request_says(kind):
 
     assert (await api.acquire(reuse=True, **kind))["code"] == "lock_held"
     assert (await api.acquire(wait=1, **kind))["code"] == "wait_timeout"
-    assert (await api.acquire(key="mine", **kind))["repeated"] is held["repeated"] is False
-    assert [(await api.acquire("locks/other"))["repeated"] for _ in "12"] == [False, True]
+    assert "repeated" not in {*held, *await api.acquire(key="mine", **kind)}
+    assert ["repeated" in await api.acquire("locks/other") for _ in "12"] == [False, True]
     assert await api.ask("PUT", "policies?prefix=d", {}) == {"prefix": "d"}
-    assert [(await api.acquire("locks/dd"))["repeated"] for _ in "12"] == [False, True]
+    assert ["repeated" in await api.acquire("locks/dd") for _ in "12"] == [False, True]
 
 
 def test_the_table_keeps_such_a_policy_and_applies_it_for_a_node_that_lags():
@@ -183,7 +188,7 @@ async def test_it_is_refused_and_never_ignored_until_the_upgrade_is_finalised():
 
     assert [one["code"] for one in refused] == ["upgrade_unfinished"] * 3
     assert all("cluster.finalise_level to 3" in one["detail"] for one in refused)
-    assert [(await api.acquire())["repeated"] for _ in "12"] == [False, True]
+    assert ["repeated" in await api.acquire() for _ in "12"] == [False, True]
     assert (await api.acquire(reuse="false"))["errors"][0]["field"] == "reuse"
 
 
