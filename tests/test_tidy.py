@@ -54,7 +54,7 @@ def files() -> tuple[Path, ...]:
     found = []
     for directory, below, names in os.walk(ROOT):
         below[:] = sorted(name for name in below if not is_skipped(name))
-        paths = (Path(directory, name) for name in sorted(names) if name != ".env")
+        paths = (Path(directory, name) for name in sorted(names) if name not in {".env", ".git"})
         found += [path for path in paths if path.suffix in TEXT_SUFFIXES]
     return tuple(found)
 
