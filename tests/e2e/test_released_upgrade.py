@@ -12,6 +12,7 @@ from gorilla.domain.snapshot_format import SNAPSHOT_VERSION
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support import forking
 from tests.support.builds import RELEASES, released_build
+from tests.support.cli_runs import Gorilla, ended
 from tests.support.clients import Clients
 from tests.support.local_cluster import ROOT
 from tests.support.nodes import START_S_MAX, Nodes
@@ -38,6 +39,39 @@ def nodes(tmp_path, empty_database):
     made = Nodes(tmp_path, **settings)
     yield made
     made.close()
+
+
+@pytest.fixture
+def jobs(nodes, tmp_path):
+    with Gorilla([nodes.url(name) for name in nodes.names], tmp_path) as gorilla:
+        yield gorilla
+
+
+def begin_jobs(jobs: Gorilla, old: Path) -> None:
+    """Start a job of the release, one of this build in a session, and one that waits."""
+    work = ("--", "sh", "-c", "until [ -e over ]; do sleep 0.5; done; echo $0 >> ended")
+    jobs.start("run", "old-job", *work, "holder", build=old)
+    jobs.start("run", "new-job", "--session", *work, "in-session")
+    jobs.until_held("old-job")
+    jobs.until_held("new-job")
+    jobs.start("run", "old-job", "--quiet", "--", "sh", "-c", "echo waiter >> ended")
+    jobs.until_queued("old-job")
+
+
+def end_jobs(jobs: Gorilla) -> None:
+    """No job was ended or has lost its lock, and the waiter ran only after the holder."""
+    assert not (jobs.directory / "ended").exists()
+    (jobs.directory / "over").touch()
+    done = [ended(job, START_S_MAX) for job in jobs.started]
+    assert [job.returncode for job in done] == [0] * 3, done
+    order = (jobs.directory / "ended").read_text().split()
+    assert order.index("holder") < order.index("waiter")
+
+
+def twin(url: str) -> dict:
+    """Ask for the lock ``kept`` without reuse, under the owner name that holds it."""
+    owner = call(url, "GET", f"{LOCKS}/kept").body["holders"][0]["owner"]
+    return call(url, "POST", f"{LOCKS}/kept", {"owner": owner, "timeout": 5, "reuse": False}).body
 
 
 class Load(Clients):
@@ -148,6 +182,8 @@ def does_level_2(nodes: Nodes) -> None:
 def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
     """The first two nodes are of this build, the third of the release."""
     first, _, third = map(nodes.url, nodes.names)
+    assert twin(first)["code"] == "upgrade_unfinished"
+    assert [fault["field"] for fault in twin(third)["errors"]] == ["reuse"]
     ran(first, "by-new")
     ran(third, "by-old")
     assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
@@ -188,6 +224,7 @@ async def finalise(load: Load, old: Path, level: int) -> None:
     assert versions(nodes) == {level}
     await load.roll(ROOT, THIS, "n3")
     until(lambda: versions(nodes) == {FEATURE_LEVEL}, "the upgrade is finalised")
+    assert {twin(nodes.url(name))["code"] for name in nodes.names} == {"lock_held"}
     if level == 1:
         does_level_2(nodes)
     for number in range(120):  # so that every node has a snapshot of the new version
@@ -202,7 +239,7 @@ async def finalise(load: Load, old: Path, level: int) -> None:
 
 @pytest.mark.parametrize("version", RELEASES)
 async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
-    version, nodes, tmp_path_factory
+    version, nodes, jobs, tmp_path_factory
 ):
     old, level = released_build(version, tmp_path_factory), RELEASES[version].level
     migrated(nodes, old)
@@ -214,6 +251,7 @@ async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
     kept = acquire(nodes.url("n1"), "kept")
     ran(nodes.url("n1"), "dropped")
     of_old = stored(nodes)
+    begin_jobs(jobs, old)
 
     async with Load(nodes) as load:
         await load.roll(ROOT, THIS, "n1", "n2")
@@ -236,3 +274,4 @@ async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
             still_holds(nodes, kept)
 
     assert load.check() == []
+    end_jobs(jobs)

@@ -26,14 +26,16 @@ class Gorilla:
             with process:
                 process.kill()
 
-    def start(self, *words: object, urls: list[str] | None = None) -> subprocess.Popen[str]:
+    def start(
+        self, *words: object, urls: list[str] | None = None, build: Path = ROOT
+    ) -> subprocess.Popen[str]:
         process = subprocess.Popen(
             [sys.executable, "-m", "gorilla.cli", *map(str, words)],
             cwd=self.directory,
             env={
                 **{k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")},
                 "GORILLA_ENDPOINTS": ",".join(urls or self.urls),
-                "PYTHONPATH": str(ROOT),
+                "PYTHONPATH": str(build),
             },
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
