@@ -71,6 +71,7 @@ function policyRow(policy) {
   const told = LIMITS.filter(([name]) => policy[name] !== undefined).map(([name, words]) => words + duration(policy[name]));
   if (policy.maxHolders !== undefined) told.push("up to " + count(policy.maxHolders, "holder", "holders"));
   if (policy.failedRunsCount === false) told.push("no gap after a failed run");
+  if (policy.reuse === false) told.push("no reuse of an owner's hold");
   if (policy.owners) told.push("only for " + policy.owners.map(readable).join(", "));
   return [policy.prefix ? named(policy.prefix) : "all", told.join("; ")];
 }

@@ -6,7 +6,7 @@ from collections import Counter
 from msgspec.structs import replace
 
 from gorilla.domain.commands import Once
-from gorilla.domain.holders import SEPARATOR, holder_of
+from gorilla.domain.holders import SEPARATOR, holder_of, instance_of, owner_of
 from gorilla.domain.table import LockTable
 from gorilla.domain.usage import Used
 from tests.support.queue_commands import Draw
@@ -23,11 +23,14 @@ def identified(command):
     if isinstance(command, Once):
         return replace(command, command=identified(command.command))
     holder = getattr(command, "holder", None)
-    return command if holder is None else replace(command, holder=holder_of(holder, IDENTITY))
+    if holder is None:
+        return command
+    return replace(command, holder=holder_of(owner_of(holder), IDENTITY, instance_of(holder)))
 
 
 def shown(applied) -> str:
-    return repr(applied).replace(SEPARATOR.encode("unicode_escape").decode() + IDENTITY, "")
+    separator = SEPARATOR.encode("unicode_escape").decode()
+    return repr(applied).replace(separator + IDENTITY, "").replace(2 * separator, separator)
 
 
 def counts(table: LockTable) -> Counter:
