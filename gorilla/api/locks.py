@@ -10,8 +10,8 @@ from msgspec import UNSET, UnsetType
 from gorilla.api.answers import Answer, answer_json, no_content
 from gorilla.api.groups import answer_group
 from gorilla.api.presentation import (
+    answer_lock_state,
     explanation_body,
-    fitting,
     held_lock_body,
     lock_body,
     waiter_body,
@@ -331,18 +331,17 @@ class LockCalls:
         query.finish()
         view = await self._locks.show(lock, stale=stale)
         holders = tuple(map(held_lock_body, view.holders))
-        waiters = fitting(map(waiter_body, view.waiters))
         body = LockStateBody(
             resource=view.lock,
             held=view.held,
             mode="shared" if view.slots == SHARED else "exclusive",
             limit=max(1, view.slots),
             holders=holders,
-            waiters=waiters,
-            more_waiters=view.more_waiters + len(view.waiters) - len(waiters) or UNSET,
+            waiters=tuple(map(waiter_body, view.waiters)),
+            more_waiters=view.more_waiters or UNSET,
             fencing_token=view.fencing_token,
         )
-        return answer_json(body, headers=age_header(view.age_ms, stale=stale))
+        return answer_lock_state(body, age_header(view.age_ms, stale=stale))
 
     async def list(self, call: Call) -> Answer:
         """``GET /api/v1/locks``."""

@@ -1,12 +1,12 @@
 """The presentation of the services' data as bodies of the contract."""
 
-from collections.abc import Iterable
 from typing import Final, Literal, TypeVar
 
 import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from gorilla.api.answers import Answer, answer_json, encode_json
 from gorilla.domain.commands import SHARED, Policy
 from gorilla.domain.explanations import Explanation
 from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
@@ -15,7 +15,13 @@ from gorilla.domain.outcomes import Lease, Session
 from gorilla.domain.waiters import EXCLUSIVE
 from gorilla.service.locks import LeaseView, WaiterView
 from gorilla.service.sessions import ListedSession, SessionView
-from gorilla.wire.bodies import HeldLockBody, LockBody, ReleaseRequestBody, WaiterBody
+from gorilla.wire.bodies import (
+    HeldLockBody,
+    LockBody,
+    LockStateBody,
+    ReleaseRequestBody,
+    WaiterBody,
+)
 from gorilla.wire.fields import NAME_CHARS_MAX, is_deeper
 from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody
 from gorilla.wire.policies import PolicyBody
@@ -28,10 +34,9 @@ from gorilla.wire.sessions import (
 from gorilla.wire.times import seconds, timestamp
 
 Shown = TypeVar("Shown", LockBody, HeldLockBody)
-Listed = TypeVar("Listed", bound=msgspec.Struct)
 
-LIST_BYTES_MAX: Final = 7 * 1024 * 1024
-"""Largest list in an answer that has no pages. Clients read 16 MiB, and there may be two lists."""
+READABLE_BYTES_MAX: Final = 16 * 1024 * 1024
+"""Largest answer that the clients of every release read."""
 
 SHOWN_DEPTH_MAX: Final = 200
 """Deepest metadata that is shown as it is. Releases up to 0.2.0 stored any depth."""
@@ -138,16 +143,29 @@ def requester(by: str) -> str:
     return by[:NAME_CHARS_MAX]
 
 
-def fitting(bodies: Iterable[Listed]) -> tuple[Listed, ...]:
-    """Return the first of ``bodies``, as many as a client can read in one answer."""
-    found: list[Listed] = []
-    room = LIST_BYTES_MAX
-    for body in bodies:
-        room -= len(msgspec.json.encode(body))
-        if room < 0:
-            break
-        found.append(body)
-    return tuple(found)
+def answer_lock_state(body: LockStateBody, headers: tuple[tuple[str, str], ...]) -> Answer:
+    """Answer with the state of a lock, without the last waiters if it is too large to be read."""
+    answer = answer_json(body, headers=headers)
+    while (excess := len(answer.content) - READABLE_BYTES_MAX) > 0 and body.waiters:
+        kept = list(body.waiters)
+        while excess > 0 and kept:
+            excess -= len(encode_json(kept.pop()))
+        more = len(body.waiters) - len(kept) + (body.more_waiters or 0)
+        body = replace(body, waiters=tuple(kept), more_waiters=more)
+        answer = answer_json(body, headers=headers)
+    return answer
+
+
+def answer_session_state(body: SessionStateBody) -> Answer:
+    """Answer with the state of a session, without the locks' metadata if it is too large.
+
+    No lock is ever left out: clients take one that is missing as lost.
+    """
+    answer = answer_json(body)
+    if len(answer.content) <= READABLE_BYTES_MAX:
+        return answer
+    locks = tuple(replace(lock, metadata=msgspec.Raw(b"[]")) for lock in body.locks)
+    return answer_json(replace(body, locks=locks, metadata_left_out=True))
 
 
 def _metadata(stored: bytes) -> msgspec.Raw:
@@ -265,11 +283,9 @@ def session_state_body(view: SessionView) -> SessionStateBody:
         )
         for wait in view.waits
     )
-    locks = fitting(map(held_lock_body, view.leases))
     return SessionStateBody(
         **{name: getattr(shown, name) for name in shown.__struct_fields__},
-        locks=locks,
-        more_locks=len(view.leases) - len(locks) or UNSET,
+        locks=tuple(map(held_lock_body, view.leases)),
         waits=tuple(waits),
     )
 

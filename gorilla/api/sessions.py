@@ -3,7 +3,12 @@
 from typing import Final
 
 from gorilla.api.answers import Answer, answer_json, no_content
-from gorilla.api.presentation import listed_session_body, session_body, session_state_body
+from gorilla.api.presentation import (
+    answer_session_state,
+    listed_session_body,
+    session_body,
+    session_state_body,
+)
 from gorilla.api.refusals import refused
 from gorilla.api.replays import opened
 from gorilla.api.requests import Call
@@ -98,7 +103,7 @@ class SessionCalls:
         found = await self._sessions.show(session)
         if isinstance(found, SessionNotFound):
             raise refused(found, replayed=False)
-        return answer_json(session_state_body(found))
+        return answer_session_state(session_state_body(found))
 
     async def end(self, call: Call) -> Answer:
         """``DELETE /api/v1/sessions/{session}``; a body is not read."""

@@ -195,8 +195,6 @@ def _views(body: SessionStateBody) -> list[View]:
             [one.resource, one.fencing_token, duration(held_s(one)), given(one.reason) or ""]
             for one in body.locks
         ]
-        if more := given(body.more_locks):
-            rows.append([f"and {more} more", "", "", ""])
         views.append(Table(columns, rows))
     if body.waits:
         columns = [

@@ -77,9 +77,10 @@ class SessionStateBody(SessionBody, frozen=True, kw_only=True):
         Meta(description="The locks that it holds, the oldest first; without tokens."),
     ]
     waits: tuple[SessionWaitBody, ...]
-    more_locks: (
+    metadata_left_out: (
         Annotated[
-            int, Meta(ge=1, description="The number of locks that did not fit into the answer.")
+            bool,
+            Meta(description="true: the answer was too large, so the locks' metadata is empty."),
         ]
         | UnsetType
     ) = UNSET
