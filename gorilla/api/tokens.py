@@ -4,6 +4,7 @@ They need a proof in every mode: a token made by anybody while access is open wo
 when it is enforced.
 """
 
+import re
 from typing import Final
 
 from msgspec import UNSET
@@ -45,6 +46,10 @@ OVERLAP_MS_DEFAULT: Final = 3_600_000
 _ACCESS: Final = "/api/v1/access"
 _TOKENS: Final = f"{_ACCESS}/tokens"
 _TOKEN: Final = f"{_TOKENS}/{{name}}"
+
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_INNER_STAR: Final = re.compile(r"\*(?!\Z)")
+_STAND_IN: Final = "\N{REPLACEMENT CHARACTER}"
 
 _DENIED: Final = (Code.UNAUTHENTICATED, Code.FORBIDDEN)
 
@@ -217,7 +222,16 @@ def _grant(body: GrantBody) -> AccessGrant:
 
 def _grant_body(grant: AccessGrant) -> GrantBody:
     may = tuple(str(right.name).lower() for right in Right if grant.rights & right)
-    return GrantBody(may=may, prefixes=grant.prefixes, owners=grant.owners or UNSET)  # type: ignore[arg-type]  # the names of the rights
+    prefixes = tuple(map(_readable, grant.prefixes))
+    owners = tuple(_INNER_STAR.sub(_STAND_IN, _readable(one)) or _STAND_IN for one in grant.owners)
+    return GrantBody(may=may, prefixes=prefixes, owners=owners or UNSET)  # type: ignore[arg-type]  # the names of the rights
+
+
+def _readable(text: str) -> str:
+    """Return a text of a grant as the contract allows it: the settings accept any text."""
+    if len(text) > NAME_CHARS_MAX:
+        text = text[: NAME_CHARS_MAX - 1] + _STAND_IN
+    return _CONTROL.sub(_STAND_IN, text)
 
 
 def _rule_body(rule: ConfiguredRule) -> ConfiguredRuleBody:

@@ -11,12 +11,17 @@ from urllib.parse import quote
 import pytest
 from hypothesis import HealthCheck, example, given, settings, strategies as st
 
+from gorilla.api.presentation import answer_lock_state
 from gorilla.api.router import split_target
+from gorilla.domain.access import AccessGrant
 from gorilla.domain.commands import Acquire, Batch
 from gorilla.service.access.configured import ConfiguredTokens
 from gorilla.service.access.control import AccessMode, Proved, digest_of
-from gorilla.service.access.permissions import EVERYTHING
+from gorilla.service.access.permissions import ALL_RIGHTS, EVERYTHING, Permissions
+from gorilla.service.access.rules import ConfiguredRule, RuleKind
+from gorilla.wire.bodies import LockStateBody, WaiterBody
 from gorilla.wire.events import STREAM_BODIES
+from gorilla.wire.times import timestamp
 from tests.support import released_reader
 from tests.support.access import guarded_api
 from tests.support.api import until
@@ -192,19 +197,66 @@ async def test_a_requester_that_an_earlier_release_stored_whole_can_be_read(faul
     assert faults_of(caller.answers) == []
 
 
-async def test_a_session_with_more_locks_than_fit_an_answer_says_how_many_are_left_out(faults_of):
-    count, metadata = 4_096, json.dumps(["x" * 4_000]).encode()
+@pytest.mark.parametrize(("count", "is_whole"), [(3_800, True), (4_096, False)])
+async def test_a_large_session_shows_every_lock_because_clients_give_up_the_others(
+    faults_of, count, is_whole
+):
+    metadata = ["x" * 4_000]
     async with recording() as caller:
         session = (await caller.ask("POST", "sessions", {"owner": "w", "ttl": 600}))["id"]
         table = caller.api.node.replica.table
-        holder = table.session(session).holder
+        holder, stored = table.session(session).holder, json.dumps(metadata).encode()
         commands = tuple(
-            (n + 1, Acquire(str(n), holder, 0, f"s{n}", metadata, session=session))
+            (n + 1, Acquire(str(n), holder, 0, f"s{n}", stored, session=session))
             for n in range(count)
         )
         caller.api.node.consensus.write(Batch("another", 0, True, commands))
         await until(lambda: table.held == count, 60)
         shown = await caller.ask("GET", f"sessions/{session}")
 
-    assert len(shown["locks"]) + shown["moreLocks"] == count
+    assert len(shown["locks"]) == count
+    assert shown["locks"][-1]["metadata"] == (metadata if is_whole else [])
+    assert shown.get("metadataLeftOut", False) is not is_whole
     assert faults_of(caller.answers) == []
+
+
+@pytest.mark.parametrize(("count", "shown"), [(250, 250), (300, 256)])
+def test_waiters_are_left_out_only_if_clients_could_not_read_them(faults_of, count, shown):
+    waiter = WaiterBody(
+        owner="w", position=1, since=timestamp(0), reason=None, resources=("😀" * 255,) * 63
+    )
+    state = LockStateBody(
+        resource="db",
+        held=False,
+        mode="exclusive",
+        limit=1,
+        holders=(),
+        waiters=(waiter,) * count,
+        more_waiters=5,
+        fencing_token=1,
+    )
+
+    answer = answer_lock_state(state, ())
+
+    assert len(answer.source.waiters) >= shown
+    assert len(answer.source.waiters) + answer.source.more_waiters == count + 5
+    assert faults_of([("LockStateBody", answer.content)]) == []
+
+
+async def test_any_rule_that_the_settings_accept_can_be_read(faults_of):
+    odd = ("a*b", "**", "", "line\n", "x" * 256, "x" * 255 + "*")
+    grant = AccessGrant(ALL_RIGHTS, odd[2:5], (*odd, "ci-*"))
+    node = Node()
+    proved = Proved(identity="op", permissions=Permissions([grant]))
+    access = node.access(
+        AccessMode.ENFORCE, verifiers=[ConfiguredTokens({digest_of(TOKEN): proved})]
+    )
+    access.configured_rules = (ConfiguredRule(kind=RuleKind.TOKEN, name="op", grant=grant),)
+    async with guarded_api(node=node, access=access) as api:
+        caller = Recorder(api, None)
+        [own] = (await caller.ask("GET", "access"))["grants"]
+        [rule] = (await caller.ask("GET", "access/tokens"))["configured"]
+
+    assert faults_of(caller.answers) == []
+    assert rule["grants"] == [own]
+    assert (own["owners"][0], own["owners"][-1]) == ("a\ufffdb", "ci-*")
