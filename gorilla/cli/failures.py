@@ -198,7 +198,8 @@ def _internal(error: "RequestRefused") -> str:
 
 
 def _unavailable(error: "Unavailable") -> str:
-    return f"{_sentence(str(error))} Nothing was done."
+    why = str(error).replace("Nothing was done: ", "")  # as a node without its database says
+    return f"{_sentence(why)} Nothing was done."
 
 
 def _unknown(error: "OutcomeUnknown") -> str:

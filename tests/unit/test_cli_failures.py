@@ -168,6 +168,12 @@ def test_the_name_of_a_node_is_told_as_it_is():
     assert explained(errors.Unavailable("no node")).sentence == "No node. Nothing was done."
 
 
+def test_that_nothing_was_done_is_said_once():
+    error = errors.Unavailable("Nothing was done: no database is configured.")
+
+    assert explained(error).sentence == "No database is configured. Nothing was done."
+
+
 def test_every_exit_code_has_a_meaning():
     assert len({code.meaning for code in Exit}) == len(Exit)
     assert all(code.meaning.endswith(".") for code in Exit)
