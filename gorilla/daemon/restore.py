@@ -13,7 +13,7 @@ from gorilla.config import MemberConfig
 from gorilla.daemon.addresses import check_addresses_free
 from gorilla.daemon.archive import chosen, with_archive
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.daemon.settings import Local, Settings
+from gorilla.daemon.settings import LOCAL_NODES, Local, Settings
 
 if TYPE_CHECKING:
     from gorilla.service.restore import PreparedAnew, PreparedRestore
@@ -24,7 +24,9 @@ WIDTH: Final = 98
 
 def restore(arguments: argparse.Namespace) -> int:
     """Prepare a restore, ask for confirmation, and write it to the data directory."""
-    settings = Settings(arguments)
+    settings = Settings(arguments, local=Local.IF_CREATED)
+    if settings.is_local and not _is_in_use(settings.config.data_dir(LOCAL_NODES[0])):
+        settings = Settings(arguments)  # only a waiting node shows that the local cluster is meant
     member = _first_member(arguments, settings)
     prepared, cluster = _prepare(arguments, settings, member.name)
     _tell(prepared, cluster)
@@ -46,9 +48,12 @@ def begin_anew(arguments: argparse.Namespace) -> int:
         raise CommandError(str(error), Exit.USAGE) from error
 
     async def work(archive: "PostgresSnapshots") -> "PreparedAnew":
-        if earlier := of_name(await archive.clusters(), settings.config.cluster.name):
+        name = settings.config.cluster.name
+        if earlier := of_name(await archive.clusters(), name):
             sys.stdout.write(f"Nothing is taken over from:{listed(earlier)}\n")
-        return await prepare_anew(archive, hold_ms=hold.ms, node=member.name, wall_ms=_wall_ms())
+        return await prepare_anew(
+            archive, name, hold_ms=hold.ms, node=member.name, wall_ms=_wall_ms()
+        )
 
     prepared = with_archive(settings, work)
     _say(f"The cluster begins without locks, sessions, policies and access tokens. {hold.reason}")

@@ -213,12 +213,20 @@ async def _withdraw_tokens(archive: SnapshotArchive, source: VerifiedSnapshot) -
 
 
 async def prepare_anew(
-    archive: SnapshotArchive, *, hold_ms: int, node: str, wall_ms: int, is_automatic: bool = False
+    archive: SnapshotArchive,
+    name: str,
+    *,
+    hold_ms: int,
+    node: str,
+    wall_ms: int,
+    is_automatic: bool = False,
 ) -> PreparedAnew:
     """Prepare an empty first state whose fencing tokens exceed all that the archive knows of.
 
     Args:
         archive: The archive that knows the earlier clusters.
+        name: The configured name. An operator gives up the cluster that a restore would take, if
+            that is recorded under this name.
         hold_ms: Time without new grants (milliseconds).
         node: Name of the node that is prepared, for the record.
         wall_ms: The present wall time, for display.
@@ -230,7 +238,11 @@ async def prepare_anew(
 
     """
     below = FENCING_TOKEN_MAX // 2 if is_automatic else FENCING_TOKEN_MAX
-    floor = await archive.reserve_fencing_floor(None, node=node, hold_ms=hold_ms, below=below)
+    meant = of_name([one for one in await archive.clusters() if one.newest is not None], name)
+    is_given_up = not is_automatic and [one.name for one in meant] == [name]
+    floor = await archive.reserve_fencing_floor(
+        None, node=node, hold_ms=hold_ms, below=below, given_up=meant[0].id if is_given_up else ""
+    )
     return PreparedAnew(genesis=_genesis(LockTable(), floor, hold_ms, wall_ms), fencing_floor=floor)
 
 

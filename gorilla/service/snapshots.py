@@ -114,7 +114,7 @@ class KnownCluster(msgspec.Struct, frozen=True, kw_only=True):
     """Its ``cluster.name``; None if none was recorded."""
     newest: StoredSnapshot | None = None
     replaces: str | None = None
-    """The cluster that it was restored from, unless that has stored a snapshot since."""
+    """The cluster that was restored or given up for it, unless that has stored a snapshot since."""
 
 
 class TokenAct(StrEnum):
@@ -199,7 +199,13 @@ class SnapshotArchive(Protocol):
         ...
 
     async def reserve_fencing_floor(
-        self, snapshot_id: int | None, *, node: str, hold_ms: int, below: int = FENCING_TOKEN_MAX
+        self,
+        snapshot_id: int | None,
+        *,
+        node: str,
+        hold_ms: int,
+        below: int = FENCING_TOKEN_MAX,
+        given_up: str = "",
     ) -> int:
         """Record a restore and return the fencing counter that its cluster starts from.
 
@@ -211,6 +217,7 @@ class SnapshotArchive(Protocol):
             node: The node that is prepared, for the record.
             hold_ms: The time without new grants, for the record.
             below: The cluster's tokens must have room below this number.
+            given_up: The id of the cluster that one which begins anew replaces, if any.
 
         """
         ...

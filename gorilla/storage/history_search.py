@@ -112,7 +112,9 @@ async def predecessor(
     if not floor:
         return None
     wanted = select(restores.c.cluster_id).where(
-        restores.c.fencing_floor == floor, restores.c.cluster_id.not_in([cluster_id, ""])
+        restores.c.fencing_floor == floor,
+        restores.c.cluster_id != cluster_id,
+        restores.c.snapshot_id != 0,
     )
     found: str | None = await connection.scalar(wanted)
     return found

@@ -150,7 +150,13 @@ class PostgresSnapshots:
             return gone.rowcount
 
     async def reserve_fencing_floor(
-        self, snapshot_id: int | None, *, node: str, hold_ms: int, below: int = FENCING_TOKEN_MAX
+        self,
+        snapshot_id: int | None,
+        *,
+        node: str,
+        hold_ms: int,
+        below: int = FENCING_TOKEN_MAX,
+        given_up: str = "",
     ) -> int:
         """Record a restore (of no snapshot: a new beginning) and return its fencing floor.
 
@@ -175,7 +181,7 @@ class PostgresSnapshots:
             floor = fencing_floor(highest, below)
             values = {
                 "snapshot_id": snapshot_id or 0,
-                "cluster_id": "" if meta is None else meta.cluster_id,
+                "cluster_id": given_up if meta is None else meta.cluster_id,
                 "node": node,
                 "hold_ms": hold_ms,
                 "fencing_floor": floor,

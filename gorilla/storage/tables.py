@@ -91,7 +91,7 @@ restores = Table(
     UniqueConstraint("fencing_floor"),
 )
 """Every restore and the fencing counter it started from; never deleted. A cluster that began anew
-has the snapshot 0 and an empty ``cluster_id``."""
+has the snapshot 0, and in ``cluster_id`` the one that was given up for it, or an empty text."""
 
 history_cursors = Table(
     "history_cursors",

@@ -10,12 +10,15 @@ from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.domain.table import LockTable
 from gorilla.service.access.audit_records import AuditKind, AuditRecord
 from gorilla.service.known_clusters import of_name
-from gorilla.service.restore import prepare_anew, prepare_restore
+from gorilla.service.restore import choose, prepare_anew, prepare_restore
 from gorilla.service.snapshots import ArchiveError, SnapshotKeeper, TokenAct
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
+from gorilla.storage.engine import make_engine
 from gorilla.storage.history import PostgresHistory
+from gorilla.storage.history_search import predecessor
 from gorilla.storage.snapshots import PostgresSnapshots
+from gorilla.storage.urls import parse
 from tests.support.archive import ManualClock, NodeState
 from tests.support.postgres import execute
 from tests.support.service import Node
@@ -49,22 +52,48 @@ async def test_a_restored_cluster_replaces_the_lost_one_unless_that_lives_on(arc
     assert await ids(archive, "gorilla") == ["lost", "restored"]
 
 
-async def test_neither_a_copy_under_another_name_nor_a_new_beginning_replaces_a_cluster(archive):
+async def test_neither_a_copy_under_another_name_nor_a_disposable_cluster_replaces_one(archive):
     snapshot = await run(archive, "first", "shop")
     copied = await archive.reserve_fencing_floor(snapshot, node="n1", hold_ms=0)
     await run(archive, "copy", "staging", copied)
-    anew = await prepare_anew(archive, hold_ms=0, node="n1", wall_ms=1)
+    anew = await prepare_anew(archive, "shop", hold_ms=0, node="n1", wall_ms=1, is_automatic=True)
     await run(archive, "anew", "shop", anew.fencing_floor)
 
     assert await ids(archive, "shop") == ["anew", "first"]
     assert anew.fencing_floor >= copied + FENCING_EPOCH
 
 
+@pytest.mark.parametrize(
+    ("earlier", "left"),
+    [
+        ({"first": "gorilla"}, ["anew"]),
+        ({"first": None}, ["anew", "first"]),  # it may have another name
+        ({"first": "gorilla", "second": "gorilla"}, ["anew", "second", "first"]),
+    ],
+)
+async def test_an_operator_who_begins_anew_gives_up_the_one_cluster_of_that_name(
+    archive, database, earlier, left
+):
+    for cluster, name in earlier.items():
+        await run(archive, cluster, name)
+
+    anew = await prepare_anew(archive, "gorilla", hold_ms=0, node="n1", wall_ms=1)
+    await run(archive, "anew", "gorilla", anew.fencing_floor)
+
+    assert await ids(archive, "gorilla") == left
+    assert (await choose(archive, cluster="first")).snapshot_id == 1
+    engine = make_engine(parse(database))
+    async with engine.connect() as connection:
+        inherited = await predecessor(connection, "anew", anew.fencing_floor)
+    await engine.dispose()
+    assert inherited is None, "the history is not taken over"
+
+
 async def test_disposable_clusters_leave_fencing_tokens_for_a_restore(archive):
     snapshot = await run(archive, "c1", "tests", FENCING_TOKEN_MAX // 2)
 
     with pytest.raises(ArchiveError, match="no fencing tokens are left"):
-        await prepare_anew(archive, hold_ms=0, node="n1", wall_ms=1, is_automatic=True)
+        await prepare_anew(archive, "tests", hold_ms=0, node="n1", wall_ms=1, is_automatic=True)
 
     assert await archive.reserve_fencing_floor(snapshot, node="n1", hold_ms=0)
 

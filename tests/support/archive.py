@@ -87,7 +87,13 @@ class MemoryArchive:
         return 0
 
     async def reserve_fencing_floor(
-        self, snapshot_id: int | None, *, node: str, hold_ms: int, below: int = FENCING_TOKEN_MAX
+        self,
+        snapshot_id: int | None,
+        *,
+        node: str,
+        hold_ms: int,
+        below: int = FENCING_TOKEN_MAX,
+        given_up: str = "",
     ) -> int:
         highest = max([one.meta.fencing_counter for one in self.kept] + self.floors, default=0)
         self.floors.append((highest // FENCING_EPOCH + 2) * FENCING_EPOCH)

@@ -283,7 +283,7 @@ async def test_a_cluster_that_begins_anew_waits_for_earlier_holders_and_numbers_
     await keep(archive, table)
     hold = hold_anew(None, HOUR_MS)
 
-    anew = await prepare_anew(archive, hold_ms=hold.ms, node="n1", wall_ms=1)
+    anew = await prepare_anew(archive, "gorilla", hold_ms=hold.ms, node="n1", wall_ms=1)
     made = LockTable.load(anew.genesis)
     (early,) = apply(made, HOUR_MS, acquire("db"))
     (granted,) = apply(made, hold.ms, acquire("db"))

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.config import load_config
+from gorilla.consensus.disk import DirectoryDisk
 from gorilla.daemon.__main__ import main
 from gorilla.daemon.arguments import parser
 from gorilla.daemon.commands import COMMANDS
@@ -206,6 +207,16 @@ def test_commands_find_the_local_cluster_only_where_it_has_its_data(capsys):
     for command in ("run", "restore"):
         assert main([command, "--node", "n1"]) == 2
         assert "cluster.toml: there is no such file" in capsys.readouterr().err
+
+
+def test_a_restore_finds_the_local_cluster_while_its_empty_nodes_wait(capsys):
+    for name in ("n2", "n3"):
+        Path(".gorilla", name).mkdir(parents=True)
+
+    with DirectoryDisk(Path(".gorilla/n1")):
+        assert main(["restore", "--node", "n1"]) == 1
+
+    assert "start `gorillad up` with a PostgreSQL installed" in capsys.readouterr().err
 
 
 def test_an_env_file_gives_way_to_the_environment(capsys, monkeypatch, tmp_path):
