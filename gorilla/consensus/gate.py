@@ -26,6 +26,11 @@ class ConsensusGate:
         self._inner: Consensus | None = None
         self._cluster_id = ""
         self._percent: Callable[[], int] = lambda: 0
+        self._unformed: str | None = None
+
+    def explain(self, unformed: str | None) -> None:
+        """Show why this node belongs to no cluster yet."""
+        self._unformed = unformed
 
     def read(self, cluster_id: str, percent: Callable[[], int]) -> None:
         """Show how much of its data a member of ``cluster_id`` (empty: of none yet) has read."""
@@ -52,6 +57,7 @@ class ConsensusGate:
             caught_up=False,
             progress=(),
             read_percent=self._percent() if self._cluster_id else None,
+            unformed=self._unformed,
         )
 
     def offer(self, offer: int, batch: bytes) -> bool:

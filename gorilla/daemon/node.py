@@ -20,6 +20,7 @@ from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
 from gorilla.consensus.driver import Driver
 from gorilla.consensus.engine import Engine
+from gorilla.consensus.formation.actions import public_reason
 from gorilla.consensus.formation.node import FormationError, FormationOptions, form, roster
 from gorilla.consensus.gate import ConsensusGate, MembershipGate
 from gorilla.consensus.identity import Identity, IdentityError, load_or_create
@@ -181,7 +182,7 @@ class NodeProcess:
                 open_journal, reading, self._config, identity, self._metrics.observe_sync
             )
             await network.start()
-            identity = await self._formed(identity, disk, network, services)
+            identity = await self._formed(identity, disk, network, services, gate)
             if self._stop.is_set():
                 return
             gate.read(identity.cluster_id or "", reading.percent)
@@ -238,10 +239,16 @@ class NodeProcess:
         return tuple(_member(member, "") for member in self._config.members)
 
     async def _formed(
-        self, identity: Identity, disk: DirectoryDisk, network: PeerNetwork, services: Services
+        self,
+        identity: Identity,
+        disk: DirectoryDisk,
+        network: PeerNetwork,
+        services: Services,
+        gate: ConsensusGate,
     ) -> Identity:
         options = FormationOptions(
-            objection=partial(objection, self._config, services.archive, disk, self._clock)
+            progress=lambda waiting: gate.explain(public_reason(waiting)),
+            objection=partial(objection, self._config, services.archive, disk, self._clock),
         )
         forming = asyncio.ensure_future(
             form(identity, disk, self._configured(), network, options=options)

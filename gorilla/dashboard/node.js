@@ -93,7 +93,7 @@ function withoutLeader(cluster) {
 
 // Each alarm: how bad it is, then its parts.
 function alarms(cluster) {
-  if (cluster.clusterId === "") return [["bad", "This node belongs to no cluster yet. Its log says what it is waiting for."]];
+  if (cluster.clusterId === "") return [["bad", "This node belongs to no cluster yet. " + (cluster.starting ? "It says: " + cluster.starting + "." : "Its log says what it is waiting for.")]];
   if (cluster.starting) return [["warn", "This node is starting: " + cluster.starting + ". Another node may already take requests."]];
   if (!cluster.leader) return [["bad", ...withoutLeader(cluster)]];
   if (cluster.draining) return [["warn", "This node takes no new requests: it is drained, or stopping."]];

@@ -22,7 +22,8 @@ def check_view(view: ClusterBody) -> Iterator[Finding]:
     """Yield the findings on what every node knows of all members and of the database."""
     yield from _versions(view)
     yield from _disks(view)
-    yield from _database(view)
+    if view.cluster_id:  # before that, nothing is stored
+        yield from _database(view)
 
 
 def is_cut_off(view: ClusterBody) -> bool:

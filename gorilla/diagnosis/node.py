@@ -133,6 +133,8 @@ def check_renewal(about: str, health: CertificateHealthBody) -> Iterator[Finding
 
 
 def _until_ready(view: ClusterBody) -> str:
+    if not view.cluster_id and view.starting is not None:
+        return "Its log has the details. If it is waiting for another node, look at that one."
     if not view.cluster_id:
         return f"Add it: gorilla cluster replace {view.node} (or add, if it was never a member)."
     if any(one.relearning for one in view.members if one.name == view.node):

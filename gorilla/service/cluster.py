@@ -118,14 +118,18 @@ class ClusterService:
             snapshots=self._snapshots(),
             history=self._history(),
             certificate=self._certificate(),
-            starting=self.starting(),
+            starting=self._awaited(),
         )
 
     def readiness(self) -> Readiness:
         """Return whether this node should get requests. The database plays no part in it."""
         view = self._consensus.view()
         if not view.cluster_id:
-            return Readiness(ready=False, is_leader=False, checks=(_IN_NO_CLUSTER,))
+            why = view.unformed or "its log says what it is waiting for"
+            alone = Check(
+                "in_cluster", ok=False, detail=f"this node belongs to no cluster yet; {why}"
+            )
+            return Readiness(ready=False, is_leader=False, checks=(alone,))
         starting = self.starting()
         if starting is not None:
             # A node that can't follow a leader yet has no use for the check of the leader.
@@ -165,7 +169,7 @@ class ClusterService:
             StartingError: Nothing was done.
 
         """
-        starting = self.starting()
+        starting = self._awaited()
         if starting is not None:
             raise StartingError(f"this node is starting: {starting}")
         return not self._has_started
@@ -178,6 +182,10 @@ class ClusterService:
         """Drain this node for an operator, so that it gets no requests, or end that."""
         self._drained = draining
 
+    def _awaited(self) -> str | None:
+        """Return what the start is waiting for: the node's own data, or a cluster."""
+        return self.starting() or self._consensus.view().unformed
+
     def _not_draining(self) -> Check:
         detail = "this node takes requests"
         if self._drained:
@@ -186,12 +194,6 @@ class ClusterService:
             detail = "this node is stopping"
         return Check("not_draining", not (self._stopping or self._drained), detail)
 
-
-_IN_NO_CLUSTER: Final = Check(
-    "in_cluster",
-    ok=False,
-    detail="this node belongs to no cluster yet; its log says what it is waiting for",
-)
 
 _FOUNDING: Final = Check("caught_up", ok=False, detail="the new cluster has no first entry yet")
 

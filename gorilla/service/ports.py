@@ -218,6 +218,8 @@ class ConsensusView(msgspec.Struct, frozen=True, kw_only=True):
     read_percent: int | None = None
     """Share of its data that it has read from disk; until all is read, it takes part in nothing.
     None when it has read all."""
+    unformed: str | None = None
+    """What a node without a cluster is waiting for, in words that anybody may read."""
 
 
 class ReadPoint(msgspec.Struct, frozen=True):

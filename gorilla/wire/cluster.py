@@ -128,7 +128,10 @@ class ClusterBody(WireBody, frozen=True, kw_only=True):
     ]
     starting: Annotated[
         str | None,
-        Meta(description="Progress of this node in loading its own data; null if it can serve."),
+        Meta(
+            description="Progress of this node in loading its own data, or what it is waiting for "
+            "to be in a cluster; null if it can serve."
+        ),
     ] = None
     draining: Annotated[bool, Meta(description="Whether it should get no requests.")]
     held: Annotated[int, Meta(ge=0, description="Locks held, in this node's copy of the state.")]

@@ -71,7 +71,7 @@ async def test_the_cluster_view_says_what_the_doctor_finds(tmp_path):
         assert faults(page) == []
 
 
-async def test_a_node_in_no_cluster_says_so_and_how_to_take_it_in(tmp_path):
+async def test_a_node_in_no_cluster_says_so_and_what_it_waits_for(tmp_path):
     nodes = Nodes(tmp_path)
     try:
         nodes.start("n1")
@@ -79,7 +79,7 @@ async def test_a_node_in_no_cluster_says_so_and_how_to_take_it_in(tmp_path):
         async with browser_page() as page:
             await page.open(f"{nodes.url('n1')}/#/cluster")
             await page.until("This node belongs to no cluster yet.", "#banner")
-            await page.until("Add it: gorilla cluster replace n1", "table[aria-label=Findings]")
+            await page.until("it is waiting for n2 and n3", "table[aria-label=Findings]")
             assert "electing" not in await page.text("body")
     finally:
         nodes.close()

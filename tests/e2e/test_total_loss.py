@@ -8,6 +8,7 @@ import time
 import pytest
 
 from gorilla.domain.versions import FEATURE_LEVEL
+from tests.support.cli import process
 from tests.support.nodes import Nodes
 from tests.support.postgres import execute, with_parts
 from tests.support.real_cluster import acquire, call, until, until_equal
@@ -166,10 +167,20 @@ def test_empty_nodes_grant_nothing_until_the_lost_cluster_is_restored(nodes, dat
 
     start_and_wait(nodes, "gorillad restore --node n1")
     rival = call(nodes.url("n1"), "POST", f"{PATH}/deploy", {"owner": "new", "timeout": 5})
+    unready = call(nodes.url("n1"), "GET", "/_ready")
+    endpoints = ",".join(map(nodes.url, reversed(nodes.names)))
+    status, doctor = (
+        process(*words, "-o", "json", GORILLA_ENDPOINTS=endpoints).out
+        for words in (("cluster", "status"), ("doctor",))
+    )
     said = restore(nodes, hold_s=0)
     asyncio.run(nodes.until_ready())
 
-    assert rival.status == 503
+    assert (rival.status, rival.body["code"]) == (503, "starting")
+    for told in (rival.body["detail"], unready.body["detail"], status, doctor):
+        assert "`gorillad restore` or `gorillad begin-anew` on n1" in told
+    assert "cluster replace" not in doctor
+    assert "load balancer" not in doctor
     assert re.match(r"snapshot \d+ of cluster \w+ \(gorilla\),", said)
     assert call(nodes.url("n2"), "GET", f"{PATH}/deploy/{held['token']}").status == 200
 
@@ -205,7 +216,9 @@ def test_a_first_start_waits_for_its_database(single, postgres_server, database)
     single.environment["GORILLA_DATABASE_URL"] = with_parts(database, database="made_late")
 
     start_and_wait(single, "does not exist on the server")
-    assert not single.is_ready("n1")
+    told = call(single.url("n1"), "GET", "/_ready").body["detail"]
+    assert "waiting for the database" in told
+    assert "made_late" not in told, "anybody may read this"
     execute(postgres_server.url(), "CREATE DATABASE made_late")
 
     asyncio.run(single.until_ready())
@@ -219,6 +232,7 @@ def test_an_empty_first_member_is_added_to_its_living_cluster(nodes, database):
     shutil.rmtree(nodes.data("n1"))
 
     start_and_wait(nodes, "is waiting to be added")
+    assert "gorilla cluster replace n1" in call(nodes.url("n1"), "GET", "/_ready").body["detail"]
     member = {
         "name": "n1",
         "http": f"127.0.0.1:{nodes.http['n1']}",

@@ -2,9 +2,11 @@
 
 import pytest
 
+from gorilla.cli.cluster.evidence import Around
 from gorilla.cli.cluster.impact import Kind, Wanted, outlook
 from gorilla.cli.cluster.tables import (
     alarms,
+    around_views,
     member_table,
     missing,
     plan_views,
@@ -15,6 +17,7 @@ from gorilla.cli.cluster.tables import (
 from gorilla.cli.terminal.tables import laid_out
 from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody
 from tests.support.cluster_views import certificate, report, view
+from tests.support.doctor_cases import node
 
 
 def text_of(views, width=80):
@@ -39,6 +42,16 @@ def test_a_healthy_cluster_at_a_glance():
         ]
     )
     assert status_of(view(3)).healthy
+
+
+def test_a_member_that_runs_with_an_empty_directory_is_not_called_unreachable():
+    alone = {"count": 1, "cluster_id": "", "leader": None, "term": 0, "caught_up": False}
+    emptied = node("n3", starting="it is waiting to be added", **alone)
+
+    shown = text_of(around_views(Around(addresses=(node("n1", down=("n3",)), emptied))))
+
+    assert "n3 is starting: it is waiting to be added." in shown
+    assert "can't be reached" not in shown
 
 
 def test_what_is_wrong_stands_in_the_status_as_alarms():

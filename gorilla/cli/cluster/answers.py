@@ -57,7 +57,7 @@ def remedy_of(around: Around) -> str:
     if around.has_leader:
         return ""
     if not best.cluster_id:
-        return f"{best.node} is not in a cluster yet; its log says what it is waiting for."
+        return f"{best.node} is not in a cluster yet; its log has the details."
     starting = [one.view.node for one in around.addresses if one.view and one.view.starting]
     if starting:
         return (

@@ -48,10 +48,13 @@ class Examination:
         best = Around(addresses=tuple(given)).best
         if best is None:
             return given
-        urls = [*(one.url for one in given), *(f"http://{one.http}" for one in best.members)]
+        listed = best.members
+        if not best.cluster_id:  # each node knows only itself
+            listed = tuple(member for one in given if one.view for member in one.view.members)
+        urls = [*(one.url for one in given), *(f"http://{one.http}" for one in listed)]
         places = each(urls, _places)
         known = dict(zip(places, given, strict=False))
-        members = dict(zip(places[len(given) :], best.members, strict=True))
+        members = dict(zip(places[len(given) :], listed, strict=True))
         named = [
             msgspec.structs.replace(one, member=None if member is None else member.name)
             for place, one in known.items()

@@ -1,6 +1,6 @@
 """Formats the state of a cluster and the plan of a change for people. No I/O."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import chain
 from typing import Final
 
@@ -11,7 +11,7 @@ from gorilla.cli.cluster.evidence import Address, Around
 from gorilla.cli.cluster.exposure import access_alarms
 from gorilla.cli.cluster.impact import Outlook, Stage, stage_of
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, counted
-from gorilla.diagnosis.members import is_up, knows_little
+from gorilla.diagnosis.members import has_state, is_up, knows_little
 from gorilla.diagnosis.node import CERTIFICATE_DAYS_LOW
 from gorilla.wire.cluster import ClusterBody, MemberBody
 from gorilla.wire.membership import ChangeReportBody
@@ -66,14 +66,14 @@ def status_of(view: ClusterBody, answers: Sequence[Address] = ()) -> Status:
     )
 
 
-def missing(view: ClusterBody) -> Iterator[str]:
+def missing(view: ClusterBody, others: Sequence[ClusterBody] = ()) -> Iterator[str]:
     """Yield the reasons why a cluster is not healthy, except problems of the database."""
+    starting = {one.node: one.starting for one in (*others, view) if one.starting is not None}
     if view.leader is None and not knows_little(view):
         yield "no leader is known"
-    yield from filter(None, map(_trouble_of, view.members))
-    if view.starting is not None:
-        yield f"{view.node} is starting: {view.starting}"
-    elif not view.caught_up:
+    yield from filter(None, (_trouble_of(one) for one in view.members if one.name not in starting))
+    yield from (f"{node} is starting: {starting[node]}" for node in sorted(starting))
+    if view.starting is None and not view.caught_up:
         yield f"{view.node} has not caught up"
 
 
@@ -87,12 +87,12 @@ def _trouble_of(one: MemberBody) -> str:
     return ""
 
 
-def alarms(view: ClusterBody, others: Iterable[ClusterBody] = ()) -> Iterator[str]:
+def alarms(view: ClusterBody, others: Sequence[ClusterBody] = ()) -> Iterator[str]:
     """Yield the problems that need attention; ``others`` are what other nodes say."""
     stage = stage_of(view)
     if stage.spare < 0 and not knows_little(view):
         yield f"There is no quorum: {stage.up} up, {stage.quorum} needed. All requests fail."
-    for text in missing(view):
+    for text in missing(view, others):
         yield f"{text.replace('no leader', 'No leader')}."
     for one in view.members:
         if one.disk_losses and not one.relearning:
@@ -184,7 +184,7 @@ def _version(view: ClusterBody) -> str:
     lowest = min((level for level in levels if level is not None), default=view.cluster_version)
     versions = sorted({one.version for one in view.members if one.version is not None})
     told = f"{', '.join(versions) or view.version}; cluster version {view.cluster_version}"
-    if None not in levels and lowest > view.cluster_version:
+    if has_state(view) and None not in levels and lowest > view.cluster_version:
         return f"{told}, can be finalised to {lowest} (cluster.finalise_level)"
     return told
 

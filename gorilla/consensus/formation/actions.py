@@ -1,5 +1,6 @@
 """The actions that formation decides on, and its messages to the operator."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gorilla.consensus.formation.messages import Formed
@@ -82,6 +83,16 @@ class AwaitedMember:
 
     name: str
     reason: str
+    public: str | None = None
+    """What anybody may be told, if the name is not enough; the reason is only for the log."""
+
+
+def public_reason(waiting: Sequence[AwaitedMember]) -> str | None:
+    """Say what formation waits for, without addresses and ids; None if it waits for nobody."""
+    if not waiting:
+        return None
+    names = " and ".join(one.name for one in waiting)
+    return waiting[0].public or f"it is waiting for {names} to form the cluster"
 
 
 def bound_to_another(name: str, coordinator: str) -> str:

@@ -82,6 +82,7 @@ def waiting_to_be_added(me: Identity, clusters: Iterable[tuple[str, Formed]]) ->
             "the cluster",
             f"{names} belong to different clusters ({', '.join(ids)}): correct the list of "
             f"members of {me.name}",
+            "its configured members belong to different clusters",
         )
     lost = next((m for _, one in known for m in one.members if m.name == me.name), None)
     return AwaitedMember(
@@ -89,6 +90,12 @@ def waiting_to_be_added(me: Identity, clusters: Iterable[tuple[str, Formed]]) ->
         f"{me.name} is waiting to be added: it is not a member of cluster {ids[0]}, which already "
         f"exists. Add it at one of the nodes of that cluster ({names})"
         + ("" if lost is None else _instead_of(me, lost)),
+        "it is waiting to be added to the existing cluster: "
+        + (
+            "run `gorilla cluster add`"
+            if lost is None
+            else f"bring its data directory back, or run `gorilla cluster replace {me.name}`"
+        ),
     )
 
 

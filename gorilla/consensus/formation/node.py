@@ -73,7 +73,7 @@ class FormationOptions:
     genesis_bytes_max: int = GENESIS_BYTES_MAX
     progress: Callable[[tuple[AwaitedMember, ...]], None] | None = None
     """Told whom formation waits for, and why, whenever that changes (checked every second)."""
-    objection: Callable[[], Awaitable[str | None]] | None = None
+    objection: Callable[[], Awaitable[AwaitedMember | None]] | None = None
     """Asked while all members are there and empty, and the coordinator has no genesis: why they
     must not form a cluster. It is asked every second, until it returns None or a genesis is there.
     """
@@ -153,22 +153,21 @@ async def form(
 
 async def _report_until_joined(run: "_Run", disk: Disk, options: FormationOptions) -> Identity:
     shown: tuple[AwaitedMember, ...] = ()
-    said: str | None = None
     while not run.joined.done():
         await run.until_due(REPORT_EVERY_S)
+        why = None
         if run.awaits_release and options.objection is not None:
             why = None if GENESIS_FILE in disk.names() else await options.objection()
             if why is None:
                 run.release(await asyncio.to_thread(prepare_genesis, disk, None))
-            elif why != said:
-                logger.warning("no cluster is formed, and no lock is granted: %s", why)
-            said = why
-        waiting = run.waiting()
+        waiting = run.waiting() if why is None else (why,)
         if waiting and waiting != shown and not run.joined.done():
             shown = waiting
-            logger.info(
-                "waiting for %s", ", ".join(f"{one.name} ({one.reason})" for one in waiting)
-            )
+            if why is None:
+                whom = ", ".join(f"{one.name} ({one.reason})" for one in waiting)
+                logger.info("waiting for %s", whom)
+            else:
+                logger.warning("no cluster is formed, and no lock is granted: %s", why.reason)
             if options.progress is not None:
                 options.progress(waiting)
     if options.progress is not None:
