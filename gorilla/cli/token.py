@@ -1,6 +1,5 @@
 """``gorilla token``: access tokens, which prove who sends a request."""
 
-import contextlib
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final
@@ -13,7 +12,7 @@ from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.options import TIMEOUT, WAIT, Noun
 from gorilla.cli.terminal.tables import Cell, Column, Styled
 from gorilla.cli.token_audit import audit
-from gorilla.wire.access import RIGHTS, GrantBody, TokenBody
+from gorilla.wire.access import RIGHTS, GrantBody, TokenBody, TokenListBody
 
 if TYPE_CHECKING:
     from gorilla.client.calls.access import Grant
@@ -126,16 +125,18 @@ def revoke(cli: Cli, name: str) -> None:
     Its waits end. What it holds can't be extended any more, and is free when its time is over. The
     tokens that it created stay valid; they are named.
     """
-    from gorilla.client.errors import GorillaError  # noqa: PLC0415 - loads the client
-
     tokens = cli.client().tokens
-    known, listed = _found(tokens.show, name), tokens.list()
+    known, before = _found(tokens.show, name), _listed(cli)
     _found(tokens.revoke, name)
     cli.out.say(f"The token {name!r} is revoked.")
     # It may have created one at the last moment. Who has revoked its own token can't ask again.
-    with contextlib.suppress(GorillaError):
-        listed = tokens.list()
-    if made := made_by(name, listed.tokens):
+    listed = _listed(cli) or before
+    if listed is None:
+        cli.out.warn(
+            "The tokens that it created can't be listed now, and are not revoked with it. Look for"
+            " its name in the column BY of `gorilla token list`."
+        )
+    elif made := made_by(name, listed.tokens):
         cli.out.warn(
             f"The tokens that {name!r} created, itself or through them, are not revoked with it:"
             f" {', '.join(made)}. Revoke those that you don't trust."
@@ -180,6 +181,16 @@ def grants_of(
             grant["owners"] = owners
         grants.append(grant)
     return grants
+
+
+def _listed(cli: Cli) -> TokenListBody | None:
+    """Return the list of tokens, or None: a revocation must not fail for want of it."""
+    from gorilla.client.errors import GorillaError  # noqa: PLC0415 - loads the client
+
+    try:
+        return cli.client().tokens.list()
+    except GorillaError:
+        return None
 
 
 def made_by(name: str, tokens: Iterable[TokenBody]) -> list[str]:

@@ -305,3 +305,21 @@ async def test_who_revokes_a_token_learns_of_those_that_it_created(monkeypatch, 
 
     assert code == 0
     assert "are not revoked with it: child, grandchild." in " ".join(told.split())
+
+
+async def test_a_token_is_revoked_even_if_the_list_of_tokens_cannot_be_had(monkeypatch):
+    async with guarded_api() as api:
+        await api.allow("leaked", grant(Right.OPERATE))
+
+        async def broken(*_):
+            raise RuntimeError("a fault in the list")
+
+        monkeypatch.setattr(api.node.tokens, "page", broken)
+        monkeypatch.setenv("GORILLA_ENDPOINTS", api.api.base_url)
+        monkeypatch.setenv("GORILLA_TOKEN", api.tokens["root"])
+
+        code, told = await run("token", "revoke", "leaked")
+
+        assert api.node.replica.table.access.get("leaked") is None
+    assert code == 0
+    assert "The tokens that it created can't be listed" in " ".join(told.split())
