@@ -72,7 +72,9 @@ class ConsensusGate:
 
         """
         if self._inner is None:
-            raise StartingError(_STARTING)
+            # Where access is enforced, this is all that the status and the doctor are told.
+            why = self._unformed
+            raise StartingError(_STARTING if why is None else f"this node is starting: {why}")
         return await self._inner.read_point(deadline_s)
 
 

@@ -37,7 +37,7 @@ async def objection(
     except ArchiveError as error:
         return AwaitedMember(
             "the database",
-            f"the first start must ask the database whether this cluster existed before: {error}. "
+            f"the first start must ask the database whether this cluster existed before [{error}]. "
             "It is asked again. To start without it, unset database.url (GORILLA_DATABASE_URL) "
             "here; fencing tokens then begin at 1, and holders of an earlier cluster get rivals",
             "it is waiting for the database, which must say whether this cluster existed before; "

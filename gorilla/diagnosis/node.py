@@ -28,6 +28,10 @@ CERTIFICATE_DAYS_LOW: Final = 30
 _MEBI: Final = 1024 * 1024
 _DAY_S: Final = 24 * 3_600
 
+UNTIL_STARTED: Final = (
+    "Its log has the details. If it is waiting for another node, look at that one."
+)
+
 
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """What a node says of itself."""
@@ -134,7 +138,7 @@ def check_renewal(about: str, health: CertificateHealthBody) -> Iterator[Finding
 
 def _until_ready(view: ClusterBody) -> str:
     if not view.cluster_id and view.starting is not None:
-        return "Its log has the details. If it is waiting for another node, look at that one."
+        return UNTIL_STARTED
     if not view.cluster_id:
         return f"Add it: gorilla cluster replace {view.node} (or add, if it was never a member)."
     if any(one.relearning for one in view.members if one.name == view.node):

@@ -211,6 +211,20 @@ def test_a_cluster_begins_anew_when_told_to_and_numbers_go_on(single, database):
     assert version == FEATURE_LEVEL
 
 
+def test_a_waiting_node_that_can_check_no_token_yet_tells_the_operator_why(single, database):
+    execute(database, "INSERT INTO clusters VALUES ('lost', 'gorilla')")
+    single.environment["GORILLA_ACCESS_MODE"] = "enforce"
+    start_and_wait(single, "no cluster is formed")
+    settings = {"GORILLA_ENDPOINTS": single.url("n1"), "GORILLA_TOKEN": f"gorilla_{'a' * 24}"}
+
+    status, doctor = process("cluster", "status", **settings), process("doctor", **settings)
+
+    assert (status.code, doctor.code) == (69, 3)
+    for ran in (status, doctor):
+        assert "`gorillad restore` or `gorillad begin-anew` on n1" in " ".join(ran.out.split())
+        assert "No node answers" not in ran.out + ran.err
+
+
 @pytest.mark.long
 def test_a_first_start_waits_for_its_database(single, postgres_server, database):
     single.environment["GORILLA_DATABASE_URL"] = with_parts(database, database="made_late")

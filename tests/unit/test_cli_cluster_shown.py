@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.cli.cluster.evidence import Around
+from gorilla.cli.cluster.evidence import Address, Around
 from gorilla.cli.cluster.impact import Kind, Wanted, outlook
 from gorilla.cli.cluster.tables import (
     alarms,
@@ -15,6 +15,7 @@ from gorilla.cli.cluster.tables import (
     status_views,
 )
 from gorilla.cli.terminal.tables import laid_out
+from gorilla.client.errors import Refusal, RequestRefused
 from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody
 from tests.support.cluster_views import certificate, report, view
 from tests.support.doctor_cases import node
@@ -44,9 +45,14 @@ def test_a_healthy_cluster_at_a_glance():
     assert status_of(view(3)).healthy
 
 
-def test_a_member_that_runs_with_an_empty_directory_is_not_called_unreachable():
+@pytest.mark.parametrize("is_enforced", [False, True])
+def test_a_member_that_runs_with_an_empty_directory_is_not_called_unreachable(is_enforced):
     alone = {"count": 1, "cluster_id": "", "leader": None, "term": 0, "caught_up": False}
     emptied = node("n3", starting="it is waiting to be added", **alone)
+    if is_enforced:
+        detail = "this node is starting: it is waiting to be added"
+        error = RequestRefused(Refusal(code="starting", status=503, detail=detail))
+        emptied = Address(url=emptied.url, given=True, failure=detail, error=error)
 
     shown = text_of(around_views(Around(addresses=(node("n1", down=("n3",)), emptied))))
 

@@ -43,6 +43,7 @@ def _queried_address(one: Address) -> QueriedAddress:
 _REFUSED: Final = (
     "The nodes refuse this client; gorilla context show says where its token comes from."
 )
+_STARTING: Final = "No node has started yet; their logs have the details."
 _SILENT: Final = (
     "No node answers. Check that the nodes are running and that the endpoints are right; "
     "gorilla context show says where they come from."
@@ -53,7 +54,8 @@ def remedy_of(around: Around) -> str:
     """Return what to do if nobody leads, or an empty text if somebody does."""
     best = around.best
     if best is None:
-        return _REFUSED if around.denied else _SILENT
+        is_starting = any(one.starting for one in around.addresses)
+        return _REFUSED if around.denied else _STARTING if is_starting else _SILENT
     if around.has_leader:
         return ""
     if not best.cluster_id:
@@ -97,12 +99,12 @@ def answers_table(answers: Sequence[Address]) -> Table:
 
 def _answer_row(one: Address) -> list[Cell]:
     view = one.view
+    if one.starting is not None:
+        return [one.url, view and view.node, Styled(f"it is starting: {one.starting}", "warn")]
     if view is None:
         what = "refused" if one.is_denied else "no answer"
         return [one.url, None, Styled(f"{what}: {one.failure.rstrip('.')}", "bad")]
-    if view.starting is not None:
-        says = Styled(f"it is starting: {view.starting}", "warn")
-    elif view.leader is None:
+    if view.leader is None:
         says = Styled(f"no leader in term {view.term}, {_up_in_words(view)}", "bad")
     elif view.role == "leader":
         says = Styled(f"it leads term {view.term}, {_up_in_words(view)}", "good")

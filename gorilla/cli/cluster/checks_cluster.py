@@ -8,7 +8,7 @@ from gorilla.cli.failures import OTHER_NODES
 from gorilla.diagnosis.cluster import check_lag, check_quorum, check_view, until_up
 from gorilla.diagnosis.findings import Check, Finding, bad, ok, warning
 from gorilla.diagnosis.members import is_up
-from gorilla.diagnosis.node import check_ready
+from gorilla.diagnosis.node import UNTIL_STARTED, check_ready
 from gorilla.wire.cluster import ClusterBody
 
 
@@ -35,6 +35,8 @@ def _reachable(evidence: Evidence) -> Iterator[Finding]:
             yield ok(Check.REACHABLE, one.label, f"{one.url} answers in {_answer_ms(one):.1f} ms.")
         elif one.is_denied:
             yield _denied(one, is_accepted_elsewhere=bool(evidence.reached))
+        elif one.starting is not None:
+            yield bad(Check.READY, one.label, f"It is starting: {one.starting}.", UNTIL_STARTED)
         elif one.member is None:
             is_default = evidence.settings.source.startswith("default")
             repair = "Start it, repair the network to it, or remove it from the endpoints."

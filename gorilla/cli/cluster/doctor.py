@@ -75,7 +75,8 @@ def doctor(
     from gorilla.diagnosis.findings import diagnosis  # noqa: PLC0415 - loads the client
 
     evidence = _gathered(cli, seconds, wait_s, no_lock=no_lock)
-    found = diagnosis(list(_findings(evidence)), reached=bool(evidence.reached or evidence.denied))
+    is_reached = any(one.looks or one.is_denied or one.starting for one in evidence.addresses)
+    found = diagnosis(list(_findings(evidence)), reached=is_reached)
     shown = [one for one in found.findings if not bad_only or one.grade.value not in _QUIET]
     found = msgspec.structs.replace(found, findings=tuple(shown))
     cli.out.show(found, *_views(found))

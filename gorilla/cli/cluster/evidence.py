@@ -6,10 +6,17 @@ from datetime import datetime
 import msgspec
 
 from gorilla.cli.cluster.impact import knowledge
-from gorilla.client.errors import Forbidden, GorillaError, Unauthenticated, Unavailable
+from gorilla.client.errors import (
+    Forbidden,
+    GorillaError,
+    RequestRefused,
+    Unauthenticated,
+    Unavailable,
+)
 from gorilla.diagnosis.node import NodeReport
 from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.cluster import ClusterBody, MemberBody
+from gorilla.wire.problems import ProblemCode
 
 
 class Look(msgspec.Struct, frozen=True, kw_only=True):
@@ -79,6 +86,13 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
     def is_denied(self) -> bool:
         """Return whether a node answers there, but refuses this client's token or rights."""
         return isinstance(self.error, Unauthenticated | Forbidden)
+
+    @property
+    def starting(self) -> str | None:
+        """Return what a starting node says of its start, also if it can't check a token yet."""
+        if isinstance(self.error, RequestRefused) and self.error.code == ProblemCode.STARTING:
+            return self.error.detail.removeprefix("this node is starting: ").rstrip(".")
+        return None if self.view is None else self.view.starting
 
     @property
     def answering(self) -> str | None:
@@ -155,10 +169,11 @@ class Around(msgspec.Struct, frozen=True, kw_only=True):
     def no_answer(self) -> GorillaError:
         """Return the error to raise if there is no view."""
         for one in (*self.denied, *self.addresses):
-            if one.error is not None:
+            if one.error is not None and one.starting is None:
                 return one.error
         trouble = "; ".join(f"{one.url}: {one.failure}" for one in self.addresses)
-        return Unavailable(f"no node answers ({trouble})")
+        what = "can serve" if any(one.starting for one in self.addresses) else "answers"
+        return Unavailable(f"no node {what} ({trouble})")
 
 
 class Trips(msgspec.Struct, frozen=True, kw_only=True):

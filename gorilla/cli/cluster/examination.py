@@ -29,7 +29,7 @@ REQUESTS_OF_BALANCER: Final = 8
 
 _CLOSE: Final = {"Connection": "close"}
 _NODE_HEADER: Final = "x-gorilla-node"
-_DENIALS: Final = (ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN)
+_OF_A_NODE: Final = (ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN, ProblemCode.STARTING)
 _FAILURES: Final = (AttemptFailed, RequestRefused, ValueError)
 
 T = TypeVar("T")
@@ -130,7 +130,7 @@ class Examination:
         if found.status == OK:
             raise ValueError("its answer is not from Gorilla")
         refusal = refusal_of(found)
-        if refusal is not None and refusal.code in _DENIALS:
+        if refusal is not None and refusal.code in _OF_A_NODE:
             raise raised(refusal)
         raise ValueError(f"it answers {found.status}{_description(found)}")
 

@@ -60,15 +60,18 @@ def status_of(view: ClusterBody, answers: Sequence[Address] = ()) -> Status:
         tolerates=stage.tolerates,
         may_fail=stage.spare,
         healthy=not any(True for _ in missing(view)),
-        alarms=tuple(alarms(view, _others(view, answers))),
+        alarms=tuple(alarms(view, answers)),
         cluster=view,
         asked=queried_addresses(answers),
     )
 
 
-def missing(view: ClusterBody, others: Sequence[ClusterBody] = ()) -> Iterator[str]:
+def missing(view: ClusterBody, answers: Sequence[Address] = ()) -> Iterator[str]:
     """Yield the reasons why a cluster is not healthy, except problems of the database."""
-    starting = {one.node: one.starting for one in (*others, view) if one.starting is not None}
+    names = {one.http: one.name for one in view.members}
+    said = {one.view.node if one.view else names.get(one.host): one.starting for one in answers}
+    said[view.node] = view.starting
+    starting = {node: words for node, words in said.items() if node and words}
     if view.leader is None and not knows_little(view):
         yield "no leader is known"
     yield from filter(None, (_trouble_of(one) for one in view.members if one.name not in starting))
@@ -87,12 +90,12 @@ def _trouble_of(one: MemberBody) -> str:
     return ""
 
 
-def alarms(view: ClusterBody, others: Sequence[ClusterBody] = ()) -> Iterator[str]:
-    """Yield the problems that need attention; ``others`` are what other nodes say."""
+def alarms(view: ClusterBody, answers: Sequence[Address] = ()) -> Iterator[str]:
+    """Yield the problems that need attention; ``answers`` are what all nodes say."""
     stage = stage_of(view)
     if stage.spare < 0 and not knows_little(view):
         yield f"There is no quorum: {stage.up} up, {stage.quorum} needed. All requests fail."
-    for text in missing(view, others):
+    for text in missing(view, answers):
         yield f"{text.replace('no leader', 'No leader')}."
     for one in view.members:
         if one.disk_losses and not one.relearning:
@@ -102,7 +105,7 @@ def alarms(view: ClusterBody, others: Sequence[ClusterBody] = ()) -> Iterator[st
     if view.history.failing_since is not None:
         since = view.history.failing_since
         yield f"{view.node} has failed to write the history since {since} UTC; locks still work."
-    yield from chain.from_iterable(map(_own_alarms, (view, *others)))
+    yield from chain.from_iterable(map(_own_alarms, (view, *_others(view, answers))))
     versions = {one.version for one in view.members if one.version is not None}
     if len(versions) > 1:
         yield f"Versions are mixed ({', '.join(sorted(versions))}): finish the upgrade."
@@ -146,7 +149,7 @@ def around_views(around: Around) -> list[View]:
 
 def status_views(view: ClusterBody, answers: Sequence[Address] = ()) -> list[View]:
     """Return the part of ``gorilla cluster status`` that describes the best view."""
-    raised = list(alarms(view, _others(view, answers)))
+    raised = list(alarms(view, answers))
     pairs: list[tuple[str, Cell]] = [
         ("Cluster", f"{view.name} ({view.cluster_id[:_ID_CHARS] or 'not formed'})"),
         ("Leader", _leader(view)),
