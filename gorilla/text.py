@@ -1,7 +1,7 @@
 """Decodes the text of files, secrets and requests: UTF-8, or another UTF with a byte-order mark.
 
 An editor, PowerShell or a spreadsheet may put a byte-order mark before a text or save it as UTF-16.
-All files that users write are read through this module.
+All files that users write are read through this module. It also decides how text may be shown.
 """
 
 import codecs
@@ -30,11 +30,15 @@ _MARK: Final = "\ufeff"
 _OUTER: Final = rf"[\s{_MARK}\u200b\u2060]+"  # also invisible characters of web pages
 _AROUND: Final = re.compile(rf"\A{_OUTER}|{_OUTER}\Z")
 
+_NOT_ASCII: Final = re.compile(r"[^\x00-\x7e]")
+
+_WORD: Final = r"(?:[A-Z]{1,15}|[A-Za-z]\d?[a-z]|[a-z]{0,15}(?:[A-Z][a-z]{2,14})*)\d{0,4}"
 _FILE_NAME: Final = re.compile(
-    r""".{0,15}                             # too short for a secret
-    | .*\.\w{1,8}["']?                      # has an extension
-    | ["']?(?:\.*|~[\w-]*|\w:)[/\\][^+=]*      # begins like a path, and is not base64
-    | (?!gorilla_.{20})(?:[a-z]+\d?[_/-])*[a-z]+\d?  # words""",
+    rf""".{{0,15}}                          # too short for a secret
+    | .*\.\w{{1,8}}["']?                    # has an extension
+    | ["']?(?:\.+|~[\w-]*|\w:|\\)[/\\].*    # begins like a path
+    | ["']?/(?:[a-z]{{3,}}/|.*[-_. ]).*     # so does base64, but it hardly goes on like this
+    | ["']?{_WORD}(?:[-_/+=.@]{_WORD})*["']?""",
     re.VERBOSE,
 )
 
@@ -105,9 +109,33 @@ def bytes_in(path: Path) -> bytes:
 def is_content(name: str | os.PathLike[str]) -> bool:
     """Return whether a key, secret or token seems to stand where the name of its file belongs.
 
-    Messages repeat the names of files, so such a value is refused with :data:`NOT_A_NAME` where it
-    is first read. The name of a file that exists is never refused.
+    Messages repeat the names of files; for such a value, they say :data:`NOT_A_NAME` instead.
+    It is a guess, but never true for a file that exists.
     """
     text = os.fspath(name).strip()
     is_name = "-----BEGIN" not in text and _FILE_NAME.fullmatch(text) is not None
     return not is_name and not os.path.lexists(name)
+
+
+def visible(text: str) -> str:
+    """Escape characters that are invisible or would control the terminal."""
+    if text.isprintable():
+        return text
+    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)
+
+
+def visible_lines(text: str) -> str:
+    """Do as :func:`visible`, but keep the line breaks."""
+    return "\n".join(map(visible, text.split("\n")))
+
+
+def visible_json(document: str, *, only_ascii: bool = False) -> str:
+    """Do as :func:`visible` for JSON, which keeps its meaning; it can also be limited to ASCII."""
+
+    def escaped(found: re.Match[str]) -> str:
+        if found[0].isprintable() and not only_ascii:
+            return found[0]
+        units = found[0].encode("utf-16-be", "surrogatepass").hex(" ", 2)
+        return "".join(f"\\u{unit}" for unit in units.split())
+
+    return _NOT_ASCII.sub(escaped, document)

@@ -87,7 +87,6 @@ class ClientSettings:
         _check_token(self.token)
         if self.token is not None and self.token_file is not None:
             raise ValueError("token_file: is of no use with token")
-        _check_name("token_file", self.token_file)
         for field in ("ca_file", "cert_file", "key_file"):
             object.__setattr__(self, field, _file_of(field, getattr(self, field)))
         if self.key_file is not None and self.cert_file is None:
@@ -100,8 +99,9 @@ class ClientSettings:
     @override
     def __repr__(self) -> str:
         """Show everything but secrets."""
+        hidden = {*SECRETS, "token_file"} if is_content(self.token_file or "") else SECRETS
         shown = ", ".join(
-            f"{field}={'***' if field in SECRETS and value else repr(value)}"
+            f"{field}={'***' if field in hidden and value else repr(value)}"
             for field in self.__dataclass_fields__
             if (value := getattr(self, field)) is not None
         )
@@ -189,20 +189,17 @@ def _check_token(token: str | None) -> None:
         raise ValueError("token: must be printable ASCII characters")
 
 
-def _check_name(field: str, path: str | None) -> None:
-    if path is not None and is_content(path):
-        raise ValueError(f"{field}: {NOT_A_NAME}")
-
-
 def _file_of(field: str, path: str | None) -> str | None:
     """Return the path of an existing file; ``~`` at its beginning is the home directory."""
+    # First: the error for a name that is too long would repeat it.
+    if path is not None and is_content(path):
+        raise ValueError(f"{field}: {NOT_A_NAME}")
     if path is None or Path(path).is_file():
         return path
     with contextlib.suppress(RuntimeError):  # there is no such home
         at_home = Path(path).expanduser()
         if at_home.is_file():
             return str(at_home)
-    _check_name(field, path)
     raise ValueError(f"{field}: there is no file {path}")
 
 

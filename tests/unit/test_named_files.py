@@ -1,10 +1,13 @@
 """Wherever a file is named: its content in that place is not printed, and its size is bounded."""
 
 import os
+import traceback
 
 import pytest
 
 from gorilla.client import Client
+from gorilla.client.core.proving import TokenUnavailable
+from gorilla.client.transports.tokens import FileTokens
 from gorilla.config.sections import SECTIONS
 from gorilla.config.values import settings_of
 from gorilla.daemon.command_line import main
@@ -13,7 +16,7 @@ from tests.support.cli import gorilla
 SECRET = "MIGHAgEAMBMGByqGSM49AgEGCCqG"
 CONTENTS = (
     f"-----BEGIN PRIVATE KEY-----\n{SECRET}\n-----END PRIVATE KEY-----",
-    f"gorilla_{SECRET}",
+    f"gorilla_{SECRET * 10}",  # too long for the name of a file, as a JWT is
 )
 SETTINGS = [
     setting.variable
@@ -89,12 +92,28 @@ def test_gorilla_does_not_print_a_secret_that_stands_for_its_file(line, content,
     assert SECRET not in ran.out + ran.err
 
 
-@pytest.mark.parametrize("field", ["token_file", "ca_file", "cert_file", "key_file"])
-def test_the_client_does_not_print_a_secret_that_stands_for_its_file(field):
+@pytest.mark.parametrize("field", ["ca_file", "cert_file", "key_file"])
+@pytest.mark.parametrize("content", CONTENTS, ids=["key", "token"])
+def test_the_client_does_not_print_a_secret_that_stands_for_its_file(field, content):
     with pytest.raises(ValueError, match=f"{field}: takes the name of a file") as raised:
-        Client("http://127.0.0.1:1", **{field: CONTENTS[0]})
+        Client("http://127.0.0.1:1", **{field: content})
 
     assert SECRET not in str(raised.value)
+
+
+def test_a_token_file_of_any_name_may_come_later_and_is_not_printed_till_then(
+    tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    with Client("http://127.0.0.1:1", token_file=SECRET) as client:
+        tokens = FileTokens(client.settings.token_file)
+
+    with pytest.raises(TokenUnavailable, match="takes the name of a file") as raised:
+        tokens.other_than(None, 1)
+    assert SECRET not in "".join([*traceback.format_exception(raised.value), repr(client.settings)])
+
+    (tmp_path / SECRET).write_text("gorilla_a")
+    assert tokens.other_than(None, 1) == "gorilla_a"
 
 
 @pytest.fixture
@@ -118,3 +137,18 @@ def test_gorilla_refuses_a_file_that_is_too_large(variable, large, tmp_path):
 
     assert ran.code == 2
     assert "larger than 1 MiB" in ran.err
+
+
+@pytest.mark.parametrize("field", ["ca_file", "cert_file", "key_file"])
+def test_the_client_refuses_a_file_that_is_too_large(field, large):
+    with pytest.raises(ValueError, match=f"^{field}: .* larger than 1 MiB"):
+        Client("https://127.0.0.1:1", **{"cert_file": __file__, field: large})
+
+
+def test_gorillad_escapes_what_would_control_a_terminal(gorillad):
+    name = "a\u202e\x9b.toml"
+    _, text = gorillad("check-config --config=@", name)
+    _, document = gorillad("check-config --config=@ -o json", name)
+
+    assert (text + document).isascii()
+    assert "a\\u202e\\u009b.toml" in document

@@ -58,6 +58,9 @@ def test_a_file_is_read_up_to_a_bound(tmp_path):
         "LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0tCk1JR0g",
         "9f2c4d8e" * 4,
         "/q3Zk1+8Vb0Jb6hT3jKp7Vv2YwE9sAAAAAAAAAAAAAA=",
+        "/q3Zk1x8Vb0Jb6hT3jKp7Vv2Yw/9sQm4Lr8Tz1Xc5Nb7Hd2F",
+        "qzkvbjhtjkpvywesqmlrtzxcnbhdfgua",
+        "0b6f7c1e-52a9-4d3b-9e47-c81f20ad65b3",
         "gorilla_AbCdEfGhIjKlMnOpQrStUv-_",
         "gorilla_" + "t" * 24,
         "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJhIn0.c2lnbmF0dXJlLW9mLWl0",
@@ -80,6 +83,13 @@ def test_a_secret_is_told_from_the_name_of_a_file(value):
         f"/var/lib/containers/{'9f2c4d8e' * 8}/token",
         "~/.config/gorilla/Token2026",
         "../Secrets/Token2026",
+        "/run/secrets/a+b",
+        "Secrets/My-Token-File",
+        "/var/run/key=prod/token",
+        "tokens/CI_DEPLOY_TOKEN",
+        "gorilla_cluster_secret_previous",
+        "k8s/productionDeployToken",
+        "/Volumes/My Secrets/token",
     ],
 )
 def test_the_name_of_a_missing_file_may_be_shown(name):

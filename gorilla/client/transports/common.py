@@ -4,12 +4,14 @@ import socket
 import ssl
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from gorilla.client.calls.machines import health
 from gorilla.client.core.ports import AttemptFailed, Io
 from gorilla.client.transports.traces import add_trace
+from gorilla.text import bytes_in
 from gorilla.wire.idempotency import HEADER
 
 if TYPE_CHECKING:
@@ -74,6 +76,12 @@ def tls_of(settings: "ClientSettings") -> ssl.SSLContext:
         ValueError: A file can't be used; the message begins with the field's name.
 
     """
+    for field in ("ca_file", "cert_file", "key_file"):
+        if (name := getattr(settings, field)) is not None:
+            try:
+                bytes_in(Path(name))  # OpenSSL would read a file of any size
+            except OSError as error:
+                raise ValueError(f"{field}: {name} can't be read: {error.strerror}") from error
     try:
         context = ssl.create_default_context(cafile=settings.ca_file)
     except (ssl.SSLError, OSError) as error:

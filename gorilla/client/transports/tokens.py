@@ -16,6 +16,7 @@ from gorilla.client.core import clock
 from gorilla.client.core.ports import Io
 from gorilla.client.core.proving import ProvingIo, Tokens, TokenUnavailable
 from gorilla.client.transports.common import place_of
+from gorilla.text import NOT_A_NAME, is_content
 
 if TYPE_CHECKING:
     from gorilla.client.settings import ClientSettings
@@ -95,7 +96,7 @@ class FileTokens(_Bound):
     def __init__(self, path: str, endpoints: Sequence[str] = ()) -> None:
         """Read ``path`` on demand; the token may go to ``endpoints``, or anywhere without any."""
         super().__init__(endpoints)
-        self._path = Path(path)
+        self._path = path
         self._token: str | None = None
         self._look_s = float("-inf")
 
@@ -115,9 +116,11 @@ class FileTokens(_Bound):
 
     def _read(self) -> str:
         try:
-            with self._path.expanduser().open("rb") as opened:
+            with Path(self._path).expanduser().open("rb") as opened:
                 content = opened.read(FILE_BYTES_MAX)
         except (OSError, RuntimeError) as error:
+            if is_content(self._path):
+                raise TokenUnavailable(f"token_file {NOT_A_NAME}") from None
             why = getattr(error, "strerror", None) or error
             raise TokenUnavailable(f"{self._path} can't be read: {why}") from error
         words = content.decode("ascii", "replace").split()
