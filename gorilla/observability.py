@@ -11,6 +11,8 @@ import msgspec
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, ProcessCollector
 from typing_extensions import override
 
+from gorilla.text import visible, visible_json, visible_lines
+
 _log = logging.getLogger(__name__)
 
 LEVELS: Final = {
@@ -117,7 +119,7 @@ class _Lines(logging.Formatter):
 class _JsonLines(_Lines):
     @override
     def format(self, record: logging.LogRecord) -> str:
-        return msgspec.json.encode(self._fields(record)).decode()
+        return visible_json(msgspec.json.encode(self._fields(record)).decode())
 
 
 class _TextLines(_Lines):
@@ -125,12 +127,12 @@ class _TextLines(_Lines):
     def format(self, record: logging.LogRecord) -> str:
         fields = self._fields(record)
         # One event is one line, so a client can't forge a log line with a line break.
-        message = fields["message"].replace("\r", "\\r").replace("\n", "\\n")
+        message = visible(fields["message"])
         request = f" [{fields['requestId']}]" if "requestId" in fields else ""
         known = not fields["term"] or f"term {fields['term']}" in message
         term = "" if known else f" (term {fields['term']})"
         line = f"{fields['at']} {fields['level']:<7} {self._log.node} {message}{request}{term}"
-        return f"{line}\n{fields['exception']}" if "exception" in fields else line
+        return f"{line}\n{visible_lines(fields['exception'])}" if "exception" in fields else line
 
 
 class Metrics:

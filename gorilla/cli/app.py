@@ -18,7 +18,7 @@ from gorilla.cli.failures import OTHER_NODES, CommandError, Exit, Failure, Outpu
 from gorilla.cli.options import Noun
 from gorilla.cli.terminal.output import Output, close_quietly
 from gorilla.cli.terminal.signals import INTERRUPTS
-from gorilla.cli.terminal.tables import visible
+from gorilla.text import visible
 
 if TYPE_CHECKING:
     from gorilla.client import Client

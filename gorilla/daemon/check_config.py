@@ -16,6 +16,7 @@ from gorilla.daemon.peer_options import peer_tls
 from gorilla.daemon.settings import Settings
 from gorilla.service.snapshots import StorageUnavailableError
 from gorilla.service.time import SystemClock, wall_time
+from gorilla.text import visible_json
 from gorilla.tls.files import CertificateError, CertificateFiles, read_certificates, untimely
 from gorilla.tls.strict import warnings_of_node
 
@@ -89,7 +90,7 @@ def _counted(members: Sequence[object]) -> str:
 def _write_document(file: str, **found: object) -> None:
     document = {"file": file or None, "problems": [], "settings": [], "notes": [], **found}
     is_utf8 = (sys.stdout.encoding or "utf-8").lower().replace("-", "") == "utf8"
-    sys.stdout.write(f"{json.dumps(document, indent=2, ensure_ascii=not is_utf8)}\n")
+    sys.stdout.write(visible_json(json.dumps(document, indent=2, ensure_ascii=not is_utf8)) + "\n")
 
 
 def _table(rows: Sequence[tuple[str, object, str]]) -> list[str]:

@@ -12,7 +12,7 @@ from gorilla.daemon.arguments import parser
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.extras import install_command
 from gorilla.service.errors import GorillaError
-from gorilla.text import NOT_A_NAME, is_content
+from gorilla.text import NOT_A_NAME, is_content, visible
 
 _log = logging.getLogger(__name__)
 
@@ -67,7 +67,7 @@ def _fail(error: Exception | str, code: Exit) -> int:
         return int(code)
     with contextlib.suppress(BrokenPipeError):
         for line in lines:
-            sys.stderr.write(f"gorillad: {line}\n")
+            sys.stderr.write(f"gorillad: {visible(line)}\n")
     return int(code)
 
 

@@ -9,6 +9,7 @@ from typing import Final, Literal
 import msgspec
 
 from gorilla.service.known_clusters import label
+from gorilla.text import visible, visible_json
 
 WIDTH: Final = 98
 SHOWN_MAX: Final = 10
@@ -95,7 +96,7 @@ class FailedReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 def as_json(report: Report | FailedReport) -> str:
     """Return the report as a JSON document."""
-    return f"{msgspec.json.format(msgspec.json.encode(report), indent=2).decode()}\n"
+    return visible_json(msgspec.json.format(msgspec.json.encode(report), indent=2).decode()) + "\n"
 
 
 def as_text(report: Report) -> str:
@@ -129,7 +130,7 @@ def _blocks(report: Report) -> Iterator[str | list[str]]:
     if missing.locks:
         shown = missing.locks[:SHOWN_MAX]
         lines = [
-            f"  {_shown(one.resource)}  {_shown(one.owner)}  {_moment(one.granted_at)}"
+            f"  {visible(one.resource)}  {visible(one.owner)}  {_moment(one.granted_at)}"
             for one in shown
         ]
         more = (missing.held_locks or 0) - len(shown)
@@ -190,11 +191,6 @@ def length(seconds: float) -> str:
 
 def _moment(at: datetime) -> str:
     return f"{at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
-
-
-def _shown(text: str) -> str:
-    """Escape a name with characters that would control the terminal."""
-    return text if text.isprintable() else ascii(text)[1:-1]
 
 
 def _count(count: int, noun: str) -> str:

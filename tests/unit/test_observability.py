@@ -160,3 +160,15 @@ def test_everything_is_logged_while_the_level_is_switched():
         "detail",
         "log.level is error again",
     ]
+
+
+@pytest.mark.parametrize("style", ["text", "json"])
+def test_a_line_has_nothing_that_would_control_a_terminal(style):
+    stream, name = io.StringIO(), "\u202e\x1b\x7f\x9b\U000e0041é"
+    set_up_logging("info", style, "n1", stream)
+
+    logging.getLogger("gorilla").error("%s", name, exc_info=ValueError(name))
+
+    assert stream.getvalue().replace("\n", "").isprintable()
+    assert stream.getvalue().count("é") == 2
+    assert style == "text" or json.loads(stream.getvalue())["message"] == name

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, TextIO
 import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, OutputClosed
-from gorilla.cli.terminal.tables import Cell, Column, Table, View, cut, laid_out, painted, visible
+from gorilla.cli.terminal.tables import Cell, Column, Table, View, cut, laid_out, painted
+from gorilla.text import visible, visible_json, visible_lines
 
 if TYPE_CHECKING:
     import yaml
@@ -23,7 +24,6 @@ ROWS_AT_ONCE: Final = 500
 CLEAR_LINE: Final = "\r\x1b[K"
 
 _DECIMAL: Final = re.compile(r"-?[0-9]+\.[0-9]+")
-_NOT_ASCII: Final = re.compile(r"[^\x00-\x7e]")
 _NOT_TEXT: Final = re.compile(
     r"[-+]?(?:\.[0-9_]+|[0-9][0-9_]*(?:\.[0-9_]*)?)(?:e[-+]?[0-9_]+)?|[-+]?0[box][0-9a-f_]+|[yn]",
     re.IGNORECASE,
@@ -302,13 +302,7 @@ def _typed(text: str) -> float:
 
 
 def _json(data: object, *, indent: int) -> str:
-    text = msgspec.json.format(msgspec.json.encode(data), indent=indent).decode()
-    return _printable(text, _json_escape)
-
-
-def _printable(text: str, escape: Callable[[re.Match[str]], str]) -> str:
-    """Escape what is invisible or would control a terminal; it can only be within quotes."""
-    return _NOT_ASCII.sub(lambda found: found[0] if found[0].isprintable() else escape(found), text)
+    return visible_json(msgspec.json.format(msgspec.json.encode(data), indent=indent).decode())
 
 
 def _yaml(data: object) -> str:
@@ -319,7 +313,7 @@ def _yaml(data: object) -> str:
     text = yaml.dump(
         plain, Dumper=_dumper(), sort_keys=False, allow_unicode=True, width=1 << 20, indent=2
     )
-    return _printable(text, lambda found: ascii(found[0])[1:-1])
+    return visible_lines(text)
 
 
 @functools.cache
@@ -353,11 +347,6 @@ def _encodable(text: str, stream: TextIO, *, json: bool) -> str:
         text.encode(encoding)
     except UnicodeEncodeError:
         if json:
-            return _NOT_ASCII.sub(_json_escape, text)
+            return visible_json(text, only_ascii=True)
         return text.encode("ascii", "backslashreplace").decode()
     return text
-
-
-def _json_escape(found: re.Match[str]) -> str:
-    units = found[0].encode("utf-16-be")
-    return "".join(f"\\u{units[at]:02x}{units[at + 1]:02x}" for at in range(0, len(units), 2))

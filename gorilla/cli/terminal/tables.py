@@ -6,6 +6,8 @@ from typing import Final, NamedTuple
 
 from rich.cells import cell_len
 
+from gorilla.text import visible
+
 GAP: Final = "  "
 FLEXIBLE_CELLS_MIN: Final = 12
 """Minimum width of a wrapped column (cells). If there is less room, the rows are shown as records.
@@ -65,13 +67,6 @@ View = str | Table | Facts
 def with_visible_spaces(text: str) -> str:
     """Return a printable text in which leading and trailing spaces are visible too."""
     return _OUTER_SPACES.sub(lambda found: "\\x20" * len(found[0]), visible(text))
-
-
-def visible(text: str) -> str:
-    """Escape characters that are invisible or would control the terminal."""
-    if text.isprintable():
-        return text
-    return "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text)
 
 
 def laid_out(view: View, width: int | None, *, color: bool = False) -> list[str]:
