@@ -261,6 +261,20 @@ async def test_a_module_level_client_works_after_a_fork_and_in_every_asyncio_run
     assert len(set(owners)) == 14  # only the parent's thread asks twice
 
 
+async def test_a_hold_from_an_earlier_asyncio_run_says_that_it_expires(caplog):
+    def program(client):
+        held = asyncio.run(client.lock("a", timeout=600).acquire())
+        for call in (held.extend, held.release):
+            with pytest.raises(RuntimeError, match="no longer extended, and expires"):
+                asyncio.run(call())
+        asyncio.run(client.close())
+
+    async with running_api() as api:
+        await asyncio.to_thread(program, AsyncClient(api.base_url))
+
+    assert "cleanup failed" not in caplog.text
+
+
 async def test_a_long_wait_that_is_interrupted_as_it_begins_leaves_no_thread(monkeypatch):
     start = threading.Thread.start
 

@@ -59,7 +59,7 @@ class KeepaliveTask(Keeper):
     @override
     async def stopped(self) -> None:
         task = self._task
-        if task is None or task is asyncio.current_task():
+        if task is None or task is asyncio.current_task() or task.get_loop().is_closed():
             return
         await asyncio.wait([task], timeout=STOPPED_S)
         if task.cancel():

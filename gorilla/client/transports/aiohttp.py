@@ -216,6 +216,11 @@ class AsyncIo(Io):
         loop = asyncio.get_running_loop()
         if self._loop is None:
             self._loop = loop
+        elif self._loop.is_closed():
+            raise OtherLoop(
+                "this was begun in an event loop that is closed: what was held there is no longer "
+                "extended, and expires; acquire and release within one asyncio.run"
+            )
         elif self._loop is not loop:
             raise OtherLoop(
                 "this AsyncClient was first used in another event loop, and its connections "
