@@ -105,11 +105,16 @@ def _held(outcome: Held) -> ProblemError:
 
 
 def refused_token(outcome: object, secret: str, *, replayed: bool = False) -> ProblemError:
-    """Do as :func:`refused`; if ``secret`` can't be a token, hint that it may be part of a name."""
+    """Do as :func:`refused`; if ``secret`` can't be a token, hint at what it may be instead."""
     problem = refused(outcome, replayed=replayed)
     if not isinstance(outcome, NotFound) or len(secret) >= SECRET_CHARS:
         return problem
-    return ProblemError(problem.code, f"{problem} {SLASH}", headers=problem.headers)
+    hint = (
+        SLASH
+        if secret
+        else "The token at the end of the path is empty: send the one from the acquire."
+    )
+    return ProblemError(problem.code, f"{problem} {hint}", headers=problem.headers)
 
 
 def holder_changed(outcome: Held, token: int | None, *, replayed: bool) -> ProblemError:

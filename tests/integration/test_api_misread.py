@@ -147,6 +147,16 @@ async def test_a_name_with_a_plain_slash_is_answered_with_how_to_write_it(
     assert expect_problem(answered, code)["detail"].endswith(SLASH)
 
 
+async def test_an_empty_token_is_called_empty() -> None:
+    async with running_api() as api:
+        await api.ask("POST", "/api/v1/locks/a", json=A_LOCK)
+        answered = await api.ask("DELETE", "/api/v1/locks/a/")
+
+    detail = expect_problem(answered, ProblemCode.LOCK_NOT_FOUND)["detail"]
+    assert "is empty" in detail
+    assert "%2F" not in detail
+
+
 async def test_a_path_or_a_token_that_is_just_wrong_is_answered_without_a_word_on_slashes() -> None:
     async with running_api() as api:
         lock: dict[str, Any] = (await api.ask("POST", "/api/v1/locks/a", json=A_LOCK)).json
