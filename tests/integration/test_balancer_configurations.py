@@ -10,6 +10,7 @@ import aiohttp
 import pytest
 
 from gorilla.api.snapshots import TAKE_S_MAX
+from gorilla.client.core.retry import DENIALS
 from gorilla.client.settings import ATTEMPT_S, WAIT_SLICE_S
 from gorilla.config import load_config
 from gorilla.wire.membership import CHANGE_S_MAX
@@ -315,6 +316,21 @@ async def test_a_stream_that_one_node_refuses_is_asked_of_another_and_nothing_el
         answers = [await balanced.ask(method, path) for _ in range(6)]
         assert 503 in [status for status, _, _ in answers]
         assert len(balanced.asked()) == 6
+
+
+async def test_haproxy_sends_a_request_that_was_denied_to_one_node_after_the_other(tmp_path):
+    async with balancing(HAPROXY, HAPROXY.text(), tmp_path) as balanced:
+        await balanced.start_nodes(2)
+        async with asyncio.timeout(DEADLINE_S):
+            while not all(node.asked for node in balanced.nodes[:2]):
+                await balanced.ask("GET", "/3")
+
+        for denials in "112223":
+            status, _, _ = await balanced.ask("GET", f"/{denials}", **{DENIALS: denials})
+            assert status == 200  # also if the third node is down
+
+    first, second = ({path for _, path, _ in node.asked} - {"/3"} for node in balanced.nodes[:2])
+    assert (first, second) == ({"/1"}, {"/2"})
 
 
 def test_a_reload_cuts_off_no_request_that_has_a_place_in_a_queue(shipped):

@@ -407,6 +407,7 @@ def test_the_401_of_one_node_is_not_that_of_the_cluster(nodes):
     assert {attempt.endpoint for attempt in io.attempts} == set(nodes)
     assert known.order()[0] == answered.endpoint
     assert io.attempts[1].call.headers["Connection"] == "close"
+    assert [one.call.headers["Gorilla-Denials"] for one in io.attempts[1:]] == ["1", "2"]
 
 
 @pytest.mark.parametrize(

@@ -56,6 +56,9 @@ FAULTS_MAX: Final = 3
 DENIALS_LEAST: Final = 3
 """A 401 counts after this many, or one per endpoint: a load balancer has several nodes."""
 
+DENIALS: Final = "Gorilla-Denials"
+"""Header with the number of 401s so far, by which a load balancer can choose another node."""
+
 WAIT_S_MIN: Final = 0.001
 """A wait that is over is sent with this length, so that it ends as a wait timeout (seconds)."""
 
@@ -325,8 +328,8 @@ class _Attempts(Generic[T]):
         if len(self._denials) >= max(DENIALS_LEAST, len(self._endpoints)):
             self.give_up()
         # Some load balancers choose a node only for a new connection.
-        headers = {**(self._call.headers or {}), "Connection": "close"}
-        self._call = replace(self._call, headers=headers)
+        added = {"Connection": "close", DENIALS: str(len(self._denials))}
+        self._call = replace(self._call, headers={**(self._call.headers or {}), **added})
 
     def _refuse(self, endpoint: str, refusal: Refusal) -> None:
         if refusal.code == ProblemCode.UNAUTHENTICATED:
