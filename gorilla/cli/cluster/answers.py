@@ -100,7 +100,8 @@ def answers_table(answers: Sequence[Address]) -> Table:
 def _answer_row(one: Address) -> list[Cell]:
     view = one.view
     if one.starting is not None:
-        return [one.url, view and view.node, Styled(f"it is starting: {one.starting}", "warn")]
+        node = None if view is None else view.node
+        return [one.url, node, Styled(f"it is starting: {one.starting}", "warn")]
     if view is None:
         what = "refused" if one.is_denied else "no answer"
         return [one.url, None, Styled(f"{what}: {one.failure.rstrip('.')}", "bad")]
