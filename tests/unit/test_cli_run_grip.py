@@ -6,6 +6,7 @@ import pytest
 
 from gorilla.cli.run.lock import Acquirer, LockRequest
 from gorilla.cli.terminal.output import Output
+from gorilla.client.core.owners import Owners
 from gorilla.client.errors import LockHeld, OutcomeUnknown, Refusal, Unavailable
 
 
@@ -14,6 +15,7 @@ class Refusing:
 
     def __init__(self, error: Exception) -> None:
         self.error = error
+        self._owners = Owners("test")
 
     def lock(self, *_args, **_options):
         return self

@@ -13,7 +13,9 @@ from gorilla.cli.terminal.durations import duration
 from gorilla.cli.terminal.lowered import is_lowered, rule_of
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.wait_log import WaitNews
+from gorilla.client.core.acquire import Wanted
 from gorilla.client.core.options import LockOptions
+from gorilla.client.core.owners import instance_of
 from gorilla.client.errors import (
     CoolingDown,
     GorillaError,
@@ -235,6 +237,8 @@ class Acquirer:
         self._session: HeldSession | None = None
         self._session_s = 0.0
         self._over = threading.Event()
+        self._instance = ""
+        """That of the thread that asks: under a policy without reuse, only it finds its hold."""
 
     def take(self) -> AcquiredLock:
         """Acquire the lock, and wait for it as long as requested.
@@ -246,6 +250,7 @@ class Acquirer:
 
         """
         wish = self._wish
+        self._instance = instance_of(self._client._owners.of_thread())  # noqa: SLF001  it is not public
         if wish.in_session:
             self._session = self._opened()
             self._session_s = self._session.remaining()
@@ -275,20 +280,17 @@ class Acquirer:
             return self._end_session()
         self._client.hang_up()
         wish = self._wish
+        wanted = Wanted(
+            resources=(wish.resource,),
+            timeout_s=wish.timeout_s,
+            mode=wish.mode,
+            limit=wish.limit,
+            instance=self._instance,
+        )
         try:
             client = anew()
-            lock = client.acquire(
-                wish.resource,
-                owner=wish.owner,
-                timeout=wish.timeout_s,
-                mode=wish.mode,
-                limit=wish.limit,
-                reuse=True,
-            )
+            lock = client._value(wanted.call(wish.owner))  # noqa: SLF001  only this names an instance
             client.release(wish.resource, lock.token, failed=True)
-        except LockHeld as error:
-            # Under a policy without reuse, its own hold is not returned.
-            return error.holder is None or error.holder.owner != wish.owner
         except RequestRefused:
             return True
         except GorillaError:

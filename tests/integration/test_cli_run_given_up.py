@@ -1,0 +1,32 @@
+"""A `gorilla run` that is told to end just as its lock is granted."""
+
+import io
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from gorilla.cli.run.lock import Acquirer, LockRequest
+from gorilla.cli.terminal.output import Output
+from gorilla.client import Client
+
+
+@pytest.mark.parametrize(
+    ("mode", "rules"),
+    [
+        ("exclusive", {}),
+        ("exclusive", {"reuse": False}),
+        ("exclusive", {"reuse": False, "min_gap": 60}),
+        ("shared", {"reuse": False}),
+    ],
+)
+def test_it_releases_the_lock_under_any_policy(served, mode, rules):
+    wish = LockRequest(resource="report", timeout_s=60.0, wait_s=0.0, owner="ann", mode=mode)
+    with Client(served.url) as own, Client(served.url) as other, ThreadPoolExecutor(1) as thread:
+        other.policies.set("report", max_timeout=60, **rules)
+        taker = Acquirer(own, wish, lambda _: None, Output(stderr=io.StringIO()))
+        taken = thread.submit(taker.take).result()
+
+        assert taker.give_up(lambda: other)
+
+        assert not other.show("report").held
+    del taken  # its client has ended it by now
