@@ -424,8 +424,9 @@ def _in_its_own_way(problem: ProblemError, outcome: Held | Reserved, holder: str
         detail = f"Another job with the owner name {owner!r} {how}, and reuse is off."
     elif isinstance(outcome, Reserved):
         detail = (
-            f"{owner!r} already queues for {outcome.lock!r}, in another session or together "
-            "with other locks, and that request comes first: let it end, or queue too (wait)."
+            f"{owner!r} already queues for {outcome.lock!r}, in another job, in another session or "
+            "together with other locks, and that request comes first: let it end, or queue too "
+            "(wait)."
         )
     else:
         return problem

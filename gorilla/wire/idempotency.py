@@ -41,7 +41,9 @@ def key_in(instance: str, key: str) -> str:
 
 def instance_in(key: str) -> str:
     """Return what all keys of one instance have in common; any other key is its own instance."""
-    return key.partition(";")[0] if key.startswith(INSTANCE_PREFIX) else key
+    named = key.partition(";")[0]
+    # An empty ID, as from a variable that is not set, must not make all jobs one.
+    return named if named.startswith(INSTANCE_PREFIX) and named != INSTANCE_PREFIX else key
 
 
 def fingerprint_of(

@@ -14,11 +14,13 @@ import msgspec
 import pytest
 
 from gorilla.domain import codec
+from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support import released_table
 from tests.support.builds import RELEASES, released_build
 from tests.support.domain import over_the_wire, reloaded
+from tests.support.queue_commands import SLOTS
 from tests.support.released_table import Log, effects
 from tests.support.selection import sized
 from tests.support.table_streams import bounds_of, stream
@@ -77,5 +79,9 @@ def test_a_table_of_the_latest_version_goes_on_alike_from_its_snapshot():
                 restarting = reloaded(restarting)
             restarting.apply(over_the_wire(entry))
             assert restarting.digest() == table.digest(), f"seed {seed}"
+            if table.freeze().gap_changes:
+                anew = restored(restarting, 0, 0)
+                assert reloaded(anew).digest() == restored(table, 0, 0).digest()
+                assert all(anew.cooling_until_ms(x) == table.cooling_until_ms(x) for x in SLOTS)
 
     assert {"aside", "former", "overdue", "SetNoReusePolicy"} <= set(+seen)

@@ -104,6 +104,7 @@ async def test_copies_wait_in_turn_and_are_shown_as_their_owner():
     (("instance=a;1", "instance=a;2"), 1),
     (("instance=a;1", "instance=b;1"), 2),
     (("a;1", "a;2"), 2),
+    (("instance=;1", "instance=;2"), 2),
 ])  # fmt: skip
 @on_virtual_time
 async def test_a_kept_place_is_only_for_the_same_key_or_instance(keys, place):
