@@ -41,7 +41,8 @@ async def test_null_for_an_optional_field_is_as_good_as_none_in_every_call() -> 
     asked = 0
     async with changeable_api() as api:
         for route, path in routes_with_body(api):
-            example = route.example or {}
+            example = dict(route.example or {})
+            example.pop("reuse", None)  # it would refuse the second request
             left_out = fields_of(route, optional=True) - example.keys() - VALUES
             nulls = dict.fromkeys(left_out)
             plain = await api.ask(route.method, path, json=example)
