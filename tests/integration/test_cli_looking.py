@@ -4,6 +4,7 @@ import json
 import re
 import signal
 import subprocess
+import time
 
 import pytest
 import yaml
@@ -251,14 +252,18 @@ def test_a_session_holds_locks_until_it_is_ended(shell):
 
 
 def test_a_session_is_kept_until_it_is_over(shell):
-    session = shell.done("session", "open", "--ttl", "3", "--quiet").strip()
-    keeper = started("session", "keep", session, "--watch", **shell.environment)
+    session = shell.done("session", "open", "--ttl", "15", "--quiet").strip()
     lock = shell.json("session", "show", session)
-    while shell.json("session", "show", session)["updatedAt"] <= lock["createdAt"]:
-        assert keeper.poll() is None
+    with started("session", "keep", session, "--watch", **shell.environment) as keeper:
+        try:
+            while shell.json("session", "show", session)["updatedAt"] <= lock["createdAt"]:
+                assert keeper.poll() is None
+                time.sleep(0.1)
 
-    shell.done("session", "end", session)
-    _, err = keeper.communicate(timeout=20)
+            shell.done("session", "end", session)
+            _, err = keeper.communicate(timeout=30)
+        finally:
+            keeper.kill()
 
     assert keeper.returncode == Exit.LOST
     assert "There is no live session with that id" in err
