@@ -79,7 +79,7 @@ def test_make_help_lists_every_command_with_what_it_does(tree):
 
 
 def test_every_module_that_a_command_runs_is_there():
-    modules = re.findall(r"python -m (\S+)", (ROOT / "Makefile").read_text())
+    modules = re.findall(r"python -m ([\w.]+)", (ROOT / "Makefile").read_text())
 
     assert len(modules) >= 5
     for module in modules:
