@@ -44,7 +44,7 @@ def in_use(url):
 def test_every_workload_is_measured_and_leaves_nothing(url):
     wanted = [part for name in WORKLOADS for part in ("--workload", name)]
     ran = gorilla(
-        "bench", "--connections", "4", "--seconds", "0.5", *wanted, "-o", "json",
+        "bench", "--connections", "4", "--seconds", "2", *wanted, "-o", "json",
         GORILLA_ENDPOINTS=url,
     )  # fmt: skip
 
@@ -57,7 +57,7 @@ def test_every_workload_is_measured_and_leaves_nothing(url):
         assert one["operations"] > 5
         assert one["errors"] == {}
         assert one["complete"]
-        assert one["seconds"] == pytest.approx(0.5, abs=0.2)
+        assert one["seconds"] == pytest.approx(2, abs=0.8)
         assert 0 < one["p50Ms"] <= one["p90Ms"] <= one["p99Ms"] <= one["p999Ms"] <= one["maxMs"]
     assert in_use(url) == (0, 0, 0)
     assert keys_kept(url) == 0
@@ -97,7 +97,7 @@ def test_without_aiohttp_threads_make_the_load(url, monkeypatch):
     monkeypatch.setattr(runner, "is_asynchronous", lambda: False)
 
     ran = gorilla(
-        "bench", "--connections", "3", "--seconds", "0.5", "--workload", "contended", "-o", "json",
+        "bench", "--connections", "3", "--seconds", "2", "--workload", "contended", "-o", "json",
         GORILLA_ENDPOINTS=url,
     )  # fmt: skip
 

@@ -20,7 +20,7 @@ from gorilla.consensus.journal.records import (
 )
 from tests.support.journals import disk_with, open_journal
 from tests.support.nodes import Nodes
-from tests.support.real_cluster import acquire, call, running_nodes, until_equal
+from tests.support.real_cluster import acquire, call, running_nodes, until, until_equal
 from tests.support.selection import sized
 from tests.support.writers import Account, Session, Writers, lost, missing_from_lists
 
@@ -120,6 +120,7 @@ async def test_a_node_whose_newest_records_are_cut_off_gets_them_from_the_others
             seed = f"{SEED}-{number}"
             async with Session(urls) as session, Writers(session, account, count=16, seed=seed):
                 await asyncio.sleep(1.0)
+                await asyncio.to_thread(until, lambda: len(account.held) > 60, "locks are held", 60)
             # The others must have it all: only then is one node's loss a minority's loss.
             await until_equal(nodes)
             nodes.kill(*nodes.names)
