@@ -232,6 +232,14 @@ def test_a_look_through_the_holds_right_behind_a_gap_is_found():
     assert any("looked" in text for text in objections(record_writes.check, history))
 
 
+def test_a_look_through_the_holds_may_follow_the_events_that_another_node_wrote():
+    history = gone()
+    writes = history.recorded.writes
+    writes[2] = replace_write(writes[2], node="another")
+
+    assert objections(record_writes.check, history) == []
+
+
 @pytest.mark.parametrize(("looked_at", "is_found"), [(7, False), (4, True)])
 def test_a_look_through_the_holds_before_another_wrote_is_found(looked_at: int, is_found: bool):
     history = gone()

@@ -46,6 +46,8 @@ def _in_order(write: Write, skipping: set[tuple[str, int]]) -> Iterator[str]:
         yield f"at {write.at:.3f} looked through holds right behind a gap: {write}"
     if write.name == "skip" and write.is_changed:
         skipping.add(writer)
+    elif write.name == "append" and write.is_changed:
+        skipping.clear()  # also for a writer that stood still while another one did this
     elif write.name != "prune":
         skipping.discard(writer)
 
