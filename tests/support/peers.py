@@ -16,6 +16,7 @@ from gorilla.consensus.peers.frames import FRAME_BYTES_MAX, FrameDecoder, encode
 from gorilla.consensus.peers.handshake import DialerHandshake, Established, Speaker
 from gorilla.consensus.peers.network import PeerNetwork, PeerOptions
 from gorilla.service.ports import Member
+from tests.support.local_cluster import free_ports
 
 SECRET = Secret("correct horse battery staple")
 LOOPBACK = "127.0.0.1"
@@ -137,7 +138,8 @@ class Cluster:
         """Start a network under a name; again under its old address if it was there before."""
         known = self.roster[name]
         port = int(known.peer.rpartition(":")[2])
-        bind = Address(LOOPBACK, 0 if port == 1 else port)
+        # Not port 0: during a restart, the kernel may give that port to another connection.
+        bind = Address(LOOPBACK, free_ports(1)[0] if port == 1 else port)
         handler = Recorder()
         network = PeerNetwork(
             member or known,
