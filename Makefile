@@ -103,11 +103,11 @@ test-e2e: programs ## Real nodes behind a real load balancer
 
 .PHONY: test-kill-all
 test-kill-all: deps ## Kill all nodes while they are written to, many times: make test-kill-all ROUNDS=50
-	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) --long -s tests/e2e/test_kill_all.py
+	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) --long -s tests/e2e/faults/test_kill_all.py
 
 .PHONY: test-run-safety
 test-run-safety: programs ## Is a command over before a rival has its lock? make test-run-safety ROUNDS=100
-	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),100) $(PYTEST) --long -s tests/e2e/test_cli_run_safety.py
+	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),100) $(PYTEST) --long -s tests/e2e/cli/test_run_safety.py
 
 .PHONY: test-chaos
 test-chaos: programs ## Faults on real processes, with a report: make test-chaos MINUTES=10 NODES=3
@@ -117,25 +117,25 @@ test-chaos: programs ## Faults on real processes, with a report: make test-chaos
 
 .PHONY: test-client-hunt
 test-client-hunt: programs ## Programs contend for locks while everything fails: SECONDS=60 SEED=1
-	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.client_e2e_hunt --seconds $(or $(SECONDS),60) \
+	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.hunts.double_holds --seconds $(or $(SECONDS),60) \
 		--seed $(or $(SEED),1)
 
 .PHONY: test-client-interrupts
 test-client-interrupts: deps ## Programs are interrupted at any moment, and keep no lock: SECONDS=60 SEED=1
-	@$(BIN)/python -m tests.support.client_e2e_interrupts --seconds $(or $(SECONDS),60) \
+	@$(BIN)/python -m tests.support.hunts.interrupts --seconds $(or $(SECONDS),60) \
 		--seed $(or $(SEED),1)
 
 .PHONY: test-client-soak
 test-client-soak: deps ## Thousands of holds of each client, and what is left of them: CYCLES=10000
-	@$(BIN)/python -m tests.support.client_e2e_soak --cycles $(or $(CYCLES),10000)
+	@$(BIN)/python -m tests.support.hunts.soak --cycles $(or $(CYCLES),10000)
 
 .PHONY: test-pythons
 test-pythons: deps ## The clients on other Pythons: make test-pythons PYTHONS="3.12 3.13"
-	@$(BIN)/python -m tests.support.client_e2e_pythons $(or $(PYTHONS),3.11 3.12 3.13)
+	@$(BIN)/python -m tests.support.client.pythons $(or $(PYTHONS),3.11 3.12 3.13)
 
 .PHONY: test-lowest
 test-lowest: programs ## Tests with the lowest versions that pyproject.toml allows: PARTS="client server"
-	@$(BIN)/python -m tests.support.lowest $(PARTS)
+	@$(BIN)/python -m tests.support.deploy.lowest $(PARTS)
 
 .PHONY: fuzz
 fuzz: deps ## Damaged input for what strangers reach, under a cap on memory: INPUTS=1000000 SEED=1

@@ -39,8 +39,8 @@ from benchmarks.history import History, default_cluster
 from benchmarks.load import MODES, WARM_UP_S, Figures
 from benchmarks.machine import cpu_s, description, fdatasync_ms
 from benchmarks.started import run_in_directory, say, undisturbed
-from tests.support.local_cluster import ROOT
-from tests.support.nodes import Nodes
+from tests.support.cluster.local_cluster import ROOT
+from tests.support.cluster.nodes import Nodes
 
 LOAD_S_MAX = 60.0
 HEADINGS = ("", "connections", "/s", "p50", "p99", "max", "errors", "CPU", "ceiling /s", "ratio")

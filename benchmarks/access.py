@@ -23,8 +23,8 @@ from typing import Final
 from benchmarks.machine import description, fdatasync_ms
 from benchmarks.started import run_in_directory, say, started_nodes
 from gorilla.client import Client
-from tests.support.certificates import Certificates
-from tests.support.nodes import Nodes
+from tests.support.cluster.nodes import Nodes
+from tests.support.security.certificates import Certificates
 
 CONNECTIONS: Final = 64
 SECONDS: Final = 3.0

@@ -25,7 +25,7 @@ from typing import Any, Final
 from benchmarks.machine import cpu_s, description, fdatasync_ms
 from benchmarks.started import run_in_directory, say, started_nodes
 from gorilla.client import Client
-from tests.support.nodes import Nodes
+from tests.support.cluster.nodes import Nodes
 
 LEASE_S: Final = 3.0
 SETTLE_S: Final = 1.5

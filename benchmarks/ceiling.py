@@ -9,7 +9,7 @@ import sys
 
 import uvloop
 
-from tests.support.api import running_api
+from tests.support.api.server import running_api
 
 
 async def serve() -> None:

@@ -15,8 +15,8 @@ from benchmarks.__main__ import counts, load, processor_times, table
 from benchmarks.load import WARM_UP_S
 from benchmarks.machine import description
 from benchmarks.started import run_in_directory, say, started_nodes
-from tests.support.certificates import Certificates
-from tests.support.nodes import Nodes
+from tests.support.cluster.nodes import Nodes
+from tests.support.security.certificates import Certificates
 
 KINDS = ("plain", "TLS")
 MODE = "pair"

@@ -16,8 +16,8 @@ import aiohttp
 
 from benchmarks.peers.clusters import ETCD_SETTINGS, etcd_commands
 from benchmarks.started import started_nodes, undisturbed
-from tests.support.nodes import Nodes
-from tests.support.real_cluster import until_equal
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import until_equal
 
 LEASE_S: Final = 600
 POLL_S: Final = 0.05

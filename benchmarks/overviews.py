@@ -24,8 +24,8 @@ import msgspec
 from benchmarks.machine import cpu_s, description
 from benchmarks.restart import ANSWER_S_MAX, POLL_S, status, until
 from benchmarks.started import run_in_directory, say
-from tests.support.filled import fill
-from tests.support.nodes import Nodes
+from tests.support.cluster.filled import fill
+from tests.support.cluster.nodes import Nodes
 
 ROUNDS: Final = 200
 

@@ -22,10 +22,10 @@ import aiohttp
 
 from benchmarks.machine import cpu_s, description
 from benchmarks.started import run_in_directory, say
-from tests.support.browser import Page, browser_page
-from tests.support.filled import fill
-from tests.support.nodes import Nodes
-from tests.support.page_cases import ask
+from tests.support.cluster.filled import fill
+from tests.support.cluster.nodes import Nodes
+from tests.support.dashboard.browser import Page, browser_page
+from tests.support.dashboard.cases import ask
 
 PHASE_S: Final = 15.0
 SETTLING_S: Final = 5.0

@@ -28,8 +28,8 @@ from benchmarks.__main__ import child
 from benchmarks.machine import cpu_s, description
 from benchmarks.pages import answers
 from benchmarks.started import run_in_directory, say
-from tests.support.filled import fill
-from tests.support.nodes import Nodes
+from tests.support.cluster.filled import fill
+from tests.support.cluster.nodes import Nodes
 
 SETTLING_S: Final = 5.0
 VIEW: Final = ("/api/v1/cluster", "/api/v1/overview")

@@ -29,8 +29,8 @@ import msgspec
 
 from benchmarks.machine import cpu_s, description
 from benchmarks.started import run_in_directory, say
-from tests.support.filled import KEPT, fill
-from tests.support.nodes import Nodes
+from tests.support.cluster.filled import KEPT, fill
+from tests.support.cluster.nodes import Nodes
 
 POLL_S: Final = 0.05
 ANSWER_S_MAX: Final = 120.0

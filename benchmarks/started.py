@@ -10,8 +10,8 @@ import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tests.support.local_cluster import ROOT
-from tests.support.nodes import Nodes
+from tests.support.cluster.local_cluster import ROOT
+from tests.support.cluster.nodes import Nodes
 
 
 @contextlib.contextmanager

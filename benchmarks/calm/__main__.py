@@ -29,7 +29,7 @@ from benchmarks.calm.held import hold
 from benchmarks.calm.watching import Watch
 from benchmarks.machine import description, fdatasync_ms
 from benchmarks.started import run_in_directory, say, started_nodes
-from tests.support.nodes import Nodes
+from tests.support.cluster.nodes import Nodes
 
 Load = Callable[[Nodes, Watch], str]
 """Does it, says when the watch begins, and returns what came of it."""

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from benchmarks.calm.asker import Asker
-from tests.support.nodes import Nodes
+from tests.support.cluster.nodes import Nodes
 
 OPENED_A_SECOND: Final = 2_000
 

@@ -9,9 +9,9 @@ from benchmarks.__main__ import load
 from benchmarks.calm.watching import Watch
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
-from tests.support.nodes import Nodes
-from tests.support.postgres import FAST, execute, reachable_directory
-from tests.support.real_cluster import until
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import until
+from tests.support.storage.postgres import FAST, execute, reachable_directory
 
 CLIENTS: Final = 16
 SECONDS: Final = 20.0

@@ -16,9 +16,9 @@ from gorilla.domain.commands import Stamp
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
-from tests.support.engines import acquires
-from tests.support.local_cluster import ROOT
-from tests.support.nodes import Nodes
+from tests.support.cluster.local_cluster import ROOT
+from tests.support.cluster.nodes import Nodes
+from tests.support.consensus.engines import acquires
 
 PER_ENTRY: Final = 1_000
 

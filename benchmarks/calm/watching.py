@@ -7,7 +7,7 @@ import msgspec
 
 from benchmarks.__main__ import child
 from benchmarks.calm.witness import CLIENTS, Seen
-from tests.support.nodes import Nodes
+from tests.support.cluster.nodes import Nodes
 
 if TYPE_CHECKING:
     from subprocess import Popen

@@ -14,7 +14,7 @@ from pathlib import Path
 from benchmarks.history import History, default_cluster
 from benchmarks.programs import MissingError
 from benchmarks.started import undisturbed
-from tests.support.local_cluster import ROOT, free_ports
+from tests.support.cluster.local_cluster import ROOT, free_ports
 
 NODES = 3
 READY_S_MAX = 60.0

@@ -1,8 +1,8 @@
 """Fixtures of the integration tests."""
 
-from tests.support.cli_shell import served, shell
-from tests.support.forking import fork_server
-from tests.support.postgres import (
+from tests.support.cli.shell import served, shell
+from tests.support.cluster.forking import fork_server
+from tests.support.storage.postgres import (
     archive,
     database,
     empty_database,

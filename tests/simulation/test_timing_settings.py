@@ -11,7 +11,7 @@ from gorilla.config import ClusterConfig, load_config
 from gorilla.config.sections import SECTIONS
 from gorilla.daemon import use_cases
 from gorilla.domain.limits import KEY_KEPT_MS
-from tests.support.archive import MemoryArchive
+from tests.support.service.archive import MemoryArchive
 from tests.support.sim.patching import replaced
 from tests.support.virtual.callers import Caller, Reply
 from tests.support.virtual.nodes import VirtualCluster

@@ -4,13 +4,12 @@ import re
 import shlex
 import sys
 from importlib import metadata
-from pathlib import Path
 
 import pytest
 
 from gorilla.extras import install_command
+from tests.support.tree import ROOT
 
-ROOT = Path(__file__).parents[2]
 DECLARED = [
     "msgspec<1,>=0.22",
     "aiohttp<4,>=3.14; extra == 'async'",

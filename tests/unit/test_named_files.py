@@ -11,7 +11,7 @@ from gorilla.client.transports.tokens import FileTokens
 from gorilla.config.sections import SECTIONS
 from gorilla.config.values import settings_of
 from gorilla.daemon.command_line import main
-from tests.support.cli import gorilla
+from tests.support.cli.invoking import gorilla
 
 SECRET = "MIGHAgEAMBMGByqGSM49AgEGCCqG"
 CONTENTS = (

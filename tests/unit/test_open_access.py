@@ -14,10 +14,10 @@ from gorilla.daemon.access_notice import LOOK_EVERY_S, AccessNotice
 from gorilla.diagnosis.findings import Check, diagnosis
 from gorilla.service.access.control import AccessMode
 from gorilla.wire.exposure import AccessHealthBody
-from tests.support.access import first_version, guarded_api
-from tests.support.cluster_views import view
-from tests.support.doctor_cases import evidence, found, node, three
-from tests.support.service import Node, on_virtual_time
+from tests.support.api.access import first_version, guarded_api
+from tests.support.cli.cluster_views import view
+from tests.support.cli.doctor_cases import evidence, found, node, three
+from tests.support.service.node import Node, on_virtual_time
 
 OPEN = AccessHealthBody(mode="open", setting="open", exposed=True)
 LOCAL = AccessHealthBody(mode="open", setting="open", exposed=False)

@@ -4,8 +4,8 @@ import pytest
 
 from gorilla.api.metrics import RequestMetrics
 from gorilla.observability import Metrics
-from tests.support.alerting import panels, rules, used_metrics
-from tests.support.local_cluster import ROOT
+from tests.support.deploy.alerting import panels, rules, used_metrics
+from tests.support.tree import ROOT
 from tests.test_tidy import anchors_of
 
 

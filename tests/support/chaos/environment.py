@@ -14,13 +14,13 @@ from typing_extensions import override
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from gorilla.storage.server_account import EmbeddedPostgresError
-from tests.support.balancers import HAPROXY
 from tests.support.chaos.machine import Machine
 from tests.support.chaos.native import Shim, compiled
 from tests.support.chaos.network import CLIENTS, Network
-from tests.support.local_cluster import ROOT
-from tests.support.nodes import Balancer, Nodes
-from tests.support.postgres import FAST
+from tests.support.cluster.nodes import Balancer, Nodes
+from tests.support.network.balancers import HAPROXY
+from tests.support.storage.postgres import FAST
+from tests.support.tree import ROOT
 
 HTTP, PEER, BALANCER = 4000, 4100, 4080
 DISK = "64m"

@@ -8,7 +8,7 @@ from typing_extensions import override
 
 from tests.support.chaos.environment import HTTP, PEER
 from tests.support.chaos.nemesis import FOLLOWER_GAP_S_MAX, LEADER_S_MAX, Nemesis, until
-from tests.support.real_cluster import Reply, call
+from tests.support.cluster.real_cluster import Reply, call
 
 MEMBERS = "/api/v1/cluster/members"
 LEADER = "/api/v1/cluster/leader"

@@ -7,11 +7,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 
 from gorilla.daemon.__main__ import main
-from tests.support.sim import (
-    planted_consensus as consensus,
-    planted_locks as locks,
-    planted_queues as queues,
-)
+from tests.support.sim.planted import consensus, locks, queues
 
 BUGS: dict[str, Callable[[], AbstractContextManager[None]]] = {
     bug.__name__.replace("_", "-"): bug

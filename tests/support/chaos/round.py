@@ -13,7 +13,7 @@ from tests.support.chaos.nemesis import Nemesis
 from tests.support.chaos.queue_judge import figures, grants, judge_queues
 from tests.support.chaos.queueing import Queuers
 from tests.support.chaos.workload import BALANCED, CALL_S_MAX, Workload
-from tests.support.real_cluster import call, until_equal
+from tests.support.cluster.real_cluster import call, until_equal
 
 SETTLED_S = 1.0
 READY_S_MAX = 60.0

@@ -6,7 +6,7 @@ import sys
 
 from tests.support.fuzz import http_port, peer_port
 from tests.support.fuzz.hunt import FaultError, hunt, memory_cap
-from tests.support.service import VirtualTimeLoop
+from tests.support.service.node import VirtualTimeLoop
 
 TARGETS = (peer_port.targets, http_port.targets)
 """Functions that return targets; each port has one."""

@@ -19,14 +19,14 @@ from gorilla.service.access.control import AccessMode
 from gorilla.service.errors import NotServedError
 from gorilla.service.time import SystemClock
 from gorilla.tls.files import CertificateFiles
-from tests.support.api import dependencies
-from tests.support.certificates import Certificates
+from tests.support.api.server import dependencies
 from tests.support.fuzz.fields import Fields
 from tests.support.fuzz.http_requests import ISSUER, SECRET, Requests, Tokens
 from tests.support.fuzz.hunt import damaged
 from tests.support.fuzz.peer_port import beginnings
-from tests.support.issuer import AUDIENCE
-from tests.support.service import Node
+from tests.support.security.certificates import Certificates
+from tests.support.security.issuer import AUDIENCE
+from tests.support.service.node import Node
 
 RENEW_EVERY = 2_000
 """Inputs after which there is a new node."""

@@ -9,7 +9,7 @@ from urllib.parse import quote
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from tests.support.fuzz.hunt import damaged
-from tests.support.issuer import AUDIENCE, SigningKey, forged
+from tests.support.security.issuer import AUDIENCE, SigningKey, forged
 
 ISSUER = "https://login.example"
 SECRET = "nobodyshallreadthis"

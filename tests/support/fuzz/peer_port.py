@@ -17,8 +17,8 @@ from gorilla.consensus.peers.frames import (
 from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, Speaker
 from gorilla.consensus.peers.link import Link, LinkLimits
 from gorilla.tls.files import CertificateFiles
-from tests.support.certificates import Certificates
 from tests.support.fuzz.hunt import damaged
+from tests.support.security.certificates import Certificates
 
 SECRET = Secret("nobody who sends this knows it")
 N1, N2 = (

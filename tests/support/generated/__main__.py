@@ -14,7 +14,7 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.support.real_cluster import running_nodes
+from tests.support.cluster.real_cluster import running_nodes
 
 HERE = Path(__file__).parent
 STEP_S_MAX = 600

@@ -28,7 +28,7 @@ from gorilla.service.history_records import (
     Retention,
 )
 from gorilla.service.snapshots import StorageUnavailableError
-from tests.support.history import MemoryHistory
+from tests.support.service.history import MemoryHistory
 from tests.support.sim.recorded import Recorded, Write, asking
 from tests.support.sim.scheduler import Scheduler
 

@@ -5,7 +5,7 @@ import os
 import random
 from collections.abc import Callable
 
-from tests.support.simdisk import SimDisk
+from tests.support.consensus.simdisk import SimDisk
 
 SYNC_S = (0.0001, 0.0015)
 """What a sync takes on a disk that is well, shortest and longest."""

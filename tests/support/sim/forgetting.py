@@ -10,7 +10,7 @@ from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.journal.records import HEADER_MAGIC, decode_frame
 from gorilla.consensus.journal.recovery import read_back
 from gorilla.consensus.journal.segments import segment_name, segment_numbers
-from tests.support.simdisk import SimDisk
+from tests.support.consensus.simdisk import SimDisk
 
 if TYPE_CHECKING:
     from tests.support.sim.parts import Machine

@@ -15,11 +15,11 @@ from gorilla.api import event_feed
 from gorilla.api.event_frames import EventFilter
 from gorilla.client.core.event_stream import EventReader
 from gorilla.domain import limits
+from tests.support.api.streams import Parser
 from tests.support.sim.observed_table import ObservedTable
 from tests.support.sim.patching import replaced
 from tests.support.sim.streaming import Stream, log_of
 from tests.support.sim.watch_history import Line, Readiness, Watch
-from tests.support.streams import Parser
 
 if TYPE_CHECKING:
     from tests.support.sim.world import World

@@ -23,7 +23,7 @@ from gorilla.daemon.local_operator import LocalOperator, find_key, proof_with
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL, FEATURE_LEVEL, FIRST_LEVEL
-from tests.support.domain import acquire, batch, entry
+from tests.support.domain.builders import acquire, batch, entry
 from tests.support.sim.patching import replaced
 from tests.support.virtual.callers import Caller, Reply
 from tests.support.virtual.nodes import (

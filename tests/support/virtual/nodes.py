@@ -21,12 +21,12 @@ from gorilla.config.secrets import Secret
 from gorilla.config.sections import ClusterSection, ConsensusSection
 from gorilla.daemon import history, node as daemon
 from gorilla.daemon.node import NodeProcess
-from tests.support.audit import MemoryAudit
-from tests.support.history import MemoryHistory
+from tests.support.consensus.simdisk import SimDisk
+from tests.support.service.audit import MemoryAudit
+from tests.support.service.history import MemoryHistory
 from tests.support.sim import scheduler as sim_scheduler
 from tests.support.sim.patching import replaced
 from tests.support.sim.scheduler import Scheduler
-from tests.support.simdisk import SimDisk
 from tests.support.virtual.machines import Machine
 from tests.support.virtual.sockets import Net
 

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 from gorilla.domain.commands import Acquire, AcquireAll
 from gorilla.domain.outcomes import Deadlock, Queued
+from tests.support.domain.wait_graphs import Plain, Wait, is_true
 from tests.support.sim.history import History
 from tests.support.sim.lock_log import Scene, State, plain, scenes
-from tests.support.wait_graphs import Plain, Wait, is_true
 
 NEWEST = 1 << 60
 """Stands for the ticket of a wait that was refused."""

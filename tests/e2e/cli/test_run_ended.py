@@ -1,0 +1,181 @@
+"""A command that is ended, in whatever way, keeps its lock until the last of it has ended."""
+
+import os
+import random
+import signal
+import subprocess
+import sys
+import time
+
+import pytest
+
+from gorilla.cli.run.process_tree import below
+from tests.support.cli.guarded import beating, beats, is_alive, until
+from tests.support.cli.runs import Gorilla, ended
+from tests.support.cli.terminals import Terminal
+from tests.support.cluster.real_cluster import running_nodes
+from tests.support.hunts.run_safety import running_safety
+from tests.support.network.tunnel import State, Tunnels
+
+pytestmark = pytest.mark.e2e
+
+MOMENTS_MS = range(0, 1000, 100)
+
+APPLIES = """
+import signal, time
+told = []
+signal.signal(signal.SIGTERM, lambda *_: told.append(1))
+print("old: applies", flush=True)
+while not told:
+    time.sleep(0.01)
+time.sleep(1.5)
+print("old: applied", flush=True)
+"""
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    with running_nodes(tmp_path_factory.mktemp("node"), count=1) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def gorilla(nodes, tmp_path):
+    (tmp_path / "apply.py").write_text(APPLIES)
+    with Gorilla([nodes.url("n1")], tmp_path) as gorilla:
+        yield gorilla
+
+
+def tell_one(run):
+    run.terminate()
+
+
+def tell_all(run):
+    """As ``systemctl stop`` and ``docker compose stop`` with an init may: one after the other."""
+    for pid in [*reversed(list(below(run.pid))), run.pid]:
+        os.kill(pid, signal.SIGTERM)
+
+
+@pytest.mark.parametrize("cancel", [tell_one, tell_all])
+@pytest.mark.parametrize("script", ["{apply}; echo no", "trap 'exit 0' TERM; {apply} & wait"])
+@pytest.mark.in_turn("cancel")
+def test_a_deployment_begins_when_the_last_process_of_a_cancelled_one_has_ended(
+    script, cancel, gorilla
+):
+    log = gorilla.directory / "log"
+    script = script.format(apply=f"'{sys.executable}' -S apply.py >> log")
+    first = gorilla.start("run", "deploy", "--", "sh", "-c", script)
+    until(lambda: log.exists() and "applies" in log.read_text(), "the first deployment works")
+    second = gorilla.start("run", "deploy", "--", "sh", "-c", "echo new: begins >> log")
+    gorilla.until_queued("deploy")
+
+    cancel(first)
+
+    assert ended(first).returncode == (143 if "no" in script else 0)
+    assert ended(second).returncode == 0
+    assert log.read_text().splitlines() == ["old: applies", "old: applied", "new: begins"]
+
+
+def test_a_wrapper_that_is_killed_after_it_was_told_to_end_leaves_nobody_beside_the_next(gorilla):
+    # As `docker stop` does with who is slow to end.
+    command = beating(gorilla.directory, "stubborn", "daemon", "nest")
+    run = gorilla.start("run", "slow", "--timeout", "4", "--", *command)
+    until(lambda: len(beats(gorilla.directory)) == 6, "all processes beat")
+    pids = list(beats(gorilla.directory))
+    second = gorilla.start("run", "slow", "--", "sh", "-c", "date +%s.%N > next")
+    gorilla.until_queued("slow")
+
+    run.terminate()
+    time.sleep(1)
+    assert run.poll() is None
+    run.kill()
+
+    assert ended(second).returncode == 0
+    assert not any(map(is_alive, pids))
+
+
+def test_signals_at_whatever_moment_leave_no_process_and_no_lock(gorilla):
+    for moment_ms in MOMENTS_MS:
+        run = gorilla.start("run", "moment", "--", "sh", "-c", "echo $$ >> pids; sleep 60; :")
+        time.sleep(moment_ms / 1000)
+        run.terminate()
+        time.sleep(0.05)
+        run.terminate()
+        done = ended(run)
+        assert done.returncode in {143, -signal.SIGTERM}, (moment_ms, done)
+        assert "Traceback" not in done.stderr, moment_ms
+        assert gorilla.show("moment")["held"] is False, moment_ms
+    path = gorilla.directory / "pids"
+    assert not any(
+        is_alive(int(pid)) for pid in (path.read_text() if path.exists() else "").split()
+    )
+
+
+def test_signals_while_the_lock_is_released_do_not_keep_it(nodes, gorilla):
+    tunnels = Tunnels(list(nodes.http.values()))
+    script = "touch begun; while ! [ -e go ]; do sleep 0.02; done"
+    words = ["run", "released", "--deadline", "20", "--", "sh", "-c", script]
+    run = gorilla.start(*words, urls=tunnels.urls)
+    until((gorilla.directory / "begun").exists, "the command runs")
+    tunnels.set(State.SILENT)
+    (gorilla.directory / "go").touch()
+    with pytest.raises(subprocess.TimeoutExpired):
+        run.wait(1.5)
+    run.terminate()
+    run.terminate()
+    time.sleep(0.5)
+    tunnels.set(State.OPEN)
+    done = ended(run, 60)
+    tunnels.close()
+
+    assert done.returncode in {0, 143}
+    assert "Traceback" not in done.stderr
+    assert gorilla.show("released")["held"] is False
+
+
+@pytest.mark.parametrize("verb", ["run", "elect"])
+def test_a_command_that_hangs_is_ended_with_a_code_of_its_own(verb, gorilla):
+    script = "trap '' TERM; sleep 60 & echo $! > inner; wait; sleep 60"
+    limits = ["--max-runtime", "1", "--kill-after", "0.5"]
+    done = gorilla(verb, f"hangs-{verb}", *limits, "--", "sh", "-c", script)
+
+    assert done.returncode == 124
+    assert "the --max-runtime has passed; the command is told to end" in done.stderr
+    assert not is_alive(int((gorilla.directory / "inner").read_text()))
+
+
+def test_a_leader_may_lead_until_all_that_its_command_started_has_ended(gorilla):
+    script = "(sleep 1.5; touch late) > /dev/null 2>&1 & exit 5"
+    done = gorilla("elect", "all", "--wait-all", "--", "sh", "-c", script)
+
+    assert (done.returncode, done.stderr) == (5, "")
+    assert (gorilla.directory / "late").exists()
+
+
+def test_nobody_leads_on_for_a_terminal_that_was_closed(gorilla):
+    terminal = Terminal(
+        gorilla.directory,
+        *("bash", "--norc", "--noprofile", "-i"),
+        GORILLA_ENDPOINTS=",".join(gorilla.urls),
+    )
+    terminal.wait_for(b"prompt> ")
+    elect = f"{sys.executable} -m gorilla.cli elect desk --restart"
+    terminal.type(f"{elect} -- sh -c 'echo $PPID >> terms; exec sleep 60'\n".encode())
+    terms = gorilla.directory / "terms"
+    until(lambda: terms.exists() and terms.read_text().endswith("\n"), "it leads")
+
+    terminal.hang_up()
+
+    [guard] = map(int, terms.read_text().split())
+    until(lambda: not is_alive(guard), "nobody looks after a command any more")
+    assert gorilla.show("elections%2Fdesk")["held"] is False
+
+
+@pytest.mark.parametrize("program", ["gorilla.cli", "tests.support.hunts.early_run"])
+@pytest.mark.long
+def test_who_lets_the_lock_go_with_a_killed_command_is_found_out(program, tmp_path):
+    with running_safety(tmp_path, random.Random(1), 3.0, program) as safety:
+        measured = safety.round("command killed")
+
+    late = {one.kind for one in measured if one.after_beat_s <= 0}
+    assert late == (set() if program == "gorilla.cli" else {"tree"})

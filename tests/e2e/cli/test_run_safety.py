@@ -1,0 +1,56 @@
+"""Whatever fails, a command is over before a rival has its lock: real nodes, real processes.
+
+``make test-run-safety ROUNDS=100`` does many rounds. Each strikes three commands; a failure names
+the seed, which repeats the faults and their moments (not the scheduling of the machine).
+"""
+
+import os
+import random
+import secrets
+
+import pytest
+
+from tests.support.hunts.run_faults import FAULTS
+from tests.support.hunts.run_safety import running_safety, table
+from tests.support.selection import sized
+
+pytestmark = pytest.mark.e2e
+
+ROUNDS = int(os.environ.get("GORILLA_TEST_ROUNDS", sized(2, 4)))
+SEED = os.environ.get("GORILLA_TEST_SEED") or secrets.token_hex(4)
+LEASE_S = 3.0
+ROUND_S_MAX = 120
+ROUNDS_TO_FIND = 5
+"""On a busy machine a rival may have its lock later than a guard that is late."""
+
+
+@pytest.mark.timeout(120 + ROUNDS * ROUND_S_MAX)
+def test_a_command_is_over_before_a_rival_has_its_lock_whatever_fails(tmp_path):
+    rng = random.Random(SEED)
+    faults = list(FAULTS)
+    measured = []
+    try:
+        with running_safety(tmp_path, rng, LEASE_S) as safety:
+            for number in range(ROUNDS):
+                if number % len(faults) == 0 and len(faults) < ROUNDS:
+                    rng.shuffle(faults)
+                measured += safety.round(faults[number % len(faults)])
+                print(f"\nround {number + 1} of {ROUNDS}: {measured[-1].fault}", flush=True)
+    finally:
+        print(f"\nseed {SEED}\n{table(measured)}")
+
+    assert too_late(measured) == [], f"a command outlived its lock; seed {SEED}"
+
+
+@pytest.mark.long
+def test_a_command_that_is_ended_a_moment_too_late_is_found_out(tmp_path):
+    program = "tests.support.hunts.late_run"
+    with running_safety(tmp_path, random.Random(SEED), LEASE_S, program) as safety:
+        rounds = (safety.round("wrapper stopped") for _ in range(ROUNDS_TO_FIND))
+        found = next((found for measured in rounds if (found := too_late(measured))), [])
+
+    assert {one.kind for one in found} & {"stubborn", "tree"}
+
+
+def too_late(measured):
+    return [one for one in measured if min(one.after_beat_s, one.after_end_s) <= 0]

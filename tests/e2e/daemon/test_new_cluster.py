@@ -1,0 +1,77 @@
+"""What gorillad init writes is a cluster: copied to its machines and started, it is safe to use."""
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.cli.invoking import Ran, process
+from tests.support.cluster.machines import HOSTS, MEMBERS, Machines, gorillad, pasted
+from tests.support.security.company import Company
+from tests.support.selection import long
+
+pytestmark = pytest.mark.e2e
+
+ACQUIRE = ("lock", "acquire", "deploy/shop", "--timeout", "60", "--quiet")
+AUTHORITIES = [
+    "new",
+    long("company's"),
+    long("company's, which signs requests"),
+]
+
+
+class Installed:
+    """A running cluster, and the settings of its operator and of somebody without a token."""
+
+    def __init__(self, directory: Path, authority: str) -> None:
+        company = None if authority == "new" else Company(directory / "company")
+        options = [f"--ca-cert={company.chain}"] if company else []
+        if company and authority == "company's":
+            options.append(f"--ca-key={company.key}")
+        made = gorillad("init", *MEMBERS, "--name", "shop", *options, directory=directory)
+        assert made.code == 0, made.err
+        if company:
+            for request in directory.glob("gorilla-shop/*/node.csr"):
+                company.sign(request)
+        self.operator = pasted(made.out, directory)
+        self.stranger = {k: v for k, v in self.operator.items() if k != "GORILLA_TOKEN"}
+        self.machines = Machines(directory, directory / "gorilla-shop")
+
+
+@pytest.fixture(params=AUTHORITIES)
+async def cluster(tmp_path, request) -> AsyncIterator[Installed]:
+    made = Installed(tmp_path, request.param)
+    try:
+        made.machines.start()
+        await made.machines.until_ready()
+        yield made
+    finally:
+        made.machines.close()
+
+
+def done(ran: Ran) -> str:
+    assert ran.code == 0, ran.out + ran.err
+    return ran.out.strip()
+
+
+async def test_a_new_cluster_runs_with_the_files_as_they_were_written(cluster):
+    operator = cluster.operator
+    status = done(process("cluster", "status", **operator))
+    assert all(f"{host}:4000" in status for host in HOSTS.values())
+
+    token = done(process("token", "create", "ci-shop", "--may", "lock:deploy/", **operator))
+    job = operator | {"GORILLA_TOKEN": token}
+    lock = done(process(*ACQUIRE, **job))
+    done(process("lock", "release", "deploy/shop", lock, **job))
+    refused = process(*ACQUIRE, **cluster.stranger)
+    assert (refused.code, refused.out) == (77, ""), refused.err
+
+    found = done(process("doctor", "--seconds", "1", **operator))
+    assert "Requests without the right are refused." in found
+    for name in HOSTS:
+        assert done(cluster.machines.at(name, "doctor")).endswith("\nhealthy")
+
+    # All tokens are lost: the way back is on the machine of any member.
+    again = done(cluster.machines.at("n2", "token", "bootstrap", "--replace"))
+    known = process("token", "whoami", **cluster.stranger, GORILLA_TOKEN=again)
+    assert "You are 'operator'" in known.err

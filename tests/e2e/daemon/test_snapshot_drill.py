@@ -1,0 +1,247 @@
+"""``gorillad snapshots drill`` on a real PostgreSQL: proves a backup, and leaves nothing behind."""
+
+import asyncio
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.support.cli.invoking import process
+from tests.support.cluster import forking
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import acquire
+from tests.support.storage.postgres import execute, with_parts
+from tests.support.storage.stored_snapshots import full_table, store, table_of
+
+pytestmark = pytest.mark.e2e
+
+END_S_MAX = 60
+TABLES = {"snapshots": "*", "restores": "*", "history_cursors": "number, at", "history_holds": "*"}
+"""What a drill must leave alone. The cluster itself notes in its cursor that it looked."""
+
+
+@pytest.fixture
+def nodes(tmp_path, database):
+    # They store no snapshot by themselves, however long a test takes.
+    made = Nodes(tmp_path, 3, GORILLA_DATABASE_URL=database, GORILLA_SNAPSHOTS_INTERVAL_S="3600")
+    try:
+        made.start()
+        asyncio.run(made.until_ready())
+        yield made
+    finally:
+        made.close()
+
+
+@pytest.fixture
+def stored(database):
+    """The URL of a database with a snapshot of three locks, whose cluster is gone."""
+    store(database, table_of(["a", "b/ü?&", "c"]))
+    return database
+
+
+@pytest.fixture
+def scratch(tmp_path):
+    made = tmp_path / "scratch"
+    made.mkdir()
+    return made
+
+
+def command(scratch, *arguments):
+    return [
+        *(sys.executable, "-m", "gorilla.daemon", "snapshots", "drill"),
+        *("--scratch", str(scratch), *arguments),
+    ]
+
+
+def environment(**settings):
+    return {**{k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")}, **settings}
+
+
+def drill(scratch, *arguments, **settings):
+    """Run a drill where no configuration file is."""
+    return forking.run(command(scratch, *arguments), scratch.parent, environment(**settings), 120)
+
+
+def rows(database):
+    return [
+        execute(database, f"SELECT {columns} FROM {table} ORDER BY 1, 2")
+        for table, columns in TABLES.items()
+    ]
+
+
+def wait_until(condition, what):
+    deadline_s = time.monotonic() + END_S_MAX
+    while not condition():
+        assert time.monotonic() < deadline_s, what
+        time.sleep(0.05)
+
+
+def using(directory, *words):
+    """The processes that have ``directory`` and ``words`` in their command line."""
+    found = []
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        try:
+            line = path.read_bytes()
+        except OSError:
+            continue
+        if all(str(word).encode() in line for word in (directory, *words)):
+            found.append(int(path.parent.name))
+    return found
+
+
+@contextlib.contextmanager
+def started(scratch, database):
+    """A drill whose nodes are starting."""
+    running = subprocess.Popen(
+        command(scratch),
+        cwd=scratch.parent,
+        env=environment(GORILLA_DATABASE_URL=database),
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+    with running:
+        wait_until(lambda: using(scratch, "--node", "n3"), "no node was started")
+        yield running
+
+
+def test_beside_a_living_cluster_it_says_what_a_restore_would_take_and_miss(
+    nodes, scratch, database
+):
+    acquire(nodes.url("n1"), "kept")
+    assert nodes.gorillad("snapshots", "take").returncode == 0
+    acquire(nodes.url("n2"), "later")
+    held = "SELECT count(*) FROM history_holds WHERE resource = 'later'"
+    wait_until(lambda: execute(database, held) == [(1,)], "the history has no row")
+    settings = {k: v for k, v in nodes.environment.items() if k.startswith("GORILLA_")}
+    before = rows(database)
+
+    told = drill(scratch, **settings)
+    document = drill(scratch, "-o", "json", **settings)
+
+    assert (told.returncode, told.stderr) == (0, "")
+    sentences = " ".join(told.stdout.split())
+    assert "3 scratch nodes started from it, and 1 lock came back unchanged." in sentences
+    assert "Missing would be 1 lock that" in sentences
+    assert "  later  " in told.stdout
+    report = json.loads(document.stdout)
+    assert report["ok"]
+    assert report["restore"]["comparedLocks"] == 1
+    assert report["restore"]["holdSeconds"] >= 86_400
+    assert [one["resource"] for one in report["missing"]["locks"]] == ["later"]
+    assert report["missing"]["grants"] == 1
+    assert rows(database) == before
+    assert list(scratch.iterdir()) == []
+    assert all(nodes.is_ready(name) for name in nodes.names)
+
+
+def test_an_old_snapshot_of_an_idle_cluster_is_not_too_old(nodes, scratch, database):
+    settings = {k: v for k, v in nodes.environment.items() if k.startswith("GORILLA_")}
+    acquire(nodes.url("n1"), "kept")
+    assert nodes.gorillad("snapshots", "take").returncode == 0
+    execute(database, "UPDATE snapshots SET taken_at = taken_at - interval '3 days'")
+
+    idle = drill(scratch, "--nodes", "1", **settings)
+    acquire(nodes.url("n1"), "later")
+    busy = drill(scratch, "--nodes", "1", **settings)
+
+    assert (idle.returncode, idle.stderr) == (0, "")
+    assert "No lock would be missing" in idle.stdout
+    assert busy.returncode == 14
+
+
+@pytest.mark.long
+def test_the_url_of_the_database_is_enough(stored, scratch):
+    ran = drill(scratch, "--nodes", "1", "-o", "json", GORILLA_DATABASE_URL=stored)
+
+    assert (ran.returncode, ran.stderr) == (0, "")
+    assert json.loads(ran.stdout)["restore"]["comparedLocks"] == 3
+
+
+def test_sessions_policies_and_access_tokens_are_compared_too(database, scratch):
+    store(database, full_table())
+
+    ran = drill(scratch, GORILLA_DATABASE_URL=database)
+
+    assert (ran.returncode, ran.stderr) == (0, "")
+    sentences = " ".join(ran.stdout.split())
+    assert "1 lock, 1 session, 1 policy and 1 access token came back unchanged." in sentences
+
+
+def test_gorilla_runs_it_too(stored, scratch):
+    at = {"GORILLA_DATABASE_URL": stored}
+
+    ran = process(
+        "-o", "json", "snapshot", "drill", "--nodes", "1", "--scratch", str(scratch), **at
+    )
+
+    assert ran.code == 0, ran.err
+    assert json.loads(ran.out)["snapshot"]["locks"] == 3
+
+
+def test_each_fault_of_a_backup_has_its_own_exit_code(stored, scratch):
+    at = {"GORILLA_DATABASE_URL": stored}
+    update = "UPDATE snapshots SET"
+
+    execute(stored, f"{update} taken_at = taken_at - interval '3 days'")
+    old = drill(scratch, **at)
+    execute(stored, f"{update} format_version = 99")
+    later = drill(scratch, "--max-age", "7d", "-o", "json", **at)
+    execute(stored, f"{update} format_version = 1")
+    execute(stored, "UPDATE snapshot_pieces SET data = set_byte(data, 40, get_byte(data, 40) # 1)")
+    damaged = drill(scratch, "--max-age", "7d", "-o", "json", **at)
+    execute(stored, "DELETE FROM snapshots")
+    missing = drill(scratch, **at)
+    gone = drill(scratch, GORILLA_DATABASE_URL=with_parts(stored, database="no_such_database"))
+    unset = drill(scratch)
+
+    codes = [ran.returncode for ran in (unset, gone, missing, damaged, later, old)]
+    assert codes == [10, 10, 11, 12, 13, 14]
+    assert "set GORILLA_DATABASE_URL" in unset.stderr
+    assert "3 d old, which is more than 1 d" in old.stderr
+    assert "unknown to this release" in later.stderr
+    assert "is damaged" in damaged.stderr
+    assert "has no snapshot" in missing.stderr
+    assert "does not exist" in gone.stderr
+    failed = json.loads(damaged.stdout)
+    assert (failed["ok"], failed["exitCode"], failed["reason"]) == (False, 12, "damaged")
+    assert json.loads(later.stdout)["reason"] == "later_release"
+    assert list(scratch.iterdir()) == []
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.in_turn("number")
+def test_when_it_is_ended_its_nodes_and_its_data_go_too(stored, scratch, number):
+    with started(scratch, stored) as running:
+        running.send_signal(number)
+        _, said = running.communicate(timeout=END_S_MAX)
+
+    assert running.returncode == (-9 if number == signal.SIGKILL else 1)
+    assert "Traceback" not in said
+    wait_until(lambda: not list(scratch.iterdir()), "the data is still there")
+    wait_until(lambda: not using(scratch), "a process still runs")
+
+
+def test_a_restored_cluster_that_does_not_work_is_a_fault_of_its_own(stored, scratch):
+    with started(scratch, stored) as running:
+        (node,) = using(scratch, "--node", "n3")
+        os.kill(node, signal.SIGKILL)
+        _, said = running.communicate(timeout=END_S_MAX)
+
+    assert running.returncode == 15
+    assert "the restored cluster does not work: n3 was ended by SIGKILL" in said
+    assert list(scratch.iterdir()) == []
+
+
+def test_it_ends_at_its_time_limit(stored, scratch):
+    ran = drill(scratch, "--timeout", "2", GORILLA_DATABASE_URL=stored)
+
+    assert ran.returncode == 17
+    assert "not over after 2.0 s" in ran.stderr
+    assert list(scratch.iterdir()) == []

@@ -1,0 +1,75 @@
+"""A node with many locks starts: it answers from the first moment, and says how far it is."""
+
+import re
+import time
+from collections.abc import Iterator
+from urllib.error import URLError
+
+import pytest
+
+from tests.support.cluster.filled import fill
+from tests.support.cluster.nodes import START_S_MAX, Nodes
+from tests.support.cluster.real_cluster import Reply, call
+
+pytestmark = pytest.mark.e2e
+
+LOCKS = 200_000
+
+
+@pytest.fixture
+def nodes(tmp_path) -> Iterator[Nodes]:
+    nodes = Nodes(tmp_path, 1)
+    yield nodes
+    nodes.close()
+
+
+def until_it_listens(nodes: Nodes) -> Reply:
+    """Ask whether it is ready, as soon as it takes connections at all."""
+    deadline = time.monotonic() + START_S_MAX
+    while time.monotonic() < deadline:
+        assert nodes.is_running("n1"), nodes.log("n1")
+        try:
+            return call(nodes.url("n1"), "GET", "/_ready")
+        except URLError as error:
+            if not isinstance(error.reason, ConnectionRefusedError):
+                raise
+            time.sleep(0.01)
+    raise AssertionError("it takes no connection")
+
+
+def test_a_node_with_a_long_log_and_a_large_snapshot_answers_from_the_first_moment(nodes):
+    fill(nodes, LOCKS, "usual")
+    nodes.start()
+    url = nodes.url("n1")
+
+    said = [until_it_listens(nodes)]
+    while said[-1].status != 200:
+        assert call(url, "GET", "/_health").status == 200
+        # Whatever is in its table meanwhile is shown to nobody.
+        seen = call(url, "GET", "/api/v1/locks?prefix=jobs/00200000&consistency=stale")
+        assert seen.body.get("code") == "starting" or len(seen.body["locks"]) == 1, seen
+        said.append(call(url, "GET", "/_ready"))
+
+    told = " ".join(reply.body.get("detail", "") for reply in said)
+    read = [int(percent) for percent in re.findall(r"read (\d+) %", told)]
+    applied = [int(index) for index in re.findall(r"applied (\d+) of", told)]
+    assert len(set(read)) > 2, told
+    assert read == sorted(read)
+    assert applied == sorted(applied)
+    assert call(url, "GET", "/api/v1/cluster").body["held"] == LOCKS
+
+
+@pytest.mark.parametrize("kept", ["snapshot", "journal"])
+@pytest.mark.in_turn("kept")
+def test_a_node_that_is_stopped_while_it_starts_ends_in_order_and_starts_again(nodes, kept):
+    fill(nodes, LOCKS, kept)
+    nodes.start()
+    until_it_listens(nodes)
+
+    assert nodes.stop() == [0]
+    assert "Traceback" not in nodes.log("n1")
+
+    nodes.start()
+    while until_it_listens(nodes).status != 200:
+        time.sleep(0.05)
+    assert call(nodes.url("n1"), "GET", "/api/v1/cluster").body["held"] == LOCKS

@@ -1,0 +1,53 @@
+"""A node is told to stop while a request waits for what will not come."""
+
+import json
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from http.client import HTTPConnection
+
+import pytest
+
+from tests.support.cluster.real_cluster import call, running_nodes, until
+
+pytestmark = pytest.mark.e2e
+
+
+def test_a_read_that_a_stopping_node_can_not_confirm_is_answered_and_delays_nothing(tmp_path):
+    with running_nodes(tmp_path, GORILLA_NODE_STOP_DEADLINE_S="20") as nodes:
+        leader = nodes.leader()
+        for name in set(nodes.names) - {leader}:
+            nodes.signal(name, signal.SIGSTOP)
+
+        with ThreadPoolExecutor(1) as beside:
+            reading = beside.submit(call, nodes.url(leader), "GET", "/api/v1/locks/a")
+            # It goes on serving for a moment, so the read comes in time whoever is first.
+            (code,) = nodes.stop(leader)
+            reply = reading.result()
+
+    assert (reply.status, reply.body["code"]) == (503, "no_quorum")
+    assert code == 0
+
+
+def test_a_stopping_node_asks_who_keeps_a_connection_to_connect_anew(tmp_path):
+    with running_nodes(tmp_path) as nodes, ThreadPoolExecutor(1) as beside:
+        leader = nodes.leader()
+        connection = HTTPConnection("127.0.0.1", nodes.http[leader], timeout=10)
+        statuses = []
+
+        def ask() -> bool:
+            body = json.dumps({"owner": "anna", "timeout": 60})
+            connection.request(
+                "POST", "/api/v1/locks/a", body, {"Content-Type": "application/json"}
+            )
+            answer = connection.getresponse()
+            answer.read()
+            statuses.append(answer.status)
+            return answer.getheader("Connection") == "close"
+
+        assert not ask()
+        stopping = beside.submit(nodes.stop, leader)
+        until(ask, "the node says that it closes the connection", within_s=10)
+        connection.close()
+
+        assert stopping.result() == [0]
+        assert set(statuses) == {200}

@@ -1,0 +1,206 @@
+"""The page where access is controlled, in a real browser."""
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from gorilla.client import Client
+from tests.support.cluster.nodes import Nodes
+from tests.support.dashboard import cases
+from tests.support.dashboard.browser import Page, browser_page
+from tests.support.dashboard.cases import look
+
+pytestmark = pytest.mark.e2e
+
+MODES = {"n1": "enforce", "n2": "warn", "n3": "open"}
+FORM = "#entrance:not([hidden])"
+KEPT = "sessionStorage.getItem('gorilla-token')"
+
+
+class Guarded(Nodes):
+    """A cluster with a node of each mode, some locks, and tokens by name."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory, GORILLA_HISTORY_ENABLED="false")
+        self.own = {name: {"GORILLA_ACCESS_MODE": mode} for name, mode in MODES.items()}
+        self.tokens: dict[str, str] = {}
+
+    def prepare(self) -> None:
+        made = self.gorillad("token", "bootstrap", "--node", "n1")
+        assert made.returncode == 0, made.stderr
+        self.tokens["operator"] = made.stdout.strip()
+        with self.client() as client:
+            for name, prefixes in (("ci-shop", ["deploy/", "cron/"]), ("short", [""])):
+                grants = [{"may": ["look"], "prefixes": prefixes}]
+                ttl = 1 if name == "short" else None
+                self.tokens[name] = client.tokens.create(name, grants, ttl=ttl).token
+            for lock in ("deploy/web", "cron/backup", "payroll"):
+                client.acquire(lock, owner="anna", timeout=600)
+
+    def client(self) -> Client:
+        return Client(self.url("n1"), token=self.tokens["operator"])
+
+
+@pytest.fixture
+async def nodes(tmp_path) -> AsyncIterator[Guarded]:
+    made = Guarded(tmp_path)
+    try:
+        made.start()
+        await made.until_ready()
+        await asyncio.to_thread(made.prepare)
+        yield made
+    finally:
+        made.close()
+
+
+async def sign_in(page: Page, token: str) -> None:
+    await page.type("#token", token)
+    await page.evaluate("document.querySelector('#entrance').requestSubmit()")
+
+
+def faults(page: Page) -> list[str]:
+    """What it complained of, except that it was refused, which a browser always tells."""
+    return [one for one in cases.faults(page) if "status of 401" not in one]
+
+
+async def test_whoever_signs_in_sees_the_locks_that_its_token_allows(nodes, tmp_path):
+    async with browser_page() as page:
+        await page.send("Network.enable")
+        await page.open(f"{nodes.url('n1')}/")
+        await page.until("Access token", FORM)
+        assert await page.text("#live:not([hidden])") == ""
+        assert await page.evaluate("document.activeElement.id") == "token"
+        await look(page, tmp_path, "page-sign-in")
+
+        await sign_in(page, "gorilla_wrong")
+        await page.until("not known to this cluster", "#refusal")
+        await sign_in(page, nodes.tokens["short"])
+        await page.until("The token of 'short' has expired.", "#refusal")
+        await sign_in(page, "export GORILLA_TOKEN=x")
+        await page.until("No token has spaces", "#refusal")
+        await look(page, tmp_path, "page-refused")
+        assert await page.evaluate(f"{KEPT} ?? ''") == ""
+
+        await sign_in(page, f" {nodes.tokens['ci-shop']} ")
+        await page.until("deploy/web", "#view")
+        assert await page.text("#caller") == "ci-shop"
+        assert await page.text(FORM) == ""
+        assert len(await page.texts("table[aria-label^=Held] tbody tr")) == 2
+        assert await page.text("#seen") == (
+            "Only locks that begin with cron/ or deploy/ are shown: ci-shop does not have the right"
+            " “look” for others."
+        )
+        await look(page, tmp_path, "page-limited")
+
+        await page.evaluate("location.hash = '#/lock/deploy/web'")
+        await page.until("anna has held this lock", "#view .lead")
+        assert "ci-shop does not have the right “break” for this lock." in await page.text("#view")
+        assert await page.texts("#view button") == []
+        await page.evaluate("location.hash = '#/'")
+
+        await page.evaluate("document.querySelector('#leave').click()")
+        await page.until("Access token", FORM)
+        assert "deploy/web" not in await page.evaluate("document.body.textContent")
+        assert await page.evaluate("sessionStorage.length") == 0
+        await sign_in(page, nodes.tokens["operator"])
+        await page.until("payroll", "#view")
+        assert await page.text("#seen") == ""
+        assert faults(page) == []
+
+
+async def test_a_token_stays_in_its_tab_and_its_headers(nodes, tmp_path):
+    token = nodes.tokens["operator"]
+    async with browser_page() as page:
+        await page.send("Network.enable")
+        await page.open(f"{nodes.url('n1')}/")
+        await page.until("Access token", FORM)
+        await sign_in(page, token)
+        await page.until("payroll", "#view")
+        await page.send("Page.reload")
+        await page.until("payroll", "#view")
+
+        assert await page.evaluate(KEPT) == token
+        places = "[localStorage, document.cookie, location.href, document.title, history.state]"
+        seen = await page.evaluate(f"JSON.stringify({places}) + document.documentElement.outerHTML")
+        assert token not in seen
+        assert await page.evaluate("document.querySelector('#token').value") == ""
+        sent = [one for one in page.requests if token in json.dumps(one)]
+        assert sent
+        assert not [one for one in page.requests if token in one["url"]]
+        assert {urlsplit(one["url"]).netloc for one in sent} == {f"127.0.0.1:{nodes.http['n1']}"}
+
+        async with page.other_tab() as other:
+            await other.open(f"{nodes.url('n1')}/")
+            await other.until("Access token", FORM)
+            assert await other.evaluate("sessionStorage.length") == 0
+    assert token not in "".join(map(nodes.log, nodes.names))
+
+
+async def test_a_revoked_token_ends_what_the_page_shows(nodes, tmp_path):
+    async with browser_page() as page:
+        await page.open(f"{nodes.url('n1')}/")
+        await page.until("Access token", FORM)
+        await sign_in(page, nodes.tokens["ci-shop"])
+        await page.until("deploy/web", "#view")
+
+        with nodes.client() as client:
+            await asyncio.to_thread(client.tokens.revoke, "ci-shop")
+
+        await page.until("it was revoked", "#refusal")
+        assert "deploy/web" not in await page.evaluate("document.body.textContent")
+        assert await page.evaluate("sessionStorage.length") == 0
+        await look(page, tmp_path, "page-revoked")
+        assert faults(page) == []
+
+
+async def test_nobody_has_to_sign_in_where_requests_need_no_token(nodes, tmp_path):
+    async with browser_page() as page:
+        await page.open(f"{nodes.url('n3')}/")
+        await page.until("payroll", "#view")
+        assert await page.text(FORM) == ""
+        assert await page.texts("#you button:not([hidden])") == []
+        assert faults(page) == []
+
+        await page.open(f"{nodes.url('n2')}/")
+        await page.until("payroll", "#view")
+        assert await page.text(FORM) == ""
+        await page.evaluate("document.querySelector('#enter').click()")
+        await sign_in(page, "gorilla_wrong")
+        await page.until("not known to this cluster", "#refusal")
+        await page.until("payroll", "#view")
+        await look(page, tmp_path, "page-warn")
+        await sign_in(page, nodes.tokens["ci-shop"])
+        await page.until("ci-shop", "#caller")
+        await page.until("payroll", "#view")
+        assert await page.text(FORM) == ""
+        assert await page.text("#seen") == ""
+
+
+async def test_the_page_has_the_alarm_of_open_access(nodes, tmp_path):
+    async with browser_page() as page:
+        await page.open(f"{nodes.url('n3')}/")
+        await page.until("payroll", "#view")
+        assert await page.text("#banner") == ""
+        for access, told in (
+            ({"mode": "open", "setting": "open", "exposed": True}, "Access is open"),
+            ({"mode": "open", "setting": "enforce", "exposed": True}, "does not check callers yet"),
+            ({"mode": "enforce", "setting": "enforce", "exposed": False}, ""),
+            (None, ""),  # a node of an earlier release
+        ):
+            cluster = {
+                "leader": {},
+                "members": [],
+                "snapshots": {},
+                "history": {"configured": False},
+                "access": access,
+            }
+            alarms = await page.evaluate(f"alarms({json.dumps(cluster)}).join()")
+            assert told in alarms
+            assert bool(alarms) is bool(told)
+        unfinished = {"access": {"mode": "enforce", "setting": "enforce"}, "clusterVersion": 1}
+        alarms = await page.evaluate(f"alarms({json.dumps(cluster | unfinished)}).join()")
+        assert "grants no locks" in alarms

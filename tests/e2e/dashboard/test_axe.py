@@ -1,0 +1,150 @@
+"""The page for people who see little or use no mouse: axe-core looks at every view."""
+
+import asyncio
+import itertools
+from pathlib import Path
+
+import pytest
+
+from gorilla.client import Client
+from tests.support.dashboard.axe import install_axe, violations
+from tests.support.dashboard.browser import Page
+from tests.support.dashboard.cases import (
+    SCHEMES,
+    SIZES,
+    ask,
+    fits,
+    look,
+    on_a_thread,
+    queueing,
+    running_page,
+)
+from tests.support.dashboard.person import Person
+from tests.support.selection import sized
+
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("chromium", "npm")]
+
+WIDTHS = (320, 360, 700)
+"""Of other windows in which everything has to fit."""
+
+LOOKS = list(itertools.product(SIZES, SCHEMES))
+TURNS = itertools.cycle(LOOKS)
+"""In ``make ci``, each view gets one of the looks."""
+
+VIEWS = {
+    "now": ("#/", "Most waited for"),
+    "found": ("#/find?q=anna", "reports"),
+    "listed": ("#/find?prefix=", "reports"),
+    "shared": ("#/lock/reports", "and 1 other have held this lock"),
+    "free": ("#/lock/nobody/has/it", "Nobody holds this lock"),
+    "past": ("#/past", "What went wrong"),
+    "cluster": ("#/cluster", "Findings"),
+    "start": ("#/start", "Acquire a lock for a minute"),
+}
+"""Addresses of the views, and what each shows once it is there."""
+
+
+async def check(page: Page, source: str, directory: Path, name: str) -> list[str]:
+    """Look at what is shown, in light and dark, wide and on a phone."""
+    found = []
+    for width in WIDTHS:
+        await fits(page, width, 900)
+    for (width, height), scheme in sized([next(TURNS)], LOOKS):
+        await page.resize(width, height)
+        await page.prefer(scheme)
+        told = await violations(page, source)
+        found += [f"{name}, {scheme}, {width} px: {one}" for one in told]
+    await look(page, directory, f"axe-{name}")
+    return found
+
+
+async def test_every_view_is_for_everybody(tmp_path, database):
+    source = await asyncio.to_thread(install_axe, tmp_path)
+    async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
+        url = nodes.url("n1")
+        await page.open(f"{url}/")
+        await page.until("No lock is held", "#view h1")
+        found = await check(page, source, tmp_path, "empty")
+
+        for owner in ("anna", "ben"):
+            await ask(url, "POST", "locks/reports", owner=owner, timeout=600, mode="shared")
+        await ask(url, "POST", "locks/lost", owner="carla", timeout=1)
+        await ask(url, "PUT", "policies?prefix=deploy%2F", maxTimeout=3600)
+        await ask(url, "POST", "snapshots")
+        for name, (address, text) in VIEWS.items():
+            await page.evaluate(f"location.hash = '{address}'")
+            await page.until(text, "#view")
+            found += await check(page, source, tmp_path, name)
+
+        follower = next(name for name in nodes.names if name != nodes.leader())
+        others = [name for name in nodes.names if name != follower]
+        await page.open(f"{nodes.url(follower)}/")
+        await page.until("Held longest", "#view")
+        nodes.kill(others[0])
+        await page.until(f"This node can't reach {others[0]}", "#banner")
+        found += await check(page, source, tmp_path, "one-gone")
+        nodes.kill(others[1])
+        await page.until("This node can't see the others", "#banner")
+        found += await check(page, source, tmp_path, "cut-off")
+        nodes.kill(follower)
+        await page.until("This node can't be reached", "#banner")
+        found += await check(page, source, tmp_path, "gone")
+    assert found == []
+
+
+async def test_a_lock_with_a_queue_and_what_is_done_about_it_are_for_everybody(tmp_path):
+    source = await asyncio.to_thread(install_axe, tmp_path)
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        run = [{"run": "https://ci.example.org/runs/814", "commit": "5d21c9e"}]
+        shop = {"owner": "ci-14", "timeout": 600, "reason": "release 4.2", "metadata": run}
+        await ask(url, "POST", "locks/deploy%2Fshop", **shop)
+        async with on_a_thread(queueing(url, "deploy%2Fshop", "ci-15", "ci-16")):
+            await page.open(f"{url}/#/lock/deploy/shop")
+            await page.until("2 are waiting", "#view .lead")
+            found = await check(page, source, tmp_path, "lock")
+            for label in ("Request", "Force"):
+                await Person(page).click(f"{label} release…")
+                await page.until("Reason, for the record", "#act[open]")
+                found += await check(page, source, tmp_path, label.lower())
+                await page.evaluate("document.querySelector('#act').close()")
+    assert found == []
+
+
+async def test_signing_in_is_for_everybody(tmp_path):
+    source = await asyncio.to_thread(install_axe, tmp_path)
+    async with running_page(tmp_path, 1, GORILLA_ACCESS_MODE="enforce") as (nodes, page):
+        operator = await asyncio.to_thread(nodes.gorillad, "token", "bootstrap", "--node", "n1")
+        with Client(nodes.url("n1"), token=operator.stdout.strip()) as client:
+            grants = [{"may": ["look"], "prefixes": ["deploy/"]}]
+            token = await asyncio.to_thread(client.tokens.create, "ci", grants)
+            await asyncio.to_thread(client.acquire, "deploy/shop", owner="anna", timeout=600)
+
+        await page.open(f"{nodes.url('n1')}/#/lock/deploy/shop")
+        await page.until("Access token", "#entrance:not([hidden])")
+        found = await check(page, source, tmp_path, "sign-in")
+        # Nothing can be searched or chosen before that.
+        assert "What happened" not in await page.text("header")
+        assert await page.text("#entrance button") == "Sign in"
+        person = Person(page)
+        await person.type("wrong")
+        await person.press("Enter")
+        await page.until("not known to this cluster", "#refusal")
+        found += await check(page, source, tmp_path, "refused")
+        await person.type(token.token)
+        await person.press("Enter")
+        await page.until("anna has held this lock", "#view .lead")
+        assert "What happened" in await page.text("header")
+        found += await check(page, source, tmp_path, "may-only-look")
+    assert found == []
+
+
+async def test_the_description_of_the_api_is_for_everybody(tmp_path):
+    source = await asyncio.to_thread(install_axe, tmp_path)
+    async with running_page(tmp_path, 1) as (nodes, page):
+        await page.open(f"{nodes.url('n1')}/docs")
+        await page.until("Everyday calls")
+        # All calls are described alike, and axe takes long for all of them.
+        calls = "[...document.querySelectorAll('details')]"
+        await page.evaluate(f"{calls}.slice(0, 8).forEach((one) => {{ one.open = true; }})")
+        assert await check(page, source, tmp_path, "docs") == []

@@ -1,0 +1,155 @@
+"""The page of one lock, in a real browser."""
+
+from urllib.parse import quote
+
+import pytest
+
+from tests.support.dashboard.cases import (
+    HOSTILE,
+    HOSTILE_PATH,
+    ask,
+    faults,
+    look,
+    on_a_thread,
+    queueing,
+    running_page,
+)
+
+pytestmark = pytest.mark.e2e
+
+PIPELINE = "https://ci.example/shop/88123"
+
+
+async def test_a_lock_has_an_address_that_says_who_has_it_and_who_had_it(tmp_path, database):
+    async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
+        url = nodes.url(nodes.leader())
+        first = await ask(url, "POST", f"locks/{HOSTILE_PATH}", owner="first", timeout=60)
+        await ask(url, "DELETE", f"locks/{HOSTILE_PATH}/{first['token']}")
+        await ask(url, "POST", f"locks/{HOSTILE_PATH}", owner="lost", timeout=60)
+        await ask(url, "DELETE", f"locks/{HOSTILE_PATH}?reason=its+disk+died&by=zoe")
+        noted = [{"pipeline": PIPELINE, "bad": "javascript:alert(1)"}, "<i>by hand</i>"]
+        held = {"owner": "<i>anna</i>", "timeout": 600, "reason": "<u>release</u>"}
+        await ask(url, "POST", f"locks/{HOSTILE_PATH}", **held, metadata=noted)
+        queue = queueing(url, HOSTILE_PATH, "<b>ben</b>", "carla", reason="<s>hotfix</s>")
+        async with on_a_thread(queue):
+            await page.open(f"{nodes.url('n1')}/")
+            await page.until(HOSTILE, "#view table")
+            await page.evaluate("document.querySelector('#view td a').click()")
+            await page.until("<i>anna</i> has held this lock for", "#view .lead")
+            lead = await page.text("#view .lead")
+            assert ": <u>release</u>. 2 are waiting, the first for " in lead
+            assert await page.text("#view h1") == HOSTILE
+            assert await page.evaluate("document.title") == f"{HOSTILE} · Gorilla"
+
+            rows = await page.texts("table[aria-label^=Waiting] tbody tr")
+            assert [row.split("\t")[:2] for row in rows] == [["1", "<b>ben</b>"], ["2", "carla"]]
+            assert rows[0].endswith("exclusive\t<s>hotfix</s>")
+            links = "[...document.querySelectorAll('#view .card a')].map((one) => one.href)"
+            assert await page.evaluate(links) == [PIPELINE]
+            assert "<i>by hand</i>" in await page.text("#view .card")
+
+            await page.until("by zoe: its disk died", "#view")
+            await page.until("still held", "#view")
+            ends = [row.split("\t") for row in await page.texts("table[aria-label^=Latest] tr")]
+            assert [row[0] for row in ends[1:]] == ["<i>anna</i>", "lost", "first"]
+            assert ends[3][3] == "released"
+            await look(page, tmp_path, "page-lock")
+
+            # The address is all that a colleague, or the same tab after a reload, needs.
+            address = await page.evaluate("location.href")
+            await page.send("Page.navigate", url="about:blank")
+            await page.send("Page.navigate", url=address)
+            await page.until("<i>anna</i> has held this lock for", "#view .lead")
+        assert faults(page) == []
+
+
+async def test_every_name_leads_to_its_own_lock_also_if_nobody_holds_it(tmp_path):
+    names = ["deploy/shop", "a  b", "it's 100% (new)?", "מנעול/1", "a#b&c=d", "~x*", "a\\b"]
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        await page.open(f"{url}/#/lock/never/held")
+        await page.until("Nobody holds this lock.", "#view .lead")
+        await look(page, tmp_path, "page-free")
+        for name in names:
+            await ask(url, "POST", f"locks/{quote(name, safe='')}", owner="anna", timeout=60)
+        await page.evaluate("location.hash = '#/find?prefix='")
+        await page.until("deploy/shop", "#view table")
+        for name in names:
+            click = "for (const one of document.querySelectorAll('#view td a')) if (one.text === "
+            await page.evaluate(f"{click}{name!r}) one.click()")
+            await page.until("anna has held this lock", "#view .lead")
+            assert await page.evaluate("document.querySelector('#view h1').textContent") == name
+            await page.evaluate("location.hash = '#/find?prefix='")
+            await page.until("deploy/shop", "#view table")
+        await page.evaluate("location.hash = '#/lock/..'")
+        await page.until("A browser can't ask for a lock with this name", "#view")
+        assert faults(page) == []
+
+
+async def test_names_that_look_alike_are_told_apart(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        for owner in ("ci", "ci ", "c\u200bi", "\u202eic"):
+            await ask(url, "POST", "locks/a", owner=owner, timeout=60, mode="shared")
+        await page.open(f"{url}/#/lock/a")
+        await page.until("ci and 3 others have held this lock", "#view .lead")
+        cards = await page.texts("#view .card h2")
+        assert cards == ["ci", r"ci\x20", r"c\u200bi", r"\u202eic"]
+        assert faults(page) == []
+
+
+async def test_what_an_owner_writes_has_links_that_work_and_is_read_as_it_was_written(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        written = f"release 4.2 (see {PIPELINE}), javascript:alert(1)"
+        notes = [{"wiki": "https://wiki.example/Lock_(x)", "note": f"<{PIPELINE}>."}]
+        more = {"timeout": 600, "reason": written, "metadata": notes}
+        await ask(url, "POST", "locks/a", owner="שחרור\u202eabc", **more)
+        await page.open(f"{url}/#/lock/a")
+        await page.until("has held this lock", "#view .lead")
+        assert written in await page.text("#view .lead")
+        links = "[...document.querySelectorAll('#view :is(.lead, .card) a')].map((a) => a.href)"
+        expected = [PIPELINE, "https://wiki.example/Lock_(x)", PIPELINE]
+        assert await page.evaluate(links) == expected
+        # What is written out is not turned round by the letters before it.
+        assert await page.evaluate("document.querySelector('.lead bdi').dir") == "ltr"
+        assert faults(page) == []
+
+
+async def test_a_lock_tells_whether_its_owner_lives(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "POST", "locks/silent", owner="anna", timeout=600)
+        session = await ask(url, "POST", "sessions", owner="ben", ttl=60)
+        await ask(url, "POST", "locks/kept", owner="ben", session=session["id"])
+        await page.open(f"{url}/#/lock/silent")
+        await page.until("Last sign of life from anna: ", "#view .note.ok")
+        await page.until("unless it is extended", "#view .card")
+        silent = "signOfLife({ owner: 'x', updatedAt: new Date(Date.now() - 9e5).toISOString(),"
+        silent += " expireAt: new Date(Date.now() + 9e5).toISOString() }).textContent"
+        told = await page.evaluate(silent)
+        assert told.startswith("No sign of life from x for 15 min. It may have stopped")
+        await page.evaluate("location.hash = '#/lock/kept'")
+        await page.until("ben keeps this lock with a session", "#view .note.ok")
+        # It waits for what anna has: whoever waits for it should know.
+        queue = queueing(url, "silent", "ben", session=session["id"])
+        async with on_a_thread(queue):
+            await page.until("ben is itself waiting for silent, held by anna.", "#view")
+        assert faults(page) == []
+
+
+async def test_a_lock_with_many_holders_still_shows_its_queue(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        slots = {"timeout": 600, "mode": "shared"}
+        for number in range(60):
+            await ask(url, "POST", "locks/licence", owner=f"sim-{number}", **slots)
+        async with on_a_thread(queueing(url, "licence", "ben")):
+            await page.open(f"{url}/#/lock/licence")
+            await page.until("sim-0 and 59 others have held this lock", "#view .lead")
+            assert len(await page.texts("#view .card")) == 24
+            assert "36 others hold it, too." in await page.text("#view")
+            await look(page, tmp_path, "page-shared")
+            bottom = "document.querySelector('table').getBoundingClientRect().bottom"
+            assert await page.evaluate(bottom) < 2500
+        assert faults(page) == []

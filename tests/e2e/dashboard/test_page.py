@@ -1,0 +1,165 @@
+"""The page at ``/`` in a real browser, of a real cluster."""
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Iterator
+
+import pytest
+
+from gorilla.storage import migrating
+from gorilla.storage.embedded import EmbeddedPostgres
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import acquire
+from tests.support.dashboard.browser import browser_page
+from tests.support.dashboard.cases import HOSTILE, HOSTILE_PATH, ask, faults, look, running_page
+from tests.support.security.certificates import Certificates
+from tests.support.storage.postgres import FAST, reachable_directory
+
+pytestmark = pytest.mark.e2e
+
+
+async def test_the_page_shows_members_leader_and_locks_as_they_change(tmp_path):
+    async with running_page(tmp_path) as (nodes, page):
+        leader = nodes.leader()
+        follower = next(name for name in nodes.names if name != leader)
+        url = nodes.url("n1")
+        lock = await ask(url, "POST", f"locks/{HOSTILE_PATH}", owner="<i>anna</i>", timeout=600)
+        for number in range(12):
+            await ask(url, "POST", f"locks/deploy-{number:02}", owner=f"t-{number}", timeout=600)
+        await page.open(f"{nodes.url(follower)}/")
+        await page.until("Held longest", "#view")
+        assert "deploy-00" in await page.text("#view")
+        await page.evaluate("location.hash = '#/find?prefix='")
+        await page.until("deploy-11", "#view table")
+        rows = await page.texts("#view tbody tr")
+        assert len(rows) == 13
+        assert [row for row in rows if HOSTILE in row and "<i>anna</i>" in row]
+        health = await page.text("#health")
+        assert "All is well" in health
+        assert f"{leader} leads" in health
+        assert "3 of 3 nodes up, 1 more may fail" in health
+        assert "13 locks held, 0 waiting" in health
+        await look(page, tmp_path, "page")
+
+        await ask(url, "POST", "locks/zebra", owner="later", timeout=600)
+        await page.until("zebra", "#view")
+        await ask(url, "DELETE", f"locks/{HOSTILE_PATH}/{lock['token']}")
+        await page.until_gone(HOSTILE, "#view")
+
+        await page.evaluate("location.hash = '#/cluster'")
+        await page.until("Cluster id", "#view")
+        members = [row.split("\t") for row in await page.texts("table[aria-label=Nodes] tbody tr")]
+        assert [member[0] for member in members] == nodes.names
+        assert [member[0] for member in members if member[1] == "leader"] == [leader]
+        assert [member[0] for member in members if member[2] == "this node"] == [follower]
+        await look(page, tmp_path, "page-cluster")
+
+        # Nothing was read as HTML, nothing was blocked, nothing is asked for in vain.
+        assert faults(page) == []
+
+
+async def test_what_a_person_does_outlasts_the_redrawing(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "POST", "locks/mine", owner="anna", timeout=600)
+        await page.open(f"{url}/#/find?prefix=")
+        await page.until("mine", "#view table")
+        await page.evaluate("document.querySelector('#view td a').focus()")
+        await ask(url, "POST", "locks/before", owner="anna", timeout=600)
+        await page.until("before", "#view table")
+        assert await page.evaluate("document.activeElement.textContent") == "mine"
+        assert await page.texts("#view td:first-child") == ["before", "mine"]
+
+
+async def test_a_node_that_is_cut_off_or_gone_says_so_and_leads_to_the_others(tmp_path):
+    async with running_page(tmp_path) as (nodes, page):
+        follower = next(name for name in nodes.names if name != nodes.leader())
+        others = [name for name in nodes.names if name != follower]
+        await ask(nodes.url("n1"), "POST", "locks/kept", owner="anna", timeout=600)
+        await page.open(f"{nodes.url(follower)}/")
+        await page.until("kept", "#view")
+        nodes.kill(*others)
+        await page.until("This node can't see the others", "#banner")
+        links = "[...document.querySelectorAll('#banner a')].map((one) => one.href)"
+        pages = [f"{nodes.url(name)}/" for name in others]
+        assert await page.evaluate(links) == pages
+        assert "kept" in await page.text("#view")
+        await look(page, tmp_path, "page-cut-off")
+
+        nodes.kill(follower)
+        await page.until("This node can't be reached", "#banner")
+        await page.until("the data below is out of date", "#banner")
+        assert await page.evaluate(links) == pages
+        assert "All is well" not in await page.text()
+        assert "kept" in await page.text("#view")
+        await look(page, tmp_path, "page-gone")
+        # What is below another address is not what was shown before.
+        await page.evaluate("location.hash = '#/lock/kept'")
+        await page.until("can't be shown", "#view")
+        assert await page.evaluate(links) == [f"{one}#/lock/kept" for one in pages]
+        await look(page, tmp_path, "page-gone-lock")
+        await page.evaluate("location.hash = '#/'")
+
+        nodes.start()
+        await page.until_gone("can't", "#banner", within_s=60)
+        await page.until("All is well", "#health", within_s=60)
+        await page.until("kept", "#view")
+
+
+@pytest.fixture
+def server() -> Iterator[EmbeddedPostgres]:
+    """A server of this test's own, to be stopped."""
+    with reachable_directory() as directory:
+        made = EmbeddedPostgres(directory / "postgres", settings=FAST)
+        migrating.upgrade(made.start())
+        yield made
+        made.stop()
+
+
+async def test_the_page_of_every_node_tells_that_the_history_fails(tmp_path, server):
+    with contextlib.closing(Nodes(tmp_path, GORILLA_DATABASE_URL=server.url())) as nodes:
+        nodes.start()
+        await nodes.until_ready()
+        leader = nodes.leader()
+        follower = next(name for name in nodes.names if name != leader)
+        async with browser_page() as page:
+            for name in (leader, follower):
+                await page.open(f"{nodes.url(name)}/")
+                await page.until("up to date", "#health", within_s=30)
+                assert await page.text("#banner") == ""
+            for behind, told in ((8192, ""), (8193, "The history is 8,193 events behind")):
+                health = json.dumps({"configured": True, "behind": behind, "failingSince": None})
+                alarm = await page.evaluate(f"historyAlarm({health})")
+                assert alarm.startswith(told)
+                assert bool(alarm) is bool(told)
+            await asyncio.to_thread(server.stop)
+            await asyncio.to_thread(acquire, nodes.url(leader), "goes-on")
+            await page.until(
+                "This node has been unable to write the history since", "#banner", within_s=30
+            )
+            await page.until("goes-on", "#view")
+            await page.open(f"{nodes.url(leader)}/")
+            await page.until(
+                "This node has been unable to write the history since", "#banner", within_s=30
+            )
+            await look(page, tmp_path, "page-history")
+            await asyncio.to_thread(server.start)
+            await page.until_gone("history", "#banner", within_s=60)
+            await page.until("up to date", "#health", within_s=30)
+
+
+async def test_the_page_tells_of_a_certificate_that_ends_or_cannot_be_renewed(tmp_path):
+    made = Certificates(tmp_path / "tls")
+    cert, key = made.issue("n1", days=10)
+    files = {"GORILLA_TLS_CERT_FILE": str(cert), "GORILLA_TLS_KEY_FILE": str(key)}
+    with contextlib.closing(Nodes(tmp_path, 1, **files)) as nodes:
+        nodes.start()
+        await nodes.until_ready()
+        async with browser_page() as page:
+            await page.open(f"{nodes.url('n1')}/")
+            await page.until("The certificate of this node expires on 20", "#banner")
+            cert.write_text("nothing")
+            await page.until("unable to use its renewed certificate since", "#banner", within_s=30)
+            made.issue("n1", days=40)
+            await page.until_gone("certificate", "#banner", within_s=30)

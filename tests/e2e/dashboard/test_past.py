@@ -1,0 +1,95 @@
+"""What happened, as the page tells it when much has, or when it has only just happened."""
+
+import asyncio
+import contextlib
+
+import aiohttp
+import pytest
+
+from gorilla.storage import migrating
+from gorilla.storage.embedded import EmbeddedPostgres
+from tests.support.dashboard.cases import ask, faults, look, running_page
+from tests.support.storage.postgres import FAST, reachable_directory
+
+pytestmark = pytest.mark.e2e
+
+CROWD = 130
+"""More than the page shows of one kind."""
+
+
+async def give_up(url: str, path: str, count: int) -> None:
+    """Let so many owners wait in vain for a lock that is held."""
+
+    async def wait(number: int) -> None:
+        body = {"owner": f"w-{number}", "timeout": 60, "wait": 1}
+        async with session.post(f"{url}/api/v1/locks/{path}", json=body) as answer:
+            assert (await answer.json())["code"] == "wait_timeout"
+
+    async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
+        await asyncio.gather(*map(wait, range(count)))
+
+
+async def test_a_forced_release_is_not_buried_under_a_queue_that_gave_up(tmp_path, database):
+    async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "POST", "locks/db", owner="anna", timeout=600)
+        await ask(url, "DELETE", "locks/db?reason=it+hangs&by=zoe")
+        await ask(url, "POST", "locks/crowd", owner="ben", timeout=600)
+        await give_up(url, "crowd", 3)
+        await page.open(f"{url}/#/past")
+        await page.until("and 2 others\tgave up: its wait was over", "#view", within_s=30)
+        await give_up(url, "crowd", CROWD)
+        await page.until("and at least 99 others\tgave up", "#view", within_s=30)
+        assert "force-released by zoe: it hangs" in await page.text("#view")
+        assert len(await page.texts("table[aria-label='What went wrong'] tbody tr")) == 2
+        await look(page, tmp_path, "page-past-crowd")
+        assert faults(page) == []
+
+
+async def test_what_has_just_happened_is_shown_soon(tmp_path, database):
+    async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "POST", "locks/db", owner="anna", timeout=600)
+        await page.open(f"{url}/#/past")
+        await page.until("Nothing: no lock was lost", "#view")
+        for typed in ("0312", "3.12", "312", " 03:12 utc"):
+            assert await page.evaluate(f"readTime('{typed}') === readTime('03:12')"), typed
+        for typed in ("3", "12345", "03:60", "25:00"):
+            assert await page.evaluate(f"readTime('{typed}')") is None, typed
+        await ask(url, "DELETE", "locks/db?reason=it+hangs&by=zoe")
+        await page.until("force-released by zoe", "#view", within_s=8)
+
+
+async def test_without_the_database_the_page_says_what_its_node_saw_and_why_no_more(tmp_path):
+    with contextlib.ExitStack() as stack:
+        directory = stack.enter_context(reachable_directory())
+        server = EmbeddedPostgres(directory / "postgres", settings=FAST)
+        migrating.upgrade(server.start())
+        stack.callback(server.stop)
+        settings = {"GORILLA_DATABASE_URL": server.url()}
+        async with running_page(tmp_path, 1, **settings) as (nodes, page):
+            await page.open(f"{nodes.url('n1')}/#/past")
+            await page.until("Nothing: no lock was lost", "#view")
+            await asyncio.to_thread(server.stop)
+            await page.until("The history can't be read: database", "#view", within_s=30)
+            await page.until("n1 began to lead", "table[aria-label='The cluster']")
+            await look(page, tmp_path, "page-past-unread")
+
+
+async def test_the_page_does_not_say_that_all_was_well_when_nothing_is_known(tmp_path, database):
+    async with running_page(tmp_path, 1, GORILLA_DATABASE_URL=database) as (nodes, page):
+        url = nodes.url("n1")
+        await page.open(f"{url}/#/past?at=2020-01-01+03:12")
+        await page.until("Nothing is known of the cluster at this time.", "#view")
+        assert "the leader stayed the same" not in await page.text("#view")
+
+        # As after some months, when the oldest part has been deleted.
+        await page.evaluate(
+            "const asked = ask; ask = async (path, more) => { const told = await asked(path, more);"
+            "return told.completeUpTo ? { ...told, since: '2026-01-01T00:00:00' } : told; }; 0"
+        )
+        await page.evaluate("location.hash = '#/past?at=2020-01-01+03:13'")
+        await page.until("The history begins at 2026-01-01 00:00:00 UTC", "#view")
+        assert "Nothing: no lock was lost" not in await page.text("#view")
+        await page.evaluate("location.hash = '#/past'")
+        await page.until("Nothing: no lock was lost", "#view")

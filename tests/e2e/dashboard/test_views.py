@@ -1,0 +1,193 @@
+"""The views of the page beside that of a lock, in a real browser."""
+
+import asyncio
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tests.support.cluster.real_cluster import call
+from tests.support.dashboard.cases import ask, faults, look, on_a_thread, queueing, running_page
+from tests.support.network.path_proxy import below_a_path
+
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
+
+
+async def test_now_shows_what_is_waited_for_and_finds_locks_by_owner_and_reason(tmp_path):
+    async with running_page(tmp_path) as (nodes, page):
+        url = nodes.url("n1")
+        shop = {"owner": "ci-14", "timeout": 600, "reason": "release 4.2 of the Shop"}
+        await ask(url, "POST", "locks/deploy%2Fweb", **shop)
+        for number in range(3):
+            await ask(url, "POST", f"locks/cron%2F{number}", owner=f"batch-{number}", timeout=600)
+        async with on_a_thread(queueing(url, "deploy%2Fweb", "ben", "carla")):
+            await page.open(f"{url}/")
+            await page.until("deploy/web", "table[aria-label^=Most]")
+            (row,) = await page.texts("table[aria-label^=Most] tbody tr")
+            assert row.split("\t")[3] == "2"
+            longest = await page.texts("table[aria-label^=Held] td:first-child")
+            assert longest[0] == "deploy/web"
+            assert await page.texts("#view .chip") == [
+                *("cron/ 3", "deploy/ 1", "in the order of their names")
+            ]
+            await look(page, tmp_path, "page-now")
+
+            # Whoever looks for a job that is stuck finds what it waits for.
+            await page.type("#sought", "Carla")
+            await page.until("deploy/web", "table[aria-label='Waited for']")
+            assert "Locks that “Carla” is waiting for" in await page.text("#view")
+
+            for text, found in (("shop", ["deploy/web"]), ("BATCH-1", ["cron/1"])):
+                await page.evaluate("document.querySelector('#sought').value = ''")
+                await page.type("#sought", text)
+                await page.until(text, "#view h1")
+                assert await page.texts("#view td:first-child") == found
+            await look(page, tmp_path, "page-find")
+            await page.evaluate("document.querySelector('#search').requestSubmit()")
+            await page.until("batch-1 has held this lock", "#view .lead")
+            # One step back leads to what was found, the next one to where the search began.
+            await page.evaluate("history.back()")
+            await page.until("BATCH-1", "#view h1")
+            await page.evaluate("history.back()")
+            await page.until("Most waited for", "#view")
+            assert faults(page) == []
+
+            # A node that is still counting its locks shows the first ones.
+            await page.evaluate(
+                "ask = () => Promise.reject(Object.assign(new Error(), { code: 'overloaded' }));"
+                "askOr('x', () => 'the first').then((told) => { window.told = told; }); 0"
+            )
+            assert await page.evaluate("window.told") == "the first"
+
+
+async def test_the_page_works_below_a_path_with_what_the_node_counts(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "POST", "locks/here", owner="anna", timeout=600)
+        (held,) = (await ask(url, "GET", "locks"))["locks"]
+        million = {**held, "resource": "far/away", "waiting": 7}
+        overview = {"locks": 1_000_000, "holds": 1_000_000, "waiting": 7, "asOf": held["createdAt"]}
+        own = {
+            "api/v1/overview": {
+                **overview,
+                "mostWaited": [million],
+                "heldLongest": [held],
+                "prefixes": [{"prefix": "far/", "locks": 999_999}],
+            },
+            "api/v1/search": {"locks": [million], "isComplete": False},
+        }
+        async with below_a_path(url, own) as address:
+            await page.open(address)
+            await page.until("far/ 999,999", "#view .chip")
+            assert "far/away" in await page.text("table[aria-label^=Most]")
+            await page.type("#sought", "away")
+            await page.until("There may be more", "#view")
+            await page.evaluate("location.hash = '#/lock/here'")
+            await page.until("anna has held this lock", "#view .lead")
+            await page.evaluate("document.querySelector('footer a').click()")
+            await page.until("Everyday calls")
+            await look(page, tmp_path, "page-docs")
+            assert page.complaints == []
+
+
+async def test_what_happened_at_a_time(tmp_path, database):
+    async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "POST", "locks/db", owner="anna", timeout=600)
+        await ask(url, "DELETE", "locks/db?reason=it+hangs&by=zoe")
+        await ask(url, "POST", "locks/lost", owner="ben", timeout=1)
+        await ask(url, "POST", "locks/kept", owner="carla", timeout=600)
+        await page.open(f"{url}/#/past")
+        await page.until("force-released by zoe: it hangs", "#view", within_s=30)
+        await page.until("lost it: it was not extended in time", "#view", within_s=30)
+        await look(page, tmp_path, "page-past")
+
+        minute = (datetime.now(UTC) + timedelta(minutes=1)).strftime("%H:%M")
+        await page.type("#view [name=at]", minute)
+        await page.evaluate("document.querySelector('#view form').requestSubmit()")
+        yesterday = (datetime.now(UTC) - timedelta(days=1) + timedelta(minutes=1)).date()
+        await page.until(f"Held at {yesterday} {minute}:00 UTC", "#view")
+        assert "Nothing: no lock was lost" in await page.text("#view")
+
+        at = (datetime.now(UTC)).strftime("%Y-%m-%d %H:%M:%S")
+        await page.evaluate(f"location.hash = '#/past?' + new URLSearchParams({{at: '{at}'}})")
+        await page.until("carla", "table[aria-label=Held]")
+        await page.until("force-released by zoe", "#view")
+        await page.evaluate("location.hash = '#/past?at=3+o%27clock'")
+        await page.until("This is not a time.", "#view")
+        assert faults(page) == []
+
+
+async def test_what_happened_to_the_cluster_and_which_waits_were_refused(tmp_path, database):
+    async with running_page(tmp_path, GORILLA_DATABASE_URL=database) as (nodes, page):
+        killed = nodes.leader()
+        url = nodes.url(next(name for name in nodes.names if name != killed))
+        await ask(url, "POST", "locks/a", owner="anna", timeout=600)
+        await ask(url, "POST", "locks/b", owner="ben", timeout=600)
+        async with on_a_thread(queueing(url, "b", "anna")):
+            wait = {"owner": "ben", "timeout": 60, "wait": 30}
+            refused = await asyncio.to_thread(call, url, "POST", "/api/v1/locks/a", wait)
+            assert refused.body["code"] == "deadlock"
+        await page.open(f"{url}/#/past")
+        await page.until("was not allowed to wait for anna: a deadlock", "#view", within_s=30)
+        await page.until(f"{killed} began to lead", "table[aria-label='The cluster']")
+        before = datetime.now(UTC).strftime("%Y-%m-%d %H:%M:%S")
+        await asyncio.sleep(1)
+
+        nodes.kill(killed)
+        await page.until(f"{killed} was lost", "#view", within_s=30)
+        await page.until(f"began to lead, after {killed}", "#view", within_s=30)
+        await look(page, tmp_path, "page-past-cluster")
+        await page.evaluate(f"location.hash = '#/past?' + new URLSearchParams({{at: '{before}'}})")
+        await page.until(f"{killed} led.", "#view", within_s=30)
+        await page.until(f"{killed} was lost", "#view")
+        assert faults(page) == []
+
+
+async def test_without_a_database_the_page_says_what_its_node_saw(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        await page.open(f"{nodes.url('n1')}/#/past")
+        await page.until("keeps no history", "#view")
+        await page.until("n1 began to lead", "table[aria-label='The cluster']")
+        await page.evaluate("location.hash = '#/past?at=2999-01-01+03:12'")
+        await page.until("This time has not come yet.", "#view")
+        assert faults(page) == []
+
+
+async def test_the_cluster_view_shows_rules_rights_sessions_and_backups(tmp_path, database):
+    settings = {"GORILLA_DATABASE_URL": database}
+    async with running_page(tmp_path, 1, **settings) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "PUT", "policies?prefix=deploy%2F", maxTimeout=3600, maxHolders=1)
+        await ask(url, "POST", "snapshots")
+        session = await ask(url, "POST", "sessions", owner="worker-3", ttl=600)
+        await ask(url, "POST", "locks/shard-7", owner="worker-3", session=session["id"])
+        await page.open(f"{url}/#/cluster")
+        await page.until("worker-3\t1", "table[aria-label=Sessions]")
+        await page.until("timeout up to 1 h; up to 1 holder", "table[aria-label=Policies]")
+        await page.until("n1", "table[aria-label=Backups]")
+        await page.until("whoever can reach a node may do everything", "#view")
+        await look(page, tmp_path, "page-cluster-all")
+        assert faults(page) == []
+
+
+async def test_whoever_is_new_finds_examples_that_work(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        await page.open(f"{url}/")
+        await page.until("No lock is held", "#view h1")
+        await look(page, tmp_path, "page-start")
+        curl, run, python = await page.texts("#view code")
+
+        program = [sys.executable, "-c", python]
+        for command in (program, ["bash", "-c", curl.replace("my-job", "other")]):
+            done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
+            assert done.returncode == 0, done
+        assert '"owner":"me"' in done.stdout
+        assert run == f"gorilla run my-job --endpoint {url} -- echo done"
+        line = [sys.executable, "-m", "gorilla.cli", *run.split()[1:]]
+        done = await asyncio.to_thread(subprocess.run, line, capture_output=True, text=True)
+        assert done.stdout == "done\n"
+        await page.until("Held longest", "#view")
+        assert faults(page) == []

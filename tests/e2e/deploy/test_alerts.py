@@ -1,0 +1,358 @@
+"""The alerts for Prometheus are silent in normal hours, and each tells of its fault."""
+
+import threading
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import yaml
+
+from gorilla.client import Client
+from gorilla.domain.limits import GAPS_MAX, KEYS_MAX, LOCKS_MAX, SESSIONS_MAX, WAITERS_MAX
+from gorilla.storage import migrating
+from gorilla.storage.embedded import EmbeddedPostgres
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import acquire, call, running_nodes, until
+from tests.support.deploy.alerting import (
+    RULES,
+    Change,
+    Look,
+    check,
+    continued,
+    evaluate,
+    look,
+    panels,
+    promtool,
+    rules,
+)
+from tests.support.docs.pages import blocks_of
+from tests.support.selection import sized
+from tests.support.storage.postgres import FAST, reachable_directory
+
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("promtool")]
+
+LOOKS = 10
+LOOK_EVERY_S = 1.0
+BEGIN = 90
+"""Minute in which a fault begins; normal hours are before it."""
+MINUTES = 180
+WORKERS = 6
+
+
+@dataclass(frozen=True)
+class Recording:
+    """What the nodes of a cluster showed under normal load."""
+
+    looks: list[Look]
+    over_s: float
+
+    def hours(self, minutes: int = MINUTES) -> dict[str, str]:
+        return continued(self.looks, self.over_s, minutes)
+
+    def nodes(self) -> list[str]:
+        """Return the names of the nodes, the leader first."""
+        leads = {
+            key.split('"')[1]: value
+            for key, value in self.looks[-1].items()
+            if key.startswith("gorilla_raft_is_leader")
+        }
+        return sorted(leads, key=lambda name: -leads[name])
+
+
+# The clusters share one database.
+SETTINGS = {"GORILLA_SNAPSHOTS_INTERVAL_S": "1", "GORILLA_CLUSTER_DISPOSABLE": "true"}
+
+
+@pytest.fixture(scope="module")
+def server():
+    with reachable_directory() as directory:
+        made = EmbeddedPostgres(directory / "postgres", settings=FAST)
+        migrating.upgrade(made.start())
+        yield made
+        made.stop()
+
+
+@pytest.fixture
+def nodes(tmp_path, server):
+    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS}
+    with running_nodes(tmp_path, **settings) as running:
+        yield running
+
+
+def work(urls: list[str], number: int, stop: threading.Event) -> None:
+    """Take turns with the others at a few locks, until told to stop."""
+    with Client(*urls) as client:
+        while not stop.is_set():
+            with client.lock(f"job-{number % 4}", timeout=30, wait=20):
+                stop.wait(0.05)
+
+
+@pytest.fixture(scope="module")
+def recording(tmp_path_factory, server):
+    """Ten seconds of three nodes at work."""
+    settings = {"GORILLA_DATABASE_URL": server.url(), **SETTINGS}
+    stop = threading.Event()
+    with running_nodes(tmp_path_factory.mktemp("normal"), **settings) as running:
+        urls = [running.url(name) for name in running.names]
+        workers = [threading.Thread(target=work, args=(urls, n, stop)) for n in range(WORKERS)]
+        acquire(urls[0], "held")
+        for worker in workers:
+            worker.start()
+        try:
+            time.sleep(3 * LOOK_EVERY_S)  # the nodes copy their state into the metrics each second
+            looks, began_s = [look(running)], time.monotonic()
+            while len(looks) < LOOKS:
+                time.sleep(LOOK_EVERY_S)
+                call(urls[0], "POST", "/api/v1/locks/held", {"owner": "berta", "timeout": 5})
+                looks.append(look(running))
+            over_s = time.monotonic() - began_s
+        finally:
+            stop.set()
+            for worker in workers:
+                worker.join()
+    return Recording(looks, over_s)
+
+
+def test_all_alerts_are_silent_in_hours_of_normal_load(tmp_path, recording):
+    granted = [key for key in recording.looks[-1] if "http_requests_total" in key and "POST" in key]
+    assert sum(recording.looks[-1][key] for key in granted) > 100, "there was no load"
+
+    check(tmp_path, recording.hours(), MINUTES, fired=set())
+
+
+def test_every_panel_of_the_dashboard_has_something_to_show(tmp_path, recording):
+    expected = {f"count({expression}) > bool 0": {"{}": 1.0} for expression in panels().values()}
+
+    evaluate(tmp_path, recording.hours(30), 30, expected)
+
+
+def test_prometheus_takes_its_settings():
+    said = promtool("check", "config", str(RULES.with_name("prometheus.yml")))
+
+    assert said.returncode == 0, said.stdout + said.stderr
+
+
+def shown(metric: str, values: str, on: str = "all") -> list[Change]:
+    return [Change(metric, values, on)]
+
+
+ANSWERS_503 = (
+    'gorilla_http_requests_total{method="POST",route="/api/v1/locks/{resource}",status="503"}'
+)
+DAY_S = 86_400
+BEGIN_S = BEGIN * 60
+
+FAULTS: list[tuple[str, list[Change], set[str]]] = [
+    ("GorillaDown", [Change("up", "0"), Change("gorilla_", "_"), Change("process_", "_")], set()),
+    ("GorillaGone", [Change("up", "_"), Change("gorilla_", "_"), Change("process_", "_")], set()),
+    ("GorillaClustersShareJob", shown("gorilla_raft_is_leader", "1", "follower"), set()),
+    (
+        "GorillaNoLeader",
+        [Change("gorilla_raft_has_leader", "0"), Change("gorilla_raft_is_leader", "0")],
+        set(),
+    ),
+    (
+        "GorillaOneFailureLeft",
+        shown("gorilla_raft_peers_connected", "1", "leader"),
+        {"GorillaMemberDown"},
+    ),
+    (
+        "GorillaMemberDown",  # one of five
+        [
+            Change("gorilla_raft_members", "5"),
+            Change("gorilla_raft_peers_connected", "3", "leader"),
+        ],
+        set(),
+    ),
+    (
+        "GorillaNotScraped",
+        [Change("up", "0", "follower"), Change("gorilla_", "_", "follower")],
+        set(),
+    ),
+    ("GorillaMemberBehind", shown("gorilla_raft_applied_index", "7", "follower"), set()),
+    ("GorillaLeaderChanges", shown("gorilla_raft_term", "10+1"), set()),
+    ("GorillaRequestsFail", shown(ANSWERS_503, "0+6000"), set()),
+    ("GorillaWaitsGrow", shown("gorilla_waiters", "1000+10"), set()),
+    ("GorillaLimitNear", shown("gorilla_locks_held", f"{LOCKS_MAX * 0.85}"), set()),
+    ("GorillaLimitNear", shown("gorilla_running_gaps", f"{GAPS_MAX * 0.85}"), set()),
+    ("GorillaLimitNear", shown("gorilla_sessions", f"{SESSIONS_MAX * 0.85}"), set()),
+    ("GorillaLimitNear", shown("gorilla_idempotency_keys", f"{KEYS_MAX * 0.85}"), set()),
+    ("GorillaLimitNear", shown("gorilla_waiters", f"{WAITERS_MAX * 0.85}"), {"GorillaWaitsGrow"}),
+    (
+        "GorillaFilesNearLimit",
+        [Change("process_open_fds", "900"), Change("process_max_fds", "1024")],
+        set(),
+    ),
+    ("GorillaSnapshotsFail", shown("gorilla_snapshot_failing", "1", "leader"), set()),
+    ("GorillaSnapshotOld", shown("gorilla_snapshot_age_seconds", "90000+60"), set()),
+    ("GorillaHistoryFails", shown("gorilla_history_failing", "1", "follower"), set()),
+    ("GorillaHistoryBehind", shown("gorilla_history_behind", "9000+10"), set()),
+    ("GorillaHistoryGap", shown("gorilla_history_gaps_total", "1", "follower"), set()),
+    ("GorillaAuditLost", shown("gorilla_audit_records_lost_total", "5", "follower"), set()),
+    ("GorillaDiskFills", shown("gorilla_data_free_bytes", f"{2**29}", "follower"), set()),
+    (
+        "GorillaDiskFull",
+        shown("gorilla_data_free_bytes", f"{2**27}", "follower"),
+        {"GorillaDiskFills"},
+    ),
+    (
+        "GorillaDiskSlow",
+        [
+            Change("gorilla_journal_sync_seconds_sum", "0+30", "leader"),
+            Change("gorilla_journal_sync_seconds_count", "0+300", "leader"),
+        ],
+        set(),
+    ),
+    ("GorillaDiskLostData", shown("gorilla_disk_losses", "1", "follower"), set()),
+    ("GorillaClockRate", shown("gorilla_clock_steady_seconds", "0+60.1", "follower"), set()),
+    ("GorillaClockWrong", shown("gorilla_clock_wall_seconds", f"{BEGIN_S + 9}+60"), set()),
+    (
+        "GorillaCertificateEnds",
+        shown("gorilla_tls_certificate_end_seconds", f"{BEGIN_S + 3 * DAY_S}"),
+        {"GorillaCertificateEndsSoon"},
+    ),
+    (
+        "GorillaCertificateEndsSoon",
+        shown("gorilla_tls_certificate_end_seconds", f"{BEGIN_S + 20 * DAY_S}"),
+        set(),
+    ),
+    ("GorillaBackgroundFails", shown("gorilla_background_failing", "1", "follower"), set()),
+    ("GorillaCertificateRefused", shown("gorilla_tls_certificate_refused", "1"), set()),
+    ("GorillaTokenEndsSoon", shown("gorilla_access_tokens_expiring", "1"), set()),
+    ("GorillaOpenAccess", shown("gorilla_access_exposed", "1", "follower"), set()),
+]
+
+
+def test_there_is_a_fault_for_every_alert():
+    tried = {name for name, _, _ in FAULTS} | {"GorillaVersionsDiffer"}
+
+    assert tried == {rule["alert"] for rule in rules()}
+
+
+@pytest.mark.parametrize(("name", "changes", "beside"), FAULTS, ids=[name for name, _, _ in FAULTS])
+def test_a_fault_fires_its_alert_and_no_other(tmp_path, recording, name, changes, beside):
+    end = BEGIN + 90
+    series = with_faults(recording, changes, end)
+    fired = {name, *beside}
+
+    # All rules take seconds for each fault; `make ci` tries them all on the real faults below.
+    check(tmp_path, series, end, fired, sized(rules_of(fired, tmp_path), RULES))
+
+
+def test_different_releases_for_a_day_fire_their_alert(tmp_path, recording):
+    end = BEGIN + DAY_S // 60 + 10
+    later = Change('gorilla_node_info{node="n9",version="0.1.0"}', "1", "follower")
+    series = with_faults(recording, [later], end)
+    info = {key: values for key, values in series.items() if key.startswith("gorilla_node_info")}
+    alone = rules_of({"GorillaVersionsDiffer"}, tmp_path)  # all would take a minute for a day
+
+    check(tmp_path, info, end - 20, set(), alone)
+    check(tmp_path, info, end, {"GorillaVersionsDiffer"}, alone)
+
+
+def in_kubernetes(namespace: str, values: dict[str, str]) -> dict[str, str]:
+    """Return the series of a node, with the job that the page's ServiceMonitor gives it."""
+    [monitor] = (b.code for b in blocks_of("operations/kubernetes", "yaml") if "Monitor" in b.code)
+    [endpoint] = yaml.safe_load(monitor)["spec"]["endpoints"]
+    labels = {"job": "gorilla-nodes", "__meta_kubernetes_namespace": namespace}
+    for rule in endpoint.get("relabelings", ()):
+        source = ";".join(labels[name] for name in rule["sourceLabels"])
+        labels[rule["targetLabel"]] = rule["replacement"].replace("$1", source)
+    own = f'{{job="{labels["job"]}",instance="{namespace}"}}'
+    return {name + own: told for name, told in values.items()}
+
+
+HEALTHY = dict.fromkeys(("up", "gorilla_raft_has_leader", "gorilla_raft_is_leader"), "1x30")
+POSITIONS = ("gorilla_raft_commit_index", "gorilla_raft_applied_index")
+
+
+@pytest.mark.parametrize(
+    ("production", "fired"),
+    [
+        (HEALTHY | dict.fromkeys(POSITIONS, "9000+60x30"), set()),
+        (HEALTHY | {"gorilla_raft_has_leader": "1x10 0x20"}, {"GorillaNoLeader"}),
+        (dict.fromkeys(HEALTHY, "1x10 stale"), {"GorillaGone"}),
+    ],
+    ids=["healthy", "no leader", "no pods"],
+)
+def test_a_cluster_in_another_namespace_hides_no_fault_and_causes_none(tmp_path, production, fired):
+    staging = in_kubernetes("staging", HEALTHY | dict.fromkeys(POSITIONS, "5+1x30"))
+
+    check(tmp_path, staging | in_kubernetes("production", production), 30, fired)
+
+
+def test_a_prometheus_that_has_never_found_a_node_says_so(tmp_path):
+    check(tmp_path, {'up{job="other"}': "1x10"}, 10, {"GorillaGone"})
+
+
+def rules_of(alerts: set[str], directory: Path) -> Path:
+    """Write a file with only these alerts."""
+    own = [rule for rule in rules() if rule["alert"] in alerts]
+    path = directory / "rules.yaml"
+    path.write_text(yaml.safe_dump({"groups": [{"name": "alone", "rules": own}]}))
+    return path
+
+
+def with_faults(recording: Recording, changes: list[Change], end: int) -> dict[str, str]:
+    """Return the series up to minute ``end``, changed from minute ``BEGIN`` on."""
+    series, before = recording.hours(end), recording.hours(BEGIN)
+    touched = dict(before)
+    for change in changes:
+        change.made_in(touched, recording.nodes(), BEGIN, end)
+    changed = {key: values for key, values in touched.items() if before.get(key) != values}
+    return series | changed
+
+
+def lasting(seen: Look) -> dict[str, str]:
+    """Return what the nodes show now, as if it stayed so for an hour."""
+    return continued([seen, seen], 1.0, 60)
+
+
+def settled(nodes: Nodes) -> Look:
+    """Look at a moment when none seems behind: each node shows its state once a second."""
+    looks: list[Look] = []
+
+    def is_settled() -> bool:
+        looks.append(look(nodes))
+        return len({value for key, value in looks[-1].items() if "_index{" in key}) == 1
+
+    until(is_settled, "the nodes show the same entry")
+    return looks[-1]
+
+
+def test_a_member_that_is_killed_fires_an_alert_and_the_second_one_another(tmp_path, nodes):
+    leader = nodes.leader()
+    first, second = (name for name in nodes.names if name != leader)
+
+    nodes.kill(first)
+    missing = f'gorilla_raft_peers_connected{{instance="{leader}",job="gorilla"}}'
+    until(lambda: look(nodes)[missing] == 1, "the leader misses one")
+    check(tmp_path, lasting(settled(nodes)), 60, {"GorillaMemberDown", "GorillaOneFailureLeft"})
+
+    nodes.kill(second)
+    known = f'gorilla_raft_has_leader{{instance="{leader}",job="gorilla"}}'
+    until(lambda: look(nodes)[known] == 0, "nobody leads")
+    check(tmp_path, lasting(settled(nodes)), 60, {"GorillaNoLeader"})
+
+    nodes.kill(leader)
+    check(tmp_path, lasting(look(nodes)), 60, {"GorillaDown"})
+
+
+def test_a_database_that_is_down_fires_the_alerts_of_snapshots_and_history(tmp_path, nodes, server):
+    acquire(nodes.url("n1"), "before")
+
+    server.stop()
+    try:
+        acquire(nodes.url("n1"), "during")
+        failing = ("gorilla_snapshot_failing", "gorilla_history_failing")
+        until(lambda: all(is_shown(look(nodes), name) for name in failing), "both alarms")
+        seen = settled(nodes)
+    finally:
+        server.start()
+
+    check(tmp_path, lasting(seen), 60, {"GorillaSnapshotsFail", "GorillaHistoryFails"})
+
+
+def is_shown(seen: Look, name: str) -> bool:
+    return any(value == 1 for key, value in seen.items() if key.startswith(name))

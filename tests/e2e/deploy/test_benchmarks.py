@@ -1,0 +1,137 @@
+"""``python -m benchmarks`` measures and prints; how much it measures says nothing here."""
+
+import re
+import shutil
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from benchmarks.peers.clusters import ZOOKEEPER
+from tests.support import needs
+from tests.support.tree import ROOT
+
+pytestmark = pytest.mark.e2e
+
+COMMAND = [sys.executable, "-m", "benchmarks", "--connections", "2", "--seconds", "0.5"]
+RUN_S_MAX = 240
+HISTORY = r"\(fsync on, synchronous_commit on\): [1-9][\d,]* holds written, 0 events missing"
+
+
+def leftovers(process):
+    return list((ROOT / ".gorilla").glob(f"bench-{process.pid}-*"))
+
+
+def printed(*arguments):
+    """Run a benchmark to its end, and return the lines that it prints; it leaves no files."""
+    with subprocess.Popen(
+        [sys.executable, "-m", *arguments], cwd=ROOT, stdout=subprocess.PIPE, text=True
+    ) as running:
+        try:
+            output, _ = running.communicate(timeout=RUN_S_MAX)
+        finally:
+            running.send_signal(signal.SIGINT)  # after a timeout: it ends what it has started
+    assert running.returncode == 0
+    assert leftovers(running) == []
+    return output.splitlines()
+
+
+@pytest.mark.long
+def test_a_short_run_prints_a_row_for_each_kind_of_load_and_leaves_nothing():
+    machine, blank, headings, *rows, _, history = printed(*COMMAND[2:])
+
+    assert re.search(r"cores of .+Python 3\.\S+ \((no )?PGO, (no )?LTO\); fdatasync", machine)
+    assert re.search(HISTORY, history)
+    assert blank == ""
+    assert headings.split()[:5] == ["connections", "/s", "p50", "p99", "max"]
+    cells = [row.split() for row in rows]
+    assert [(cell[0], cell[1], cell[6]) for cell in cells] == [
+        ("acquire", "2", "0"),
+        ("pair", "2", "0"),
+    ]
+    assert all(float(cell[2].replace(",", "")) > 0 for cell in cells)
+    assert sum(value.endswith("*") for value in cells[0]) == 1
+
+
+@pytest.mark.long
+def test_the_peers_are_warmed_up_and_compared_with_a_gorilla_that_writes_its_history():
+    for program, package in (("cc", "gcc libc6-dev"), ("etcd", "etcd-server")):
+        if shutil.which(program) is None:
+            needs.lacks(program, f"install it (Debian: apt-get install {package})")
+    if not ZOOKEEPER.exists():
+        needs.lacks("ZooKeeper", "install it (Debian: apt-get install zookeeper)")
+    short = ["--rounds=1", "--seconds=1", "--warm-up-max=2", "--clients=2", "--contenders=2"]
+
+    _, warm_ups, table, history = "\n".join(printed("benchmarks.peers", *short)).split("\n\n")
+
+    names = ["etcd", "zookeeper", "gorilla"]
+    assert re.findall(r"(?m)^(\w+) \d+\.\d.*: NOT steady after 2 s", warm_ups) == names
+    headings, *rows = (re.split(r"  +", line) for line in table.splitlines())
+    assert headings[2:7] == ["/s", "to etcd", "to zookeeper", "p99", "errors"]
+    assert [(row[0], row[1], row[6]) for row in rows] == [
+        (name, clients, "0") for clients in ("2", "2 on one lock") for name in names
+    ]
+    assert all(re.fullmatch(r"(\S+) \(\1 to \1\)", cell) for cell in rows[-1][2:6])
+    assert re.search(HISTORY, history)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_the_gap_after_a_failure_of_the_leader_is_measured_and_short(fault):
+    lines = printed("benchmarks.failover", "--rounds", "1", "--fault", fault)
+
+    told = lines[-1]
+    found = re.fullmatch(
+        rf"{fault} of the leader, 1 rounds: gap p50 (\S+) s  p99 (\S+) s  max (\S+) s", told
+    )
+    assert found, lines
+    assert 0 < float(found[3]) < 3.0
+
+
+@pytest.mark.long
+def test_what_batches_gain_is_printed_for_each_kind_of_work():
+    lines = printed("benchmarks.batches", "--rounds", "1", "--locks", "20")
+
+    machine, *rows = lines
+    assert "fdatasync" in machine
+    assert len(rows) == 4
+    assert all(re.search(r"single +\S+  batch +\S+  ratio \S+$", row) for row in rows), rows
+
+
+@pytest.mark.long
+def test_what_others_notice_of_a_load_is_told_in_a_row():
+    lines = printed("benchmarks.calm", "--locks", "1000", "--loads", "restart")
+
+    _, _, headings, row, _, remark = lines
+    assert headings.split()[:3] == ["pause", "own", "elections"]
+    name, _, _, elections, *acquires, refused, failed = row.split()
+    assert (name, elections, refused, failed) == ("restart", "0", "0", "0")
+    assert all(float(ms.replace(",", "")) > 0 for ms in acquires)
+    assert remark.endswith("with 1,000 locks")
+
+
+@pytest.mark.long
+def test_it_ends_at_ctrl_c_without_a_trace():
+    running = subprocess.Popen(
+        COMMAND,
+        cwd=ROOT,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+        start_new_session=True,
+    )
+    assert running.stderr is not None
+    with running:
+        for line in running.stderr:
+            if line.startswith("three nodes: acquire"):
+                break
+        assert leftovers(running)
+        running.send_signal(signal.SIGINT)
+        rest = running.stderr.read()
+        code = running.wait(RUN_S_MAX)
+
+    assert code == 130, rest
+    assert "Traceback" not in rest
+    assert rest.splitlines()[-1] == "interrupted"
+    assert leftovers(running) == []

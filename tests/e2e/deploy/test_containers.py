@@ -1,0 +1,51 @@
+"""The nodes of ``deploy/container`` and ``deploy/kubernetes``, started as their containers are.
+
+There is no container engine here: ``bwrap`` gives each node the user, mounts and read-only root of
+its container. It needs Linux, a C compiler, and root or unprivileged user namespaces.
+"""
+
+import json
+import subprocess
+import sys
+from typing import Any
+
+import pytest
+
+from tests.support.machine.namespaces import need_network
+from tests.support.selection import long
+from tests.support.tree import ROOT
+
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("bwrap")]
+
+RUN_S_MAX = 240.0
+
+
+@pytest.fixture(scope="module", params=[long("compose"), "kubernetes"])
+def seen(request: pytest.FixtureRequest) -> dict[str, Any]:
+    """What was seen of three nodes of which the leader was replaced under load."""
+    need_network()
+    command = [sys.executable, "-m", "tests.support.deploy.container_run", request.param]
+    done = subprocess.run(
+        command, cwd=ROOT, capture_output=True, text=True, timeout=RUN_S_MAX, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
+
+
+def test_a_node_runs_without_root_and_writes_only_to_its_volume(seen: dict[str, Any]):
+    read_only = ["/", "/srv/gorilla", "/tmp", "/var/lib", "/run"]
+
+    assert seen["look"] == {"user": 10001, "read-only": read_only, "pid": 1}
+
+
+def test_the_image_checks_its_own_health_and_has_the_command_line(seen: dict[str, Any]):
+    assert (seen["lives"], seen["health"], seen["status"]) == (200, 0, 0)
+    assert "404" in seen["unready"]
+
+
+def test_replacing_the_leader_costs_no_caller_an_error_and_no_holder_its_lock(seen: dict[str, Any]):
+    replaced = seen["replaced"]
+
+    assert replaced["errors"] == []
+    assert replaced["code"] == 0
+    assert seen["released"] == 204

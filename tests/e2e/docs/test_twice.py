@@ -1,0 +1,216 @@
+"""Examples that are pasted into two terminals at once never give both the same hold."""
+
+import contextlib
+import os
+import re
+import select
+import signal
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+
+from tests.support.cluster.real_cluster import running_nodes
+from tests.support.docs.object_store import running_object_store
+from tests.support.docs.page_runs import PROGRAMS
+from tests.support.docs.pages import blocks_of
+from tests.support.selection import long
+from tests.support.tree import ROOT
+
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
+
+DOCS = ROOT / "docs"
+ALWAYS = ["../README", "quickstart", "guides/same-owner"]
+FOLLOWED = [
+    "tutorial",
+    "operations/history",
+    *(
+        f"{page.parent.name}/{page.stem}"
+        for one in ("guides", "howto")
+        for page in sorted((DOCS / one).glob("*.md"))
+    ),
+]
+IN_CI_SYSTEMS = {"howto/github-actions", "howto/gitlab-ci"}
+PAGES = [*ALWAYS, *(long(page) for page in FOLLOWED if page not in {*ALWAYS, *IN_CI_SYSTEMS})]
+
+STUCK_S = 4.0
+"""Once a terminal has been given a hold, how long it may wait for a block to end.
+
+A page does not expect a rival, so it may wait for ever; the terminal then drops out.
+"""
+FIRST_S = 60.0
+
+_TOKEN = re.compile(rb'"token":"([^"]+)"')
+_FILE = re.compile(r"(?:#|//) ([\w-]+\.(?:py|mjs))\n")
+_INTERPRETERS = {
+    "sh": ["/bin/sh", "-c", 'while read -r b <&3; do . "$b" >&2; echo; done 3<&0 </dev/null'],
+    "python": [
+        sys.executable,
+        "-c",
+        """
+import sys, traceback
+names, done, sys.stdout = {"__name__": "__main__"}, sys.stdout, sys.stderr
+for path in sys.stdin:
+    try:
+        exec(open(path.strip(), encoding="utf-8").read(), names)
+    except Exception:
+        traceback.print_exc()
+    print(file=done, flush=True)
+""",
+    ],
+}
+
+
+class Terminal(socketserver.ThreadingTCPServer):
+    """A shell and a Python, and their way to the node, on which lock tokens are noted."""
+
+    daemon_threads = True
+
+    def __init__(self, node: str, home: Path, variables: dict[str, str]) -> None:
+        super().__init__(("127.0.0.1", 0), _Relay)
+        self.node = ("127.0.0.1", urlsplit(node).port)
+        self.tokens: set[bytes] = set()
+        self.url = f"http://127.0.0.1:{self.server_address[1]}"
+        self._home = home
+        self._running: dict[str, subprocess.Popen[bytes]] = {}
+        self._stuck: set[str] = set()
+        self._busy: str | None = None
+        self._environment = {
+            **dict.fromkeys(("GORILLA", "GORILLA_NODES", "GORILLA_ENDPOINTS"), self.url),
+            "PATH": f"{PROGRAMS}:{os.environ['PATH']}",
+            "HOME": str(home),
+            "USER": "anna",
+            **variables,
+        }
+        home.mkdir()
+        (home / "gorilla.mjs").write_bytes((DOCS / "examples" / "gorilla.mjs").read_bytes())
+        threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
+
+    def paste(self, language: str, code: str) -> None:
+        # Both have the same process id, as in two containers.
+        code = re.sub(r"http://127\.0\.0\.1:400\d", self.url, code).replace("$$", "1")
+        named = _FILE.match(code)
+        path = self._home / (named[1] if named else f".block-{language}")
+        path.write_text(code, encoding="utf-8")
+        self._busy = None if named or language in self._stuck | {"js"} else language
+        if self._busy is not None:
+            os.write(self._interpreter(language).stdin.fileno(), f"{path}\n".encode())
+
+    def wait(self, seconds: float) -> None:
+        if self._busy is not None:
+            done = self._running[self._busy].stdout
+            if not (select.select([done], [], [], seconds)[0] and os.read(done.fileno(), 1)):
+                self._stuck.add(self._busy)
+                self._end(self._busy)
+
+    def close(self) -> None:
+        for language in list(self._running):
+            self._end(language)
+        self.shutdown()
+        self.server_close()
+
+    def _interpreter(self, language: str) -> subprocess.Popen[bytes]:
+        if language not in self._running:
+            self._running[language] = subprocess.Popen(
+                _INTERPRETERS[language],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                env=self._environment,
+                cwd=self._home,
+                start_new_session=True,
+            )
+        return self._running[language]
+
+    def _end(self, language: str) -> None:
+        with self._running.pop(language) as process, contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+
+class _Relay(socketserver.BaseRequestHandler):
+    server: Terminal
+
+    def handle(self) -> None:
+        with contextlib.suppress(OSError), socket.create_connection(self.server.node) as node:
+            while True:
+                source = select.select([self.request, node], [], [])[0][0]
+                if not (data := source.recv(1 << 16)):
+                    return
+                if source is node:
+                    self.server.tokens.update(_TOKEN.findall(data))
+                (self.request if source is node else node).sendall(data)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory) -> Iterator[str]:
+    with running_nodes(tmp_path_factory.mktemp("cluster"), count=1) as nodes:
+        yield nodes.url("n1")
+
+
+def examples_of(page: str) -> list[tuple[str, str]]:
+    """Return the language and the code of what a reader pastes."""
+    if page != "../README":
+        return [(one.language, one.code) for one in blocks_of(page, "js", "sh", "python")]
+    [curl] = (one.code for one in blocks_of(page, "console") if "curl" in one.code)
+    commands = re.findall(r"(?m)^\$ ((?:.*\\\n)*.*)", curl)
+    return [*(("sh", one) for one in commands), ("python", blocks_of(page, "python")[0].code)]
+
+
+def tokens_of(
+    examples: list[tuple[str, str]], node: str, home: Path, **variables: str
+) -> list[set[bytes]]:
+    """Paste each example into two terminals, and return the lock tokens that each was given."""
+    with contextlib.ExitStack() as stack:
+        both = [
+            stack.enter_context(contextlib.closing(Terminal(node, home / name, variables)))
+            for name in ("left", "right")
+        ]
+        for example in examples:
+            for terminal in both:
+                terminal.paste(*example)
+            for terminal in both:
+                terminal.wait(STUCK_S if any(one.tokens for one in both) else FIRST_S)
+    return [terminal.tokens for terminal in both]
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_two_terminals_never_get_the_same_hold(page, node, tmp_path):
+    with contextlib.ExitStack() as stack:
+        variables = {}
+        if page == "guides/fencing":
+            store = stack.enter_context(running_object_store())
+            variables = {
+                "S3": store.url,
+                "AWS_ACCESS_KEY_ID": "key",
+                "AWS_SECRET_ACCESS_KEY": "secret",
+            }
+
+        left, right = tokens_of(examples_of(page), node, tmp_path, **variables)
+
+    assert left | right
+    assert not left & right
+
+
+def test_an_example_that_allows_reuse_is_noticed(node, tmp_path):
+    [(language, code), *_] = examples_of("../README")
+    careless = code.replace(', "reuse": false', "").replace("/report", "/careless")
+
+    left, right = tokens_of([(language, careless)], node, tmp_path)
+
+    assert left & right
+
+
+def test_every_example_that_names_an_owner_makes_it_unique_or_forbids_reuse():
+    asking = re.compile(r'"?owner"?(: |=)".*\btimeout\b|(timeout=|election\().*owner="')
+    pages = [ROOT / "README.md", *DOCS.rglob("*.md")]
+    lines = [line for page in pages for line in page.read_text(encoding="utf-8").splitlines()]
+
+    examples = [line for line in lines if asking.search(line)]
+
+    assert len(examples) > 30
+    assert [one for one in examples if not re.search(r"reuse\W+[Ff]alse|\$RUN", one)] == []

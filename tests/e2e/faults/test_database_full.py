@@ -1,0 +1,135 @@
+"""PostgreSQL has no room on its disk: locks go on, the alarms stand, and all is caught up later.
+
+The disk is a small file system of the server's own, for its tables or for its write-ahead log.
+"""
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import psycopg
+import pytest
+
+from gorilla.storage import migrating
+from tests.e2e.api.test_history import all_rows, is_complete
+from tests.e2e.faults.test_database_down import locks_in_newest, metric
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import acquire, call, running_nodes, until
+from tests.support.machine.small_disk import SmallDisk
+from tests.support.storage.postgres import execute, reachable_directory
+from tests.support.storage.servers import Server, every_version
+
+pytestmark = pytest.mark.e2e
+
+ALARMS = ("gorilla_history_failing", "gorilla_snapshot_failing")
+DISK = "96m"
+CATCH_UP_S_MAX = 90
+
+
+@pytest.fixture(params=every_version().items(), ids=lambda one: str(one[0]))
+def programs(request) -> Path:
+    return request.param[1]
+
+
+@contextmanager
+def server_with_small(name: str, programs: Path) -> Iterator[tuple[Server, SmallDisk]]:
+    """Start a server whose directory of that name, ``data`` or ``wal``, is a disk of its own."""
+    with reachable_directory() as directory:
+        (directory / name).mkdir()
+        try:
+            mounted = SmallDisk(directory / name, DISK)
+        except RuntimeError as error:
+            pytest.skip(f"this machine lets us mount no disk for a server: {error}")
+        with closing(mounted) as disk:
+            server = Server(programs, directory, [f"--waldir={directory}/wal"], disk.entering())
+            migrating.upgrade(server.url())
+            yield server, disk
+            server.stop()
+
+
+@contextmanager
+def cluster_with(server: Server, directory: Path) -> Iterator[Nodes]:
+    """Start nodes that have stored a snapshot and all of the history."""
+    settings = {"GORILLA_DATABASE_URL": server.url(), "GORILLA_SNAPSHOTS_INTERVAL_S": "1"}
+    with running_nodes(directory, **settings) as nodes:
+        acquire(nodes.url("n1"), "before")
+        until(lambda: is_caught_up(nodes, ["before"]), "a snapshot and the history are stored")
+        yield nodes
+
+
+def alarms(nodes: Nodes) -> list[bool]:
+    """Whether any node says that the history, and that snapshots can't be stored."""
+    return [any(metric(nodes.url(name), alarm) for name in nodes.names) for alarm in ALARMS]
+
+
+def locks_until_it_fails(nodes: Nodes) -> list[str]:
+    """Acquire one lock after the other, each of which must be given, until both alarms stand."""
+    names: list[str] = []
+
+    def is_failing() -> bool:
+        names.append(f"during-{len(names)}")
+        acquire(nodes.url(nodes.names[len(names) % 3]), names[-1])
+        return all(alarms(nodes))
+
+    until(is_failing, "both alarms stand")
+    return names
+
+
+def is_caught_up(nodes: Nodes, locks: list[str]) -> bool:
+    """Whether PostgreSQL has these locks, in a snapshot and in the history, and no alarm stands."""
+    url = nodes.url("n1")
+    return (
+        locks_in_newest(url) == len(locks)
+        and is_complete(url)
+        and sorted(row["resource"] for row in all_rows(url)) == sorted(locks)
+        and not any(alarms(nodes))
+    )
+
+
+def refusal(nodes: Nodes) -> dict[str, Any]:
+    reply = call(nodes.url("n1"), "POST", "/api/v1/snapshots")
+    assert (reply.status, reply.body["code"]) == (503, "archive_unavailable")
+    return reply.body
+
+
+def test_locks_go_on_while_tables_find_no_room_and_all_is_caught_up_later(tmp_path, programs):
+    with (
+        server_with_small("data", programs) as (server, disk),
+        cluster_with(server, tmp_path) as nodes,
+    ):
+        disk.fill()
+
+        locks = ["before", *locks_until_it_fails(nodes)]
+        refused = refusal(nodes)
+        known = [row["resource"] for row in all_rows(nodes.url("n1"))]
+        ready = [nodes.is_ready(name) for name in nodes.names]
+        disk.make_room()
+        until(lambda: is_caught_up(nodes, locks), "all is caught up", CATCH_UP_S_MAX)
+
+    assert ready == [True] * 3
+    assert "has no disk space left" in refused["detail"]
+    assert "before" in known  # it can still be read
+    assert set(known) < set(locks)
+
+
+@pytest.mark.long
+def test_locks_go_on_while_a_server_without_room_for_its_log_is_down(tmp_path, programs):
+    with (
+        server_with_small("wal", programs) as (server, disk),
+        cluster_with(server, tmp_path) as nodes,
+    ):
+        disk.fill()
+        # Others write as much as goes into one file of the log: it needs the next one.
+        much = "SELECT pg_logical_emit_message(false, 'others', repeat('x', 16 * 1024 * 1024))"
+        with pytest.raises(psycopg.OperationalError):
+            execute(server.url(), much)
+
+        locks = ["before", *locks_until_it_fails(nodes)]
+        refusal(nodes)
+        ready = [nodes.is_ready(name) for name in nodes.names]
+        disk.make_room()
+        server.start()
+        until(lambda: is_caught_up(nodes, locks), "all is caught up", CATCH_UP_S_MAX)
+
+    assert ready == [True] * 3

@@ -1,0 +1,234 @@
+"""Faults of real processes behind the real HAProxy, under steady load from 16 clients.
+
+What is checked every time: no two owners certain of one lock at once, fencing tokens only grow, no
+acknowledged lock vanishes. The longest gap in service is printed (``pytest -s``) and bounded
+loosely here, since machines differ, and not at all on one that is too busy to wake a sleeping
+process in time; docs/performance.md has the figures measured.
+"""
+
+import asyncio
+import json
+import signal
+import time
+import urllib.request
+from dataclasses import dataclass
+
+import pytest
+
+from tests.support.chaos.machine import LATE_S_MAX, Machine
+from tests.support.cluster.clients import Clients
+from tests.support.cluster.nodes import Balancer, Nodes
+from tests.support.cluster.real_cluster import until_equal
+from tests.support.selection import sized
+
+pytestmark = pytest.mark.e2e
+
+LONG_LOCKS = 8
+SETTLED_S = sized(1.0, 1.5)
+HOLDS_MIN = 16
+"""One of each client on average; a machine of two busy cores has not many more."""
+
+GAP_S_MAX = {"leader killed": 3.0, "follower killed": 2.0, "leader paused": 4.0}
+
+
+@dataclass(frozen=True)
+class Gap:
+    """The longest time without an answer that counts, and how late a sleeping process woke up."""
+
+    length_s: float
+    late_s: float
+
+    def is_within(self, bound_s: float) -> bool:
+        return self.length_s < bound_s or self.late_s > LATE_S_MAX
+
+
+@pytest.fixture
+async def cluster(tmp_path):
+    nodes = Nodes(tmp_path)
+    balancer = Balancer(nodes)
+    nodes.start()
+    balancer.start()
+    try:
+        await nodes.until_ready()
+        await balancer.until_ready()
+        yield nodes, balancer
+    finally:
+        balancer.close()
+        nodes.close()
+
+
+def post(url, path, body):
+    request = urllib.request.Request(
+        url + path,
+        data=json.dumps(body).encode(),
+        headers={"Content-Type": "application/json"},
+        method="POST",
+    )
+    with urllib.request.urlopen(request, timeout=10) as answer:
+        return json.load(answer)
+
+
+async def long_locks(url):
+    """Locks that nobody touches: they must outlive every fault."""
+    body = {"owner": "long", "timeout": 900}
+    return [
+        await asyncio.to_thread(post, url, f"/api/v1/locks/long-{n}", body)
+        for n in range(LONG_LOCKS)
+    ]
+
+
+def assert_still_held(nodes, locks):
+    for name in nodes.names:
+        for lock in locks:
+            seen = nodes.ask(name, f"/api/v1/locks/{lock['resource']}/{lock['token']}", 10)
+            assert seen is not None, f"{lock['resource']} is not held, says {name}"
+            assert (seen["id"], seen["owner"]) == (lock["id"], "long")
+
+
+async def under_load(nodes, balancer, name, fault):
+    """Run ``fault`` under load; returns the longest gap."""
+    locks = await long_locks(balancer.url)
+    machine = Machine(nodes.directory)
+    try:
+        async with Clients(balancer.url) as clients:
+            await asyncio.sleep(SETTLED_S)
+            since = time.monotonic()
+            await fault()
+            await asyncio.sleep(SETTLED_S)
+            length_s = clients.longest_gap(since, time.monotonic())
+        gap = Gap(length_s, machine.business().late_s)
+    finally:
+        machine.close()
+    await nodes.until_ready()
+    await until_equal(nodes)
+    print(f"\n{name}: {gap}, {len(clients.holds)} holds, answers {clients.statuses}")
+    assert clients.check() == []
+    assert len(clients.holds) > HOLDS_MIN
+    assert_still_held(nodes, locks)
+    return gap
+
+
+async def leader_of(nodes):
+    """Ask beside the event loop: a paused node does not answer, and the clients must go on."""
+    return await asyncio.to_thread(nodes.leader)
+
+
+async def test_the_leader_is_killed(cluster):
+    nodes, balancer = cluster
+
+    async def fault():
+        leader = await leader_of(nodes)
+        await asyncio.to_thread(nodes.kill, leader)
+        await asyncio.sleep(4)
+        assert await leader_of(nodes) not in {None, leader}
+        nodes.start(leader)
+        await nodes.until_ready(leader)
+
+    gap = await under_load(nodes, balancer, "leader killed", fault)
+    assert gap.is_within(GAP_S_MAX["leader killed"])
+
+
+@pytest.mark.long
+async def test_a_follower_is_killed(cluster):
+    nodes, balancer = cluster
+
+    async def fault():
+        leader = await leader_of(nodes)
+        follower = next(name for name in nodes.names if name != leader)
+        await asyncio.to_thread(nodes.kill, follower)
+        await asyncio.sleep(3)
+        assert await leader_of(nodes) == leader
+        nodes.start(follower)
+        await nodes.until_ready(follower)
+        assert await leader_of(nodes) == leader
+
+    gap = await under_load(nodes, balancer, "follower killed", fault)
+    assert gap.is_within(GAP_S_MAX["follower killed"])
+
+
+async def test_the_leader_is_paused_for_longer_than_an_election(cluster):
+    nodes, balancer = cluster
+
+    async def fault():
+        leader = await leader_of(nodes)
+        nodes.signal(leader, signal.SIGSTOP)
+        await asyncio.sleep(5)
+        try:
+            assert await leader_of(nodes) not in {None, leader}
+        finally:
+            nodes.signal(leader, signal.SIGCONT)
+        await nodes.until_ready(leader)
+
+    gap = await under_load(nodes, balancer, "leader paused", fault)
+    assert gap.is_within(GAP_S_MAX["leader paused"])
+
+
+async def test_all_nodes_are_killed_at_once_and_started_again(cluster):
+    nodes, balancer = cluster
+    back = []
+
+    async def fault():
+        await asyncio.to_thread(nodes.kill, *nodes.names)
+        started = time.monotonic()
+        nodes.start()
+        await nodes.until_ready()
+        back.append(time.monotonic() - started)
+
+    gap = await under_load(nodes, balancer, "all killed", fault)
+    assert gap.is_within(back[0] + 5.0)
+
+
+@pytest.mark.long  # upgrades and rotations restart every node under load, too
+async def test_a_rolling_restart_goes_unnoticed(cluster):
+    nodes, balancer = cluster
+
+    async def fault():
+        for name in nodes.names:
+            assert await asyncio.to_thread(nodes.stop, name) == [0]
+            nodes.start(name)
+            await nodes.until_ready(name)
+
+    gap = await under_load(nodes, balancer, "rolling restart", fault)
+    assert gap.is_within(GAP_S_MAX["follower killed"])
+
+
+async def test_a_node_without_a_majority_answers_503_and_nothing_from_the_past(cluster):
+    nodes, balancer = cluster
+    locks = await long_locks(balancer.url)
+    leader = nodes.leader()
+    others = [name for name in nodes.names if name != leader]
+    nodes.kill(*others)
+    deadline = time.monotonic() + 5
+    while nodes.is_ready(leader) and time.monotonic() < deadline:
+        await asyncio.sleep(0.05)
+
+    for method, path, body in (
+        ("POST", "/api/v1/locks/new", {"owner": "o", "timeout": 5}),
+        ("GET", f"/api/v1/locks/long-0/{locks[0]['token']}", None),
+        ("GET", "/api/v1/locks/long-0", None),
+        ("DELETE", f"/api/v1/locks/long-0/{locks[0]['token']}", None),
+    ):
+        status, problem, headers = await asyncio.to_thread(
+            ask, nodes.url(leader), method, path, body
+        )
+        assert status == 503, (method, path, problem)
+        assert problem["code"] == "no_quorum"
+        assert int(headers["Retry-After"]) >= 1
+
+    nodes.start(*others)
+    await nodes.until_ready()
+    assert_still_held(nodes, locks)
+
+
+def ask(url, method, path, body):
+    request = urllib.request.Request(
+        url + path,
+        data=None if body is None else json.dumps(body).encode(),
+        headers={"Content-Type": "application/json"},
+        method=method,
+    )
+    try:
+        with urllib.request.urlopen(request, timeout=15) as answer:
+            return answer.status, json.loads(answer.read() or b"{}"), answer.headers
+    except urllib.error.HTTPError as error:
+        return error.code, json.loads(error.read()), error.headers

@@ -1,0 +1,99 @@
+"""``docs/examples/gorilla.mjs`` in a real browser, in a page that came over plain HTTP.
+
+Such a page has less than others, unless its host is the browser's own machine: this one's is not.
+"""
+
+import contextlib
+from collections.abc import AsyncIterator
+
+import aiohttp
+import pytest
+from aiohttp import web
+
+from tests.support.cluster.local_cluster import free_ports
+from tests.support.cluster.nodes import Nodes
+from tests.support.dashboard.browser import browser_page
+from tests.support.tree import ROOT
+
+pytestmark = pytest.mark.e2e
+
+HOST = "shop.example"
+MODULE = ROOT / "docs" / "examples" / "gorilla.mjs"
+PAGE = """<!doctype html><meta charset="utf-8"><pre>begun</pre>
+<script type="module">
+const tell = (text) => document.querySelector("pre").append("\\n", text);
+try {
+  const { Gorilla, Refused } = await import("/gorilla.mjs");
+  const gorilla = new Gorilla(location.origin, { name: "page" });
+  tell(`a secure page: ${isSecureContext}`);
+  await gorilla.withLock("orders/42", { timeout: 1 }, async (lock) => {
+    const other = await gorilla.acquire("orders/42").catch((error) => error);
+    tell(`somebody else: ${other instanceof Refused && other.code}`);
+    await new Promise((resolve) => setTimeout(resolve, 1500));
+    tell(`extended: ${lock.remaining() > 0}`);
+  });
+  const next = await gorilla.acquire("orders/42", { wait: 5 });
+  tell(`afterwards free: ${await next.release()}`);
+} catch (error) {
+  tell(error.stack);
+}
+tell("over");
+</script>"""
+
+
+@contextlib.asynccontextmanager
+async def site(node: str) -> AsyncIterator[int]:
+    """Serve the page, the module and the API of a node at one origin; gives the port."""
+
+    async def page(_request: web.Request) -> web.Response:
+        return web.Response(text=PAGE, content_type="text/html")
+
+    async def module(_request: web.Request) -> web.Response:
+        return web.Response(text=MODULE.read_text(), content_type="text/javascript")
+
+    async def api(request: web.Request) -> web.Response:
+        kept = {"Content-Type", "Idempotency-Key"} & set(request.headers)
+        async with session.request(
+            request.method,
+            node + request.raw_path,
+            data=await request.read(),
+            headers={name: request.headers[name] for name in kept},
+        ) as answer:
+            body = await answer.read()
+            return web.Response(status=answer.status, body=body, content_type=answer.content_type)
+
+    app = web.Application()
+    app.router.add_get("/", page)
+    app.router.add_get("/gorilla.mjs", module)
+    app.router.add_route("*", "/api/{path:.*}", api)
+    runner = web.AppRunner(app)
+    (port,) = free_ports(1)
+    async with aiohttp.ClientSession() as session:
+        await runner.setup()
+        try:
+            await web.TCPSite(runner, "127.0.0.1", port).start()
+            yield port
+        finally:
+            await runner.cleanup()
+
+
+async def test_a_page_that_came_over_plain_http_takes_extends_and_releases_locks(tmp_path):
+    nodes = Nodes(tmp_path, 1)
+    rules = f"--host-resolver-rules=MAP {HOST} 127.0.0.1"
+    try:
+        nodes.start()
+        await nodes.until_ready()
+        async with site(nodes.url("n1")) as port, browser_page(rules) as page:
+            await page.open(f"http://{HOST}:{port}/")
+            await page.until("over")
+
+            assert (await page.text("pre")).split("\n") == [
+                "begun",
+                "a secure page: false",
+                "somebody else: lock_held",
+                "extended: true",
+                "afterwards free: true",
+                "over",
+            ]
+    finally:
+        nodes.close()

@@ -1,0 +1,81 @@
+"""Real nodes enforce access on the state of 0.1.0: nobody gets in, and there is a way on."""
+
+import pytest
+
+from gorilla.client import Client
+from gorilla.domain.versions import ACCESS_LEVEL
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import acquire, call, until
+from tests.support.releases.builds import released_build
+from tests.support.tree import ROOT
+
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
+
+REMEDY = f"cluster.finalise_level to {ACCESS_LEVEL}"
+
+
+@pytest.fixture
+async def nodes(tmp_path, tmp_path_factory, empty_database):
+    """Nodes of 0.1.0 with a held lock."""
+    made = Nodes(tmp_path, GORILLA_DATABASE_URL=empty_database)
+    try:
+        assert made.gorillad("migrate").returncode == 0
+        made.builds = dict.fromkeys(made.names, released_build("0.1.0", tmp_path_factory))
+        made.start()
+        await made.until_ready()
+        acquire(made.url("n1"), "kept")
+        yield made
+    finally:
+        made.close()
+
+
+def refuses_strangers(nodes: Nodes, name: str) -> None:
+    refused = call(nodes.url(name), "DELETE", "/api/v1/locks/kept?reason=mine")
+    assert refused.status == 401
+    assert REMEDY in refused.body["detail"]
+
+
+async def restart(nodes: Nodes, name: str) -> None:
+    assert nodes.stop(name) == [0]
+    nodes.builds[name] = ROOT
+    nodes.start(name)
+    await nodes.until_ready()
+
+
+async def go_on_as_told(nodes: Nodes) -> None:
+    nodes.environment["GORILLA_CLUSTER_FINALISE_LEVEL"] = str(ACCESS_LEVEL)
+    for name in nodes.names:
+        await restart(nodes, name)
+    until(lambda: f"cluster version is now {ACCESS_LEVEL}" in nodes.log("n1"), "it is finalised")
+    made = nodes.gorillad("token", "bootstrap", "--node", "n1")
+    assert made.returncode == 0, made
+    with (
+        Client(nodes.url("n2"), token=made.stdout.strip()) as client,
+        client.lock("new", timeout=60),
+    ):
+        assert [one.owner for one in client.show("kept").holders] == ["anna"]
+
+
+async def test_in_a_rolling_upgrade(nodes):
+    for name in nodes.names:
+        nodes.own[name] = {"GORILLA_ACCESS_MODE": "enforce"}
+        await restart(nodes, name)
+        refuses_strangers(nodes, name)
+
+    await go_on_as_told(nodes)
+
+
+async def test_after_a_restore(nodes):
+    assert call(nodes.url("n1"), "POST", "/api/v1/snapshots").status == 201
+    nodes.kill(*nodes.names)
+    nodes.forget()
+    nodes.builds.clear()
+    nodes.environment["GORILLA_ACCESS_MODE"] = "enforce"
+
+    restored = nodes.gorillad("restore", "--node", "n1", "--hold", "0", "--yes")
+    assert REMEDY in " ".join(restored.stdout.split()), restored
+    nodes.start()
+    await nodes.until_ready()
+
+    refuses_strangers(nodes, "n2")
+    await go_on_as_told(nodes)

@@ -1,0 +1,64 @@
+"""What release 0.1.0 gave under names that are refused by now is there after the upgrade."""
+
+import asyncio
+from unicodedata import normalize
+from urllib.parse import quote
+
+import pytest
+
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import acquire, call
+from tests.support.releases.builds import released_build
+from tests.support.tree import ROOT
+
+pytestmark = pytest.mark.e2e
+
+LOCKS = "/api/v1/locks"
+COMPOSED = "büro"
+APART = normalize("NFD", COMPOSED)
+UNSEEN = ("nightly-backup ", "nightly\u200b-backup", "\ufeffx")
+BERT = {"owner": "bert", "timeout": 60}
+
+
+@pytest.fixture
+def node(tmp_path):
+    made = Nodes(tmp_path, 1)
+    yield made
+    made.close()
+
+
+def start(node: Nodes, build) -> str:
+    node.builds["n1"] = build
+    node.start()
+    asyncio.run(node.until_ready())
+    return node.url("n1")
+
+
+def path(name: str, *more: str) -> str:
+    return "/".join((LOCKS, quote(name, safe=""), *more))
+
+
+def test_a_lock_that_was_held_before_the_upgrade_is_looked_at_extended_and_released(
+    node, tmp_path_factory
+):
+    url = start(node, released_build("0.1.0", tmp_path_factory))
+    tokens = {name: acquire(url, quote(name))["token"] for name in (*UNSEEN, APART)}
+    assert call(url, "POST", path("nightly-backup"), BERT).status == 200
+    assert node.stop("n1") == [0]
+    url = start(node, ROOT)
+
+    for name, token in tokens.items():
+        assert call(url, "GET", path(name)).body["holders"][0]["owner"] == "anna"
+        assert call(url, "GET", path(name, token)).status == 200
+        again = call(url, "POST", path(name), {"owner": "anna", "timeout": 60}).body
+        assert (again["token"], again["resource"]) == (token, name)
+        extended = call(url, "PUT", path(name, token), {"timeout": 900}).body
+        # Of either form of a name only one is held.
+        refused = call(url, "POST", path(normalize("NFC", name)), BERT).body["code"]
+        assert refused == ("lock_held" if name == APART else "invalid_request")
+        assert call(url, "DELETE", path(name, extended["token"])).status == 204
+
+    for name in UNSEEN:
+        assert call(url, "POST", path(name), BERT).status == 400
+    assert call(url, "POST", path(APART), BERT).body["resource"] == COMPOSED
+    assert call(url, "POST", path(COMPOSED), {"owner": "anna", "timeout": 60}).status == 409

@@ -1,0 +1,277 @@
+"""Real nodes of each release are upgraded to this build under load, rolled back, and finalised."""
+
+import asyncio
+import importlib.metadata
+import itertools
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from gorilla.domain.snapshot_format import SNAPSHOT_VERSION
+from gorilla.domain.versions import FEATURE_LEVEL
+from tests.support.cli.runs import Gorilla, ended
+from tests.support.cluster import forking
+from tests.support.cluster.clients import Clients
+from tests.support.cluster.nodes import START_S_MAX, Nodes
+from tests.support.cluster.real_cluster import acquire, call, until, until_equal
+from tests.support.releases.builds import RELEASES, released_build
+from tests.support.storage.postgres import execute
+from tests.support.tree import ROOT
+
+pytestmark = pytest.mark.e2e
+
+LOCKS = "/api/v1/locks"
+POLICIES = "/api/v1/policies"
+LIFTING = {"owner": "anna", "reason": "the run failed"}
+LATER_FORMAT = f"snapshot of format version {SNAPSHOT_VERSION}"
+THIS = importlib.metadata.version("gorilla-lock")
+
+
+@pytest.fixture
+def nodes(tmp_path, empty_database):
+    settings = {
+        "GORILLA_DATABASE_URL": empty_database,
+        "GORILLA_SNAPSHOTS_INTERVAL_S": "3600",
+        "GORILLA_JOURNAL_COMPACT_ENTRIES": "100",
+        "GORILLA_JOURNAL_RETAIN_ENTRIES": "5",
+    }
+    made = Nodes(tmp_path, **settings)
+    yield made
+    made.close()
+
+
+@pytest.fixture
+def jobs(nodes, tmp_path):
+    with Gorilla([nodes.url(name) for name in nodes.names], tmp_path) as gorilla:
+        yield gorilla
+
+
+def begin_jobs(jobs: Gorilla, old: Path) -> None:
+    """Start a job of the release, one of this build in a session, and one that waits."""
+    work = ("--", "sh", "-c", "until [ -e over ]; do sleep 0.5; done; echo $0 >> ended")
+    jobs.start("run", "old-job", *work, "holder", build=old)
+    jobs.start("run", "new-job", "--session", *work, "in-session")
+    jobs.until_held("old-job")
+    jobs.until_held("new-job")
+    jobs.start("run", "old-job", "--quiet", "--", "sh", "-c", "echo waiter >> ended")
+    jobs.until_queued("old-job")
+
+
+def end_jobs(jobs: Gorilla) -> None:
+    """No job was ended or has lost its lock, and the waiter ran only after the holder."""
+    assert not (jobs.directory / "ended").exists()
+    (jobs.directory / "over").touch()
+    done = [ended(job, START_S_MAX) for job in jobs.started]
+    assert [job.returncode for job in done] == [0] * 3, done
+    order = (jobs.directory / "ended").read_text().split()
+    assert order.index("holder") < order.index("waiter")
+
+
+def twin(url: str) -> dict:
+    """Ask for the lock ``kept`` without reuse, under the owner name that holds it."""
+    owner = call(url, "GET", f"{LOCKS}/kept").body["holders"][0]["owner"]
+    return call(url, "POST", f"{LOCKS}/kept", {"owner": owner, "timeout": 5, "reuse": False}).body
+
+
+class Load(Clients):
+    """Clients that ask all nodes in turn, while nodes are being replaced."""
+
+    def __init__(self, nodes: Nodes) -> None:
+        super().__init__("", count=3)
+        self.nodes = nodes
+        self._urls = itertools.cycle([nodes.url(name) for name in nodes.names])
+        self._going = asyncio.Event()
+
+    async def call(self, method: str, path: str, body: object = None) -> tuple[int, dict]:
+        await self._going.wait()
+        self.url = next(self._urls)
+        return await super().call(method, path, body)
+
+    async def __aexit__(self, *error: object) -> None:
+        self._going.set()
+        await super().__aexit__(*error)
+
+    async def roll(self, build: Path, version: str, *names: str) -> None:
+        """Start nodes as ``build``, one by one; then all must have the same table."""
+        nodes = self.nodes
+        self._going.set()
+        for name in names or nodes.names:
+            assert await asyncio.to_thread(nodes.stop, name) == [0]
+            nodes.builds[name] = build
+            nodes.start(name)
+            await nodes.until_ready(name)
+            assert await asyncio.to_thread(version_of, nodes, name) == version
+            await self._grants(3)
+        self._going.clear()
+        await until_equal(nodes)
+
+    async def _grants(self, count: int) -> None:
+        wanted = len(self.holds) + count
+        await asyncio.to_thread(until, lambda: len(self.holds) >= wanted, "locks are granted")
+
+
+def version_of(nodes: Nodes, name: str) -> str:
+    members = call(nodes.url(name), "GET", "/api/v1/cluster").body["members"]
+    return next(member["version"] for member in members if member["name"] == name)
+
+
+def versions(nodes: Nodes) -> set[int | None]:
+    views = [nodes.ask(name, "/api/v1/cluster") for name in nodes.names]
+    return {view and view["clusterVersion"] for view in views}
+
+
+def ran(url: str, lock: str) -> None:
+    """Let a run end under a policy with a gap of an hour."""
+    call(url, "PUT", f"{POLICIES}?prefix={lock}", {"minGap": 3600})
+    token = acquire(url, lock)["token"]
+    assert call(url, "DELETE", f"{LOCKS}/{lock}/{token}?failed=true").status == 204
+
+
+def code_of(url: str, lock: str) -> str | None:
+    return call(url, "POST", f"{LOCKS}/{lock}", {"owner": "bert", "timeout": 5}).body.get("code")
+
+
+def stored(nodes: Nodes) -> str:
+    taken = call(nodes.url("n1"), "POST", "/api/v1/snapshots")
+    assert taken.status == 201, taken
+    return str(taken.body["id"])
+
+
+def gorillad(nodes: Nodes, build: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return forking.run([*forking.GORILLAD, *arguments], build, nodes.environment, START_S_MAX)
+
+
+def verified(nodes: Nodes, build: Path, snapshot: str) -> subprocess.CompletedProcess[str]:
+    """Let a release look whether it can restore a snapshot of the database."""
+    return gorillad(nodes, build, "snapshots", "verify", snapshot)
+
+
+def migrated(nodes: Nodes, build: Path) -> None:
+    """Let a build migrate the database, which then has that build's last revision."""
+    done = gorillad(nodes, build, "migrate")
+    assert done.returncode == 0, done
+    last = max(path.name[:4] for path in (build / "migrations" / "versions").glob("0*.py"))
+    url = nodes.environment["GORILLA_DATABASE_URL"]
+    assert execute(url, "SELECT version_num FROM alembic_version") == [(last,)]
+
+
+def refuses_level_2(nodes: Nodes, kept: dict) -> None:
+    """Ask the first two nodes, of this release, and the third, of the former one."""
+    first, second, third = map(nodes.url, nodes.names)
+    force = f"{LOCKS}/kept?reason=why&fencingToken={kept['id']}"
+    refused = [
+        call(first, "POST", f"{LOCKS}/dropped/lift-gap", LIFTING),
+        call(second, "DELETE", force),
+        call(first, "PUT", f"{POLICIES}?prefix=x", {"minGap": 9, "failedRunsCount": False}),
+    ]
+    assert [reply.body["code"] for reply in refused] == ["upgrade_unfinished"] * 3
+    assert all("cluster.finalise_level to 2" in reply.body["detail"] for reply in refused)
+    assert call(third, "DELETE", force).status == 400
+
+
+def does_level_2(nodes: Nodes) -> None:
+    first, _, third = map(nodes.url, nodes.names)
+    assert code_of(third, "dropped") is None  # its policy is gone, and now the gap with it
+    ran(third, "lifted")
+    assert code_of(first, "lifted") == "cooling_down"
+    assert call(first, "POST", f"{LOCKS}/lifted/lift-gap", LIFTING).status == 204
+    assert code_of(first, "lifted") is None
+
+
+def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
+    """The first two nodes are of this build, the third of the release."""
+    first, _, third = map(nodes.url, nodes.names)
+    assert twin(first)["code"] == "upgrade_unfinished"
+    assert [fault["field"] for fault in twin(third)["errors"]] == ["reuse"]
+    ran(first, "by-new")
+    ran(third, "by-old")
+    assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
+    if level == 1:
+        assert {code_of(nodes.url(name), "dropped") for name in nodes.names} == {"cooling_down"}
+        refuses_level_2(nodes, kept)
+    else:
+        does_level_2(nodes)
+
+
+def has_no_way_back(nodes: Nodes, old: Path) -> None:
+    """The former release says why: of a snapshot in the database, and of a data directory."""
+    verdict = verified(nodes, old, stored(nodes))
+    assert verdict.returncode != 0
+    assert LATER_FORMAT in verdict.stderr + verdict.stdout
+    assert list(nodes.data("n2").glob("snapshot-*"))
+    assert nodes.stop("n2") == [0]
+    before = len(nodes.log("n2"))
+    nodes.builds["n2"] = old
+    nodes.start("n2")
+    assert nodes.processes["n2"].wait(START_S_MAX) not in {0, None}
+    log = nodes.log("n2")[before:]
+    assert LATER_FORMAT in log
+    assert "start one that knows it" in log
+    assert "Traceback" not in log
+
+
+def still_holds(nodes: Nodes, kept: dict) -> None:
+    seen = call(nodes.url("n1"), "GET", f"{LOCKS}/kept/{kept['token']}")
+    assert seen.body["id"] == kept["id"]
+
+
+async def finalise(load: Load, old: Path, level: int) -> None:
+    """Upgrade with the operator's word: the version is raised once the last node has come."""
+    nodes = load.nodes
+    nodes.environment["GORILLA_CLUSTER_FINALISE_LEVEL"] = str(FEATURE_LEVEL)
+    await load.roll(ROOT, THIS, "n1", "n2")
+    assert versions(nodes) == {level}
+    await load.roll(ROOT, THIS, "n3")
+    until(lambda: versions(nodes) == {FEATURE_LEVEL}, "the upgrade is finalised")
+    assert {twin(nodes.url(name))["code"] for name in nodes.names} == {"lock_held"}
+    if level == 1:
+        does_level_2(nodes)
+    for number in range(120):  # so that every node has a snapshot of the new version
+        acquire(nodes.url("n1"), f"more-{number}")
+    await until_equal(nodes)
+    has_no_way_back(nodes, old)
+    nodes.builds["n2"] = ROOT
+    nodes.start("n2")
+    await nodes.until_ready("n2")
+    await until_equal(nodes)
+
+
+@pytest.mark.parametrize("version", RELEASES)
+async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
+    version, nodes, jobs, tmp_path_factory
+):
+    old, level = released_build(version, tmp_path_factory), RELEASES[version].level
+    migrated(nodes, old)
+    nodes.builds = dict.fromkeys(nodes.names, old)
+    nodes.start()
+    await nodes.until_ready()
+    until(lambda: versions(nodes) == {level}, "the cluster has the version of its release")
+    assert {version_of(nodes, name) for name in nodes.names} == {version}
+    kept = acquire(nodes.url("n1"), "kept")
+    ran(nodes.url("n1"), "dropped")
+    of_old = stored(nodes)
+    begin_jobs(jobs, old)
+
+    async with Load(nodes) as load:
+        await load.roll(ROOT, THIS, "n1", "n2")
+        serves_mixed(nodes, level, kept)
+        await until_equal(nodes)
+
+        # All are new, and nothing is raised without the operator's word.
+        await load.roll(ROOT, THIS, "n3")
+        migrated(nodes, ROOT)
+        assert versions(nodes) == {level}
+        assert "is intact" in verified(nodes, ROOT, of_old).stdout
+        of_new = stored(nodes)
+
+        await load.roll(old, version)
+        assert verified(nodes, old, of_new).returncode == 0
+        still_holds(nodes, kept)
+
+        if level < FEATURE_LEVEL:
+            await finalise(load, old, level)
+            still_holds(nodes, kept)
+
+    assert load.check() == []
+    end_jobs(jobs)

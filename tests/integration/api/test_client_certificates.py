@@ -1,0 +1,132 @@
+"""Client certificates over real connections: who has one needs no token."""
+
+import asyncio
+import contextlib
+import socket
+
+import pytest
+
+from gorilla.domain.access import AccessGrant, Right
+from gorilla.service.access.certificates import CertificateRule, CertificateRules
+from gorilla.service.access.control import AccessMode
+from tests.support.api.access import ALL, grant, guarded_api
+from tests.support.api.secured import Secured
+from tests.support.api.server import RawAnswer, raw_connection, read_raw
+from tests.support.security.certificates import Certificates
+from tests.support.service.node import Node
+
+BODY = b'{"owner":"anna","timeout":30}'
+RULES = CertificateRules(
+    [
+        CertificateRule("ci-*", AccessGrant(Right.LOCK, ("deploy/",))),
+        CertificateRule("boss", grant(ALL)),
+    ]
+)
+
+
+@pytest.fixture
+def secured(tmp_path):
+    return Secured(tmp_path, asks=True)
+
+
+@contextlib.asynccontextmanager
+async def api_for(secured, mode=AccessMode.ENFORCE):
+    node = Node()
+    access = node.access(mode, prove=RULES.prove)
+    async with guarded_api(mode, node, access=access, tls=secured.tls) as api:
+        yield api
+
+
+async def ask(secured, api, name, method, path, token="", body=BODY, more="") -> RawAnswer:
+    context = secured.client(name)
+    async with secured.connection(api.api.port, context) as (reader, writer):
+        proof = f"Authorization: Bearer {token}\r\n" if token else ""
+        head = f"{method} {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n{proof}"
+        writer.write(f"{head}{more}\r\n".encode() + body)
+        return await read_raw(reader)
+
+
+async def test_a_certificate_has_the_rights_of_its_name(secured):
+    async with api_for(secured) as api:
+
+        async def status(name, lock):
+            return (await ask(secured, api, name, "POST", f"/api/v1/locks/{lock}")).status
+
+        assert await status("ci-1", "deploy%2Fshop") == 200
+        assert await status("ci-1", "other") == 403
+        assert await status("stranger", "deploy%2Fshop") == 403
+        assert await status("", "deploy%2Fshop") == 401
+        refused = await ask(secured, api, "stranger", "POST", "/api/v1/locks/a")
+        assert "'cert:stranger' does not have the right 'lock'" in refused.json["detail"]
+
+
+async def test_a_token_counts_before_the_certificate_and_a_wrong_one_is_refused(secured):
+    async with api_for(secured) as api:
+        token = api.tokens["root"]
+        path = "/api/v1/access"
+        assert (await ask(secured, api, "ci-1", "GET", path)).json["identity"] == "cert:ci-1"
+        assert (await ask(secured, api, "ci-1", "GET", path, token)).json["identity"] == "root"
+        assert (await ask(secured, api, "ci-1", "GET", path, "gorilla_wrong")).status == 401
+
+
+async def test_a_session_that_is_resumed_has_the_same_identity(secured):
+    def asked(port: int) -> list[tuple[bool, bool]]:
+        context, session, found = secured.client("ci-1"), None, []
+        for _ in range(3):
+            plain = socket.create_connection(("127.0.0.1", port), 5)
+            with context.wrap_socket(plain, server_hostname="127.0.0.1", session=session) as out:
+                out.sendall(b"GET /api/v1/access HTTP/1.1\r\nHost: x\r\n\r\n")
+                is_known = b'"identity":"cert:ci-1"' in out.recv(4_096)
+                session = out.session
+                found.append((bool(out.session_reused), is_known))
+        return found
+
+    async with api_for(secured) as api:
+        found = await asyncio.to_thread(asked, api.api.port)
+    assert found == [(False, True), (True, True), (True, True)]
+
+
+async def test_a_certificate_may_manage_tokens(secured):
+    async with api_for(secured, AccessMode.WARN) as api:
+        path, body = "/api/v1/access/tokens", b'{"name":"t","grants":[{"may":["lock"]}]}'
+        assert (await ask(secured, api, "boss", "POST", path, body=body)).status == 201
+        assert (await ask(secured, api, "ci-1", "POST", path, body=body)).status == 403
+        assert (await ask(secured, api, "", "POST", path, body=body)).status == 401
+
+
+async def test_other_websites_can_not_use_the_certificate_of_a_browser(secured):
+    """A browser shows it with every request, whatever page sends it."""
+    async with api_for(secured) as api:
+        token = api.tokens["root"]
+
+        async def status(origin, path="/api/v1/locks/a", body=BODY, **options):
+            more = f"Origin: {origin}\r\n"
+            asked = await ask(secured, api, "boss", "POST", path, body=body, more=more, **options)
+            return asked.status
+
+        made = b'{"name":"t","grants":[{"may":["operate"]}]}'
+        for origin in ("https://elsewhere.example", "null", "https://x:4000", "http://x"):
+            assert await status(origin) == 401
+            assert await status(origin, "/api/v1/access/tokens", made) == 401
+            assert await status(origin, token=token) in {200, 409}
+        assert await status("https://x", "/api/v1/access/tokens", made) == 201
+
+
+async def test_a_certificate_of_another_authority_gets_no_connection(secured, tmp_path):
+    async with api_for(secured) as api:
+        context = secured.client()
+        context.load_cert_chain(*Certificates(tmp_path / "other").issue("ci-1"))
+        with pytest.raises((OSError, asyncio.IncompleteReadError)):
+            async with secured.connection(api.api.port, context) as (reader, writer):
+                writer.write(b"GET /_health HTTP/1.1\r\nHost: x\r\n\r\n")
+                await read_raw(reader)
+
+
+async def test_headers_about_a_certificate_prove_nothing(secured):
+    async with (
+        api_for(secured) as api,
+        raw_connection(api.api.port) as (reader, writer),
+    ):
+        claims = b"X-SSL-Client-CN: boss\r\nX-Forwarded-Client-Cert: Subject=boss\r\n"
+        writer.write(b"GET /api/v1/locks HTTP/1.1\r\nHost: x\r\n%b\r\n" % claims)
+        assert (await read_raw(reader)).status == 401

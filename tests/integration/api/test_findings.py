@@ -1,0 +1,112 @@
+"""What a node finds wrong with itself and its cluster, over HTTP."""
+
+import pytest
+from msgspec import structs
+
+from gorilla.diagnosis.examination import examine
+from gorilla.diagnosis.findings import Grade, Verdict
+from gorilla.diagnosis.node import FREE_BYTES_MIN, NodeReport
+from gorilla.domain.access import Right
+from gorilla.observability import Metrics
+from gorilla.wire.exposure import AccessHealthBody
+from tests.support.api.access import grant, guarded_api
+from tests.support.api.server import running_api
+from tests.support.cli.cluster_views import certificate, view
+from tests.support.client.faces import FACES, face_of
+
+
+def told(diagnosis):
+    return {(one.check.value, one.about): one.grade.value for one in diagnosis.findings}
+
+
+def test_a_node_finds_what_the_doctor_finds_from_outside_as_far_as_it_can_see():
+    access = AccessHealthBody(mode="open", setting="open", exposed=True)
+    seen = view(node="n2", down=("n3",), access=access, certificate=certificate(6))
+    report = NodeReport(
+        about="n2",
+        view=seen,
+        ready=False,
+        unready="this node is stopping.",
+        figures={"gorilla_data_free_bytes": FREE_BYTES_MIN - 1},
+    )
+
+    found = examine(report)
+
+    assert found.verdict is Verdict.BAD
+    assert told(found) == {
+        ("reachable", "n3"): "bad",
+        ("quorum", "shop"): "ok",
+        ("versions", "shop"): "ok",
+        ("ready", "n2"): "bad",
+        ("disk", "n2"): "bad",
+        ("database", "snapshots"): "ok",
+        ("database", "history"): "ok",
+        ("access", "n2"): "note",
+        ("tls", "n2"): "bad",
+    }
+    assert all(one.remedy for one in found.findings if one.grade is not Grade.OK)
+
+
+def test_a_node_that_is_cut_off_says_nothing_about_the_others():
+    alone = view(node="n1", leader=None, down=("n2", "n3"), caught_up=False)
+
+    found = examine(NodeReport(about="n1", view=alone, ready=False, unready="no leader."))
+
+    wrong = [one for one in found.findings if one.grade is Grade.BAD]
+    assert [(one.check.value, one.about) for one in wrong] == [("reachable", "n1"), ("ready", "n1")]
+    assert wrong[0].text == "It can't see n2 and n3, so it can't grant, extend or release locks."
+    assert "If they see each other, locks work there" in wrong[0].remedy
+    assert {one.check.value for one in found.findings} == {
+        *("reachable", "versions", "ready", "database")
+    }
+
+
+@pytest.mark.parametrize(
+    ("state", "wrong"),
+    [
+        ({"cluster_id": ""}, {("ready", "n1"): "bad"}),
+        ({"starting": "it has read 3 % of its data"}, {("quorum", "shop"): "warning"}),
+    ],
+    ids=["in no cluster", "starting"],
+)
+def test_a_node_without_the_state_of_its_cluster_makes_nothing_up_about_it(state, wrong):
+    levels = {"n1": {"feature_level": 2}}
+    access = AccessHealthBody(mode="open", setting="enforce", exposed=True)
+    new = view(1, leader=None, term=0, caught_up=False, access=access, members=levels)
+    ready = None if "starting" in state else False
+
+    found = examine(NodeReport(about="n1", view=structs.replace(new, **state), ready=ready))
+
+    assert {key: grade for key, grade in told(found).items() if grade != "ok"} == wrong
+
+
+def test_a_healthy_node_finds_nothing_wrong():
+    found = examine(NodeReport(about="n1", view=view(), ready=True))
+
+    assert found.verdict is Verdict.HEALTHY
+    assert ("reachable", "n1") in told(found)
+
+
+@pytest.mark.parametrize("kind", FACES)
+async def test_a_node_tells_its_findings_with_its_own_figures(kind):
+    metrics = Metrics()
+    metrics.data_free_bytes.set(FREE_BYTES_MIN - 1)
+    async with running_api(registry=metrics.registry) as api, face_of(kind, api.base_url) as face:
+        full = await face(lambda c: c.cluster.findings())
+        metrics.data_free_bytes.set(1e12)
+        api.node.cluster.start_draining()
+        drained = await face(lambda c: c.cluster.findings(api.base_url))
+
+    grades = {one.check: one.grade for one in full.findings}
+    assert (full.verdict, grades["ready"], grades["disk"]) == ("bad", "ok", "bad")
+    grades = {one.check: one.grade for one in drained.findings}
+    assert (drained.verdict, grades["ready"], grades["disk"]) == ("warnings", "warning", "ok")
+
+
+async def test_whoever_may_look_at_some_locks_may_ask_for_the_findings():
+    async with guarded_api() as api:
+        await api.allow("some", grant(Right.LOOK, prefixes=("a/",)))
+        allowed = await api.ask("some", "GET", "/api/v1/cluster/findings")
+        unknown = await api.ask("nobody", "GET", "/api/v1/cluster/findings")
+
+    assert (allowed.status, unknown.status) == (200, 401)

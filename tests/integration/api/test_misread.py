@@ -1,0 +1,185 @@
+"""Requests of clients that mean something else by ``null``, by a query or by a slash."""
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+import pytest
+
+from gorilla.api.router import SLASH, Route
+from gorilla.wire.problems import ProblemCode
+from tests.support.api.cases.caller import expect_bad_fields, expect_problem
+from tests.support.api.server import Answered, RunningApi, changeable_api, running_api
+
+A_LOCK = {"owner": "anna", "timeout": 30}
+VALUES = {"metadata"}
+"""Fields of which null is a value."""
+
+
+def fields_of(route: Route, *, optional: bool = False) -> set[str]:
+    assert route.body is not None
+    fields = msgspec.structs.fields(route.body)
+    return {one.encode_name for one in fields if not (optional and one.required)}
+
+
+def routes_with_body(api: RunningApi) -> Iterator[tuple[Route, str]]:
+    """Give each route that has a body, with a path to ask it at; nothing of the cluster changes."""
+    for route in api.api.router.routes:
+        if route.body is not None:
+            known = {parameter.name for parameter in route.query}
+            query = {"prefix": "x", "dry_run": "true"}
+            said = "&".join(f"{name}={query[name]}" for name in query if name in known)
+            yield route, f"{re.sub('{.*?}', 'x', route.template)}?{said}"
+
+
+def outcome(answered: Answered) -> tuple[int, str | None]:
+    return answered.status, answered.json.get("code") if answered.content else None
+
+
+async def test_null_for_an_optional_field_is_as_good_as_none_in_every_call() -> None:
+    asked = 0
+    async with changeable_api() as api:
+        for route, path in routes_with_body(api):
+            example = dict(route.example or {})
+            example.pop("reuse", None)  # it would refuse the second request
+            left_out = fields_of(route, optional=True) - example.keys() - VALUES
+            nulls = dict.fromkeys(left_out)
+            plain = await api.ask(route.method, path, json=example)
+            with_nulls = await api.ask(route.method, path, json={**example, **nulls})
+
+            assert outcome(with_nulls) == outcome(plain), (route.operation_id, with_nulls)
+            assert plain.status != 400
+            asked += len(nulls)
+    assert asked > 15
+
+
+async def test_null_in_an_operation_of_a_batch_is_as_good_as_none() -> None:
+    acquire = {
+        "method": "POST",
+        "path": "/api/v1/locks/a",
+        "body": {**A_LOCK, "wait": None, "keepPlace": None, "session": None},
+        "idempotencyKey": None,
+    }
+    look = {"method": "GET", "path": "/api/v1/locks/a/x", "body": None}
+    async with running_api() as api:
+        answered = await api.ask("POST", "/api/v1/batch", json={"operations": [acquire, look]})
+
+    assert [one["status"] for one in answered.json["results"]] == [200, 404]
+
+
+async def test_null_in_the_body_of_a_forced_release_is_as_good_as_none() -> None:
+    async with running_api() as api:
+        await api.ask("POST", "/api/v1/locks/a", json=A_LOCK)
+        body = {"reason": "stuck", "by": None, "fencingToken": None}
+        forced = await api.ask("DELETE", "/api/v1/locks/a", json=body)
+        without = await api.ask("DELETE", "/api/v1/locks/a?reason=stuck", json={"reason": None})
+
+    assert (forced.status, without.status) == (200, 404)
+
+
+async def test_null_for_a_field_that_must_be_there_or_that_is_none_is_refused() -> None:
+    async with changeable_api() as api:
+        nothing = {"owner": None, "timeout": None, "color": None}
+        acquired = await api.ask("POST", "/api/v1/locks/a", json=nothing)
+        body = {**A_LOCK, "timeout": None, "session": None}
+        without_either = await api.ask("POST", "/api/v1/locks/a", json=body)
+        moved = await api.ask("PUT", "/api/v1/cluster/members/n1", json={"peer": None})
+
+    expect_bad_fields(acquired, "owner", "timeout", "color")
+    assert [error["message"] for error in acquired.json["errors"][:2]] == ["is required"] * 2
+    expect_bad_fields(without_either, "timeout")
+    expect_bad_fields(moved, "peer")
+
+
+async def test_a_field_of_the_body_that_stands_in_the_query_is_refused_in_every_call() -> None:
+    asked = 0
+    async with changeable_api() as api:
+        for route, path in routes_with_body(api):
+            for field in fields_of(route):
+                answered = await api.ask(route.method, f"{path}&{field}=5", json=route.example)
+
+                expect_bad_fields(answered, field)
+                asked += 1
+    assert asked > 40
+
+
+async def test_the_refusal_of_a_field_in_the_query_says_where_it_goes() -> None:
+    acquire = {"method": "POST", "path": "/api/v1/locks/a?wait=30", "body": A_LOCK}
+    async with running_api() as api:
+        single = await api.ask("POST", "/api/v1/locks/a?wait=30&timeout=5", json=A_LOCK)
+        batch = await api.ask("POST", "/api/v1/batch", json={"operations": [acquire]})
+        free = await api.ask("GET", "/api/v1/locks/a")
+
+    expect_bad_fields(single, "timeout", "wait")
+    remedy = "wait: belongs in the JSON body, not in the query"
+    assert remedy in single.json["detail"]
+    assert batch.json["results"][0]["body"]["detail"] == remedy
+    assert not free.json["held"]
+
+
+async def test_what_proxies_and_tracers_add_to_a_query_does_no_harm() -> None:
+    async with running_api() as api:
+        path = "/api/v1/locks/a?utm_source=mail&_=1700000000&traceparent=00-4bf9&%zz&&=&x"
+        answered = await api.ask("POST", path, json=A_LOCK)
+
+    assert answered.status == 200
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "code"),
+    [
+        ("POST", "/api/v1/locks/team/deploy", ProblemCode.METHOD_NOT_ALLOWED),
+        ("POST", "/api/v1/locks/team/prod/deploy", ProblemCode.NOT_FOUND),
+        ("GET", "/api/v1/locks/team/prod/deploy/explain", ProblemCode.NOT_FOUND),
+        ("POST", "/api/v1/fencing/team/deploy", ProblemCode.NOT_FOUND),
+        ("GET", "/api/v1/locks/team/deploy", ProblemCode.LOCK_NOT_FOUND),
+        ("PUT", "/api/v1/locks/team/deploy", ProblemCode.LOCK_NOT_FOUND),
+        ("DELETE", "/api/v1/locks/team/deploy?reason=stuck", ProblemCode.LOCK_NOT_FOUND),
+    ],
+)
+async def test_a_name_with_a_plain_slash_is_answered_with_how_to_write_it(
+    method: str, path: str, code: ProblemCode
+) -> None:
+    async with running_api() as api:
+        answered = await api.ask(method, path, json=A_LOCK)
+
+    assert "%2F" in SLASH
+    assert expect_problem(answered, code)["detail"].endswith(SLASH)
+
+
+async def test_an_empty_token_is_called_empty() -> None:
+    async with running_api() as api:
+        await api.ask("POST", "/api/v1/locks/a", json=A_LOCK)
+        answered = await api.ask("DELETE", "/api/v1/locks/a/")
+
+    detail = expect_problem(answered, ProblemCode.LOCK_NOT_FOUND)["detail"]
+    assert "is empty" in detail
+    assert "%2F" not in detail
+
+
+async def test_a_path_or_a_token_that_is_just_wrong_is_answered_without_a_word_on_slashes() -> None:
+    async with running_api() as api:
+        lock: dict[str, Any] = (await api.ask("POST", "/api/v1/locks/a", json=A_LOCK)).json
+        path = f"/api/v1/locks/a/{lock['token']}"
+        await api.ask("DELETE", path)
+        gone = [await api.ask(method, path, json=A_LOCK) for method in ("GET", "PUT", "DELETE")]
+        others = [
+            await api.ask("PATCH", "/api/v1/locks/a"),
+            await api.ask("PATCH", path),
+            await api.ask("GET", "/api/v2/locks/a/b/c"),
+        ]
+
+    assert [answered.status for answered in gone] == [404, 404, 404]
+    assert not [answered for answered in (*gone, *others) if "%2F" in answered.json["detail"]]
+
+
+@pytest.mark.parametrize("path", ["/api/v1/api/v1/locks", "/api/v1/api/v1/locks/a"])
+async def test_an_address_with_the_beginning_of_the_path_is_answered_with_what_to_leave_out(
+    path: str,
+) -> None:
+    async with running_api() as api:
+        answered = await api.ask("POST", path, json=A_LOCK)
+
+    detail = expect_problem(answered, ProblemCode.NOT_FOUND)["detail"]
+    assert "remove it from the address" in detail

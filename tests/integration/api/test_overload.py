@@ -1,0 +1,268 @@
+"""A node with more to do than it can refuses new acquires for next to nothing, and nothing else."""
+
+import asyncio
+import socket
+from collections import Counter
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import pytest
+import uvloop
+
+from gorilla.api import delayed_refusals
+from gorilla.service.admission import CROWDED_LIMIT
+from tests.support.api.server import (
+    RawAnswer,
+    RunningApi,
+    raw_connection,
+    read_raw,
+    running_api,
+    until,
+)
+from tests.support.service.node import Fate, Node, acquired
+
+BODY = b'{"owner":"anna","timeout":30}'
+HEALTH = b"GET /_health HTTP/1.1\r\nHost: x\r\n\r\n"
+CROWD = 60
+
+
+def acquire(name: str, *lines: str) -> bytes:
+    head = "".join(f"{line}\r\n" for line in (f"Content-Length: {len(BODY)}", *lines))
+    return f"POST /api/v1/locks/{name} HTTP/1.1\r\nHost: x\r\n{head}\r\n".encode() + BODY
+
+
+@pytest.fixture(params=[asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+def on_loop(request):
+    def run(test: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        with asyncio.Runner(loop_factory=request.param) as runner:
+            runner.run(test())
+
+    return run
+
+
+def came(api: RunningApi, name: str) -> socket.socket:
+    """Connect and ask, before the node has a turn."""
+    caller = socket.create_connection(("127.0.0.1", api.port))
+    caller.sendall(acquire(name))
+    return caller
+
+
+def held_back(api: RunningApi) -> delayed_refusals.DelayedRefusals:
+    return api.server._server.held_back
+
+
+def let_a_queue_stand(api: RunningApi, limit: int = 0) -> None:
+    """Let there be no room for another acquire, as after a while of too many."""
+    admission = api.node.proposals.admission
+    admission.limit = limit
+    admission._emptied_s = None
+
+
+async def answered(api: RunningApi, request: bytes) -> RawAnswer:
+    async with raw_connection(api.port) as (reader, writer):
+        # Later than the connection: what comes with it may be answered before it is opened.
+        await asyncio.sleep(0.02)
+        writer.write(request)
+        return await read_raw(reader)
+
+
+@pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
+def test_all_who_wait_at_the_door_are_let_in_within_a_few_turns(new_loop) -> None:
+    async def test() -> int:
+        async with running_api() as api:
+            callers = [socket.create_connection(("127.0.0.1", api.port)) for _ in range(CROWD)]
+            turns = 0
+            while api.server.connections < CROWD:
+                turns += 1
+                await asyncio.sleep(0)
+            for caller in callers:
+                caller.close()
+            await until(lambda: api.server.connections == 0)
+            return turns
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        assert runner.run(test()) <= 10
+
+
+async def test_an_acquire_is_refused_unparsed_and_nothing_is_proposed() -> None:
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        await asyncio.sleep(0.02)
+        let_a_queue_stand(api)
+        answers = []
+        for given in ((), ("X-Request-Id: mine-1",), ("Connection: keep-alive",)):
+            writer.write(acquire("a", *given))
+            answers.append(await read_raw(reader))
+        writer.write(b"GET /_health HTTP/1.1\r\nHost: x\r\n\r\n")
+        health = await read_raw(reader)
+        metrics = (await api.ask("GET", "/metrics")).content.decode()
+
+    for answer in answers:
+        assert (answer.status, answer.json["code"], answer.closed) == (503, "overloaded", False)
+        assert "nothing was done" in answer.json["detail"]
+        assert answer.headers["retry-after"] == "1"
+        assert answer.headers["content-type"] == "application/problem+json"
+        assert answer.headers["x-request-id"] == answer.json["requestId"]
+    assert answers[1].json["requestId"] == "mine-1"
+    assert health.status == 200
+    assert not api.node.consensus.offered
+    assert api.server.requests == 2
+    told = (
+        'gorilla_http_requests_total{method="POST",route="/api/v1/locks/{resource}",status="503"}'
+    )
+    assert f"{told} 3.0" in metrics
+
+
+def test_who_was_refused_at_the_door_keeps_the_connection_and_is_served_later(on_loop) -> None:
+    async def test() -> None:
+        async with running_api() as api:
+            let_a_queue_stand(api)
+            async with raw_connection(api.port) as (reader, writer):
+                writer.write(acquire("a"))
+                refused = await read_raw(reader)
+                assert (refused.status, refused.json["code"]) == (503, "overloaded")
+                assert (refused.headers["retry-after"], refused.closed) == ("1", False)
+
+                let_a_queue_stand(api, 1)
+                writer.write(acquire("a"))
+                assert (await read_raw(reader)).status == 200
+                assert api.node.proposals.admission.coming == 0
+            await until(lambda: api.server.connections == 0)
+
+    on_loop(test)
+
+
+async def test_a_probe_is_answered_at_the_door() -> None:
+    async with running_api() as api:
+        let_a_queue_stand(api)
+        async with raw_connection(api.port) as (reader, writer):
+            for _ in range(2):
+                writer.write(HEALTH)
+                assert (await read_raw(reader)).status == 200
+            assert api.server.requests == 0
+            writer.write(HEALTH.replace(b"x\r", b"x\r\nX-Request-Id: mine\r"))
+            assert (await read_raw(reader)).headers["x-request-id"] == "mine"
+
+
+@pytest.mark.parametrize("is_let_in", [False, True])
+def test_who_asks_again_and_again_is_refused_later_than_who_comes_anew(
+    on_loop, monkeypatch, is_let_in
+) -> None:
+    monkeypatch.setattr(delayed_refusals, "EVERY_S", 3_600.0)
+    monkeypatch.setattr(delayed_refusals, "HELD_S_MAX", 3_600.0)
+
+    async def test() -> None:
+        async with running_api() as api:
+            let_a_queue_stand(api)
+            async with raw_connection(api.port) as (reader, writer):
+                await ask_again(api, reader, writer)
+
+    async def ask_again(api, reader, writer) -> None:
+        if is_let_in:
+            writer.write(b"GET /_ready HTTP/1.1\r\nHost: x\r\n\r\n")
+            assert (await read_raw(reader)).status == 200
+            await asyncio.sleep(0)
+        for _ in range(2):
+            writer.write(acquire("a"))
+            assert (await read_raw(reader)).status == 503
+        writer.write(acquire("a"))
+        again = asyncio.ensure_future(read_raw(reader))
+
+        for _ in range(3):
+            assert (await answered(api, acquire("b"))).status == 503
+        assert not again.done()
+
+        held_back(api).answer_all()
+        assert (await again).status == 503
+
+    on_loop(test)
+
+
+def test_who_came_last_is_let_in_first_as_the_others_may_soon_hang_up(on_loop) -> None:
+    async def test() -> None:
+        async with running_api() as api:
+            callers = [came(api, f"{n:02}") for n in range(CROWD)]
+            proposals = api.node.proposals.counts
+            await until(lambda: proposals.resolved == CROWD)
+            for caller in callers:
+                caller.close()
+            await until(lambda: api.server.connections == 0)
+            locks = [c.lock for b in api.node.consensus.offered for _, c in b.commands]
+            assert locks.index(f"{CROWD - 1:02}") < locks.index("01")
+
+    on_loop(test)
+
+
+def test_a_crowd_that_hung_up_at_the_door_costs_nothing_and_the_rest_is_told(on_loop) -> None:
+    async def test() -> None:
+        async with running_api() as api:
+            gone = [came(api, f"gone-{n}") for n in range(CROWD)]
+            for caller in gone:
+                caller.close()
+            there = [came(api, f"there-{n}") for n in range(2 * CROWDED_LIMIT)]
+            streams = [await asyncio.open_connection(sock=caller) for caller in there]
+            answers = [await read_raw(reader) for reader, _ in streams]
+            for _, writer in streams:
+                writer.close()
+            await until(lambda: api.server.connections == 0)
+
+            statuses = Counter(answer.status for answer in answers)
+            assert statuses.keys() == {200, 503}
+            assert statuses[200] >= CROWDED_LIMIT
+            locks = [c.lock for b in api.node.consensus.offered for _, c in b.commands]
+            assert len(locks) == statuses[200]
+            assert not [lock for lock in locks if lock.startswith("gone")]
+
+    on_loop(test)
+
+
+async def test_whoever_has_a_lock_extends_and_releases_it_and_readers_are_served() -> None:
+    async with running_api() as api:
+        path = "/api/v1/locks/a"
+        token = (await api.ask("POST", path, json={"owner": "anna", "timeout": 30})).json["token"]
+        let_a_queue_stand(api)
+        renewed = await api.ask("PUT", f"{path}/{token}", json={"timeout": 60})
+        statuses = [
+            (await api.ask(method, at)).status
+            for method, at in (
+                ("GET", path),
+                ("GET", "/_ready"),
+                ("DELETE", f"{path}/{renewed.json['token']}"),
+            )
+        ]
+        assert (renewed.status, statuses) == (200, [200, 200, 204])
+
+
+async def test_what_asks_for_more_than_a_plain_answer_is_parsed_and_refused_all_the_same() -> None:
+    node = Node()
+    async with running_api(node) as api:
+        node.consensus.fate = Fate.DELAY
+        held = [asyncio.ensure_future(acquired(node, f"o{n}", f"l{n}")) for n in range(20)]
+        await asyncio.sleep(0)
+        let_a_queue_stand(api)
+        answer = await answered(api, acquire("a", "Connection: close"))
+        assert (answer.status, answer.json["code"], answer.closed) == (503, "overloaded", True)
+        assert answer.headers["retry-after"] == "1"
+        assert all(len(batch.commands) == 20 for batch in node.consensus.offered)
+        node.consensus.deliver_delayed()
+        await asyncio.gather(*held)
+
+
+async def test_who_waits_for_a_lock_has_more_patience() -> None:
+    async with running_api() as api:
+        let_a_queue_stand(api, 1)
+        api.node.proposals.admission.coming = 1
+        asked = {"owner": "anna", "timeout": 30}
+        statuses = [
+            (await api.ask("POST", "/api/v1/locks/a", json=asked | more)).status
+            for more in ({}, {"wait": 5})
+        ]
+    assert statuses == [503, 200]
+
+
+async def test_malformed_requests_are_still_told_what_is_wrong() -> None:
+    async with running_api() as api:
+        await asyncio.sleep(0)
+        let_a_queue_stand(api)
+        doubled = await answered(api, acquire("a", f"Content-Length: {len(BODY)}"))
+        long = await answered(api, acquire("a", *[f"X-{n}: {'x' * 900}" for n in range(30)]))
+    assert (doubled.status, long.status) == (400, 400)

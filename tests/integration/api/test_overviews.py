@@ -1,0 +1,206 @@
+"""The overview of all held locks, and the search through them, over HTTP."""
+
+import asyncio
+
+import pytest
+
+from gorilla.domain.access import Right
+from gorilla.service import lock_search, overview_figures, overviews
+from tests.support.api.access import grant, guarded_api
+from tests.support.api.server import running_api
+from tests.support.client.faces import FACES, face_of
+from tests.support.service.node import Node, acquired
+
+
+def names(held):
+    return [one["resource"] for one in held]
+
+
+async def test_an_overview_shows_what_is_waited_for_and_what_is_held_longest():
+    async with running_api() as api:
+
+        async def ask(lock, owner, **more):
+            body = {"owner": owner, "timeout": 60, **more}
+            return await api.ask("POST", f"/api/v1/locks/{lock}", json=body)
+
+        nothing = (await api.ask("GET", "/api/v1/overview")).json
+        for lock in ("shop%2Fa", "shop%2Fb", "mail:1", "backup"):
+            await ask(lock, "anna", reason="release")
+        for owner in ("bob", "cay"):
+            await ask("reports", owner, mode="shared")
+        waits = [asyncio.create_task(ask("mail:1", owner, wait=30)) for owner in ("bob", "cay")]
+        waits.append(asyncio.create_task(ask("backup", "bob", wait=30)))
+        while len(api.node.replica.table.waiters) < 3:
+            await asyncio.sleep(0.01)
+        shown = (await api.ask("GET", "/api/v1/overview")).json
+        some = (await api.ask("GET", "/api/v1/overview?limit=1&prefix=shop/")).json
+        listed = (await api.ask("GET", "/api/v1/locks?consistency=stale")).json["locks"]
+        for wait in waits:
+            wait.cancel()
+
+    assert (nothing["locks"], nothing["mostWaited"], nothing["prefixes"]) == (0, [], [])
+    assert (shown["locks"], shown["holds"], shown["waiting"]) == (5, 6, 3)
+    assert names(shown["mostWaited"]) == ["mail:1", "backup"]
+    assert [one["waiting"] for one in shown["mostWaited"]] == [2, 1]
+    expected = ["shop/a", "shop/b", "mail:1", "backup", "reports", "reports"]
+    assert names(shown["heldLongest"]) == expected
+    assert {one["id"]: one.keys() for one in shown["heldLongest"]} == {
+        one["id"]: one.keys() for one in listed
+    }
+    assert shown["prefixes"] == [{"prefix": "shop/", "locks": 2}, {"prefix": "mail:", "locks": 1}]
+    assert abs(shown["asOfMs"] - api.node.clock.wall_ms()) < 60_000
+    assert (some["locks"], names(some["heldLongest"])) == (2, ["shop/a"])
+
+
+async def test_a_search_finds_a_part_of_a_name_an_owner_or_a_reason():
+    async with running_api() as api:
+
+        async def found(query):
+            answered = await api.ask("GET", f"/api/v1/search?{query}")
+            assert answered.status == 200
+            return names(answered.json["locks"]), answered.json["isComplete"]
+
+        for lock, owner, reason in (
+            ("deploy/Shop", "ci-7", "release"),
+            ("mail", "shopkeeper", "x"),
+            ("night", "anna", "the SHOP closes"),
+            ("other", "anna", "Größe"),
+        ):
+            body = {"owner": owner, "timeout": 60, "reason": reason}
+            path = f"/api/v1/locks/{lock.replace('/', '%2F')}"
+            assert (await api.ask("POST", path, json=body)).status == 200
+
+        assert await found("q=sHop") == (["deploy/Shop", "mail", "night"], True)
+        assert await found("q=shop&limit=3") == (["deploy/Shop", "mail", "night"], True)
+        assert await found("q=shop&limit=2") == (["deploy/Shop", "mail"], False)
+        assert await found("q=gr%C3%B6SSE") == (["other"], True)
+        assert await found("q=gro%CC%88%C3%9Fe") == (["other"], True)
+        assert await found("q=nothing") == ([], True)
+
+
+async def test_the_search_finds_the_lock_that_somebody_waits_for(monkeypatch):
+    monkeypatch.setattr(lock_search, "STEP_LEASES", 1)
+    async with guarded_api() as api:
+        await api.allow("shop", grant(Right.LOOK, prefixes=("shop/",)))
+        for lock in ("other", "shop%2Fa", "shop%2Fb"):
+            await api.acquire("root", lock)
+        waits = [
+            asyncio.create_task(api.acquire("root", lock, owner=owner, reason=reason, wait=30))
+            for lock, owner, reason in (
+                ("shop%2Fb", "ci-9", "Pipeline 9"),
+                ("shop%2Fb", "ci-8", "a fix"),
+                ("other", "ci-9", "tests"),
+            )
+        ]
+        while len(api.node.replica.table.waiters) < len(waits):
+            await asyncio.sleep(0.01)
+        by_reason, by_owner, some = [
+            (await api.ask("root", "GET", f"/api/v1/search?{query}")).json
+            for query in ("q=pipeline+9", "q=CI-9", "q=ci&limit=1")
+        ]
+        seen = (await api.ask("shop", "GET", "/api/v1/search?q=ci-9")).json
+        for wait in waits:
+            wait.cancel()
+
+    assert (names(by_reason["locks"]), by_reason["isComplete"]) == (["shop/b"], True)
+    assert (names(by_owner["locks"]), by_owner["isComplete"]) == (["other", "shop/b"], True)
+    assert (len(some["locks"]), some["isComplete"]) == (1, False)
+    assert names(seen["locks"]) == ["shop/b"]
+
+
+@pytest.mark.parametrize(
+    ("path", "field"),
+    [
+        ("overview?limit=0", "limit"),
+        ("overview?limit=101", "limit"),
+        ("overview?prefix=%00", "prefix"),
+        ("overview?q=a", "q"),
+        ("search", "q"),
+        ("search?q=", "q"),
+        ("search?q=%0A", "q"),
+        ("search?q=" + 256 * "a", "q"),
+        ("search?q=a&limit=1001", "limit"),
+    ],
+)
+async def test_a_bad_parameter_is_named(path, field):
+    async with running_api() as api:
+        answered = await api.ask("GET", f"/api/v1/{path}")
+
+    assert answered.status == 400
+    assert [one["field"] for one in answered.json["errors"]] == [field]
+
+
+async def test_both_show_only_locks_that_the_caller_may_see():
+    async with guarded_api() as api:
+        await api.allow("shop", grant(Right.LOOK, prefixes=("shop/", "mail")))
+        for lock in ("shop%2Fa", "shopping", "mail", "other"):
+            await api.acquire("root", lock, reason="all of shop")
+        everything = (await api.ask("root", "GET", "/api/v1/overview")).json
+        shown = (await api.ask("shop", "GET", "/api/v1/overview")).json
+        narrower = (await api.ask("shop", "GET", "/api/v1/overview?prefix=ma")).json
+        elsewhere = (await api.ask("shop", "GET", "/api/v1/overview?prefix=other")).json
+        found = (await api.ask("shop", "GET", "/api/v1/search?q=shop")).json
+
+    assert everything["locks"] == 4
+    assert (shown["locks"], names(shown["heldLongest"])) == (2, ["shop/a", "mail"])
+    assert (narrower["locks"], names(narrower["heldLongest"])) == (1, ["mail"])
+    assert (elsewhere["locks"], elsewhere["heldLongest"]) == (0, [])
+    assert names(found["locks"]) == ["mail", "shop/a"]
+
+
+async def test_other_requests_are_served_while_all_locks_are_looked_at(monkeypatch):
+    for module in (lock_search, overview_figures):
+        monkeypatch.setattr(module, "STEP_LEASES", 1)
+    async with running_api() as api:
+        for number in range(100):
+            await api.ask("POST", f"/api/v1/locks/{number}", json={"owner": "a", "timeout": 60})
+        order = []
+
+        async def ask(path):
+            answered = await api.ask("GET", path)
+            order.append(path)
+            return answered.json
+
+        long = ["/api/v1/search?q=a", "/api/v1/overview"]
+        first, second, _ = await asyncio.gather(*map(ask, [*long, "/api/v1/locks/1"]))
+
+    assert order[0] == "/api/v1/locks/1"
+    assert (len(first["locks"]), first["isComplete"], second["locks"]) == (100, True, 100)
+
+
+async def test_a_look_at_too_many_locks_ends_in_time_and_goes_on_with_the_next(monkeypatch):
+    for module in (lock_search, overview_figures):
+        monkeypatch.setattr(module, "STEP_LEASES", 1)
+    async with running_api() as api:
+        for number in range(9):
+            await api.ask("POST", f"/api/v1/locks/{number}", json={"owner": "a", "timeout": 60})
+        monkeypatch.setattr(overviews, "LOOK_S_MAX", 0)
+        found = (await api.ask("GET", "/api/v1/search?q=a")).json
+        answers = [await api.ask("GET", "/api/v1/overview") for _ in range(40)]
+
+    assert (names(found["locks"]), found["isComplete"]) == (["0"], False)
+    assert (answers[0].status, answers[0].json["code"]) == (503, "overloaded")
+    assert (answers[-1].status, answers[-1].json["locks"]) == (200, 9)
+
+
+async def test_a_search_ends_when_its_caller_has_gone(monkeypatch):
+    monkeypatch.setattr(lock_search, "STEP_LEASES", 1)
+    node = Node()
+    for number in range(5):
+        await acquired(node, "anna", str(number))
+
+    found = await node.overviews.search("anna", is_gone=lambda: True)
+
+    assert (len(found.leases), found.is_complete) == (1, False)
+
+
+@pytest.mark.parametrize("kind", FACES)
+async def test_the_client_has_both_calls(kind):
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        for lock in ("shop/a", "shop/b", "mail"):
+            await face(lambda c, lock=lock: c.acquire(lock, owner="anna", timeout=60))
+        shown = await face(lambda c: c.overview("shop/", limit=1))
+        found = await face(lambda c: c.search("SHOP", limit=1))
+
+    assert (shown.locks, [one.resource for one in shown.held_longest]) == (2, ["shop/a"])
+    assert ([one.resource for one in found.locks], found.is_complete) == (["shop/a"], False)

@@ -1,0 +1,253 @@
+"""Plain requests go a shorter way, and nobody can tell."""
+
+import asyncio
+import gc
+
+import pytest
+
+from gorilla.api import plain_connection
+from gorilla.api.limits import HttpLimits
+from gorilla.api.plain import BODY_S_MAX, read_plain
+from tests.support.api.server import raw_connection, read_raw, running_api, until
+from tests.support.service.node import Fate
+
+BODY = b'{"owner":"anna","timeout":30}'
+
+
+def acquire(lock: str, *lines: str, body: bytes = BODY, ends: bytes = b"\r\n") -> bytes:
+    head = [f"POST /api/v1/locks/{lock} HTTP/1.1", "Host: x", f"Content-Length: {len(body)}"]
+    return "\r\n".join([*head, *lines]).encode("latin-1") + b"\r\n" + ends + body
+
+
+def release(lock: str, token: str) -> bytes:
+    return f"DELETE /api/v1/locks/{lock}/{token} HTTP/1.1\r\nHost: x\r\n\r\n".encode()
+
+
+PLAIN = {
+    "as it is": acquire("a"),
+    "with a key": acquire("a", "Idempotency-Key: k1", "content-type: application/json"),
+    "as browsers say it": acquire("a", "Content-Type: application/json; charset=utf-8"),
+    "escaped name": acquire("a%2Fb"),
+    "spaces around a value": acquire("a", "X-Request-Id:  \t mine \t"),
+}
+
+NOT_PLAIN = {
+    "two at once": acquire("a") + acquire("b"),
+    "no host": acquire("a").replace(b"Host: x\r\n", b""),
+    "chunked": acquire("a", "Transfer-Encoding: chunked"),
+    "compressed": acquire("a", "Content-Encoding: gzip"),
+    "asks first": acquire("a", "Expect: 100-continue"),
+    "upgrades": acquire("a", "Connection: Upgrade", "Upgrade: h2c"),
+    "ends the connection": acquire("a", "Connection: close"),
+    "twice the same header": acquire("a", "X-Forwarded-For: a", "x-forwarded-for: b"),
+    "two lengths": acquire("a", f"Content-Length: {len(BODY)}"),
+    "a folded header": acquire("a", "X-A: b", " c"),
+    "a bare newline": acquire("a", "X-A: b\nX-B: c"),
+    "a space before the colon": acquire("a", "X-A : b"),
+    "beyond ASCII": acquire("a", "X-A: \xe9"),
+    "another media type": acquire("a", "Content-Type: text/plain"),
+    "another charset": acquire("a", "Content-Type: application/json; charset=latin-1"),
+    "an old version": acquire("a").replace(b"HTTP/1.1", b"HTTP/1.0"),
+    "a stream": b"GET /api/v1/events HTTP/1.1\r\nHost: x\r\n\r\n",
+    "large": acquire("a", body=b'{"owner":"%s"}' % (b"x" * 5_000)),
+    "more headers than are taken": acquire("a", *(f"X-{n}: 1" for n in range(100))),
+}
+
+
+@pytest.mark.parametrize("name", PLAIN)
+async def test_plain_requests_are_known(name) -> None:
+    request = read_plain(PLAIN[name], protocol=None)
+    assert request is not None
+    assert (request.method, request.body) == ("POST", BODY)
+    assert request.headers.get("X-Request-Id", "mine") == "mine"
+
+
+@pytest.mark.parametrize("name", NOT_PLAIN)
+async def test_all_others_are_left_to_aiohttp(name) -> None:
+    assert read_plain(NOT_PLAIN[name], protocol=None) is None
+
+
+async def test_a_body_may_come_by_itself_soon_or_late_or_never() -> None:
+    limits = HttpLimits(body_s_max=1.0, sweep_s=0.1)
+    async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
+        for pause_s in (0.0, 0.02, 2 * BODY_S_MAX):
+            writer.write(acquire("a")[:-5])
+            await asyncio.sleep(pause_s)
+            writer.write(acquire("a")[-5:])
+            assert (await read_raw(reader)).status == 200
+        writer.write(acquire("a")[:-5])
+        answer = await read_raw(reader)
+        assert (answer.status, answer.closed) == (400, True)
+        assert "did not arrive" in answer.json["detail"]
+
+
+async def test_both_ways_give_the_same_answers() -> None:
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        answers = []
+        for lines in ((), ("Connection: keep-alive, x",)):
+            writer.write(acquire("a", *lines))
+            given = await read_raw(reader)
+            writer.write(acquire("a", *lines, body=b'{"owner":"bert","timeout":9}'))
+            refused = await read_raw(reader)
+            writer.write(acquire("a", *lines, body=b"{"))
+            broken = await read_raw(reader)
+            writer.write(release("a", given.json["token"]))
+            gone = await read_raw(reader)
+            answers.append([given, refused, broken, gone])
+    for plain, other in zip(*answers, strict=True):
+        assert plain.status == other.status
+        assert plain.headers.keys() == other.headers.keys()
+        if plain.content:
+            assert plain.json.keys() == other.json.keys()
+    assert [one.status for one in answers[0]] == [200, 409, 400, 204]
+
+
+async def test_requests_sent_on_before_the_answer_are_served_in_order(monkeypatch) -> None:
+    monkeypatch.setattr(plain_connection, "LATER_BYTES_MAX", 1_000)
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        for number in range(100):
+            writer.write(acquire(f"lock-{number}"))
+            if number % 7 == 0:
+                await asyncio.sleep(0)
+        names = [(await read_raw(reader)).json["resource"] for _ in range(100)]
+    assert names == [f"lock-{number}" for number in range(100)]
+
+
+async def test_a_node_that_stops_answers_what_it_has_begun_and_ends_the_connection() -> None:
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        api.node.consensus.fate = Fate.DELAY
+        writer.write(acquire("a"))
+        await until(lambda: api.node.consensus.offered)
+        closing = asyncio.ensure_future(api.server.close(5.0))
+        await asyncio.sleep(0)
+        api.node.consensus.deliver_delayed()
+        answer = await read_raw(reader)
+        assert (answer.status, answer.closed) == (200, True)
+        await closing
+
+
+async def test_a_node_that_stops_cuts_what_takes_too_long() -> None:
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        api.node.consensus.fate = Fate.DELAY
+        writer.write(acquire("a"))
+        await until(lambda: api.node.consensus.offered)
+        async with asyncio.timeout(5.0):
+            await api.server.close(0.1)
+            assert await reader.read() == b""
+
+
+async def test_who_hangs_up_while_waiting_leaves_the_queue() -> None:
+    async with running_api() as api:
+        queue = api.node.replica.table.waiters.queue
+        async with raw_connection(api.port) as (reader, writer):
+            writer.write(acquire("a"))
+            assert (await read_raw(reader)).status == 200
+        async with raw_connection(api.port) as (_, writer):
+            writer.write(acquire("a", body=b'{"owner":"bert","timeout":9,"wait":60}'))
+            await until(lambda: len(queue("a")) == 1)
+        await until(lambda: not queue("a"))
+        await until(lambda: api.server.connections == 0)
+
+
+async def test_an_idle_connection_ends_and_one_that_waits_for_its_lock_does_not() -> None:
+    async with (
+        running_api(limits=HttpLimits(keep_alive_s=0.2)) as api,
+        raw_connection(api.port) as (reader, writer),
+        raw_connection(api.port) as (waiting_reader, waiting_writer),
+    ):
+        writer.write(acquire("a"))
+        token = (await read_raw(reader)).json["token"]
+        waiting_writer.write(acquire("a", body=b'{"owner":"bert","timeout":9,"wait":60}'))
+        async with asyncio.timeout(5.0):
+            assert await reader.read() == b""
+        await asyncio.sleep(0.3)
+        assert (await api.ask("DELETE", f"/api/v1/locks/a/{token}")).status == 204
+        assert (await read_raw(waiting_reader)).status == 200
+
+
+async def test_a_body_that_comes_in_crumbs_has_no_longer_than_any_other() -> None:
+    limits = HttpLimits(body_s_max=0.4, sweep_s=0.05)
+    async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
+        answer = asyncio.ensure_future(read_raw(reader))
+        writer.write(acquire("a")[: -len(BODY)])
+        for crumb in BODY:
+            writer.write(bytes([crumb]))
+            await asyncio.wait((answer,), timeout=0.2)
+            if answer.done():
+                break
+        assert ((await answer).status, answer.result().closed) == (400, True)
+        assert "did not arrive" in answer.result().json["detail"]
+
+
+async def test_a_body_that_is_announced_too_large_is_refused_before_it_comes() -> None:
+    limits = HttpLimits(linger_s=0.0)
+    async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
+        writer.write(acquire("a", body=b"").replace(b"Length: 0", b"Length: 99999999"))
+        assert (await read_raw(reader, timeout_s=BODY_S_MAX / 2)).status == 413
+
+
+async def test_a_connection_is_not_idle_while_the_body_of_a_request_is_on_its_way() -> None:
+    limits = HttpLimits(keep_alive_s=0.3)
+    async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
+        await asyncio.sleep(0.2)
+        writer.write(acquire("a")[:-5])
+        await asyncio.sleep(0.2)
+        writer.write(acquire("a")[-5:])
+        assert (await read_raw(reader)).status == 200
+
+
+async def test_where_no_connection_may_be_idle_each_ends_after_its_answer() -> None:
+    limits = HttpLimits(keep_alive_s=0.0)
+    async with running_api(limits=limits) as api:
+        for line in ("X-A: b", "Connection: keep-alive, x"):
+            async with raw_connection(api.port) as (reader, writer), asyncio.timeout(5.0):
+                writer.write(acquire("a", line))
+                assert (await read_raw(reader)).status == 200
+                assert await reader.read() == b""
+
+
+async def test_what_follows_half_a_request_is_the_rest_of_it() -> None:
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        writer.write(acquire("first") + b"GET /api/v1/locks/second HTTP/1.1\r\nX-Note: ")
+        assert (await read_raw(reader)).json["resource"] == "first"
+        writer.write(b"GET /api/v1/locks/third HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert (await read_raw(reader)).json["resource"] == "second"
+        writer.write(acquire("fourth"))
+        assert (await read_raw(reader)).json["resource"] == "fourth"
+
+
+@pytest.mark.parametrize("next_request", [acquire("b"), acquire("b")[:-5]], ids=["whole", "half"])
+@pytest.mark.parametrize("line", ["X-A: b", "Connection: keep-alive, x"], ids=["plain", "other"])
+async def test_who_goes_in_the_moment_of_an_answer_is_served_nothing_more(
+    line, next_request, caplog
+) -> None:
+    for turns in range(10):
+        async with running_api() as api, raw_connection(api.port) as (_, writer):
+            api.node.consensus.fate = Fate.DELAY
+            writer.write(acquire("a", line))
+            await until(lambda api=api: api.node.consensus.offered)
+            (connection,) = api.server._server.connections
+            writer.write(next_request)
+            await until(lambda one=connection: one._later or one._messages)
+            api.node.consensus.fate = Fate.DELIVER
+            api.node.consensus.deliver_delayed()
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            if connection.transport is not None:
+                connection.transport.abort()
+            await until(lambda api=api: api.server.connections == 0)
+    gc.collect()
+    assert not caplog.records
+
+
+async def test_a_node_that_stops_gives_both_kinds_of_requests_the_same_time() -> None:
+    for line in ("X-A: b", "Connection: keep-alive, x"):
+        async with running_api() as api, raw_connection(api.port) as (reader, writer):
+            api.node.consensus.fate = Fate.DELAY
+            writer.write(acquire("a", line))
+            await until(lambda api=api: api.node.consensus.offered)
+            closing = asyncio.ensure_future(api.server.close(1.0))
+            await asyncio.sleep(0.7)
+            api.node.consensus.deliver_delayed()
+            assert (await read_raw(reader)).status == 200
+            await closing

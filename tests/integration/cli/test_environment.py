@@ -1,0 +1,122 @@
+"""``gorilla run`` where the environment is that of its command: Python's variables, systemd's."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from gorilla.cli.failures import Exit
+from tests.support.api.served import served_api
+from tests.support.cli.invoking import DEAD
+from tests.support.tree import ROOT
+
+pytestmark = pytest.mark.integration
+
+PROGRAM = Path(sys.executable).with_name("gorilla")
+SEES = "import os; print(os.environ.get('PYTHONPATH'), os.environ.get('PYTHONHOME'))"
+BROKEN = "raise RuntimeError('this is of the job')"
+
+
+@pytest.fixture(scope="module")
+def url():
+    with served_api() as served:
+        yield served.url
+
+
+def ran(url, *words, cwd=None, python=(PROGRAM,), **environment):
+    """Run ``gorilla`` as it is installed, with nothing of this test's environment."""
+    done = subprocess.run(
+        [*python, *map(str, words)],
+        env={"PATH": os.environ["PATH"], "HOME": "/nonexistent", "GORILLA_ENDPOINTS": url,
+             **environment},
+        cwd=cwd, capture_output=True, text=True, timeout=60, check=False,
+    )  # fmt: skip
+    return done.returncode, done.stdout, done.stderr
+
+
+@pytest.fixture
+def job(tmp_path):
+    """A directory of modules that a job uses, some named as those of others."""
+    for name in ("secrets", "random", "signal", "typing"):
+        (tmp_path / f"{name}.py").write_text(BROKEN)
+    for name in ("urllib3", "click", "msgspec"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "__init__.py").write_text(BROKEN)
+    return tmp_path
+
+
+def test_the_modules_of_a_job_are_none_of_gorillas(url, job):
+    command = ["run", "paths", "--no-wait", "--", sys.executable, "-S", "-c", SEES]
+
+    assert ran(url, *command, PYTHONPATH=str(job)) == (0, f"{job} None\n", "")
+    # An empty part is the directory where it was called.
+    assert ran(url, *command, cwd=job, PYTHONPATH=":/nonexistent") == (
+        0, ":/nonexistent None\n", "",
+    )  # fmt: skip
+    module = [sys.executable, "-m", "gorilla.cli"]
+    assert ran(url, *command, cwd=job, python=module) == (0, "None None\n", "")
+
+
+def test_what_a_sitecustomize_of_the_job_loaded_is_not_used(url, job):
+    for name in ("urllib3", "secrets"):
+        (job / name / "__init__.py" if (job / name).is_dir() else job / f"{name}.py").write_text("")
+    (job / "sitecustomize.py").write_text("import secrets, urllib3")
+
+    ended = ran(url, "run", "site", "--no-wait", "--", "true", PYTHONPATH=str(job))
+
+    assert ended == (0, "", "")
+
+
+def test_another_pythons_home_is_left_to_the_command(url, tmp_path):
+    home = tmp_path / "home"
+    library = home / "lib" / f"python{sys.version_info.major}.{sys.version_info.minor}"
+    library.parent.mkdir(parents=True)
+    library.symlink_to(Path(os.__file__).parent)
+
+    command = ["run", "homes", "--no-wait", "--", "sh", "-c", 'echo "$PYTHONHOME"']
+    assert ran(url, *command, PYTHONHOME=str(home)) == (0, f"{home}\n", "")
+
+
+def test_a_program_that_is_found_by_the_environment_alone_works(url, tmp_path):
+    """As after ``pip install --target``: all that it needs is in that one directory."""
+    packages = [Path(entry) for entry in sys.path if entry.endswith("site-packages")]
+    environment = {"PYTHONPATH": os.pathsep.join(map(str, [ROOT, *packages]))}
+    (tmp_path / "secrets.py").write_text(BROKEN)
+
+    code, _, err = ran(
+        url, "lock", "list", cwd=tmp_path, python=[sys.executable, "-S", "-m", "gorilla.cli"],
+        **environment,
+    )  # fmt: skip
+
+    assert (code, err) == (0, "")
+
+
+@pytest.mark.parametrize("how", ["import", "raise", "memory", "stderr", "reader"])
+def test_a_failure_of_its_own_is_never_taken_for_a_lock_that_is_held(url, how):
+    spoiled = {
+        "import": "import sys; sys.modules['gorilla.cli.contexts'] = None",
+        "raise": "import gorilla.cli.app as app; app._report = lambda *_, **__: 1 / 0",
+        "memory": "import resource; resource.setrlimit(resource.RLIMIT_AS, (28 << 20, 28 << 20))",
+        "stderr": "import os, sys; sys.modules['gorilla.cli.contexts'] = None; os.close(2)",
+        "reader": "import os, sys; sys.modules['gorilla.cli.contexts'] = None; r, w = os.pipe();"
+        "os.dup2(w, 2); os.close(w); os.close(r)",
+    }[how]
+    program = [sys.executable, "-c", f"{spoiled}\nfrom gorilla.cli.__main__ import main\nmain()"]
+
+    code, out, err = ran(DEAD, "lock", "show", "x", "--deadline", "1", python=program)
+
+    assert (code, out) == (Exit.SOFTWARE, ""), err
+    assert how in {"stderr", "reader"} or err.startswith("gorilla: ")
+
+
+def test_sockets_of_systemd_are_the_commands(url):
+    """It names the process that they are for, which ``exec`` made ``gorilla`` here."""
+    names = 'export LISTEN_FDS=1 LISTEN_PID=$$ WATCHDOG_PID=$$ LISTEN_PIDFDID=7; exec "$0" "$@"'
+    shows = 'echo $((LISTEN_PID - $$)) $((WATCHDOG_PID - $$)) "$LISTEN_FDS" "$LISTEN_PIDFDID"'
+    command = ["run", "sockets", "--no-wait", "--", "sh", "-c", shows]
+
+    assert ran(url, *command, python=["sh", "-c", names, str(PROGRAM)]) == (0, "0 0 1 \n", "")
+    others = ran(url, *command[:-1], 'echo "$LISTEN_PID"', LISTEN_PID="1")
+    assert others == (0, "1\n", "")

@@ -1,0 +1,91 @@
+"""``gorilla lock force-release`` and ``lift-gap``: whom they concern, and nobody else."""
+
+import json
+
+from gorilla.cli.failures import Exit
+from tests.support.cli.invoking import Terminal
+
+FORCE = ("lock", "force-release", "a", "--reason", "it hangs")
+
+
+def numbers(shell, resource: str = "a") -> dict[str, str]:
+    """Return the fencing token of each holder."""
+    holders = shell.json("lock", "show", resource)["holders"]
+    return {one["owner"]: str(one["fencingToken"]) for one in holders}
+
+
+def test_a_person_sees_whom_it_hits_and_who_comes_meanwhile_is_spared(shell):
+    token = shell.token("a", "--owner", "hung", "--reason", "release 4.2")
+
+    terminal = Terminal(*FORCE, columns=200, **shell.environment)
+    terminal.wait_for(r"Take a away from hung \(since 20.* UTC, for: release 4\.2, .* left\)\? \[")
+    shell.done("lock", "release", "a", token)
+    healthy = shell.token("a", "--owner", "healthy")
+    terminal.type("y\n")
+
+    assert terminal.end() == Exit.CONFLICT
+    assert "'healthy' has the lock" in terminal.text
+    assert shell("lock", "status", "a", healthy).code == 0
+
+
+def test_a_yes_takes_it_from_all_that_were_shown(shell):
+    for owner in ("ann", "bob"):
+        shell.token("a", "--owner", owner, "--shared")
+
+    terminal = Terminal(*FORCE, columns=200, **shell.environment)
+    terminal.wait_for(r"away from ann \(.*\), bob \(.*\)\? \[")
+    shell.token("a", "--owner", "cay", "--shared")
+    terminal.type("y\n")
+
+    assert terminal.end() == 0
+    assert "Took a away from 2 holders." in terminal.text
+    assert list(numbers(shell)) == ["cay"]
+
+
+def test_a_script_may_say_which_hold_it_means(shell):
+    for owner in ("ann", "bob"):
+        shell.token("a", "--owner", owner, "--shared")
+    ann = numbers(shell)["ann"]
+
+    forced = shell(*FORCE, "--fencing-token", ann, "--yes", "-o", "json")
+    again = shell(*FORCE, "--fencing-token", ann, "--yes")
+    everybody = shell(*FORCE, "--yes")
+
+    released = json.loads(forced.out)["released"]
+    assert released == [{"owner": "ann", "fencingToken": int(ann)}]
+    assert (again.code, again.out) == (Exit.CONFLICT, "")
+    assert f"The hold with fencing token {ann} has ended: 'bob' has the lock" in again.err
+    assert (everybody.code, everybody.err) == (0, "Took a away from 1 holder.\n")
+    assert shell(*FORCE, "--fencing-token", ann, "--yes").code == Exit.NOT_FOUND
+
+
+def test_a_gap_is_lifted_and_shown_in_the_events(shell):
+    shell.done("policy", "set", "a", "--min-gap", "30d", "--failed-runs-do-not-count")
+    shell.done("lock", "release", "a", shell.token("a", "--owner", "ann"))
+    lift = ("lock", "lift-gap", "a", "--reason", "the wrong month", "--by", "eve")
+
+    refused = shell("lock", "acquire", "a", "--timeout", "9")
+    lifted = shell(*lift)
+    again = shell(*lift)
+    events = shell.done("lock", "watch", "--since", "0", "--type", "gap_lifted", "--count", "1")
+
+    assert refused.code == Exit.CONFLICT
+    assert "The policy of 'a' allows the next grant in" in refused.err
+    assert (lifted.code, lifted.out) == (0, "")
+    assert again.code == Exit.NOT_FOUND
+    assert events.split()[2:] == ["gap_lifted", "a", "eve", "the", "wrong", "month"]
+    assert "30d after success" in shell.done("policy", "list")
+    shell.token("a", "--owner", "bob")
+
+
+def test_a_command_that_failed_does_not_count_where_the_policy_says_so(shell):
+    run = ("run", "bill", "--no-wait", "--")
+    shell.done("policy", "set", "bill", "--min-gap", "30d", "--failed-runs-do-not-count")
+
+    codes = [shell(*run, *command).code for command in (["false"], ["no-such-command"], ["true"])]
+    refused = shell(*run, "true")
+    shell.done("policy", "drop", "bill")
+
+    assert codes == [1, 127, 0]
+    assert "The policy of 'bill' allows the next grant in" in refused.err
+    assert shell(*run, "true").code == 0

@@ -1,0 +1,103 @@
+"""A cluster that is half moved to TLS: each member is asked in the way that it understands."""
+
+import asyncio
+from contextlib import closing
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from gorilla.cli.cluster.probe import ClusterProbe
+from gorilla.client.core.ports import AttemptFailed
+from gorilla.client.settings import ClientSettings
+from gorilla.service.access.control import AccessMode
+from tests.support.api.access import guarded_api
+from tests.support.api.secured import Secured
+from tests.support.api.server import running_api
+from tests.support.cli.cluster_views import certificate, view
+from tests.support.client.stub_server import answers, stub
+
+PATIENCE_S = 20.0
+SECURED, PLAIN = "https://127.0.0.9:1", "http://127.0.0.9:1"
+
+
+@pytest.fixture
+def secured(tmp_path):
+    return Secured(tmp_path, is_required=True)
+
+
+async def looked(api, endpoint, **settings):
+    """Look at a member that no endpoint of the settings is."""
+    probe = ClusterProbe(ClientSettings(endpoints=(endpoint,), **settings))
+    try:
+        looks = [
+            await asyncio.to_thread(probe.look, f"http://127.0.0.1:{api.port}", 2.0)
+            for _ in range(2)
+        ]
+        assert looks[0].view == looks[1].view or looks[0].view.node == looks[1].view.node
+        return looks[0].view.node
+    finally:
+        probe.close()
+
+
+@pytest.mark.parametrize("endpoint", [SECURED, PLAIN])
+async def test_members_with_and_without_tls_are_looked_at(secured, endpoint):
+    ca_file = str(secured.made.ca)
+    async with running_api() as plain, running_api(tls=secured.tls) as moved:
+        assert await looked(plain, endpoint, ca_file=ca_file) == "gorilla-1"
+        assert await looked(moved, endpoint, ca_file=ca_file) == "gorilla-1"
+
+
+async def test_a_member_whose_certificate_is_not_trusted_is_not_asked(secured):
+    async with running_api(tls=secured.tls) as moved:
+        with pytest.raises(AttemptFailed, match="its certificate was rejected"):
+            await looked(moved, SECURED)
+
+
+async def test_a_token_for_https_is_not_sent_to_a_member_without_tls():
+    async with guarded_api(AccessMode.ENFORCE) as guarded:
+        token = guarded.tokens["root"]
+        with pytest.raises(AttemptFailed, match="your token was not sent"):
+            await looked(guarded.api, SECURED, token=token)
+        assert await looked(guarded.api, PLAIN, token=token) == "gorilla-1"
+
+
+async def test_a_token_goes_to_a_member_over_tls_although_the_endpoint_has_none(secured):
+    async with running_api(tls=secured.tls) as moved:
+        await looked(moved, PLAIN, ca_file=str(secured.made.ca), token="gorilla_secret")
+
+    assert secured.tls.counts.plain == 0
+
+
+async def test_once_a_node_has_shown_a_certificate_no_token_goes_to_a_member_without_tls():
+
+    seen = msgspec.json.encode(view(3, certificate=certificate(40)))
+    async with stub(answers(200, seen)) as balancer, guarded_api(AccessMode.ENFORCE) as guarded:
+        settings = ClientSettings(endpoints=(balancer.url,), token=guarded.tokens["root"])
+        with closing(ClusterProbe(settings)) as probe:
+            await asyncio.to_thread(probe.ask, balancer.url, PATIENCE_S)
+            with pytest.raises(AttemptFailed, match="your token was not sent"):
+                await asyncio.to_thread(probe.ask, guarded.api.base_url, PATIENCE_S)
+
+
+async def test_a_member_that_hangs_up_in_the_handshake_is_not_taken_for_one_without_tls():
+    received = []
+
+    async def hang_up(reader, writer):
+        received.append(await reader.read(65_536))
+        writer.close()
+
+    async with await asyncio.start_server(hang_up, "127.0.0.1", 0) as server:
+        member = SimpleNamespace(port=server.sockets[0].getsockname()[1])
+        with pytest.raises(AttemptFailed):
+            await looked(member, PLAIN, token="gorilla_secret")
+
+    assert received
+    assert b"gorilla_secret" not in b"".join(received)
+
+
+async def test_nobody_at_an_address_is_found_out_at_once():
+    probe = ClusterProbe(ClientSettings(endpoints=(SECURED,)))
+    with pytest.raises(AttemptFailed, match="refused"):
+        await asyncio.to_thread(probe.look, "http://127.0.0.1:1", 2.0)
+    probe.close()

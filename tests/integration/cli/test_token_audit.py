@@ -1,0 +1,140 @@
+"""``gorilla token audit`` against real APIs."""
+
+import asyncio
+import contextlib
+import json
+import os
+
+import pytest
+from click.testing import CliRunner
+
+from gorilla.cli.app import Cli
+from gorilla.cli.token_audit import audit
+from gorilla.domain.access import Right
+from gorilla.service.access.control import AccessMode
+from gorilla.service.ports import Member, MemberProgress
+from tests.support.api.access import grant, guarded_api
+from tests.support.cli.invoking import DEAD, clean, gorilla
+from tests.support.service.node import Node
+
+
+async def told(api, *arguments, token=None, code=0):
+    """Run the command in a thread, as the API is served here."""
+    wanted = clean(
+        {
+            "GORILLA_ENDPOINTS": api.api.base_url,
+            "GORILLA_TOKEN": token or api.tokens["root"],
+            "COLUMNS": "200",
+        }
+    )
+    absent = {name: None for name in os.environ if name not in wanted}
+    ran = await asyncio.to_thread(
+        CliRunner().invoke, audit, list(arguments), obj=Cli(), env={**absent, **wanted}
+    )
+    assert (ran.exception is None) == (code == 0), ran
+    return ran
+
+
+@contextlib.asynccontextmanager
+async def member(mode=AccessMode.WARN, *others):
+    """Serve a member that knows of others, by the addresses of their APIs."""
+    node = Node()
+    node.consensus.progress = tuple(
+        MemberProgress(
+            member=Member(id=f"id-{n}", name=f"other-{n}", peer="127.0.0.1:1", http=address),
+            connected=True,
+        )
+        for n, address in enumerate(others)
+    )
+    async with guarded_api(mode, node=node) as api:
+        yield api
+
+
+async def test_it_says_who_would_be_refused_and_what_helps():
+    async with member() as api:
+        await api.allow("ci", grant(Right.LOOK))
+        for lock in ("deploy%2Fshop", "deploy%2Fdocs", "deploy%2Fshop"):
+            await api.acquire("ci", lock)
+        await api.acquire(None, "nightly")
+
+        ran = await told(api)
+        data = json.loads((await told(api, "-o", "json")).stdout)
+        only = json.loads((await told(api, "-o", "json", "--identity", "")).stdout)
+
+    ci, nobody = data
+    assert (ci["identity"], ci["lacks"][0]["count"], ci["lacks"][0]["refused"]) == ("ci", 3, 0)
+    assert ci["create"] == "gorilla token create NAME --may lock:deploy/"
+    assert nobody["identity"] is None
+    assert nobody["addresses"] == ["127.0.0.1"]
+    assert only == [nobody]
+    assert ci["create"] in ran.stdout
+    assert nobody["create"] in ran.stdout
+
+
+async def test_it_asks_every_member_and_says_which_are_missing():
+    async with member() as second:
+        await second.acquire(None, "there")
+        http = second.api.base_url.partition("://")[2]
+        async with member(AccessMode.WARN, http, DEAD.partition("://")[2]) as first:
+            await first.acquire(None, "here")
+            # In a cluster, they have the same tokens.
+            second.node.replica.table._book.access.set(first.node.replica.table.access.get("root"))
+            ran = await told(first, "-o", "json")
+
+    (nobody,) = json.loads(ran.stdout)
+    assert nobody["lacks"][0]["prefixes"] == ["here", "there"]
+    assert "other-1" in ran.stderr
+    assert "other-0" not in ran.stderr
+
+
+async def test_it_shows_acts_with_their_reasons():
+    async with member(AccessMode.ENFORCE) as api:
+        await api.acquire("root", "db")
+        await api.ask("root", "DELETE", "/api/v1/locks/db?reason=it%20hangs")
+
+        ran = await told(api, "--acts")
+
+    assert "forceRelease" in ran.stdout
+    assert "it hangs" in ran.stdout
+
+
+async def test_it_needs_an_operator():
+    async with member() as api:
+        token = await api.allow("ci", grant(Right.LOCK))
+
+        ran = await told(api, token=token, code=1)
+
+    assert "'operate'" in str(ran.exception)
+
+
+@pytest.mark.parametrize("arguments", [(), ("--acts",), ("-o", "json"), ("-o", "yaml")])
+async def test_it_says_when_there_is_nothing(arguments):
+    async with member() as api:
+        ran = await told(api, *arguments)
+
+    assert "Nobody" in ran.stderr
+    assert ran.stdout.strip() in {"", "[]"}
+
+
+async def test_people_see_the_identity_of_holders_and_waiters():
+    async with member(AccessMode.ENFORCE) as api:
+        await api.allow("shop", grant(Right.LOCK))
+        await api.acquire("shop", "db", "deploy-7")
+        waiting = asyncio.ensure_future(api.acquire("root", "db", "deploy-7", wait=30))
+        async with asyncio.timeout(5):
+            while not api.node.replica.table.waiters:
+                await asyncio.sleep(0.01)
+        environment = {
+            "GORILLA_ENDPOINTS": api.api.base_url,
+            "GORILLA_TOKEN": api.tokens["root"],
+            "COLUMNS": "200",
+        }
+        shown, explained = [
+            (await asyncio.to_thread(gorilla, "lock", verb, "db", **environment)).out
+            for verb in ("show", "explain")
+        ]
+        waiting.cancel()
+
+    assert "deploy-7 (shop)" in shown
+    assert "deploy-7 (root)" in shown
+    assert "held by deploy-7 (shop)" in explained

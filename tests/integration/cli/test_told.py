@@ -1,0 +1,183 @@
+"""What the command line tells unasked: endless waits, who is in the way, lowered times."""
+
+import io
+import json
+import sys
+import time
+
+import pytest
+
+from gorilla.cli.failures import Exit
+from gorilla.cli.terminal import wait_log
+from gorilla.cli.terminal.output import Output
+from gorilla.cli.terminal.wait_log import WaitNews
+from gorilla.client import Client
+from gorilla.client.outer_holds import VARIABLE
+from tests.support.cli.invoking import DEAD, Terminal, gorilla, process
+from tests.support.cli.shell import served, shell
+
+__all__ = ["served", "shell"]
+
+pytestmark = pytest.mark.integration
+
+GORILLA = (sys.executable, "-m", "gorilla.cli")
+SOON_S = 20.0
+"""Less than any wait here that is not refused."""
+
+
+def run(shell, *arguments):
+    return process("run", *arguments, **shell.environment)
+
+
+@pytest.mark.parametrize(
+    "inner",
+    [
+        ("run", "nightly", "--", "echo", "inner"),
+        ("run", "nightly", "--wait", "60", "--owner", "me", "--", "echo", "inner"),
+        ("run", "nightly", "--shared", "--", "echo", "inner"),
+        ("lock", "acquire", "nightly", "--timeout", "5", "--wait", "60"),
+        ("lock", "acquire", "other", "nightly", "--timeout", "5", "--wait", "60"),
+    ],
+)
+def test_a_wait_for_what_is_held_around_it_is_refused_at_once(shell, inner):
+    ran = run(
+        shell, "nightly", "--owner", "me", "--", *GORILLA, "run", "between", "--", *GORILLA, *inner
+    )
+
+    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert "'nightly' is already held around this command, by 'me' since " in ran.err
+    assert ran.took_s < SOON_S
+
+
+def test_an_election_around_a_command_is_not_campaigned_for_below_it(shell):
+    again = (*GORILLA, "elect", "boss", "--", "echo", "inner")
+    ran = process("elect", "boss", "--", *again, **shell.environment)
+
+    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+
+
+@pytest.mark.parametrize("kind", [("--shared",), ("--limit", "2")])
+def test_a_lock_with_room_is_given_below_itself(shell, kind):
+    assert run(shell, "r", *kind, "--", *GORILLA, "run", "r", *kind, "--", "echo", "inner").out == (
+        "inner\n"
+    )
+
+
+def test_without_a_wait_a_lock_that_is_held_around_it_is_held(shell):
+    ran = run(shell, "r", "--", *GORILLA, "run", "r", "--no-wait", "--", "echo", "inner")
+
+    assert (ran.code, ran.out) == (Exit.CONFLICT, "")
+
+
+def test_a_place_among_others_is_waited_for_below_one(shell):
+    """The other one may let go, though the outer hold does not."""
+    token = shell.token("r", "--limit", "2", timeout="2")
+    assert token
+
+    ran = run(shell, "r", "--limit", "2", "--", *GORILLA, "run", "r", "--limit", "2", "--", "true")
+
+    assert ran.code == 0, ran
+
+
+def test_a_command_is_told_of_all_holds_around_it(shell):
+    shows = f"import os; print(os.environ[{VARIABLE!r}])"
+    inner = (*GORILLA, "run", "b", "--", sys.executable, "-c", shows)
+
+    told = json.loads(run(shell, "a", "--", *inner).out)
+
+    assert [one["resource"] for one in told] == ["a", "b"]
+
+
+def test_a_log_tells_why_somebody_waits_unless_that_is_not_wanted(shell):
+    shell.token("a", "--owner", "anna", "--reason", "nightly run")
+    asked = ("lock", "acquire", "a", "--timeout", "5", "--wait", "2")
+
+    told = shell(*asked).err.splitlines()
+
+    assert told[0].startswith("gorilla: waiting for a. Held since 2")
+    assert "'anna' (nightly run) holds 'a'" in told[0]
+    assert "waiting for" not in shell(*asked, "--quiet").err
+    assert "waiting for a. " in run(shell, "a", "--wait", "2", "--", "true").err
+    assert "waiting for" not in run(shell, "a", "--wait", "2", "-q", "--", "true").err
+
+
+def test_a_long_wait_is_told_of_again_and_that_of_a_candidate_when_another_leads(
+    shell, served, monkeypatch
+):
+    monkeypatch.setattr(wait_log, "BEGIN_S", 0.01)
+    monkeypatch.setattr(wait_log, "AGAIN_S", 0.05)
+    shell.token("a", "--owner", "anna")
+    lines = {}
+    with Client(served.url) as client:
+        for only_changes in (False, True):
+            stderr = io.StringIO()
+            with WaitNews(client, Output(stderr=stderr), ["a"], "bert", only_changes=only_changes):
+                time.sleep(1.0)
+            ended = stderr.getvalue()
+            time.sleep(0.2)
+            assert stderr.getvalue() == ended, "told after the wait"
+            lines[only_changes] = ended.splitlines()
+
+    assert len(lines[False]) >= 2
+    assert " so far. " in lines[False][-1]
+    assert len(lines[True]) == 1
+
+
+def test_who_gave_a_wait_up_is_not_told_why_it_lasts(served, monkeypatch):
+    monkeypatch.setattr(wait_log, "BEGIN_S", 0.01)
+    stderr = io.StringIO()
+    client = Client(served.url)
+    client.hang_up()
+
+    with WaitNews(client, Output(stderr=stderr), ["a"], "bert"):
+        time.sleep(0.5)
+
+    assert stderr.getvalue() == ""
+
+
+@pytest.mark.parametrize(
+    "arguments", [("lock", "show", "x"), ("lock", "acquire", "x", "--timeout", "5", "--wait", "1")]
+)
+def test_that_no_node_answers_is_told_while_it_is_tried(arguments):
+    begun = "gorilla: no answer yet from http://127.0.0.1:1; trying for up to 4 s.\n"
+
+    ran = gorilla(*arguments, "--endpoint", DEAD, "--deadline", "4")
+
+    assert (ran.code, ran.err.startswith(begun)) == (Exit.UNAVAILABLE, True), ran
+    terminal = Terminal(*arguments, "--endpoint", DEAD, "--deadline", "9")
+    terminal.wait_for("no answer yet", within_s=8.0)
+    terminal.type("\x03")
+    terminal.end()
+
+
+def test_a_time_that_was_lowered_is_told_with_the_rule_also_to_the_quiet(shell):
+    by_cluster = (
+        "'a' is held for 1d 00h, not 3d 00h: the cluster allows no more (locks.max_timeout_s)."
+    )
+    asked = shell("lock", "acquire", "a", "--timeout", "72h", "--quiet")
+    assert asked.err == f"gorilla: warning: {by_cluster}\n"
+    extended = shell("lock", "extend", "a", asked.out.strip(), "--timeout", "72h", "--quiet")
+    assert extended.err == asked.err
+    assert "not 3d 00h" in shell("session", "open", "--ttl", "72h", "--quiet").err
+
+    shell.done("policy", "set", "b/", "--max-timeout", "20")
+    shell.done("policy", "set", "c/", "--max-lifetime", "20")
+    for name, option in (("b/1", "--max-timeout"), ("c/1", "--max-lifetime")):
+        rule = f"the policy of {name[:2]!r} allows no more ({option})."
+        told = f"gorilla: warning: {name!r} is held for 20s, not 1m 00s: {rule}\n"
+        assert shell("lock", "acquire", name, "--timeout", "60", "--quiet").err == told
+    ran = run(shell, "b/2", "--timeout", "60", "--", "true")
+    assert "'b/2' is held for" in ran.err
+    assert "after each extension, not 1m 00s" in ran.err
+    assert shell("lock", "acquire", "b/3", "--timeout", "20", "--quiet").err == ""
+
+
+def test_a_wait_under_a_key_that_was_cut_short_is_told(shell):
+    shell.done("policy", "set", "d/", "--max-wait", "1")
+    shell.token("d/1")
+
+    ran = shell(
+        "lock", "acquire", "d/1", "--timeout", "9", "--wait", "30", "--idempotency-key", "k"
+    )
+
+    assert (ran.code, "The wait took 1" in ran.err) == (Exit.CONFLICT, True), ran

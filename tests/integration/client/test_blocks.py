@@ -1,0 +1,203 @@
+"""One lock object for many blocks, whose halves run in any thread or task."""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from gorilla.client import AlreadyHeld, AsyncClient, Client, LockHeld, LockLost, WaitTimeout
+from tests.support.api.server import RunningApi, running_api, until
+
+Thread = Callable[..., Any]
+
+
+def holders(api: RunningApi, lock: str = "db") -> list[int]:
+    """Return the numbers of the grants that are held."""
+    return sorted(lease.fencing_token for lease in api.node.replica.table.holders(lock))
+
+
+@contextlib.asynccontextmanager
+async def threads(count: int) -> AsyncIterator[list[Thread]]:
+    """Give threads of a framework, each of which runs what it is told."""
+    with contextlib.ExitStack() as stack:
+        pools = [stack.enter_context(ThreadPoolExecutor(1)) for _ in range(count)]
+        loop = asyncio.get_running_loop()
+
+        def runner(pool: ThreadPoolExecutor) -> Thread:
+            return lambda *call: loop.run_in_executor(pool, *call)
+
+        yield [runner(pool) for pool in pools]
+
+
+@contextlib.asynccontextmanager
+async def blocking(api: RunningApi) -> AsyncIterator[Client]:
+    """Give a client that is closed beside the loop, which serves it."""
+    client = Client(api.base_url)
+    try:
+        yield client
+    finally:
+        await asyncio.to_thread(client.close)
+
+
+def request(lock: Any) -> Iterator[Any]:
+    """Work under a lock, as a framework runs it: up to the answer, and then the rest."""
+    with lock as held:
+        yield held
+
+
+def ends(work: Iterator[Any]) -> None:
+    assert next(work, None) is None
+
+
+async def test_the_end_of_a_block_lets_go_of_what_its_beginning_took_in_whatever_thread():
+    async with running_api() as api, threads(3) as (one, two, three), blocking(api) as client:
+        places = client.semaphore("db", limit=3, timeout=30)
+        works = [request(places) for _ in range(3)]
+        held = [await run(next, work) for run, work in zip((one, two, two), works, strict=True)]
+        numbers = [each.fencing_token for each in held]
+
+        await two(ends, works[0])
+        assert holders(api) == numbers[1:]
+        await three(ends, works[2])
+        assert holders(api) == [numbers[1]]
+        held[1].check()
+        await one(ends, works[1])
+        assert holders(api) == []
+        assert not places.locked()
+
+
+async def test_who_lost_a_lock_does_not_let_go_of_the_next_holders():
+    async with running_api() as api, threads(2) as (one, two), blocking(api) as client:
+        lock = client.lock("db", timeout=30)
+        lost, works = request(lock), request(lock)
+        await one(next, lost)
+        await api.node.repairs.force("db", reason="it hangs")
+        held = await two(next, works)
+
+        with pytest.raises(LockLost):
+            await two(ends, lost)
+
+        assert holders(api) == [held.fencing_token]
+        await one(ends, works)
+        assert holders(api) == []
+
+
+async def test_where_the_block_can_not_be_told_all_stay_held_until_all_have_ended():
+    async with running_api() as api, threads(3) as (one, two, three), blocking(api) as client:
+        places = client.semaphore("db", limit=2, timeout=1)
+        await one(places.__enter__)
+        await two(places.__enter__)
+        with pytest.raises(RuntimeError, match="keep the result of acquire"):
+            await three(places.__exit__, None, None, None)
+        await asyncio.sleep(1.5)
+        assert len(holders(api)) == 2
+
+        await three(places.__exit__, None, None, None)
+
+        assert holders(api) == []
+
+
+async def test_an_error_that_ends_such_a_block_comes_through_with_a_note():
+    async with running_api() as api, threads(3) as (one, two, three), blocking(api) as client:
+        places = client.semaphore("db", limit=2, timeout=30)
+        await one(places.__enter__)
+        await two(places.__enter__)
+        error = ZeroDivisionError()
+        await three(places.__exit__, ZeroDivisionError, error, None)
+        assert "is unclear which" in error.__notes__[0]
+
+
+async def test_a_lock_that_somebody_else_enters_and_leaves_for_a_program_is_told_too():
+    async with running_api() as api, threads(2) as (one, two), blocking(api) as client:
+        places = client.semaphore("db", limit=2, timeout=30)
+        stacks = [contextlib.ExitStack() for _ in range(2)]
+        first = await one(stacks[0].enter_context, places)
+        second = await two(stacks[1].enter_context, places)
+        await two(stacks[0].close)
+        assert holders(api) == [second.fencing_token]
+        assert first.lost is None
+        await two(stacks[1].close)
+        assert holders(api) == []
+
+
+async def test_who_never_closes_a_stack_keeps_its_lock():
+    async with running_api() as api, threads(1) as (one,), blocking(api) as client:
+        held = await one(contextlib.ExitStack().enter_context, client.lock("db", timeout=0.5))
+        await asyncio.sleep(1)
+        assert holders(api) == [held.fencing_token]
+
+
+async def test_one_thread_that_serves_two_requests_lets_the_second_wait_for_the_first():
+    async with running_api() as api, threads(2) as (one, two), blocking(api) as client:
+        lock = client.lock("db", timeout=30, wait=20)
+        first = await one(lock.acquire)
+        second = asyncio.ensure_future(one(lock.acquire))
+        await until(lambda: len(api.node.replica.table.waiters.queue("db")) == 1)
+        await two(first.release)
+        await two((await second).release)
+
+        soon = client.lock("db", timeout=30, wait=0.2)
+        first = await one(soon.acquire)
+        with pytest.raises(WaitTimeout):
+            await one(soon.acquire)
+        with pytest.raises(AlreadyHeld):
+            await one(client.lock("db", timeout=30).acquire)
+        await one(first.release)
+
+
+async def test_a_block_within_a_block_of_the_same_lock_does_not_wait_for_itself():
+    async with running_api() as api, blocking(api) as client:
+        lock = client.lock("db", timeout=30, wait=None)
+
+        def nested() -> float:
+            with lock:
+                began_s = time.monotonic()
+                with pytest.raises(AlreadyHeld), lock:
+                    raise AssertionError
+                return time.monotonic() - began_s
+
+        assert await asyncio.wait_for(asyncio.to_thread(nested), 10) < 5
+
+
+@pytest.mark.parametrize("named", [{"owner": "anna"}, {}])
+async def test_a_named_owner_and_a_session_wait_for_their_own_holds(named: dict[str, str]):
+    async with running_api() as api, threads(2) as (one, two), blocking(api) as client:
+        maker = client if named else await one(client.session(ttl=30).open)
+        lock = maker.lock("db", timeout=30, wait=20, **named)
+        first = await one(lock.acquire)
+        second = asyncio.ensure_future(two(lock.acquire))
+        await asyncio.sleep(0.2)
+        assert not second.done()
+        await one(first.release)
+        await two((await second).release)
+
+        soon = maker.lock("db", timeout=30, wait=0.2, **named)
+        first = await one(soon.acquire)
+        with pytest.raises(AlreadyHeld):
+            await two(soon.acquire)
+
+
+async def test_the_halves_of_an_async_block_may_run_in_two_tasks():
+    async with running_api() as api, AsyncClient(api.base_url) as client:
+        places = client.semaphore("db", limit=2, timeout=30)
+
+        async def request() -> AsyncIterator[Any]:
+            async with places as held:
+                yield held
+
+        async def ends(work: AsyncIterator[Any]) -> None:
+            assert await anext(work, None) is None
+
+        works = [request(), request()]
+        held = [await asyncio.create_task(anext(work)) for work in works]
+        await asyncio.create_task(ends(works[0]))
+        assert holders(api) == [held[1].fencing_token]
+        await asyncio.create_task(ends(works[1]))
+        assert holders(api) == []
+        with pytest.raises(LockHeld):
+            async with client.lock("a", timeout=3), client.lock("a", owner="b", timeout=3):
+                raise AssertionError

@@ -1,0 +1,59 @@
+"""The client, with both faces: work that failed, gaps that are lifted, one hold that is forced."""
+
+import asyncio
+
+import pytest
+
+from gorilla.client import AsyncClient, Client, errors
+from tests.support.api.server import running_api
+from tests.support.client.faces import FACES, face_of
+
+
+def work_in_a_block(url: str, *, fails: bool) -> None:
+    """Hold a lock for some work."""
+    with Client(url) as client, client.lock("job", timeout=30):
+        if fails:
+            raise ZeroDivisionError
+
+
+async def work_in_an_async_block(url: str, *, fails: bool) -> None:
+    async with AsyncClient(url) as client, client.lock("job", timeout=30):
+        if fails:
+            raise ZeroDivisionError
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+async def test_a_block_that_an_exception_ends_has_failed(is_async: bool):
+    async def work(*, fails: bool) -> None:
+        if is_async:
+            await work_in_an_async_block(api.base_url, fails=fails)
+        else:
+            await asyncio.to_thread(work_in_a_block, api.base_url, fails=fails)
+
+    async with running_api() as api, face_of(FACES[0], api.base_url) as face:
+        await face(lambda c: c.policies.set("job", min_gap=3_000, failed_runs_count=False))
+        with pytest.raises(ZeroDivisionError):
+            await work(fails=True)
+        await work(fails=False)
+        with pytest.raises(errors.CoolingDown):
+            await work(fails=False)
+
+
+@pytest.mark.parametrize("kind", FACES)
+async def test_a_gap_is_lifted_and_only_the_hold_that_is_meant_is_forced(kind: str):
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        await face(lambda c: c.policies.set("job", min_gap=3_000))
+        first = await face(lambda c: c.acquire("job", owner="anna", timeout=10))
+        await face(lambda c: c.release("job", first.token, failed=True))
+        with pytest.raises(errors.CoolingDown):
+            await face(lambda c: c.acquire("job", owner="bert", timeout=10))
+        await face(lambda c: c.lift_gap("job", "eve", "it must run again"))
+        with pytest.raises(errors.NotFound):
+            await face(lambda c: c.lift_gap("job", "eve", "it must run again"))
+        second = await face(lambda c: c.acquire("job", owner="bert", timeout=10))
+        with pytest.raises(errors.LockHeld) as refused:
+            await face(lambda c: c.force_release("job", "hangs", fencing_token=first.id))
+        forced = await face(lambda c: c.force_release("job", "hangs", fencing_token=second.id))
+
+    assert refused.value.holder.owner == "bert"
+    assert [one.owner for one in forced.released] == ["bert"]

@@ -1,0 +1,235 @@
+"""An exception out of a signal handler, at every line between a request and the end of a block.
+
+A job queue's time limit and Ctrl-C come at any moment. Nothing may stay held by a block that nobody
+is in. The lines are counted by a trace function, which raises at one after the other.
+"""
+
+import asyncio
+import contextlib
+import dis
+import gc
+import sys
+import traceback
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from pathlib import Path
+from types import FrameType
+from typing import Any
+
+import pytest
+
+import gorilla.client
+from gorilla.client import AsyncClient, Client
+from tests.support.api.server import RunningApi, running_api, until
+
+OWN = str(Path(gorilla.client.__file__).parent)
+STEPS_MAX = 20_000
+STEP = 47
+"""Every so many-th line is tried, from another one on for each kind of hold."""
+
+pytestmark = [
+    # What is interrupted just as an object goes away, or a coroutine begins, Python tells itself.
+    pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning"),
+    pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning"),
+]
+
+
+class Alarm(BaseException):
+    """What a signal handler raises."""
+
+
+@pytest.fixture(autouse=True)
+def collected() -> Iterator[None]:
+    """Let what interrupted calls left open be told of here, and not in a later test."""
+    yield
+    gc.collect()
+
+
+def where(error: BaseException) -> str:
+    """Return the lines at which it came, the innermost first."""
+    frames = traceback.extract_tb(error.__traceback__)
+    return " < ".join(f"{Path(one.filename).name}:{one.lineno}" for one in reversed(frames))
+
+
+class Alarms:
+    """Raises at the n-th line that the client runs in this thread."""
+
+    def __init__(self, number: int, task: "asyncio.Task[None] | None" = None) -> None:
+        self.left = number
+        self._task = task
+        """In which it raises, when there are others."""
+
+    def __enter__(self) -> None:
+        sys.settrace(self._trace)
+
+    def __exit__(self, *_error: object) -> None:
+        sys.settrace(None)
+
+    def _trace(self, frame: FrameType, _event: str, _argument: object) -> Any:
+        if self._task is not None and asyncio.current_task() is not self._task:
+            return None
+        return self._line if frame.f_code.co_filename.startswith(OWN) else None
+
+    def _line(self, frame: FrameType, event: str, _argument: object) -> Any:
+        if self._task is not None and asyncio.current_task() is not self._task:
+            return self._line
+        if event == "line" and not leaves_a_block(frame):
+            self.left -= 1
+            if self.left == 0:
+                sys.settrace(None)
+                raise Alarm(f"{Path(frame.f_code.co_filename).name}:{frame.f_lineno}")
+        return self._line
+
+
+def leaves_a_block(frame: FrameType) -> bool:
+    """Whether the frame is about to call an ``__exit__``: no signal is handled just before that."""
+    code = frame.f_code.co_code
+    names = [dis.opname[one] for one in code[frame.f_lasti : frame.f_lasti + 12 : 2]]
+    while names and names[0] in {"SWAP", "POP_TOP", "NOP"}:  # what it returns is put aside
+        del names[0]
+    return names[:3] == ["LOAD_CONST"] * 3
+
+
+def block(client: Client) -> None:
+    with client.lock("db", timeout=600, wait=5):
+        pass
+
+
+def several(client: Client) -> None:
+    with client.locks(["db", "other"], timeout=600):
+        pass
+
+
+def place(client: Client) -> None:
+    with client.semaphore("db", limit=2, timeout=600, extend=False):
+        pass
+
+
+def session(client: Client) -> None:
+    with client.session(ttl=600) as one, one.lock("db"):
+        pass
+
+
+def function(client: Client) -> None:
+    client.election("db")(lambda: None)()
+
+
+def by_hand(client: Client) -> None:
+    held = client.lock("db", timeout=600).acquire()
+    try:
+        held.check()
+    finally:
+        held.release()
+
+
+USES = [block, several, place, session, function, by_hand]
+
+
+def is_free(api: RunningApi) -> bool:
+    table = api.node.replica.table
+    return not (
+        any(table.holders(name) for name in ("db", "other", "elections/db"))
+        or len(table._book.sessions)
+        or len(table.waiters.queue("db"))
+    )
+
+
+@pytest.mark.parametrize("use", USES)
+async def test_nothing_stays_held_wherever_it_is_interrupted(use: Callable[[Client], None]):
+    async with running_api() as api:
+        client = Client(api.base_url)
+        kept: list[BaseException] = []
+
+        def interrupted(number: int) -> str | None:
+            """Return where; None: it was over before."""
+            try:
+                with Alarms(number):
+                    use(client)
+            except Alarm as alarm:
+                # As a notebook keeps the last one, with all that its frames refer to.
+                kept[:] = [alarm]
+                return where(alarm)
+            return None
+
+        await every_line(
+            api, lambda number: asyncio.to_thread(interrupted, number), 1 + USES.index(use)
+        )
+        await asyncio.to_thread(client.close)
+
+
+async def every_line(
+    api: RunningApi, interrupted: Callable[[int], Awaitable[str | None]], first: int
+) -> None:
+    """Interrupt at one line after the other, and see that nothing is held then."""
+    places = set()
+    for number in range(first, STEPS_MAX, STEP):
+        place = await interrupted(number)
+        if place is None:
+            break
+        places.add(place)
+        with contextlib.suppress(TimeoutError):
+            await until(lambda: is_free(api), 5.0)
+        assert is_free(api), f"held after line {number}, {place}"
+    assert len(places) > 10
+
+
+async def block_async(client: AsyncClient) -> None:
+    async with client.lock("db", timeout=600, wait=5):
+        await asyncio.sleep(0)
+
+
+async def several_async(client: AsyncClient) -> None:
+    async with client.locks(["db", "other"], timeout=600):
+        await asyncio.sleep(0)
+
+
+async def session_async(client: AsyncClient) -> None:
+    async with client.session(ttl=600) as one, one.lock("db"):
+        await asyncio.sleep(0)
+
+
+ASYNC_USES = [block_async, several_async, session_async]
+
+
+@pytest.mark.parametrize("use", ASYNC_USES)
+@pytest.mark.parametrize("how", ["raises", "cancels"])
+async def test_nothing_stays_held_wherever_a_task_is_interrupted(
+    use: Callable[[AsyncClient], Coroutine[Any, Any, None]], how: str
+):
+    async with running_api() as api, AsyncClient(api.base_url) as client:
+        kept: list[BaseException] = []
+
+        async def raises(number: int) -> str | None:
+            task = asyncio.ensure_future(use(client))
+            with Alarms(number, task):
+                await asyncio.wait([task])
+            if (error := task.exception()) is not None:
+                kept[:] = [error]
+                return where(error)
+            return None
+
+        async def cancels(number: int) -> str | None:
+            task = asyncio.ensure_future(use(client))
+            for _ in range(number // STEP):
+                await asyncio.sleep(0)
+            task.cancel()
+            await asyncio.wait([task])
+            return f"{number // STEP} turns of the loop" if task.cancelled() else None
+
+        first = 1 + ASYNC_USES.index(use)
+        await every_line(api, raises if how == "raises" else cancels, first)
+
+
+async def test_a_wait_that_was_interrupted_as_it_ended_does_not_keep_a_client_from_closing():
+    class Interrupted(set):
+        def discard(self, _wait):
+            self.discard = lambda _wait: None  # once
+            raise Alarm
+
+    async with running_api() as api:
+        async with AsyncClient(api.base_url) as client:
+            held = await client.lock("other", timeout=600).acquire()
+            client._io._waits = Interrupted()
+            with pytest.raises(Alarm):
+                await client.lock("db", timeout=1, wait=5).acquire()
+            held.check()
+        await until(lambda: is_free(api), 20.0)

@@ -1,0 +1,405 @@
+"""What ends a client, or a call of it: closing, interrupting, forking, another event loop."""
+
+import asyncio
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import AsyncIterator
+
+import pytest
+
+from gorilla.client import AsyncClient, Client, ClosedError
+from tests.support.api.server import RunningApi, running_api, until
+from tests.support.client.faces import FACES, Face, face_of
+from tests.support.client.stub_server import hangs_up, is_silent, stub
+
+
+@pytest.fixture(params=FACES)
+def kind(request) -> str:
+    return request.param
+
+
+def queue(api: RunningApi) -> tuple[object, ...]:
+    return tuple(api.node.replica.table.waiters.queue("job").values())
+
+
+@contextlib.asynccontextmanager
+async def queueing(kind: str) -> AsyncIterator[tuple[RunningApi, Face, "asyncio.Task[object]"]]:
+    """A call that waits in the queue of a lock that another owner holds."""
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        await face(lambda c: c.acquire("job", owner="anna", timeout=60))
+        asking = face(lambda c: c.acquire("job", owner="bert", timeout=60, wait=60))
+        waiting = asyncio.create_task(asking)
+        await until(lambda: len(queue(api)) == 1)
+        yield api, face, waiting
+
+
+async def test_closing_ends_a_call_that_waits_and_its_place_in_the_queue(kind):
+    async with queueing(kind) as (api, face, waiting):
+        await face.close()
+
+        with pytest.raises(ClosedError):
+            await asyncio.wait_for(waiting, 2.0)
+        await until(lambda: not queue(api))
+
+
+async def test_closing_just_as_a_wait_runs_out_is_no_error():
+    async with stub(is_silent) as node, face_of("async", node.url, attempt_s=0.1) as face:
+        io, waiting = face.client._io, face(lambda c: c.acquire("a", owner="o", timeout=3, wait=9))
+        asking = asyncio.create_task(waiting)
+        await until(lambda: bool(node.requests))
+        [timeout] = io._waits
+        timeout._on_timeout()
+        io.end_waits()
+
+        with pytest.raises(ClosedError):
+            await asking
+
+
+async def test_closing_ends_a_call_that_gets_no_answer_and_one_that_pauses(kind):
+    async with stub(is_silent) as node, face_of(kind, node.url, "http://127.0.0.1:1") as face:
+        asking = asyncio.create_task(face(lambda c: c.release("a", "t")))
+        await until(lambda: len(node.requests) == 1)
+        await face.close()
+        with pytest.raises(ClosedError):
+            await asyncio.wait_for(asking, 2.0)
+
+    async with stub(hangs_up) as node, face_of(kind, node.url, deadline_s=60.0) as face:
+        pausing = asyncio.create_task(face(lambda c: c.release("a", "t")))
+        await until(lambda: len(node.requests) >= 5)
+        await face.close()
+        with pytest.raises(ClosedError):
+            await asyncio.wait_for(pausing, 2.0)
+
+
+async def test_a_closed_client_says_so_and_may_be_closed_again(kind):
+    async with running_api() as api:
+        face = Face(kind, api.base_url)
+        await face(lambda c: c.health())
+        await face.close()
+        await face.close()
+
+        for ask in (
+            lambda c: c.health(),
+            lambda c: c.acquire("a", owner="o", timeout=3),
+            lambda c: c.cluster.status(),
+        ):
+            with pytest.raises(ClosedError, match="create a new one"):
+                await face(ask)
+        with pytest.raises(ClosedError):
+            await face.each(lambda c: c.events())
+
+
+async def test_a_client_that_was_never_used_may_be_closed(kind):
+    async with face_of(kind, "http://127.0.0.1:1") as face:
+        assert face.client.settings.endpoints == ("http://127.0.0.1:1",)
+
+
+async def test_a_task_that_is_cancelled_leaves_the_queue_at_once():
+    async with queueing("async") as (api, _face, waiting):
+        waiting.cancel()
+
+        with pytest.raises(asyncio.CancelledError):
+            await waiting
+        await until(lambda: not queue(api))
+
+
+SCRIPT_WAITS = """
+import sys
+from gorilla.client import Client
+with Client(sys.argv[1]) as client:
+    try:
+        client.acquire("job", owner="bert", timeout=60, wait=60)
+    except KeyboardInterrupt:
+        print("interrupted")
+"""
+
+
+async def test_a_program_that_is_interrupted_leaves_the_queue_at_once():
+    async with running_api() as api:
+        async with AsyncClient(api.base_url) as client:
+            await client.acquire("job", owner="anna", timeout=60)
+        program = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", SCRIPT_WAITS, api.base_url,
+            stdout=asyncio.subprocess.PIPE,
+        )  # fmt: skip
+        await until(lambda: len(queue(api)) == 1, 20.0)
+
+        program.send_signal(signal.SIGINT)
+
+        await until(lambda: not queue(api))
+        told, _ = await asyncio.wait_for(program.communicate(), 10.0)
+        assert (told, program.returncode) == (b"interrupted\n", 0)
+
+
+SCRIPT_FORKS = """
+import asyncio, os, sys
+from gorilla.client import AsyncClient, Client, ForkedError, LockHeld
+client = Client(sys.argv[1])
+events = client.events(positions=True)
+lock = client.lock("a", timeout=600)
+held = lock.acquire()
+inside = (session := client.session(600).open()).lock("inside")
+client.health(); next(events)
+child = os.fork()
+if child == 0:
+    told = []
+    for ask in (lambda: next(events), held.release, held.check, lock.release, lock.extend,
+                lock.locked, lambda: lock.__exit__(None, None, None), inside.acquire):
+        try:
+            ask()
+        except ForkedError as error:
+            told.append("created before a fork" in str(error))
+    try:
+        lock.acquire()
+    except LockHeld:
+        told.append(True)
+    client.close()
+    os._exit(0 if told == [True] * 9 else 1)
+print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), client.health().status)
+held.extend(); session.end()
+client.close()
+
+async def main():
+    async with AsyncClient(sys.argv[1]) as client:
+        await client.health()
+        child = os.fork()
+        if child == 0:
+            try:
+                await client.health()
+            except ForkedError:
+                os._exit(0)
+            os._exit(1)
+        print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), (await client.health()).status)
+asyncio.run(main())
+"""
+
+
+async def test_a_child_that_was_forked_can_not_use_what_its_parent_holds_nor_hurt_it():
+    async with running_api() as api:
+        done = await asyncio.to_thread(
+            subprocess.run,
+            [sys.executable, "-W", "ignore::DeprecationWarning", "-c", SCRIPT_FORKS, api.base_url],
+            capture_output=True, text=True, timeout=60, check=False,
+        )  # fmt: skip
+
+    assert (done.stdout, done.stderr) == ("0 ok\n0 ok\n", "")
+
+
+SCRIPT_PRELOADED = """
+import asyncio, gc, os, sys, traceback
+from gorilla.client import AsyncClient, Client
+client, other = Client(sys.argv[1]), AsyncClient(sys.argv[1])
+lock, other_lock = client.lock("a", timeout=600), other.lock("a", timeout=600)
+session, other_session, cluster = client.session(600), other.session(600), client.cluster
+
+@lock
+def work():
+    lock.extend()
+    return cluster.status() and lock.locked() and client.show("a").holders[0].owner
+
+async def other_work():
+    async with other_session, other_lock as held:
+        await other_lock.extend()
+        await other.cluster.status()
+    await other_lock.acquire()
+    await other_lock.release()
+    return held.owner
+
+def everything():
+    assert not lock.locked()
+    lock.acquire(); lock.release(); session.open().end()
+    for owner in (work(), asyncio.run(other_work()), asyncio.run(other_work())):
+        assert f":{os.getpid()}/" in owner
+        print(owner.partition("/")[2], flush=True)
+    gc.collect()
+
+def in_child(depth):
+    if os.fork():
+        assert os.wait()[1] == 0
+        return
+    try:
+        everything()
+        if depth:
+            in_child(depth - 1)
+    except BaseException:
+        traceback.print_exc()
+    os._exit(0)
+
+in_child(0); everything(); in_child(1); everything()
+client.close()
+
+async def suspended():
+    async with other_lock:
+        yield
+
+async def leave(generator):
+    await anext(generator)
+
+asyncio.run(leave(kept := suspended()))
+"""
+
+
+async def test_a_module_level_client_works_after_a_fork_and_in_every_asyncio_run():
+    """Each has owners of its own, and no connection or lock is left behind."""
+    async with running_api() as api:
+        done = await asyncio.to_thread(
+            subprocess.run,
+            [sys.executable, "-W", "error::ResourceWarning", "-W", "ignore::DeprecationWarning",
+             "-c", SCRIPT_PRELOADED, api.base_url],
+            capture_output=True, text=True, timeout=120, check=False,
+        )  # fmt: skip
+
+        assert done.stderr == ""
+        assert not api.node.replica.table.holders("a")
+    owners = done.stdout.split()
+    assert len(owners) == 15
+    assert len(set(owners)) == 14  # only the parent's thread asks twice
+
+
+async def test_a_hold_from_an_earlier_asyncio_run_says_that_it_expires(caplog):
+    def program(client):
+        held = asyncio.run(client.lock("a", timeout=600).acquire())
+        for call in (held.extend, held.release):
+            with pytest.raises(RuntimeError, match="no longer extended, and expires"):
+                asyncio.run(call())
+        asyncio.run(client.close())
+
+    async with running_api() as api:
+        await asyncio.to_thread(program, AsyncClient(api.base_url))
+
+    assert "cleanup failed" not in caplog.text
+
+
+async def test_a_long_wait_that_is_interrupted_as_it_begins_leaves_no_thread(monkeypatch):
+    start = threading.Thread.start
+
+    def interrupted(thread: threading.Thread) -> None:
+        """As by a signal that comes while the thread begins."""
+        start(thread)
+        if thread.name == "gorilla-watch":
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(threading.Thread, "start", interrupted)
+
+    def wait() -> None:
+        with Client("http://127.0.0.1:1") as client, pytest.raises(KeyboardInterrupt):
+            client.acquire("job", owner="bert", timeout=60, wait=60)
+        for thread in threading.enumerate():
+            if thread.name == "gorilla-watch":
+                thread.join(2)
+                assert not thread.is_alive()
+
+    await asyncio.to_thread(wait)
+
+
+SCRIPT_LEAVES = """
+import gc, os, sys
+from gorilla.client import Client, ForkedError
+client = Client(sys.argv[1])
+lock = client.lock("kept", timeout=30)
+lock.acquire()
+
+def work():
+    held = client.lock("used", timeout=30).acquire()
+    held.check()
+    child = os.fork()
+    if child:
+        os.waitpid(child, 0)
+        held.release()
+    return child
+
+if not work():
+    try:
+        lock.locked()
+    except ForkedError:
+        print("told", flush=True)
+    del lock
+    gc.collect()
+    os._exit(0)
+lock.release()
+client.close()
+"""
+
+SCRIPT_SUSPENDED = """
+import sys
+from gorilla.client import Client
+client = Client(sys.argv[1])
+
+def work():
+    with client.lock("job", timeout=600):
+        yield "working"
+
+working = work()
+print(next(working))
+"""
+
+
+@pytest.mark.parametrize(
+    ("script", "said"), [(SCRIPT_LEAVES, "told\n"), (SCRIPT_SUSPENDED, "working\n")]
+)
+async def test_a_child_that_ends_and_a_block_that_never_does_say_nothing_wrong(script, said):
+    async with running_api() as api:
+        done = await asyncio.to_thread(
+            subprocess.run,
+            [sys.executable, "-c", script, api.base_url],
+            capture_output=True, text=True, timeout=60, check=False,
+        )  # fmt: skip
+        assert (done.stdout, done.stderr) == (said, "")
+        await until(lambda: not api.node.replica.table.holders("job"))
+
+
+def test_a_client_of_one_event_loop_refuses_another_one(caplog: pytest.LogCaptureFixture):
+    client = AsyncClient("http://127.0.0.1:1", deadline_s=0.1)
+
+    async def use() -> None:
+        with contextlib.suppress(Exception):
+            await client.health()
+
+    async def use_again() -> None:
+        with pytest.raises(RuntimeError, match="create a client in each loop"):
+            await client.health()
+        with pytest.raises(RuntimeError, match="create a client in each loop"):
+            await client.lock("a", timeout=3).acquire()
+        await asyncio.sleep(0)
+        assert not caplog.records
+
+    async def end() -> None:
+        await client.close()
+
+    loop = asyncio.new_event_loop()
+    loop.run_until_complete(use())
+    asyncio.run(use_again())
+    loop.run_until_complete(end())
+    loop.close()
+
+
+async def test_many_threads_may_use_one_client():
+    async with running_api() as api:
+        with Client(api.base_url) as client:
+
+            def work(number: int) -> None:
+                for _ in range(5):
+                    lock = client.acquire(f"l{number}", owner=f"o{number}", timeout=10)
+                    client.release(lock.resource, lock.token)
+
+            await asyncio.gather(*(asyncio.to_thread(work, number) for number in range(8)))
+
+        assert api.node.replica.table.fencing_counter == 40
+
+
+def test_a_lock_counts_the_time_that_its_machine_slept():
+    from gorilla.client.core import clock  # noqa: PLC0415
+
+    boot = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+
+    before_s = time.clock_gettime(boot)
+    now_s = clock.now_s()
+
+    # While the machine's clocks are slewed it may be ahead of that one, and never behind.
+    assert before_s <= now_s <= clock.now_s()
+    assert os.name == "posix"

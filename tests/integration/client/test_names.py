@@ -1,0 +1,82 @@
+"""Names that look alike, as a program and a shell use them."""
+
+import sys
+from typing import Any
+
+import pytest
+
+from gorilla.cli.failures import Exit
+from gorilla.client import AlreadyHeld, AsyncClient, Client, InvalidRequest
+from tests.support.api.server import RunningApi, running_api
+from tests.support.cli.invoking import process
+from tests.support.cli.shell import served, shell
+from tests.support.client.faces import FACES, face_of
+from tests.support.service.old_names import APART, COMPOSED
+
+__all__ = ["served", "shell"]
+
+pytestmark = pytest.mark.integration
+
+RUN = (sys.executable, "-m", "gorilla.cli", "run")
+
+
+def holders(api: RunningApi) -> list[str]:
+    return [lease.lock for lease in api.node.replica.table.leases()]
+
+
+def takes_twice(client: Client) -> str:
+    with client.lock(APART, timeout=9) as held, pytest.raises(AlreadyHeld):
+        client.lock(COMPOSED, timeout=9, wait=5).acquire()
+    return held.resource
+
+
+async def takes_twice_async(client: AsyncClient) -> str:
+    async with client.lock(APART, timeout=9) as held:
+        with pytest.raises(AlreadyHeld):
+            await client.lock(COMPOSED, timeout=9, wait=5).acquire()
+    return held.resource
+
+
+@pytest.mark.parametrize("kind", FACES)
+async def test_a_block_in_a_block_with_the_same_lock_is_found_out_in_either_form(kind: str):
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        work: Any = takes_twice if face.is_blocking else takes_twice_async
+        assert await face(work) == COMPOSED
+        assert holders(api) == []
+
+
+@pytest.mark.parametrize("kind", FACES)
+async def test_a_program_is_told_which_character_nobody_sees(kind: str):
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        for ask in (
+            lambda client: client.lock("nightly\u200b-backup", timeout=9).acquire(),
+            lambda client: client.locks(["a", "nightly\u200b-backup"], timeout=9).acquire(),
+            lambda client: client.acquire("nightly\u200b-backup", owner="me", timeout=9),
+        ):
+            with pytest.raises(InvalidRequest, match=r"character 8 of 15 is U\+200B ZERO WIDTH"):
+                await face(ask)
+
+
+def test_an_election_has_no_name_that_begins_with_a_space(shell):
+    ran = process("elect", " scheduler", "--", "echo", "ran", **shell.environment)
+
+    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert "must not begin with white space" in ran.err
+    with Client() as client, pytest.raises(ValueError, match="must not begin with white space"):
+        client.election("\u00a0scheduler")
+
+
+def test_a_run_below_a_run_is_refused_at_once_in_either_form(shell):
+    inner = (*RUN, COMPOSED, "--", "echo", "inner")
+
+    ran = process("run", APART, "--", *inner, **shell.environment)
+
+    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert "is already held around this command" in ran.err
+
+
+def test_a_run_under_a_name_that_ends_in_a_space_is_refused(shell):
+    ran = process("run", "nightly-backup ", "--", "echo", "ran", **shell.environment)
+
+    assert (ran.code, ran.out) == (Exit.USAGE, ""), ran
+    assert "character 15 of 15 is U+0020 SPACE; leave it out" in ran.err

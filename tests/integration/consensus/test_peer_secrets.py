@@ -1,0 +1,74 @@
+"""The cluster secret is changed node by node: every member stays linked with every other."""
+
+import asyncio
+import itertools
+
+import msgspec
+import pytest
+
+from gorilla.config.secrets import Secret
+from gorilla.consensus.peers.frames import FrameDecoder, encode_frame
+from gorilla.consensus.peers.handshake import AcceptorHandshake, Established, Refused, Speaker
+from tests.support.consensus.peers import cluster_of, on_both_loops, until_all_linked
+
+OLD, NEW = Secret("the old secret of all nodes"), Secret("the new secret of all nodes")
+
+
+async def restart(cluster, name, **settings):
+    await cluster.networks[name].close()
+    del cluster.networks[name], cluster.handlers[name]
+    await until_all_linked(cluster)
+    await cluster.start(name, **settings)
+    await until_all_linked(cluster)
+
+
+@pytest.mark.parametrize("order", list(itertools.permutations(("n1", "n2", "n3"))))
+@on_both_loops
+async def test_the_secret_is_changed_in_any_order(order):
+    async with cluster_of("n1", "n2", "n3", started=[]) as cluster:
+        for name in order:
+            await cluster.start(name, secret=OLD)
+        await until_all_linked(cluster)
+
+        for name in order:
+            await restart(cluster, name, secret=NEW, previous_secret=OLD)
+        for name in reversed(order):
+            await restart(cluster, name, secret=NEW)
+
+
+class FirstRelease:
+    """A member that is called, and reads the first proof only."""
+
+    def __init__(self, secret):
+        self.secret = secret
+        self.outcomes = []
+
+    async def serve(self, reader, writer):
+        me = Speaker(name="n1", id="id-n1", version="0.1.0", cluster_id="cluster")
+        handshake, decoder = AcceptorHandshake(me, self.secret, lambda _info: None), FrameDecoder()
+        while handshake.outcome is None and (data := await reader.read(65_536)):
+            for message in decoder.messages(data):
+                message.pop("another", None)
+                for answer in handshake.receive(message):
+                    writer.write(encode_frame(answer))
+        self.outcomes.append(type(handshake.outcome))
+        writer.close()
+
+
+@pytest.mark.parametrize(
+    ("secret", "expected"), [(OLD, [Established]), (NEW, [Refused, Established])]
+)
+@on_both_loops
+async def test_a_member_that_knows_one_secret_is_called_with_the_right_one(secret, expected):
+    old = FirstRelease(secret)
+    server = await asyncio.start_server(old.serve, "127.0.0.1", 0)
+    async with server, cluster_of("n1", "n2", started=[]) as cluster:
+        port = server.sockets[0].getsockname()[1]
+        cluster.roster["n1"] = msgspec.structs.replace(
+            cluster.roster["n1"], peer=f"127.0.0.1:{port}"
+        )
+        _, calling = await cluster.start("n2", secret=NEW, previous_secret=OLD)
+        await calling.until(lambda: calling.count("connected"))
+        await calling.until(lambda: calling.count("disconnected"))
+
+        assert old.outcomes[: len(expected)] == expected

@@ -1,0 +1,335 @@
+"""TLS between the nodes over real sockets: whose certificate counts, and who may do without."""
+
+import asyncio
+import contextlib
+import logging
+import ssl
+from datetime import UTC, datetime, timedelta
+
+import msgspec
+import pytest
+
+from gorilla.consensus.peers.dialer import Pace
+from gorilla.consensus.peers.encryption import PeerTls
+from gorilla.consensus.peers.registry import STRANGERS_MAX
+from gorilla.tls.authority import Authority
+from gorilla.tls.files import CertificateFiles
+from tests.support.consensus.peers import (
+    DEADLINE_S,
+    HandmadePeer,
+    cluster_of,
+    on_both_loops,
+    until_all_linked,
+)
+from tests.support.security.certificates import Certificates
+
+
+class Issued:
+    """The nodes' certificates of one test."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.made = Certificates(directory)
+        self.ca = self.made.ca
+
+    def tls(self, name, *, made=None, ca=None, required=False):
+        cert, key = (made or self.made).issue(name)
+        files = CertificateFiles(str(cert), str(key), str(ca or self.ca))
+        return PeerTls(files, required=required)
+
+
+@pytest.fixture
+def issued(tmp_path):
+    return Issued(tmp_path)
+
+
+@pytest.fixture
+def said(caplog):
+    """Waits until the log contains a text."""
+    caplog.set_level(logging.INFO, "gorilla")
+
+    async def wait(text):
+        async with asyncio.timeout(DEADLINE_S):
+            while text not in caplog.text:
+                await asyncio.sleep(0.01)
+
+    return wait
+
+
+def encrypted(network):
+    """The names of the peers whose links have TLS."""
+    links = network._registry.current.values()
+    return {link.info.name for link in links if link.certificate_names is not None}
+
+
+@on_both_loops
+async def test_members_with_certificates_talk_in_tls(issued):
+    async with cluster_of("n1", "n2", "n3", started=[]) as cluster:
+        for name in cluster.roster:
+            await cluster.start(name, tls=issued.tls(name, required=True))
+        await until_all_linked(cluster)
+
+        assert encrypted(cluster.networks["n2"]) == {"n1", "n3"}
+        big = {"type": "snapshot", "data": bytes(range(256)) * 40_000}
+        for message in ({"type": "small"}, big, {"type": "after"}):
+            cluster.networks["n1"].send("id-n2", message)
+        cluster.networks["n1"].flush()
+        heard = cluster.handlers["n2"]
+        await heard.until(lambda: len(heard.of("received")) == 3)
+        assert heard.of("received")[1] == ("id-n1", big)
+
+
+@pytest.mark.parametrize("secured", [{"n1"}, {"n2"}, {"n1", "n3"}])
+@on_both_loops
+async def test_members_with_and_without_tls_are_linked_while_it_is_not_required(issued, secured):
+    async with cluster_of("n1", "n2", "n3", started=[]) as cluster:
+        for name in cluster.roster:
+            more = {"tls": issued.tls(name)} if name in secured else {}
+            await cluster.start(name, **more)
+        await until_all_linked(cluster)
+
+        for name in secured:
+            assert encrypted(cluster.networks[name]) == secured - {name}
+
+
+@on_both_loops
+async def test_a_member_without_tls_is_reached_without_a_pause(issued):
+    never = 10 * DEADLINE_S
+    slow = Pace(attempt_s=1.0, pause_s_min=never, pause_s_max=never, probing_s=never)
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        await cluster.start("n1", pace=slow)
+        await cluster.start("n2", tls=issued.tls("n2"), pace=slow)
+
+        await until_all_linked(cluster)
+
+
+@on_both_loops
+async def test_a_node_without_tls_is_refused_where_it_is_required_and_told_what_to_set(
+    issued, said
+):
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        await cluster.start("n1", tls=issued.tls("n1", required=True))
+        _, plain = await cluster.start("n2")  # the greater name dials
+        await plain.until(lambda: plain.of("refused"))
+
+        [(by, reason, text)] = plain.of("refused")
+        assert (by, reason) == ("n1", "tls_required")
+        assert "set tls.cert_file, tls.key_file and tls.peer_ca_file on n2" in text
+        await said("which calls itself n2: n1 requires TLS")
+        assert plain.up() == []
+
+
+@on_both_loops
+async def test_a_node_that_requires_tls_says_so_when_it_calls_one_without(issued, said):
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        await cluster.start("n1")
+        _, secured = await cluster.start("n2", tls=issued.tls("n2", required=True))
+
+        await said("which calls itself n1: it does not begin TLS, which this node requires")
+
+        assert secured.up() == cluster.handlers["n1"].up() == []
+
+
+@on_both_loops
+async def test_a_member_that_ends_while_it_is_called_is_not_said_to_lack_tls(issued, caplog):
+    called = asyncio.Event()
+
+    def hang_up(_reader, writer):
+        server.close()
+        writer.transport.abort()
+        called.set()
+
+    server = await asyncio.start_server(hang_up, "127.0.0.1", 0)
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        port = server.sockets[0].getsockname()[1]
+        cluster.roster["n1"] = msgspec.structs.replace(
+            cluster.roster["n1"], peer=f"127.0.0.1:{port}"
+        )
+        _, calling = await cluster.start("n2", tls=issued.tls("n2", required=True))
+        await calling.until(lambda: calling.count("unreachable"))
+
+    assert called.is_set()
+    assert "does not begin TLS" not in caplog.text
+
+
+@on_both_loops
+async def test_a_certificate_of_another_authority_is_refused_by_both_sides(issued, said):
+    other = Certificates(issued.made.ca.parent / "other", "other")
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        await cluster.start("n1", tls=issued.tls("n1"))
+        # It knows the authority of n1, which does not know its own.
+        await cluster.start("n2", tls=issued.tls("n2", made=other))
+
+        await said("n1 refuses this node: no authority in its tls.peer_ca_file")
+        await said("no authority in this node's tls.peer_ca_file has issued its certificate")
+
+        assert cluster.handlers["n1"].up() == cluster.handlers["n2"].up() == []
+
+
+@on_both_loops
+async def test_a_member_with_the_certificate_of_another_is_refused(issued):
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        await cluster.start("n1", tls=issued.tls("n1"))
+        _, posing = await cluster.start("n2", tls=issued.tls("n3"))
+        await posing.until(lambda: posing.of("refused"))
+
+        [(by, reason, text)] = posing.of("refused")
+        assert (by, reason) == ("n1", "certificate")
+        assert "the certificate of n2 is for localhost, n3" in text
+        assert posing.up() == []
+
+
+@on_both_loops
+async def test_a_member_is_not_spoken_to_if_it_shows_the_certificate_of_another(issued, said):
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        await cluster.start("n1", tls=issued.tls("n3"))
+        _, calling = await cluster.start("n2", tls=issued.tls("n2"))
+
+        await said("the certificate at the address of n1 is for localhost, n3")
+
+        assert calling.up() == cluster.handlers["n1"].up() == []
+
+
+@on_both_loops
+async def test_an_expired_certificate_is_refused_with_what_to_do(issued, said):
+    past = datetime.now(UTC) - timedelta(days=9)
+    ca = issued.made.ca
+    authority = Authority.create("old", past)
+    ca.write_bytes(authority.trusted)
+    good, bad = ca.parent / "good", ca.parent / "bad"
+    for place, days in ((good, 100), (bad, 1)):
+        place.mkdir()
+        for name in ("n1", "n2"):
+            files = authority.issue(name, ("127.0.0.1",), past, days)
+            for path, content in zip((f"{name}.pem", f"{name}.key"), files, strict=True):
+                (place / path).write_bytes(content)
+
+    def of(name, place):
+        return PeerTls(CertificateFiles(*(str(place / f"{name}.{e}") for e in ("pem", "key")), ca))
+
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        await cluster.start("n1", tls=of("n1", good))
+        await cluster.start("n2", tls=of("n2", bad))
+
+        await said("its certificate has expired: renew it")
+        await said("n1 refuses this node: this node's certificate has expired")
+
+        assert cluster.handlers["n1"].up() == []
+
+
+@on_both_loops
+async def test_a_member_without_a_certificate_is_refused_even_in_tls(issued):
+    async with cluster_of("n1", "n2", started=["n2"]) as cluster:
+        network, _ = await cluster.start("n1", tls=issued.tls("n1"))
+        context = ssl.create_default_context(cafile=issued.ca)
+        reader, writer = await asyncio.open_connection(
+            network.address.host, network.address.port, ssl=context, server_hostname="n1"
+        )
+        peer = HandmadePeer(reader, writer, HandmadePeer.dialer("n3"))
+        peer.send(peer.handshake.start())
+        await peer.shake_hands()
+
+        assert peer.handshake.outcome.refusal.reason == "certificate"
+        assert "n3 showed no certificate" in peer.handshake.outcome.refusal.text
+        await peer.close()
+
+
+@on_both_loops
+async def test_nobody_on_the_way_can_take_tls_from_two_members_that_use_it(issued):
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        network, handler = await cluster.start("n1", tls=issued.tls("n1"))
+        # As if something had cut TLS, so that n2 tried again without.
+        peer = await HandmadePeer.connect(network.address, "n2", tls=True)
+        await peer.shake_hands()
+
+        assert peer.handshake.outcome.refusal.reason == "tls_required"
+        assert handler.up() == []
+        await peer.close()
+
+
+@on_both_loops
+async def test_halves_of_handshakes_and_garbage_are_bounded_in_number_and_time(issued):
+    async with cluster_of("n1", "n2", started=[]) as cluster:
+        network, _ = await cluster.start("n1", tls=issued.tls("n1"), handshake_s=0.5)
+        address = (network.address.host, network.address.port)
+        begun = bytes.fromhex("16030102000100") + bytes(100)
+        greetings = (begun, b"\x16", b"\x16\x03\x01\x00\x05hello" * 50, b"")
+        streams = []
+        for number in range(2 * STRANGERS_MAX):
+            reader, writer = await asyncio.open_connection(*address)
+            writer.write(greetings[number % len(greetings)])
+            streams.append((reader, writer))
+            assert len(network._registry._strangers) <= STRANGERS_MAX
+
+        async with asyncio.timeout(DEADLINE_S):
+            for reader, writer in streams:
+                with contextlib.suppress(ConnectionError):
+                    await reader.read()
+                writer.close()
+        assert not network._registry.all
+        await cluster.start("n2", tls=issued.tls("n2"))
+        await until_all_linked(cluster)
+
+
+class Renewing:
+    """Three linked members whose certificates change under them."""
+
+    def __init__(self, issued, cluster):
+        self.issued, self.cluster = issued, cluster
+        self.authorities = issued.directory / "authorities.pem"
+        self.authorities.write_bytes(issued.ca.read_bytes())
+        self.sides = {name: issued.tls(name, ca=self.authorities) for name in cluster.roster}
+
+    def follow_files(self):
+        """Let every member look at its files; nobody may lose a link by that."""
+        for side in self.sides.values():
+            side.follow_files(side._looked_at_s + 60)
+        assert not any(handler.of("disconnected") for handler in self.cluster.handlers.values())
+
+    def trust(self, *authorities):
+        self.authorities.write_bytes(b"".join(one.ca.read_bytes() for one in authorities))
+        self.follow_files()
+
+    def renew(self, name, authority):
+        for path in authority.issue(name):
+            (self.issued.directory / path.name).write_bytes(path.read_bytes())
+        self.follow_files()
+
+
+@on_both_loops
+async def test_an_authority_is_replaced_in_three_steps_without_losing_a_link(issued, tmp_path):
+    old, new = issued.made, Certificates(tmp_path / "new", "new")
+    async with cluster_of("n1", "n2", "n3", started=[]) as cluster:
+        renewing = Renewing(issued, cluster)
+        for name, side in renewing.sides.items():
+            await cluster.start(name, tls=side)
+        await until_all_linked(cluster)
+
+        renewing.trust(old, new)
+        for name in ("n2", "n1", "n3"):
+            renewing.renew(name, new)
+        renewing.trust(new)
+
+        # New links use the new certificates: nobody accepts the old ones any more.
+        for name, peer in (("n1", "id-n2"), ("n2", "id-n3"), ("n3", "id-n1")):
+            cluster.networks[name].drop(peer)
+        for handler in cluster.handlers.values():
+            await handler.until(lambda of=handler.of: len(of("connected")) >= 4)
+        await until_all_linked(cluster)
+        assert encrypted(cluster.networks["n1"]) == {"n2", "n3"}
+
+
+@on_both_loops
+async def test_members_with_old_and_new_certificates_link_while_the_authority_changes(
+    issued, tmp_path
+):
+    new = Certificates(tmp_path / "new", "new")
+    both = tmp_path / "both.pem"
+    both.write_bytes(issued.ca.read_bytes() + new.ca.read_bytes())
+    async with cluster_of("n1", "n2", "n3", started=[]) as cluster:
+        await cluster.start("n1", tls=issued.tls("n1", ca=both))
+        await cluster.start("n2", tls=issued.tls("n2", made=new, ca=both))
+        await cluster.start("n3", tls=issued.tls("n3", ca=both))
+        await until_all_linked(cluster)
+
+        assert encrypted(cluster.networks["n2"]) == {"n1", "n3"}

@@ -1,0 +1,362 @@
+"""The balancers' configurations in the real programs; behind them are stand-ins that misbehave."""
+
+import asyncio
+import json
+import re
+import time
+
+import aiohttp
+import pytest
+
+from gorilla.api.snapshots import TAKE_S_MAX
+from gorilla.client.core.retry import DENIALS
+from gorilla.client.settings import ATTEMPT_S, WAIT_SLICE_S
+from gorilla.config import load_config
+from gorilla.wire.membership import CHANGE_S_MAX
+from tests.support.network.balanced import DEADLINE_S, FLOOD_BYTES, HEARTBEAT_S, balancing, silent
+from tests.support.network.balancers import HAPROXY, NGINX
+from tests.support.tree import ROOT
+
+SHORT_S = 1
+"""What a test makes of the balancer's patience with clients and nodes."""
+
+IMPATIENCE = {
+    HAPROXY: ("timeout server 15s\n", "timeout client 60s\n"),
+    NGINX: ("proxy_read_timeout 15s;",),
+}
+SETTINGS = {
+    HAPROXY: (
+        r"timeout server (\d+)s",
+        r"set-timeout server (\d+)s",
+        r"timeout http-keep-alive (\d+)s",
+        r"default-server check[^\n]* maxconn (\d+)\n",
+    ),
+    NGINX: (
+        r"proxy_read_timeout (\d+)s",
+        r"@patient \{\s+proxy_read_timeout (\d+)s",
+        r"upstream gorilla \{.*?keepalive_timeout (\d+)s",
+        r"max_conns=(\d+)",
+    ),
+}
+"""Where stands: the time for an answer, for one that may take long, idle time, connections."""
+
+WAITS_S = 2.5
+LONG = "x" * 20_000
+
+
+@pytest.fixture(params=[HAPROXY, NGINX], ids=lambda shipped: shipped.program)
+def shipped(request):
+    return request.param
+
+
+@pytest.fixture
+async def balanced(shipped, tmp_path):
+    async with balancing(shipped, shipped.text(), tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+async def impatient(shipped, tmp_path):
+    """The same, but what takes 15 s or a minute there takes a second here."""
+    text = shipped.text()
+    for setting in IMPATIENCE[shipped]:
+        assert text.count(f"    {setting}") == 1
+        text = text.replace(setting, re.sub(r"\d+s", f"{SHORT_S}s", setting))
+    async with balancing(shipped, text, tmp_path) as made:
+        yield made
+
+
+async def answered_late(balanced, method, path, body):
+    """Ask a node that takes its time; return the status."""
+    await balanced.start_nodes(1)
+    balanced.nodes[0].takes_s = WAITS_S
+    async with balanced.session.request(method, balanced.url + path, json=body) as answer:
+        problem = await answer.json(content_type=None)
+    assert answer.status == 200 or problem["code"] == "outcome_unknown"
+    return answer.status
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
+async def test_a_write_that_got_no_answer_is_not_sent_again(balanced, method):
+    await balanced.start_nodes(3)
+    for node in balanced.nodes:
+        node.answers = False
+
+    status, problem, headers = await balanced.ask(
+        method, "/api/v1/locks/a", **{"X-Request-Id": "q"}
+    )
+
+    assert balanced.asked() == [(method, "/api/v1/locks/a", "q")]
+    assert (status, problem["status"], problem["code"]) == (504, 504, "outcome_unknown")
+    assert problem["requestId"] == "q"
+    assert headers["Content-Type"] == "application/problem+json"
+
+
+async def test_a_request_of_a_trace_gets_its_id_from_it(balanced):
+    await balanced.start_nodes(1)
+    trace = "4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7"
+
+    await balanced.ask("GET", "/a", traceparent=f"00-{trace}-01")
+    await balanced.ask("GET", "/b", traceparent=f"00-{trace}-01", **{"X-Request-Id": "mine"})
+    await balanced.ask("GET", "/c", traceparent="00-no-trace-01")
+
+    first, second, third = (request_id for _, _, request_id in balanced.asked())
+    assert (first, second) == (trace, "mine")
+    assert len(third) >= 32
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
+async def test_a_write_on_a_kept_connection_that_got_no_answer_is_not_sent_again(balanced, method):
+    await balanced.start_nodes(3)
+    reader, writer = await asyncio.open_connection("127.0.0.1", balanced.port)
+    head = "HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n"
+    writer.write(f"{method} /first {head}\r\n".encode())
+    assert b"200 OK" in await reader.readuntil(b"\r\n\r\n{}")
+    for node in balanced.nodes:
+        node.answers = False
+
+    writer.write(f"{method} /second {head}Connection: close\r\n\r\n".encode())
+    async with asyncio.timeout(DEADLINE_S):
+        await reader.read()
+
+    assert sorted(path for _, path, _ in balanced.asked()) == ["/first", "/second"]
+    writer.close()
+    await writer.wait_closed()
+
+
+async def test_without_a_ready_node_the_answer_is_that_nothing_was_done(balanced):
+    await balanced.until(503)
+
+    status, problem, headers = await balanced.ask("POST", "/api/v1/locks/a")
+
+    assert (status, problem["code"], headers["Retry-After"]) == (503, "no_quorum", "1")
+
+
+@pytest.mark.parametrize("shipped", [HAPROXY], ids=["haproxy"])
+async def test_nodes_that_are_all_too_busy_for_their_checks_are_asked_anyway(balanced):
+    await balanced.start_nodes(3)
+    for node in balanced.nodes:
+        node.ready_takes_s = 0.6
+    async with asyncio.timeout(DEADLINE_S):
+        while sum(node.late_checks for node in balanced.nodes) < 12:
+            await asyncio.sleep(0.02)
+
+    answers = [await balanced.ask("POST", f"/api/v1/locks/{number}") for number in range(10)]
+
+    assert [status for status, _, _ in answers] == [200] * 10
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
+async def test_a_node_that_refuses_connections_is_passed_over_at_once(balanced, method):
+    await balanced.start_nodes(2)
+    await balanced.nodes[0].runner.cleanup()
+
+    answers = [await balanced.ask(method, f"/api/v1/locks/{number}") for number in range(10)]
+
+    assert [status for status, _, _ in answers] == [200] * 10
+    assert len(balanced.nodes[1].asked) == 10
+
+
+async def test_a_machine_that_is_lost_delays_a_request_by_a_moment(shipped, tmp_path):
+    unnoticed = shipped.text().replace(" fall 2 ", " fall 1000 ")
+    async with balancing(shipped, unnoticed, tmp_path) as balanced:
+        await balanced.start_nodes(3)
+        async with asyncio.timeout(DEADLINE_S):
+            while not balanced.nodes[0].asked:
+                await balanced.ask("POST", "/api/v1/locks/a")
+        await balanced.nodes[0].runner.cleanup()
+        with silent(balanced.ports[0]):
+            began_s = time.monotonic()
+            asked = (balanced.ask("POST", "/api/v1/locks/a") for _ in range(9))
+            answers = await asyncio.gather(*asked)
+            took_s = time.monotonic() - began_s
+
+    assert [status for status, _, _ in answers] == [200] * 9
+    assert 0.4 < took_s < 5
+
+
+async def test_an_encoded_slash_reaches_the_node_as_it_was_sent_with_a_request_id(balanced):
+    await balanced.start_nodes(1)
+
+    async with aiohttp.ClientSession() as session:
+        path = aiohttp.client.URL(f"{balanced.url}/api/v1/locks/team%2Fa", encoded=True)
+        async with session.post(path) as answer:
+            assert answer.status == 200
+
+    ((_, path, request_id),) = balanced.asked()
+    assert path == "/api/v1/locks/team%2Fa"
+    assert len(request_id) >= 32
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/api/v1/locks/a", {"owner": "o", "timeout": 9, "wait": 30}),
+        ("/api/v1/locks/a", {"owner": "o", "timeout": 9, "wait": "1.5"}),
+        ("/api/v1/locks", {"resources": ["a", "b"], "owner": "o", "wait": 0.5}),
+        ("/api/v1/locks/a", {"metadata": [LONG], "owner": "o", "wait": 30}),
+        ("/api/v1/locks/a", {"metadata": [LONG], "owner": "o"}),
+    ],
+)
+async def test_who_waits_for_a_lock_is_answered_long_after_others_are_given_up(
+    impatient, path, body
+):
+    assert await answered_late(impatient, "POST", path, body) == 200
+    assert len(impatient.asked()) == 1
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("POST", "/api/v1/cluster/members?timeout=300", {"name": "n4"}),
+        ("PUT", "/api/v1/cluster/members/n4", {"peer": "10.0.0.8:4100"}),
+        ("DELETE", "/api/v1/cluster/members/n4", None),
+        ("POST", "/api/v1/cluster/leader", None),
+        ("DELETE", "/api/v1/cluster/members/n4/drain", None),
+        ("POST", "/api/v1/snapshots", None),
+    ],
+)
+async def test_a_change_of_the_members_and_a_snapshot_have_the_time_that_they_take(
+    impatient, method, path, body
+):
+    assert await answered_late(impatient, method, path, body) == 200
+    assert len(impatient.asked()) == 1
+
+
+@pytest.mark.parametrize("shipped", [HAPROXY], ids=["haproxy"])
+async def test_an_acquire_that_does_not_wait_is_given_up_as_soon_by_a_balancer_that_reads_bodies(
+    impatient,
+):
+    body = {"owner": "wait", "timeout": 9}
+
+    assert await answered_late(impatient, "POST", "/api/v1/locks/a", body) == 504
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("POST", "/api/v1/sessions", {"owner": "o", "wait": 30}),
+        ("PUT", "/api/v1/locks/a/t", {"timeout": 9, "wait": 30}),
+        ("GET", "/api/v1/locks/wait", None),
+        ("GET", "/api/v1/cluster", None),
+        ("GET", "/api/v1/snapshots", None),
+    ],
+)
+async def test_whatever_has_to_be_quick_is_given_up_as_soon_as_ever(impatient, method, path, body):
+    assert await answered_late(impatient, method, path, body) == 504
+
+
+async def test_a_node_hears_at_once_that_a_client_which_waits_hung_up(balanced):
+    await balanced.start_nodes(1)
+    (node,) = balanced.nodes
+    node.takes_s = DEADLINE_S
+    body = json.dumps({"owner": "o", "timeout": 9, "wait": 60}).encode()
+    _, writer = await asyncio.open_connection("127.0.0.1", balanced.port)
+    writer.write(b"POST /api/v1/locks/a HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n")
+    writer.write(b"Content-Length: %d\r\n\r\n%b" % (len(body), body))
+    async with asyncio.timeout(DEADLINE_S):
+        while not node.asked:
+            await asyncio.sleep(0.01)
+    assert node.gone == 0
+
+    writer.close()
+    await writer.wait_closed()
+
+    async with asyncio.timeout(2):
+        while not node.gone:
+            await asyncio.sleep(0.01)
+
+
+async def test_a_stream_of_events_lives_on_its_heartbeats_and_ends_with_its_reader(impatient):
+    await impatient.start_nodes(1)
+    (node,) = impatient.nodes
+    stream = await impatient.session.get(f"{impatient.url}/api/v1/events")
+    for _ in range(int(3 * SHORT_S / HEARTBEAT_S)):
+        async with asyncio.timeout(SHORT_S):
+            assert await stream.content.readuntil(b"\n\n") == b": still here\n\n"
+    assert node.gone == 0
+
+    stream.close()
+
+    async with asyncio.timeout(2):
+        while not node.gone:
+            await asyncio.sleep(0.01)
+
+
+async def test_events_are_not_collected_for_a_reader_who_does_not_read(balanced):
+    await balanced.start_nodes(1)
+    (node,) = balanced.nodes
+    node.piece, node.pause_s = b":" + b"x" * 65_533 + b"\n\n", 0
+    _, writer = await asyncio.open_connection("127.0.0.1", balanced.port, limit=1)
+    writer.write(b"GET /api/v1/events HTTP/1.1\r\nHost: x\r\n\r\n")
+
+    async with asyncio.timeout(DEADLINE_S):
+        sent_bytes = -1
+        while node.sent_bytes != sent_bytes or not sent_bytes:
+            sent_bytes = node.sent_bytes
+            await asyncio.sleep(0.5)
+
+    assert sent_bytes < FLOOD_BYTES
+    writer.transport.abort()
+
+
+async def test_a_stream_that_one_node_refuses_is_asked_of_another_and_nothing_else_is(balanced):
+    await balanced.start_nodes(2)
+    balanced.nodes[0].status = 503
+
+    for _ in range(6):
+        async with balanced.session.get(f"{balanced.url}/api/v1/events") as stream:
+            assert stream.status == 200
+    assert balanced.nodes[0].asked
+
+    for method, path in (("POST", "/api/v1/locks/a"), ("GET", "/api/v1/locks/a")):
+        for node in balanced.nodes:
+            node.asked.clear()
+        answers = [await balanced.ask(method, path) for _ in range(6)]
+        assert 503 in [status for status, _, _ in answers]
+        assert len(balanced.asked()) == 6
+
+
+async def test_haproxy_sends_a_request_that_was_denied_to_one_node_after_the_other(tmp_path):
+    async with balancing(HAPROXY, HAPROXY.text(), tmp_path) as balanced:
+        await balanced.start_nodes(2)
+        async with asyncio.timeout(DEADLINE_S):
+            while not all(node.asked for node in balanced.nodes[:2]):
+                await balanced.ask("GET", "/3")
+
+        for denials in "112223":
+            status, _, _ = await balanced.ask("GET", f"/{denials}", **{DENIALS: denials})
+            assert status == 200  # also if the third node is down
+
+    first, second = ({path for _, path, _ in node.asked} - {"/3"} for node in balanced.nodes[:2])
+    assert (first, second) == ({"/1"}, {"/2"})
+
+
+def test_a_reload_cuts_off_no_request_that_has_a_place_in_a_queue(shipped):
+    locks = load_config(ROOT / "cluster.example.toml", {}).locks
+    [limit] = re.findall(
+        r"(?m)^ *(?:hard-stop-after|worker_shutdown_timeout) (\d+)s", shipped.text()
+    )
+
+    assert int(limit) > WAIT_SLICE_S + ATTEMPT_S
+    assert int(limit) > locks.max_wait_s + locks.request_deadline_s + locks.leader_grace_s
+
+
+def test_a_balancer_has_more_patience_than_a_node_and_keeps_connections_for_less(shipped):
+    text, example = shipped.text(), load_config(ROOT / "cluster.example.toml", {})
+    answer_s, long_s, idle_s, connections = (
+        int(re.search(pattern, text, re.DOTALL).group(1)) for pattern in SETTINGS[shipped]
+    )
+
+    node_s = example.locks.request_deadline_s + example.locks.leader_grace_s
+    assert answer_s > node_s
+    assert long_s > max(example.locks.max_wait_s, CHANGE_S_MAX, TAKE_S_MAX) + node_s
+    assert idle_s < example.http.keepalive_s
+    assert connections < example.http.max_connections
+    assert (
+        sum(map(int, re.findall(r"default-server .*maxconn (\d+)", text)))
+        < example.http.max_connections
+    )
+    assert re.findall(r"(?m)^ +server (?:n\d )?([\d.:]+)", text) == [
+        member.http for member in example.members
+    ]

@@ -1,0 +1,423 @@
+"""Tokens of a real identity provider: which are accepted, and what happens to its keys."""
+
+import asyncio
+import json
+import time
+
+import pytest
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from gorilla.config.access import IssuerConfig, IssuerRule
+from gorilla.domain.limits import IDENTITY_CHARS_MAX, TOKEN_GRACE_MS
+from gorilla.identity import key_cache, sources
+from gorilla.identity.issuers import TrustedIssuers
+from gorilla.service.access.callers import UnauthenticatedError
+from gorilla.service.access.control import AccessMode
+from gorilla.service.errors import NotServedError
+from gorilla.service.time import SystemClock
+from tests.support.api.access import guarded_api
+from tests.support.security.issuer import HOUR_S, SigningKey, forged, running_issuer
+from tests.support.service.node import Node
+
+DEPLOY = IssuerRule(
+    claims={"repository_id": "74", "environment": "production"},
+    may=("lock",),
+    prefixes=("deploy/shop",),
+)
+
+
+class MovedClock(SystemClock):
+    """The machine's clocks, moved on by hand."""
+
+    ahead_s = 0.0
+
+    def monotonic(self):
+        return super().monotonic() + self.ahead_s
+
+    def wall_ms(self):
+        return super().wall_ms() + round(self.ahead_s * 1_000)
+
+
+def trusting(issuer, *rules, clock=None, **settings):
+    config = IssuerConfig(
+        **{"name": "ci", "issuer": issuer.url, "audience": "gorilla", **settings},
+        rule=rules or (DEPLOY,),
+    )
+    return TrustedIssuers([config], clock or SystemClock())
+
+
+async def refused(issuers, token):
+    with pytest.raises(UnauthenticatedError) as caught:
+        await issuers.verify(token)
+    assert token.rpartition(".")[2] not in str(caught.value) or token.endswith(".")
+    return str(caught.value)
+
+
+async def test_a_job_locks_what_the_rule_for_its_claims_allows():
+    async with running_issuer() as issuer:
+        node = Node()
+        issuers = trusting(issuer)
+        control = node.access(AccessMode.ENFORCE, verifiers=[issuers])
+        async with guarded_api(node=node, access=control) as api:
+            token = issuer.token()
+            taken = await api.acquire(token, "deploy%2Fshop", "job-1")
+            again = await api.acquire(token, "deploy%2Fshop", "job-1")
+            other = await api.acquire(token, "deploy%2Fbank", "job-1")
+            caller = await api.ask(token, "GET", "/api/v1/access")
+
+    assert (taken.status, again.status, other.status) == (200, 200, 403)
+    assert caller.json["identity"] == "ci:repo:octo/shop:environment:production"
+    assert issuer.asked == ["/.well-known/openid-configuration", "/keys"]
+
+
+@pytest.mark.parametrize("algorithm", ["RS256", "ES256"])
+async def test_tokens_are_checked_with_the_key_that_they_name(algorithm):
+    async with running_issuer() as issuer:
+        issuer.keys.append(SigningKey("two", algorithm))
+        proved = await trusting(issuer).verify(issuer.token(issuer.keys[1]))
+
+    assert proved.identity == "ci:repo:octo/shop:environment:production"
+    assert proved.ends_wall_ms > time.time() * 1_000
+
+
+@pytest.mark.parametrize(
+    ("changes", "why"),
+    [
+        ({"exp": time.time() - 60}, "expired"),
+        ({"nbf": time.time() + HOUR_S}, "not yet valid"),
+        ({"iat": time.time() + HOUR_S}, "not yet valid"),
+        ({"aud": "https://vault.example"}, "another audience"),
+        ({"iss": "https://issuer.example"}, "'https://issuer.example' of the token is not trusted"),
+        ({"exp": None}, '"exp"'),
+        ({"sub": None}, '"sub"'),
+        ({"aud": None}, '"aud"'),
+        ({"iss": None}, "issuer None"),
+        ({"sub": 7}, "Subject must be a string"),
+        ({"sub": "root\x1fci"}, "printable"),
+        ({"environment": None}, "it has no environment, repository_id = '74'"),
+        ({"repository_id": "75"}, "repository_id = '75'"),
+    ],
+)
+async def test_a_token_with_wrong_claims_is_refused_with_the_reason(changes, why):
+    async with running_issuer() as issuer:
+        assert why in await refused(trusting(issuer), issuer.token(**changes))
+
+
+async def test_a_long_subject_has_an_identity_that_fits_and_is_nobody_elses():
+    async with running_issuer() as issuer:
+        issuers = trusting(issuer)
+
+        async def identity(subject):
+            return (await issuers.verify(issuer.token(sub=subject))).identity
+
+        first, again, other = [await identity("x" * 254 + end) for end in "aab"]
+        imitated = await identity(first.partition(":")[2])
+
+        assert await identity("x" * 252) == "ci:" + "x" * 252
+    assert first == again
+    assert first not in {other, imitated}
+    assert len(first) <= IDENTITY_CHARS_MAX
+
+
+async def test_a_token_that_the_issuer_did_not_sign_is_refused():
+    async with running_issuer() as issuer:
+        issuers, genuine = trusting(issuer), issuer.token()
+        key, claims = issuer.keys[0], issuer.claims()
+        public = key.private.public_key()
+        pem = public.public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
+        changed = forged({"alg": "RS256", "kid": "one"}, issuer.claims(repository_id="1"))
+        tokens = {
+            "signed with another key": SigningKey("one", name="another").sign(claims),
+            "unsigned": forged({"alg": "none", "kid": "one"}, claims),
+            "unsigned, without a key": forged({"alg": "none"}, claims),
+            "signed with the public key as a secret": forged(
+                {"alg": "HS256", "kid": "one"}, claims, pem
+            ),
+            "of an unknown key": SigningKey("other").sign(claims),
+            "changed after it was signed": f"{changed}{genuine.rpartition('.')[2]}",
+            "without a signature": f"{genuine.rpartition('.')[0]}.",
+            "with a key of its own": SigningKey("mine").sign(
+                claims, jwk=SigningKey("mine").public, jku=f"{issuer.url}/keys"
+            ),
+            "no JSON": "eyJ.eyJ.x",
+        }
+
+        assert (await issuers.verify(genuine)).identity
+        for what, token in tokens.items():
+            assert issuers.accepts(token), what
+            await refused(issuers, token)
+
+
+async def test_a_symmetric_key_or_a_short_one_verifies_nothing():
+    async with running_issuer() as issuer:
+        secret = {"kty": "oct", "k": "c2VjcmV0", "kid": "secret", "alg": "HS256"}
+        broken = {"kty": "RSA", "n": 7, "kid": "broken"}
+        short = SigningKey("short", bits=1024)
+        issuer.key_set = json.dumps({"keys": [secret, broken, short.public, 7]}).encode()
+        issuers = trusting(issuer)
+        token = forged({"alg": "HS256", "kid": "secret"}, issuer.claims(), b"secret")
+
+        assert "no key 'secret'" in await refused(issuers, token)
+        with pytest.warns(UserWarning, match="below"):
+            weak = short.sign(issuer.claims())
+        assert "below" in await refused(issuers, weak)
+
+
+async def test_a_token_that_was_accepted_is_refused_after_its_end():
+    """A token can be sent again as long as it is valid: jobs do so with every request."""
+    async with running_issuer() as issuer:
+        clock = MovedClock()
+        node = Node()
+        node.clock = clock
+        control = node.access(AccessMode.ENFORCE, verifiers=[trusting(issuer, clock=clock)])
+        async with guarded_api(node=node, access=control) as api:
+            token = issuer.token(exp=int(time.time()) + 300)
+            held = await api.acquire(token, "deploy%2Fshop")
+            waiting = asyncio.ensure_future(api.acquire(token, "deploy%2Fshop", "later", wait=60))
+            async with asyncio.timeout(5):
+                while not node.replica.table.waiters:
+                    await asyncio.sleep(0.01)
+            clock.ahead_s = 331
+            control.sweep()
+            ended = await waiting
+            path = f"/api/v1/locks/deploy%2Fshop/{held.json['token']}"
+            replayed = await api.acquire(token, "deploy%2Fshop")
+            renewed = await api.ask(issuer.token(), "PUT", path, json={"timeout": 60})
+
+    assert (held.status, ended.status, replayed.status, renewed.status) == (200, 401, 401, 200)
+
+
+async def test_an_expired_token_releases_its_lock_in_the_grace_period_and_acquires_none():
+    async with running_issuer() as issuer:
+        node = Node()
+        node.clock = MovedClock()
+        control = node.access(AccessMode.ENFORCE, verifiers=[trusting(issuer)])
+        async with guarded_api(node=node, access=control) as api:
+            held = await api.acquire(issuer.token(), "deploy%2Fshop")
+            path, now_s = f"/api/v1/locks/deploy%2Fshop/{held.json['token']}", int(time.time())
+            expired = issuer.claims(exp=now_s - 60)
+            others = (
+                issuer.token(exp=now_s - TOKEN_GRACE_MS // 1_000 - 60),
+                issuer.token(exp=-30),  # with the leeway it ends at 0, which is not "never"
+                issuer.token(exp=now_s - 60, aud="another"),
+                SigningKey("one", name="another").sign(expired),
+            )
+            refused = [(await api.ask(one, "DELETE", path)).status for one in others]
+            token = issuer.keys[0].sign(expired)
+            acquired = await api.acquire(token, "deploy%2Fshop")
+            released = await api.ask(token, "DELETE", path)
+
+    assert refused == [401] * 4
+    assert (acquired.status, released.status) == (401, 204)
+
+
+async def test_a_new_key_is_fetched_when_a_token_names_it_but_not_for_every_wrong_name():
+    async with running_issuer() as issuer:
+        clock = MovedClock()
+        issuers = trusting(issuer, clock=clock, keys=f"{issuer.url}/keys")
+        await issuers.verify(issuer.token())
+        wrong = SigningKey("wrong").sign(issuer.claims(iat=int(time.time()) - 9))
+        for _ in range(5):
+            await refused(issuers, wrong)
+        assert issuer.asked == ["/keys"]
+
+        clock.ahead_s += sources.KeyUrl.again_s
+        issuer.keys = [SigningKey("new")]
+        found = await asyncio.gather(*(issuers.verify(issuer.token()) for _ in range(5)))
+
+        assert len(found) == 5
+        assert issuer.asked == ["/keys", "/keys"]
+
+
+async def test_a_token_of_a_new_key_is_not_refused_because_somebody_sent_a_wrong_one():
+    async with running_issuer() as issuer:
+        clock = MovedClock()
+        clock.ahead_s = -sources.KeyUrl.again_s
+        issuers = trusting(issuer, clock=clock)
+        await issuers.verify(issuer.token())
+        clock.ahead_s += sources.KeyUrl.again_s
+        await refused(issuers, SigningKey("wrong").sign(issuer.claims()))
+
+        clock.ahead_s += 10
+        issuer.keys = [SigningKey("new")]
+        token = issuer.token(iat=clock.wall_ms() // 1_000)
+        with pytest.raises(NotServedError, match="keys are read again in 20 s") as caught:
+            await issuers.verify(token)
+        clock.ahead_s += caught.value.retry_after_s
+        assert (await issuers.verify(token)).identity
+
+
+async def test_a_token_ends_with_the_key_that_signed_it():
+    async with running_issuer() as issuer:
+        old, kept = issuer.keys[0], SigningKey("kept")
+        issuer.keys = [old, kept]
+        clock = MovedClock()
+        issuers = trusting(issuer, clock=clock)
+        control = Node().access(AccessMode.ENFORCE, verifiers=[issuers])
+        issuers.watch_keys(control.give_up)
+        stolen, good = issuer.token(old, exp=2**40), issuer.token(kept)
+        ended, stays = await control.identify(stolen), await control.identify(good)
+
+        issuer.keys = [kept, SigningKey("new")]
+        clock.ahead_s += sources.KeyUrl.refresh_s
+        await next(iter(issuers._issuers.values())).keys.read()
+
+        assert (ended.is_over, stays.is_over) == (True, False)
+        assert await control.identify(good) is stays
+        with pytest.raises(UnauthenticatedError, match="has no key 'one'"):
+            await control.identify(stolen)
+
+
+async def test_the_keys_stay_in_use_while_the_issuer_is_down(caplog):
+    async with running_issuer() as issuer:
+        clock = MovedClock()
+        issuers = trusting(issuer, clock=clock)
+        stop = asyncio.Event()
+        with caplog.at_level("INFO"):
+            running = asyncio.ensure_future(issuers.run(stop))
+            async with asyncio.timeout(5):
+                while not caplog.messages:
+                    await asyncio.sleep(0.01)
+            issuer.is_down = True
+            for _ in range(3):
+                clock.ahead_s += 2 * HOUR_S
+                await next(iter(issuers._issuers.values())).keys.read()
+                assert (await issuers.verify(issuer.token())).identity
+            stop.set()
+            await running
+
+    assert caplog.messages[0] == "the keys of issuer ci are here: 1"
+    assert "it answers 503); the earlier ones stay in use" in caplog.messages[1]
+
+
+async def test_without_any_keys_a_token_is_neither_accepted_nor_refused():
+    async with running_issuer() as issuer:
+        clock = MovedClock()
+        issuers = trusting(issuer, clock=clock)
+        issuer.is_down = True
+        for _ in range(3):
+            with pytest.raises(NotServedError, match="it answers 503"):
+                await issuers.verify(issuer.token())
+        assert len(issuer.asked) == 1
+
+        issuer.is_down = False
+        clock.ahead_s += key_cache.FIRST_AGAIN_S
+        assert (await issuers.verify(issuer.token())).identity
+
+
+async def test_a_token_of_an_unknown_key_is_not_refused_while_the_issuer_is_down():
+    async with running_issuer() as issuer:
+        clock = MovedClock()
+        issuers = trusting(issuer, clock=clock)
+        await issuers.verify(issuer.token())
+        issuer.keys, issuer.is_down = [SigningKey("new")], True
+        clock.ahead_s += sources.KeyUrl.again_s
+        with pytest.raises(NotServedError, match="it answers 503"):
+            await issuers.verify(issuer.token())
+
+
+async def test_a_request_does_not_wait_long_for_an_issuer_that_is_silent(monkeypatch):
+    monkeypatch.setattr(key_cache, "PATIENCE_S", 0.1)
+    async with running_issuer() as issuer:
+        issuer.pause_s = 1.0
+        issuers = trusting(issuer, keys=f"{issuer.url}/keys")
+        with pytest.raises(NotServedError, match="not yet"):
+            await issuers.verify(issuer.token())
+        monkeypatch.setattr(key_cache, "PATIENCE_S", 5.0)
+        assert (await issuers.verify(issuer.token())).identity
+        assert issuer.asked == ["/keys"]
+
+
+async def test_an_issuer_that_is_down_refuses_nobody_until_access_is_enforced():
+    async with running_issuer() as issuer:
+        issuer.is_down = True
+        for mode, status in ((AccessMode.WARN, 200), (AccessMode.ENFORCE, 503)):
+            node = Node()
+            access = node.access(mode, verifiers=[trusting(issuer)])
+            async with guarded_api(node=node, access=access) as api:
+                assert (await api.acquire(issuer.token(), "db")).status == status
+
+
+async def test_requests_that_come_at_once_with_a_new_token_have_one_identity():
+    async with running_issuer() as issuer:
+        control = Node().access(AccessMode.ENFORCE, verifiers=[trusting(issuer)])
+        token = issuer.token()
+        found = await asyncio.gather(*(control.identify(token) for _ in range(3)))
+
+    assert found[0] is found[1] is found[2]
+
+
+@pytest.mark.parametrize(
+    ("content", "why"),
+    [
+        (b"<html>", "no JSON"),
+        (b"[]", "no JWK set"),
+        (b'{"keys": []}', "no public key"),
+        (b" " * (sources.BYTES_MAX + 1), "more than"),
+    ],
+)
+async def test_a_key_set_that_can_not_be_used_is_named_with_the_reason(content, why):
+    async with running_issuer() as issuer:
+        issuer.key_set = content
+        with pytest.raises(NotServedError, match=why):
+            await trusting(issuer).verify(issuer.token())
+
+
+async def test_a_password_in_the_url_of_the_keys_is_never_told(caplog):
+    async with running_issuer() as issuer:
+        url = issuer.url.replace("//", "//us:pw1@") + "/keys?key=pw2"
+        issuer.is_down = True
+        for address in (url, url.replace("http:", "ftp:")):
+            with pytest.raises(NotServedError) as caught:
+                await trusting(issuer, keys=address).verify(issuer.token())
+            assert "pw" not in str(caught.value)
+
+    assert len(caplog.messages) == 2
+    assert "pw" not in caplog.text
+
+
+async def test_keys_are_fetched_only_from_where_nobody_can_replace_them():
+    async with running_issuer() as issuer:
+        issuer.document["jwks_uri"] = "http://keys.example/keys"
+        with pytest.raises(NotServedError, match="must begin with https"):
+            await trusting(issuer).verify(issuer.token())
+        issuer.document["issuer"] = "https://other.example"
+        with pytest.raises(NotServedError, match=r"describes the issuer 'https://other.example'"):
+            await trusting(issuer).verify(issuer.token())
+        with pytest.raises(NotServedError, match="it answers 302"):
+            await trusting(issuer, keys=f"{issuer.url}/moved").verify(issuer.token())
+
+
+async def test_keys_in_a_file_are_read_again(tmp_path):
+    async with running_issuer() as issuer:
+        clock, path = MovedClock(), tmp_path / "keys.json"
+        issuers = trusting(issuer, clock=clock, keys=str(path))
+        with pytest.raises(NotServedError, match=r"keys.json: No such file"):
+            await issuers.verify(issuer.token())
+
+        for name in ("one", "two"):
+            clock.ahead_s += 60
+            issuer.keys = [SigningKey(name)]
+            path.write_text(json.dumps({"keys": [issuer.keys[0].public]}))
+            assert (await issuers.verify(issuer.token())).identity
+        assert issuer.asked == []
+
+
+async def test_a_job_has_the_rights_of_every_rule_that_fits():
+    rules = (
+        DEPLOY,
+        IssuerRule(claims={"sub": "repo:octo/*"}, may=("look",)),
+        IssuerRule(claims={"repository_id": 74, "admin": True}, may=("operate",)),
+        IssuerRule(claims={"groups": "ops"}, may=("break",)),
+    )
+    async with running_issuer() as issuer:
+        issuers = trusting(issuer, *rules)
+
+        async def rights(**changes):
+            proved = await issuers.verify(issuer.token(**changes))
+            return [grant.rights for grant in proved.permissions.grants]
+
+        assert await rights() == [2, 1]
+        assert await rights(environment="test") == [1]
+        assert await rights(admin="true") == [2, 1, 8]
+        assert await rights(groups=["dev", "ops"], environment=None) == [1, 4]

@@ -1,0 +1,262 @@
+"""Whatever a node accepts, every released client can read back."""
+
+import asyncio
+import contextlib
+import json
+import os
+import subprocess
+import sys
+from urllib.parse import quote
+
+import pytest
+from hypothesis import HealthCheck, example, given, settings, strategies as st
+
+from gorilla.api.presentation import answer_lock_state
+from gorilla.api.router import split_target
+from gorilla.domain.access import AccessGrant
+from gorilla.domain.commands import Acquire, Batch
+from gorilla.service.access.configured import ConfiguredTokens
+from gorilla.service.access.control import AccessMode, Proved, digest_of
+from gorilla.service.access.permissions import ALL_RIGHTS, EVERYTHING, Permissions
+from gorilla.service.access.rules import ConfiguredRule, RuleKind
+from gorilla.wire.bodies import LockStateBody, WaiterBody
+from gorilla.wire.events import STREAM_BODIES
+from gorilla.wire.times import timestamp
+from tests.support.api.access import guarded_api
+from tests.support.api.history import history_of
+from tests.support.api.server import until
+from tests.support.api.streams import watching
+from tests.support.releases import released_reader
+from tests.support.releases.builds import RELEASES, released_build
+from tests.support.selection import examples
+from tests.support.service.history import MemoryHistory
+from tests.support.service.node import Node
+
+TOKEN = "gorilla_of_the_test"
+
+LETTERS = st.sampled_from('a"\\/%*ü😀\u0958\u0308\u2028') | st.characters(
+    exclude_categories=("Cs", "Cc")
+)
+"""Some that are escaped, that take several bytes, and that grow or shrink in NFC."""
+
+TEXTS = st.builds(
+    lambda letters, length: (letters * length)[:length],
+    st.text(LETTERS, min_size=1, max_size=3),
+    st.sampled_from([1, 127, 250, 254, 255]) | st.integers(1, 256),
+)
+IDENTITIES = st.builds(lambda length: "i" * length, st.integers(1, 255) | st.integers(250, 255))
+SECONDS = st.sampled_from([600, 600.0005, "600", 1e300])
+VALUES = st.recursive(
+    st.none() | st.integers() | st.floats(allow_nan=False, allow_infinity=False) | TEXTS,
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(TEXTS, inner, max_size=2),
+    max_leaves=4,
+)
+
+
+@pytest.fixture(scope="module")
+def faults_of(tmp_path_factory):
+    """Give a function that says what the releases can't read of some answers."""
+    with contextlib.ExitStack() as stack:
+        readers = {}
+        for version in RELEASES:
+            place = released_build(version, tmp_path_factory)
+            readers[version] = reader = stack.enter_context(
+                subprocess.Popen(
+                    [sys.executable, "-P", released_reader.__file__],
+                    env={**os.environ, "PYTHONPATH": str(place)},
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                )
+            )
+            assert reader.stdout.readline().decode().startswith(str(place))
+
+        def faults(answers):
+            found = []
+            for version, reader in readers.items():
+                for name, body in answers:
+                    reader.stdin.write(b"%b %b\n" % (name.encode(), body))
+                    reader.stdin.flush()
+                    if (said := reader.stdout.readline()) != b"\n":
+                        found.append((version, name, said))
+            return found
+
+        yield faults
+
+
+class Recorder:
+    """A caller that keeps each answer, with the name of its type."""
+
+    def __init__(self, api, writer):
+        self.api, self.writer, self.answers = api, writer, []
+
+    async def ask(self, method, path, body=None):
+        path = f"/api/v1/{path}"
+        answered = await self.api.ask(TOKEN, method, path, json=body)
+        assert answered.status < 500, answered.content
+        if answered.content:
+            route, _ = self.api.api.api.router.find(method, split_target(path)[0])
+            name = route.success.body.__name__ if answered.status < 400 else "ProblemBody"
+            self.answers.append((name, answered.content))
+        return answered.json if answered.content and answered.status < 400 else {}
+
+    async def look(self, lock):
+        """Read everything that shows a lock."""
+        while await self.writer.step() or self.writer.health().behind:
+            continue
+        shown = (f"locks/{lock}", f"locks/{lock}/explain", "locks", "overview", "sessions")
+        for path in (*shown, "history", "history?kind=wait", "policies", "incidents"):
+            await self.ask("GET", path)
+
+    async def watch(self):
+        """Read all events so far."""
+        header = f"Authorization: Bearer {TOKEN}\r\n"
+        last = self.api.node.replica.table.event_counter
+        async with watching(self.api.api.port, "/api/v1/events?lastEventId=0", header) as stream:
+            number = 0
+            while number < last:
+                event = await stream.next()
+                self.answers.append((STREAM_BODIES[event.type].__name__, event.data.encode()))
+                number = event.number
+
+
+@contextlib.asynccontextmanager
+async def recording(identity="op"):
+    node = Node()
+    writer, history = history_of(node, MemoryHistory())
+    known = ConfiguredTokens({digest_of(TOKEN): Proved(identity=identity, permissions=EVERYTHING)})
+    access = node.access(AccessMode.ENFORCE, verifiers=[known])
+    async with guarded_api(node=node, access=access, history=history) as api:
+        yield Recorder(api, writer)
+
+
+async def life_of_a_lock(identity, name, owner, reason, seconds, metadata):
+    """Put the values into every request that stores any, and return all answers."""
+    lock, signed = quote(name, safe=""), {"owner": owner, "reason": reason}
+    asked = {**signed, "timeout": seconds, "metadata": metadata}
+    async with recording(identity) as caller:
+        ask = caller.ask
+        grants = [{"may": ["lock"], "prefixes": [name], "owners": [owner]}]
+        await ask("POST", "access/tokens", {"name": "n", "grants": grants, "ttl": seconds})
+        await ask("PUT", f"policies?prefix={lock}", {"minGap": seconds, "maxWait": seconds})
+        await ask("PUT", "policies?prefix=elsewhere", {"owners": [owner]})
+        begun = await ask(
+            "POST", "sessions", {"owner": owner, "ttl": seconds, "metadata": metadata}
+        )
+        await ask("POST", "locks", {**asked, "resources": ["1", "2"], "session": begun.get("id")})
+        held = await ask("POST", f"locks/{lock}", asked)
+        await ask("POST", "locks/1", {**asked, "wait": 0.001})
+        await ask("POST", f"locks/{lock}", {**asked, "owner": "rival", "wait": 0.001})
+        for each in (lock, "1"):
+            await ask("POST", f"locks/{each}/request-release", signed)
+        await ask("GET", f"sessions/{begun.get('id')}")
+        held = await ask("PUT", f"locks/{lock}/{held.get('token')}", {"timeout": 1e300})
+        await ask("POST", f"fencing/{lock}", {"fencingToken": 1})
+        await caller.look(lock)
+        await ask("DELETE", "locks/1", {"by": owner, "reason": reason})
+        await ask("DELETE", f"locks/{lock}/{held.get('token')}")
+        await ask("POST", f"locks/{lock}/lift-gap", signed)
+        await caller.look(lock)
+        for path in (f"search?q={lock}", "access", "access/tokens", "access/audit"):
+            await ask("GET", path)
+        await caller.watch()
+    return caller.answers
+
+
+@settings(max_examples=examples(50), deadline=None, suppress_health_check=list(HealthCheck))
+@given(identity=IDENTITIES, name=TEXTS, owner=TEXTS, reason=TEXTS, seconds=SECONDS, metadata=VALUES)
+@example(identity="op", name="db", owner="a" * 251, reason="r", seconds=600, metadata=None)
+@example(identity="i" * 255, name="db", owner="a" * 255, reason="r", seconds=600, metadata=None)
+@example(identity="op", name="\u0958" * 200, owner="a", reason="r", seconds=600, metadata=None)
+def test_whatever_a_node_accepts_every_released_client_can_read_back(faults_of, **values):
+    assert faults_of(asyncio.run(life_of_a_lock(**values))) == []
+
+
+async def test_a_long_requester_is_shortened_and_its_identity_is_not():
+    async with recording() as caller:
+        await caller.ask("POST", "locks/db", {"owner": "w", "timeout": 600})
+        await caller.ask("POST", "locks/db/request-release", {"owner": "a" * 251})
+        [holder] = (await caller.ask("GET", "locks/db"))["holders"]
+
+    assert holder["releaseRequested"]["by"] == f"{'a' * 249}… (op)"
+
+
+async def test_a_requester_that_an_earlier_release_stored_whole_can_be_read(faults_of):
+    by = f"{'a' * 255} (op)"
+    async with recording() as caller:
+        repairs = caller.api.node.repairs
+        await caller.ask("PUT", "policies?prefix=", {"minGap": 600})
+        held = await caller.ask("POST", "locks/db", {"owner": "w", "timeout": 600})
+        await repairs.ask_release("db", by=by)
+        await caller.look("db")
+        await caller.ask("DELETE", f"locks/db/{held['token']}")
+        await repairs.lift_gap("db", reason="r", by=by)
+        await caller.look("db")
+        await caller.watch()
+
+    assert "GapLiftedEventBody" in [name for name, _ in caller.answers]
+    assert faults_of(caller.answers) == []
+
+
+@pytest.mark.parametrize(("count", "is_whole"), [(3_800, True), (4_096, False)])
+async def test_a_large_session_shows_every_lock_because_clients_give_up_the_others(
+    faults_of, count, is_whole
+):
+    metadata = ["x" * 4_000]
+    async with recording() as caller:
+        session = (await caller.ask("POST", "sessions", {"owner": "w", "ttl": 600}))["id"]
+        table = caller.api.node.replica.table
+        holder, stored = table.session(session).holder, json.dumps(metadata).encode()
+        commands = tuple(
+            (n + 1, Acquire(str(n), holder, 0, f"s{n}", stored, session=session))
+            for n in range(count)
+        )
+        caller.api.node.consensus.write(Batch("another", 0, True, commands))
+        await until(lambda: table.held == count, 60)
+        shown = await caller.ask("GET", f"sessions/{session}")
+
+    assert len(shown["locks"]) == count
+    assert shown["locks"][-1]["metadata"] == (metadata if is_whole else [])
+    assert shown.get("metadataLeftOut", False) is not is_whole
+    assert faults_of(caller.answers) == []
+
+
+@pytest.mark.parametrize(("count", "shown"), [(250, 250), (300, 256)])
+def test_waiters_are_left_out_only_if_clients_could_not_read_them(faults_of, count, shown):
+    waiter = WaiterBody(
+        owner="w", position=1, since=timestamp(0), reason=None, resources=("😀" * 255,) * 63
+    )
+    state = LockStateBody(
+        resource="db",
+        held=False,
+        mode="exclusive",
+        limit=1,
+        holders=(),
+        waiters=(waiter,) * count,
+        more_waiters=5,
+        fencing_token=1,
+    )
+
+    answer = answer_lock_state(state, ())
+
+    assert len(answer.source.waiters) >= shown
+    assert len(answer.source.waiters) + answer.source.more_waiters == count + 5
+    assert faults_of([("LockStateBody", answer.content)]) == []
+
+
+async def test_any_rule_that_the_settings_accept_can_be_read(faults_of):
+    odd = ("a*b", "**", "", "line\n", "x" * 256, "x" * 255 + "*")
+    grant = AccessGrant(ALL_RIGHTS, odd[2:5], (*odd, "ci-*"))
+    node = Node()
+    proved = Proved(identity="op", permissions=Permissions([grant]))
+    access = node.access(
+        AccessMode.ENFORCE, verifiers=[ConfiguredTokens({digest_of(TOKEN): proved})]
+    )
+    access.configured_rules = (ConfiguredRule(kind=RuleKind.TOKEN, name="op", grant=grant),)
+    async with guarded_api(node=node, access=access) as api:
+        caller = Recorder(api, None)
+        [own] = (await caller.ask("GET", "access"))["grants"]
+        [rule] = (await caller.ask("GET", "access/tokens"))["configured"]
+
+    assert faults_of(caller.answers) == []
+    assert rule["grants"] == [own]
+    assert (own["owners"][0], own["owners"][-1]) == ("a\ufffdb", "ci-*")

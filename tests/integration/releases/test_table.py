@@ -1,0 +1,87 @@
+"""The lock table beside that of each release: in a mixed cluster they must never differ.
+
+Each log is one seed, and a failure names it. ``GORILLA_TEST_EXAMPLES=5000`` has it look at more.
+"""
+
+import os
+import random
+import subprocess
+import sys
+from collections import Counter
+from itertools import islice
+
+import msgspec
+import pytest
+
+from gorilla.domain import codec
+from gorilla.domain.restore import restored
+from gorilla.domain.table import LockTable
+from gorilla.domain.versions import FEATURE_LEVEL
+from tests.support.domain.builders import over_the_wire, reloaded
+from tests.support.domain.queue_commands import SLOTS
+from tests.support.domain.table_streams import bounds_of, stream
+from tests.support.releases import released_table
+from tests.support.releases.builds import RELEASES, released_build
+from tests.support.releases.released_table import Log, effects
+from tests.support.selection import sized
+
+EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(10, 200)))
+ENTRIES = 80
+
+
+def log_of(seed: int, level: int, seen: Counter[str]) -> Log:
+    bounds, reloads = bounds_of(seed), random.Random(seed)
+    entries = [
+        (
+            codec.join_entry(one.stamp, list(map(codec.encode_batch, one.batches)), one.raises_to),
+            reloads.random() < 1 / 10,
+        )
+        for one in islice(stream(seed, LockTable(bounds=bounds), level, seen), ENTRIES)
+    ]
+    return Log(msgspec.structs.asdict(bounds), entries)
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_every_entry_has_the_effects_that_it_has_in_a_release(version, tmp_path_factory):
+    place, level = released_build(version, tmp_path_factory), RELEASES[version].level
+    seen: Counter[str] = Counter()
+
+    with subprocess.Popen(
+        [sys.executable, "-P", released_table.__file__],
+        env={**os.environ, "PYTHONPATH": str(place)},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as release:
+        assert release.stdout.readline().startswith(str(place))
+        for seed in range(EXAMPLES):
+            log = log_of(seed, level, seen)
+            print(msgspec.msgpack.encode(log).hex(), file=release.stdin, flush=True)
+            here = effects(log)
+            there = msgspec.msgpack.decode(bytes.fromhex(release.stdout.readline()))
+            for number, (ours, theirs) in enumerate(zip(here, there, strict=True)):
+                assert ours == theirs, f"seed {seed}, entry {number}"
+
+    wanted = {"tie", "Cooling", "Replayed", "KeyConflict", "DropPolicy"}
+    if level > 1:
+        wanted |= {"overdue", "RotateAccessToken", "LiftGap"}
+    assert wanted <= set(+seen)
+
+
+def test_a_table_of_the_latest_version_goes_on_alike_from_its_snapshot():
+    seen: Counter[str] = Counter()
+
+    for seed in range(EXAMPLES):
+        table, reloads = LockTable(bounds=bounds_of(seed)), random.Random(seed)
+        restarting = reloaded(table)
+        for entry in islice(stream(seed, table, FEATURE_LEVEL, seen), ENTRIES):
+            if reloads.random() < 1 / 3:
+                restarting = reloaded(restarting)
+            restarting.apply(over_the_wire(entry))
+            assert restarting.digest() == table.digest(), f"seed {seed}"
+            if table.freeze().gap_changes:
+                anew = restored(restarting, 0, 0)
+                assert reloaded(anew).digest() == restored(table, 0, 0).digest()
+                assert all(anew.cooling_until_ms(x) == table.cooling_until_ms(x) for x in SLOTS)
+
+    assert {"aside", "former", "overdue", "SetNoReusePolicy"} <= set(+seen)

@@ -1,0 +1,206 @@
+"""The audit trail in a real PostgreSQL, and the identities of holders beside it."""
+
+import msgspec
+import pytest
+
+from gorilla.domain.holders import holder_of
+from gorilla.service.access.audit_records import (
+    INCIDENTS,
+    AuditKind,
+    AuditQuestion,
+    AuditRecord,
+    new_id,
+)
+from gorilla.service.history_changes import fold
+from gorilla.service.history_records import Claim, Question, Retention
+from gorilla.service.snapshots import SchemaOutdatedError
+from gorilla.storage import migrating
+from gorilla.storage.audit import PostgresAudit
+from gorilla.storage.history import PostgresHistory
+from tests.support.service.history_cases import WHOLE
+from tests.support.service.history_events import EventMaker
+from tests.support.storage.postgres import execute
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture
+async def history(database):
+    opened = PostgresHistory(database)
+    yield opened
+    await opened.close()
+
+
+def record(at_ms=1_000, **changed):
+    fields = {
+        "id": new_id(),
+        "node": "n1",
+        "kind": AuditKind.ACT,
+        "identity": "anna",
+        "address": "10.0.0.1",
+        "operation": "forceRelease",
+        "target": "büro/漢字",
+        "by": 'a "quoted" \\ name',
+        "reason": "stuck",
+        "outcome": "done",
+        "first_ms": at_ms,
+        "last_ms": at_ms,
+        **changed,
+    }
+    return AuditRecord(**fields)
+
+
+async def test_records_come_back_as_they_were(history):
+    audit = PostgresAudit(history)
+    act = record()
+    refusal = record(
+        2_000, kind=AuditKind.WARNED, identity="", right="lock", outcome="", last_ms=9_000, count=7
+    )
+
+    await audit.add("c1", [act, refusal])
+    await audit.add("c2", [record()])
+
+    assert (await audit.find("c1", AuditQuestion())).records == (refusal, act)
+
+
+async def test_a_record_that_is_sent_again_has_its_largest_count(history):
+    audit = PostgresAudit(history)
+    earlier = record(kind=AuditKind.REFUSED, count=3)
+    later = msgspec.structs.replace(earlier, count=1_000_000, last_ms=5_000)
+
+    for sent in (earlier, later, earlier):
+        await audit.add("c1", [sent])
+
+    assert (await audit.find("c1", AuditQuestion())).records == (later,)
+
+
+async def test_questions_and_pages(history):
+    audit = PostgresAudit(history)
+    made = [record(1_000 * n, identity=f"i{n % 2}") for n in range(1, 6)]
+    made.append(record(500, kind=AuditKind.REFUSED, identity="", last_ms=4_500))
+    await audit.add("c1", made)
+
+    for question in (
+        AuditQuestion(identity="i1"),
+        AuditQuestion(identity=""),
+        AuditQuestion(kinds=(AuditKind.ACT,)),
+        AuditQuestion(from_ms=4_000),
+        AuditQuestion(to_ms=3_000),
+        AuditQuestion(from_ms=2_000, to_ms=3_000),
+    ):
+        wanted = sorted(filter(question.takes, made), key=AuditRecord.place, reverse=True)
+        assert wanted
+        assert (await audit.find("c1", question)).records == tuple(wanted)
+    first = await audit.find("c1", AuditQuestion(limit=4))
+    second = await audit.find("c1", AuditQuestion(limit=4, before=first.records[-1].place()))
+    assert (len(first.records), first.has_more) == (4, True)
+    assert (len(second.records), second.has_more) == (2, False)
+
+
+async def test_old_and_surplus_records_are_deleted_and_those_of_other_clusters_stay(history):
+    audit = PostgresAudit(history)
+    now_ms = 4_000_000_000_000
+    mine = Claim("mine", 1)
+    for claim in (mine, Claim("busy", 1)):
+        await history.begin(claim, WHOLE)
+    for cluster in ("mine", "busy", "gone"):
+        await audit.add(cluster, [record(1_000) for _ in range(3)])
+    await audit.add("mine", [record(now_ms + number) for number in range(5)])
+
+    few, rest = [await history.prune(mine, Retention(days=30, rows=9), n) for n in (1, 100)]
+    surplus = await history.prune(mine, Retention(days=30, rows=2), 100)
+    left = {
+        cluster: len((await audit.find(cluster, AuditQuestion())).records)
+        for cluster in ("mine", "busy", "gone")
+    }
+
+    assert (few, rest, surplus) == (1, 5, 3)
+    assert left == {"mine": 2, "busy": 3, "gone": 0}
+
+
+async def written(history):
+    """Write a hold of an identity, and another one that ends; return what the history says."""
+    maker = EventMaker()
+    maker.acquired("db", holder=holder_of("ci", "ops"))
+    ended = maker.acquired("other", holder=holder_of("ci", "dev"))
+    claim = Claim("c1", 1)
+    state = await history.begin(claim, WHOLE)
+    state = await history.append(claim, state.number, fold(maker.made))
+    maker.released(ended)
+    await history.append(claim, state.number, fold(maker.made[state.number :]))
+    found = await history.find("c1", Question(owner="ci"))
+    return {(one.resource, one.owner, one.identity, one.ended_ms is None) for one in found.entries}
+
+
+async def test_the_history_has_the_identity_of_a_holder(history):
+    assert await written(history) == {("db", "ci", "ops", True), ("other", "ci", "dev", False)}
+
+
+async def test_a_database_of_the_last_release_goes_on_until_it_is_migrated(empty_database):
+    migrating.upgrade(empty_database, "0002")
+    history = PostgresHistory(empty_database)
+    try:
+        before = await written(history)
+        with pytest.raises(SchemaOutdatedError, match="gorillad migrate"):
+            await PostgresAudit(history).add("c1", [record()])
+        migrating.upgrade(empty_database)
+        await PostgresAudit(history).add("c1", [record()])
+        after = (await history.find("c1", Question(owner="ci"))).entries
+    finally:
+        await history.close()
+
+    assert before == {("db", "ci", None, True), ("other", "ci", None, False)}
+    assert len(after) == 2
+
+
+async def test_the_last_release_writes_into_the_migrated_database(database):
+    # The statements of 0.1.0 name their columns.
+    execute(
+        database,
+        "INSERT INTO history_holds (cluster_id, fencing_token, resource, owner, granted_at,"
+        " is_grant_known) VALUES ('c1', 1, 'db', 'ci', now(), true)",
+    )
+    assert execute(database, "SELECT identity FROM history_holds") == [(None,)]
+
+
+async def test_incidents_are_beside_the_trail_and_name_only_locks_that_may_be_seen(history):
+    audit = PostgresAudit(history)
+    act = record()
+    led = record(2_000, kind=AuditKind.ELECTION, target="n2", by="n1", last_ms=5_000)
+    near, far = (
+        record(3_000 + n, kind=AuditKind.DEADLOCK, target=lock, reason="bert", count=2)
+        for n, lock in enumerate(("a/é", "b/1"))
+    )
+    await audit.add("c1", [act, led, near, far])
+
+    for question, wanted in (
+        (AuditQuestion(), (act,)),
+        (AuditQuestion(kinds=INCIDENTS), (far, near, led)),
+        (AuditQuestion(kinds=INCIDENTS, seen=("a/", "c")), (near, led)),
+        (AuditQuestion(kinds=INCIDENTS, seen=()), (led,)),
+        (AuditQuestion(kinds=INCIDENTS, seen=("a/",), prefix="b/"), (led,)),
+        (AuditQuestion(kinds=INCIDENTS, prefix="a/e\N{COMBINING ACUTE ACCENT}"), (near, led)),
+        (AuditQuestion(kinds=(AuditKind.ELECTION,), to_ms=2_500, limit=1), (led,)),
+    ):
+        assert (await audit.find("c1", question)).records == wanted
+        assert tuple(filter(question.takes, (far, near, led, act))) == wanted
+
+
+async def test_who_led_when_the_history_begins_is_kept(history):
+    audit = PostgresAudit(history)
+    mine, now_ms = Claim("mine", 1), 4_000_000_000_000
+    await history.begin(mine, WHOLE)
+    elections = [
+        record(at_ms, kind=AuditKind.ELECTION, target=target)
+        for at_ms, target in ((1_000, "n1"), (2_000, "n2"), (now_ms, "n3"), (now_ms + 1, "n1"))
+    ]
+    await audit.add("mine", [*elections, record(3_000, kind=AuditKind.MEMBER_LOST), record(now_ms)])
+
+    async def left(rows):
+        await history.prune(mine, Retention(days=30, rows=rows), 100)
+        found = (await audit.find("mine", AuditQuestion(kinds=INCIDENTS))).records
+        return [one.target for one in reversed(found)]
+
+    assert await left(100) == ["n2", "n3", "n1"]
+    assert await left(1) == ["n3", "n1"]
+    assert len((await audit.find("mine", AuditQuestion())).records) == 1

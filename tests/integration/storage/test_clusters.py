@@ -1,0 +1,169 @@
+"""What a database knows of its clusters: names, which replaces which, and changes of tokens."""
+
+import asyncio
+
+import pytest
+
+from gorilla.api.access import NEEDS
+from gorilla.daemon.snapshot_source import ReplicaSource
+from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
+from gorilla.domain.table import LockTable
+from gorilla.service.access.audit_records import AuditKind, AuditRecord
+from gorilla.service.known_clusters import of_name
+from gorilla.service.restore import choose, prepare_anew, prepare_restore
+from gorilla.service.snapshots import ArchiveError, SnapshotKeeper, TokenAct
+from gorilla.storage import migrating
+from gorilla.storage.audit import PostgresAudit
+from gorilla.storage.engine import make_engine
+from gorilla.storage.history import PostgresHistory
+from gorilla.storage.history_search import predecessor
+from gorilla.storage.snapshots import PostgresSnapshots
+from gorilla.storage.urls import parse
+from tests.support.service.archive import ManualClock, NodeState
+from tests.support.service.node import Node
+from tests.support.storage.postgres import execute
+from tests.support.storage.stored_snapshots import full_table, store
+
+pytestmark = pytest.mark.integration
+
+
+async def run(archive, cluster: str, name: str | None, counter: int = 1) -> int:
+    """Let a cluster store a snapshot, as a release with or without names does."""
+    node = NodeState()
+    node.cluster, node.index = cluster, counter
+    await SnapshotKeeper(archive, node, ManualClock(), name=name).step()
+    return (await archive.latest(cluster)).id
+
+
+async def ids(archive, name: str) -> list[str]:
+    return [one.id for one in of_name(await archive.clusters(), name)]
+
+
+async def test_a_restored_cluster_replaces_the_lost_one_unless_that_lives_on(archive):
+    snapshot = await run(archive, "lost", None)
+    floor = await archive.reserve_fencing_floor(snapshot, node="n1", hold_ms=0)
+    assert await ids(archive, "gorilla") == ["lost"]
+
+    await run(archive, "restored", "gorilla", floor + 5)
+    assert await ids(archive, "gorilla") == ["restored"]
+    assert await ids(archive, "staging") == []
+
+    await run(archive, "lost", None, 2)
+    assert await ids(archive, "gorilla") == ["lost", "restored"]
+
+
+async def test_neither_a_copy_under_another_name_nor_a_disposable_cluster_replaces_one(archive):
+    snapshot = await run(archive, "first", "shop")
+    copied = await archive.reserve_fencing_floor(snapshot, node="n1", hold_ms=0)
+    await run(archive, "copy", "staging", copied)
+    anew = await prepare_anew(archive, "shop", hold_ms=0, node="n1", wall_ms=1, is_automatic=True)
+    await run(archive, "anew", "shop", anew.fencing_floor)
+
+    assert await ids(archive, "shop") == ["anew", "first"]
+    assert anew.fencing_floor >= copied + FENCING_EPOCH
+
+
+@pytest.mark.parametrize(
+    ("earlier", "left"),
+    [
+        ({"first": "gorilla"}, ["anew"]),
+        ({"first": None}, ["anew", "first"]),  # it may have another name
+        ({"first": "gorilla", "second": "gorilla"}, ["anew", "second", "first"]),
+    ],
+)
+async def test_an_operator_who_begins_anew_gives_up_the_one_cluster_of_that_name(
+    archive, database, earlier, left
+):
+    for cluster, name in earlier.items():
+        await run(archive, cluster, name)
+
+    anew = await prepare_anew(archive, "gorilla", hold_ms=0, node="n1", wall_ms=1)
+    await run(archive, "anew", "gorilla", anew.fencing_floor)
+
+    assert await ids(archive, "gorilla") == left
+    assert (await choose(archive, cluster="first")).snapshot_id == 1
+    engine = make_engine(parse(database))
+    async with engine.connect() as connection:
+        inherited = await predecessor(connection, "anew", anew.fencing_floor)
+    await engine.dispose()
+    assert inherited is None, "the history is not taken over"
+
+
+async def test_disposable_clusters_leave_fencing_tokens_for_a_restore(archive):
+    snapshot = await run(archive, "c1", "tests", FENCING_TOKEN_MAX // 2)
+
+    with pytest.raises(ArchiveError, match="no fencing tokens are left"):
+        await prepare_anew(archive, "tests", hold_ms=0, node="n1", wall_ms=1, is_automatic=True)
+
+    assert await archive.reserve_fencing_floor(snapshot, node="n1", hold_ms=0)
+
+
+async def test_earlier_tables_or_none_can_be_asked_and_get_the_name_later(empty_database):
+    archive = PostgresSnapshots(empty_database)
+    keeper = SnapshotKeeper(archive, NodeState(), ManualClock(), name="shop")
+    try:
+        assert await archive.clusters() == []
+        migrating.upgrade(empty_database, "0002")
+        await keeper.step()
+        assert [(one.id, one.name) for one in await archive.clusters()] == [("c1", None)]
+        assert await archive.token_changes("c1", 0) is None
+        migrating.upgrade(empty_database)
+        await keeper.step()
+        assert [(one.id, one.name) for one in await archive.clusters()] == [("c1", "shop")]
+    finally:
+        await archive.close()
+    assert keeper.health().failed_total == 0
+
+
+@pytest.mark.parametrize(
+    ("cluster", "outcome", "is_back"),
+    [
+        ("c1", "done", False),
+        ("restored", "outcome_unknown", False),
+        ("c1", "no_leader", True),
+        ("another", "done", True),
+    ],
+)
+async def test_a_restore_follows_revocations_that_may_have_happened_in_its_clusters(
+    archive, database, cluster, outcome, is_back
+):
+    taken = await asyncio.to_thread(store, database, full_table())
+    execute(
+        database,
+        "INSERT INTO history_cursors (cluster_id, number, at, term, began_number, predecessor)"
+        " VALUES ('c1', 1, now(), 1, 1, NULL), ('restored', 1, now(), 1, 1, 'c1')",
+    )
+    at_ms = int(taken.taken_at.timestamp() * 1000) + 1
+    revoked = AuditRecord(
+        id=1,
+        node="n2",
+        kind=AuditKind.ACT,
+        operation=TokenAct.REVOKE,
+        target="ci",
+        outcome=outcome,
+        first_ms=at_ms,
+        last_ms=at_ms,
+    )
+    history = PostgresHistory(database)
+    await PostgresAudit(history).add(cluster, [revoked])
+    await history.close()
+
+    restore = await prepare_restore(archive, max_timeout_ms=60_000, node="n1")
+
+    assert (LockTable.load(restore.genesis).access.get("ci") is not None) == is_back
+    assert ("stay revoked: ci." in restore.tokens[0]) != is_back
+
+
+def test_the_acts_on_tokens_are_operations_of_the_api():
+    assert set(TokenAct) <= set(NEEDS)
+
+
+async def test_a_change_of_a_token_alone_calls_for_a_snapshot():
+    node = Node(table=full_table())
+    replica = node.replica
+    source = ReplicaSource("n1", node.consensus, replica)
+    before = source.chain()
+
+    replica.table.access.drop("ci")
+
+    assert source.chain() != before

@@ -1,0 +1,114 @@
+"""A page of the history or the audit trail does not read the whole table."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+from sqlalchemy import text
+
+from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.service.access.audit_records import AuditQuestion
+from gorilla.service.history_records import Question
+from gorilla.storage import migrating
+from gorilla.storage.audit import PostgresAudit
+from gorilla.storage.history import PostgresHistory
+from gorilla.storage.history_prefixes import FEW
+from tests.support.storage.postgres import execute
+
+pytestmark = pytest.mark.integration
+
+ROWS = 4 * FEW
+"""Of each of two clusters."""
+
+_READ = text(
+    "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relname LIKE 'history%'"
+)
+
+
+class CountingHistory(PostgresHistory):
+    """Notes how many rows and entries of indexes its last transaction read."""
+
+    @asynccontextmanager
+    async def transaction(self, statement_ms):
+        async with super().transaction(60_000) as connection:
+            await connection.execute(text("SET LOCAL max_parallel_workers_per_gather = 0"))
+            before = await connection.scalar(_READ)
+            yield connection
+            self.read = await connection.scalar(_READ) - before
+
+
+@pytest.fixture
+async def history(database):
+    opened = CountingHistory(database)
+    yield opened
+    await opened.close()
+
+
+def fill(database: str, rows: int) -> None:
+    """The cluster "new" was restored from "old", which has the only locks outside of team/."""
+    series = f"""(SELECT i, CASE WHEN i > {rows} THEN 'new' ELSE 'old' END AS cluster,
+        to_timestamp(i) AS at FROM generate_series(1, {2 * rows}) i) AS series"""
+    execute(
+        database,
+        f"""INSERT INTO history_cursors (cluster_id, number, at, term, began_number, predecessor)
+        VALUES ('old', 1, to_timestamp({rows}), 1, 1, NULL),
+            ('new', 2, to_timestamp({rows + 1}), 1, 2, 'old');
+        INSERT INTO history_holds (cluster_id, fencing_token, resource, owner, granted_at,
+            is_grant_known, ended_at, ended_by)
+        SELECT cluster, i, coalesce((ARRAY['q7/a', 'q7/\U0010ffffb', 'q70', 'Q7/a', 'q7'])[i],
+            'team/' || i % 500), 'anna', at, true, at, 'released' FROM {series};
+        INSERT INTO history_audit
+        SELECT cluster, i, 'n1', 'act', '', '', '', '', NULL, '', '', 'done', 1, at, at
+        FROM {series}""",
+    )
+
+
+async def test_after_a_restore_and_under_any_collation_a_page_reads_little(history, database):
+    other = "SELECT collname FROM pg_collation WHERE collname ~ '^en[-_]US(-x-icu|.utf8)$'"
+    # Without such a one, the default is tested.
+    for (collation,) in execute(database, other)[:1]:
+        execute(
+            database, f'ALTER TABLE history_holds ALTER resource TYPE text COLLATE "{collation}"'
+        )
+    fill(database, ROWS)
+    execute(database, "ANALYZE")
+    newest = list(range(2 * ROWS, 2 * ROWS - 3, -1))
+    questions = [
+        (Question(limit=3), newest),
+        (Question(limit=3, prefix="team/"), newest),
+        (Question(limit=3, before=((ROWS + 2) * 1000, 0)), [ROWS + 1, ROWS, ROWS - 1]),
+        (Question(resource="q7"), [5]),
+        (Question(prefix="q7"), [5, 3, 2, 1]),
+        (Question(seen=tuple(f"q{n}/" for n in range(1_024))), [2, 1]),
+        (Question(prefix="q7/\U0010ffff", seen=("q", "team/")), [2]),
+        (Question(prefix="q", seen=("q70", "team/")), [3]),
+    ]
+
+    for question, tokens in questions:
+        found = await history.find("new", question)
+        assert [hold.fencing_token for hold in found.entries] == tokens
+        assert history.read < ROWS * 0.6, question
+    page = await PostgresAudit(history).find("new", AuditQuestion(limit=3))
+    assert [record.id for record in page.records] == newest
+    assert history.read < ROWS * 0.6
+
+
+async def test_prefixes_are_found_in_the_tables_of_the_previous_release(history, database):
+    migrating.downgrade(database, "0003")
+    fill(database, 10)
+
+    found = await history.find("new", Question(seen=("q7/",)))
+
+    assert [hold.fencing_token for hold in found.entries] == [2, 1]
+
+
+async def test_a_restored_cluster_has_the_audit_trail_before_its_history_begins(history, database):
+    fill(database, 1)
+    execute(
+        database,
+        "INSERT INTO restores (snapshot_id, cluster_id, node, hold_ms, fencing_floor)"
+        f" VALUES (1, 'new', 'n1', 0, {FENCING_EPOCH})",
+    )
+
+    page = await PostgresAudit(history, lambda: FENCING_EPOCH + 1).find("newer", AuditQuestion())
+
+    assert [record.id for record in page.records] == [2, 1]

@@ -1,0 +1,51 @@
+"""An API that serves HTTP and HTTPS on one port, and clients with and without certificates."""
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from gorilla.api.entrance import Tls
+from gorilla.tls.files import CertificateFiles
+from tests.support.security.certificates import Certificates
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+class Secured:
+    """The files of a server with TLS, and what its clients need.
+
+    Attributes:
+        made: The authority that clients trust, and that signs their certificates.
+
+    """
+
+    def __init__(self, directory: Path, *, is_required: bool = False, asks: bool = False) -> None:
+        """Make the certificate; ``asks``: clients are asked for one, too."""
+        self.made = Certificates(directory)
+        cert, key = self.made.issue("n1")
+        self.files = CertificateFiles(str(cert), str(key), str(self.made.ca) if asks else "")
+        self.tls = Tls(self.files, is_required=is_required)
+
+    def client(self, name: str = "", days: int = 30) -> ssl.SSLContext:
+        """Return what a client needs, with a certificate of its own if it has a ``name``."""
+        context = ssl.create_default_context(cafile=str(self.made.ca))
+        if name:
+            context.load_cert_chain(*self.made.issue(name, days=days))
+        return context
+
+    @contextlib.asynccontextmanager
+    async def connection(
+        self, port: int, context: ssl.SSLContext | None = None
+    ) -> AsyncIterator[Streams]:
+        """Connect with TLS, and see to it that the connection ends."""
+        reader, writer = await asyncio.open_connection(
+            "127.0.0.1", port, ssl=context or self.client()
+        )
+        try:
+            yield reader, writer
+        finally:
+            writer.close()
+            with contextlib.suppress(ConnectionError, ssl.SSLError):
+                await writer.wait_closed()

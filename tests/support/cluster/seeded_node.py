@@ -1,0 +1,32 @@
+"""``gorillad`` with an access token from the start: its SHA-256 is in ``SEEDED_TOKEN_DIGEST``."""
+
+import asyncio
+import os
+import sys
+from typing import Any
+
+from gorilla.daemon import __main__ as program, node
+from gorilla.daemon.use_cases import Services, build_services
+from gorilla.service.errors import GorillaError
+from tests.support.api.access import ALL, grant
+
+
+def seeded_services(*arguments: Any) -> Services:
+    services = build_services(*arguments)
+    services.feed.seeding = asyncio.ensure_future(seed(services))
+    return services
+
+
+async def seed(services: Services) -> None:
+    """Create the token ``root`` as soon as somebody leads."""
+    digest = bytes.fromhex(os.environ["SEEDED_TOKEN_DIGEST"])
+    while services.replica.table.access.get("root") is None:
+        try:
+            await services.tokens.create("root", (grant(ALL),), by="test", digest=digest)
+        except GorillaError:
+            await asyncio.sleep(0.1)
+
+
+if __name__ == "__main__":
+    node.build_services = seeded_services
+    sys.exit(program.main())

@@ -1,0 +1,101 @@
+"""What the tests of the page at ``/`` share: a browser on a cluster, queues, and screenshots."""
+
+import asyncio
+import contextlib
+import os
+import re
+import threading
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+from tests.support.cluster.nodes import Nodes
+from tests.support.cluster.real_cluster import call, until
+from tests.support.dashboard.browser import Page, browser_page
+from tests.support.selection import sized
+
+HOSTILE = '<b id="x">&"\'grüße/锁'
+HOSTILE_PATH = "%3Cb%20id=%22x%22%3E&%22'gr%C3%BC%C3%9Fe%2F%E9%94%81"
+
+WAITS_S = 60
+"""How long waiters queue: longer than the test looks at them."""
+
+SIZES = ((1200, 900), (390, 1400))
+SCHEMES = ("light", "dark")
+
+
+@contextlib.asynccontextmanager
+async def running_page(
+    directory: Path, count: int = 3, **settings: str
+) -> AsyncIterator[tuple[Nodes, Page]]:
+    """Start nodes and a browser, which has no page open yet."""
+    with contextlib.closing(Nodes(directory, count, **settings)) as nodes:
+        nodes.start()
+        await nodes.until_ready()
+        async with browser_page() as page:
+            yield nodes, page
+
+
+async def ask(url: str, method: str, path: str, **body: object) -> dict:
+    """Send a request that must succeed."""
+    reply = await asyncio.to_thread(call, url, method, f"/api/v1/{path}", body or None)
+    assert reply.status < 300, reply
+    return reply.body
+
+
+@contextlib.contextmanager
+def queueing(url: str, path: str, *owners: str, **more: object) -> Iterator[None]:
+    """Let owners queue, one behind the other, until the lock is forced free for each of them."""
+    threads = []
+    state = f"/api/v1/locks/{path}"
+    for owner in owners:
+        body = {"owner": owner, "timeout": 60, "wait": WAITS_S, **more}
+        threads.append(threading.Thread(target=call, args=(url, "POST", state, body)))
+        threads[-1].start()
+        until(lambda: len(call(url, "GET", state).body["waiters"]) == len(threads), "it queues")
+    try:
+        yield
+    finally:
+        for _ in range(len(owners) + 1):
+            call(url, "DELETE", f"{state}?reason=over")
+        for thread in threads:
+            thread.join()
+
+
+@contextlib.asynccontextmanager
+async def on_a_thread(
+    blocking: contextlib.AbstractContextManager[object],
+) -> AsyncIterator[None]:
+    """Enter and leave what blocks without blocking the loop."""
+    await asyncio.to_thread(blocking.__enter__)
+    try:
+        yield
+    finally:
+        await asyncio.to_thread(blocking.__exit__, None, None, None)
+
+
+def faults(page: Page) -> list[str]:
+    """What it complained of, except what a node of an earlier release does not serve."""
+    return [one for one in page.complaints if not re.search("v1/(overview|search)", one)]
+
+
+async def fits(page: Page, width: int, height: int) -> None:
+    """Resize the window; everything has to fit into its width."""
+    await page.resize(width, height)
+    is_wider = "document.documentElement.scrollWidth > document.documentElement.clientWidth"
+    assert await page.evaluate(is_wider) is False, f"the page is wider than {width} px"
+
+
+async def look(page: Page, directory: Path, name: str) -> None:
+    """See that it fits, wide and on a phone; with ``--long``, take it in light and dark.
+
+    GORILLA_TEST_SHOTS says where the screenshots go, for people who want to look at them.
+    """
+    named = os.environ.get("GORILLA_TEST_SHOTS")
+    shots = Path(named or directory)
+    await asyncio.to_thread(shots.mkdir, parents=True, exist_ok=True)
+    for width, height in SIZES:
+        await fits(page, width, height)
+        for scheme in SCHEMES if named else sized((), SCHEMES):
+            await page.prefer(scheme)
+            await page.screenshot(shots / f"{name}-{scheme}-{width}.png")
+    await page.resize(1280, 900)

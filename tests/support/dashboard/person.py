@@ -1,0 +1,76 @@
+"""A person at a page: presses a real mouse and real keys, and counts how often."""
+
+import json
+import time
+
+from tests.support.dashboard.browser import Page
+
+KEYS = {"Tab": 9, "Enter": 13, "Escape": 27, "/": 191}
+TABS_MAX = 40
+
+_PLACE = """
+(() => {
+  const shown = document.querySelector("dialog[open]") ?? document;
+  const one = [...shown.querySelectorAll(SELECTOR)].find((each) => each.checkVisibility() &&
+    (each.innerText ?? "").trim().startsWith(TEXT));
+  if (!one) return null;
+  one.scrollIntoView({ block: "center" });
+  const { x, y, width, height } = one.getClientRects()[0], at = [x + width / 2, y + height / 2];
+  return one.contains(document.elementFromPoint(...at)) ? at : null;
+})()
+"""
+
+
+class Person:
+    """Does what a task takes; ``clicks`` and ``keys`` say how much that was.
+
+    A text that is typed counts as one key: nobody knows how long it is.
+    """
+
+    def __init__(self, page: Page) -> None:
+        self.page = page
+        self.clicks = 0
+        self.keys = 0
+        self._since_s = time.monotonic()
+
+    def __str__(self) -> str:
+        """Tell how much it was."""
+        seconds = time.monotonic() - self._since_s
+        return f"{self.clicks} clicks, {self.keys} keys or texts, {seconds:.1f} s"
+
+    async def click(self, text: str) -> None:
+        """Click what begins with this text."""
+        await self.click_on("a, button, label", text)
+
+    async def click_on(self, selector: str, text: str = "") -> None:
+        """Click what is there; nothing may cover it."""
+        place = _PLACE.replace("SELECTOR", json.dumps(selector)).replace("TEXT", json.dumps(text))
+        at = await self.page.evaluate(place)
+        assert at is not None, f"{text or selector!r} can't be clicked"
+        where = {"x": at[0], "y": at[1], "button": "left", "clickCount": 1}
+        for event in ("mousePressed", "mouseReleased"):
+            await self.page.send("Input.dispatchMouseEvent", type=event, **where)
+        self.clicks += 1
+
+    async def type(self, text: str) -> None:
+        """Type where the focus is."""
+        await self.page.send("Input.insertText", text=text)
+        self.keys += 1
+
+    async def press(self, key: str) -> None:
+        text = {"Enter": "\r", "/": "/"}.get(key, "")
+        common = {"key": key, "code": key, "windowsVirtualKeyCode": KEYS[key]}
+        await self.page.send("Input.dispatchKeyEvent", type="keyDown", text=text, **common)
+        await self.page.send("Input.dispatchKeyEvent", type="keyUp", **common)
+        self.keys += 1
+
+    async def tab_to(self, label: str) -> None:
+        """Press Tab until the focus is on what has this text or name."""
+        seen = []
+        for _ in range(TABS_MAX):
+            await self.press("Tab")
+            focused = "document.activeElement.name || document.activeElement.textContent"
+            seen.append(await self.page.evaluate(focused))
+            if seen[-1] == label:
+                return
+        raise AssertionError(f"{label!r} is not among {seen}")

@@ -1,0 +1,120 @@
+"""Logs drawn from a real table, with what the plain model leaves out.
+
+That is: entries that can't end all that is due, deadlines that tie, identities, access tokens,
+batches that come twice, and a wall clock that jumps.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Iterator
+from types import SimpleNamespace
+from typing import Any
+
+from msgspec.structs import asdict, replace
+
+from gorilla.domain import access, commands as c, expiry
+from gorilla.domain.holders import holder_of, instance_of, owner_of
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
+from tests.support.domain.queue_commands import ORIGINS, PREFIXES, Draw
+from tests.support.domain.queue_state import BOUNDS
+
+TEAMS = ["red", "blue", "green", "grey"]
+STEP_MS = 500
+"""In some logs all times are multiples of this, so that deadlines of all kinds tie."""
+
+
+def bounds_of(seed: int) -> Bounds:
+    chance = random.Random(f"bounds {seed}")
+    return replace(
+        BOUNDS,
+        entry_ends=chance.choice([1, 1, 2, 500]),
+        keys_bytes=chance.choice([400, BOUNDS.keys_bytes]),
+        policies=chance.choice([3, 6]),
+        waiters=chance.choice([5, 12]),
+        gaps=chance.choice([2, 100]),
+        gap_changes=chance.choice([1, 3]),
+        access_tokens=3,
+    )
+
+
+def stream(seed: int, table: LockTable, top: int, seen: Counter[str]) -> Iterator[c.Entry]:
+    """Apply entries to ``table`` and yield each; the cluster version rises up to ``top``."""
+    draw = _Draw(seed)
+    chance = draw.chance
+    while True:
+        draw.state = _state_of(table)
+        passed_ms = chance.choice([0, 0, 0, 0, 500, 500, 1_000, 1_000, 2_000, 6_000])
+        now_ms = table.now_ms + passed_ms + draw.is_uneven * chance.choice([0, 1, -1])
+        wall_ms = 1_700_000_000_000 + now_ms + chance.choice([0] * 9 + [-5_000, 90_000_000])
+        batches = [draw.batch(origin) for origin in ORIGINS if chance.random() < 3 / 4]
+        if chance.random() < 1 / 10:
+            batches += batches[:1]
+        rises = table.cluster_version < top and chance.random() < 1 / 8
+        raises_to = chance.randint(table.cluster_version + 1, top) if rises else 0
+        entry = c.Entry(c.ENTRY_VERSION, c.Stamp(1, now_ms, wall_ms), tuple(batches), raises_to)
+        book = table._book
+        seen["tie"] += book.timers.next_ms() in book.gaps.current.due_ms.values()
+        applied = table.apply(entry)
+        seen["overdue"] += expiry.is_any_due(book)
+        seen["aside"] += bool(book.gaps.aside)
+        seen["former"] += any(token.former for token in table.access)
+        seen.update(type(outcome).__name__ for _, _, outcome in applied.outcomes)
+        seen.update(type(command).__name__ for one in batches for _, command in one.commands)
+        yield entry
+
+
+def _state_of(table: LockTable) -> Any:
+    """Return what ``Draw`` looks at."""
+    frozen = table.freeze()
+    leases = (lease for record in frozen.records for lease in record.holders)
+    return SimpleNamespace(
+        version=table.cluster_version,
+        holds=[SimpleNamespace(**asdict(one), token=one.fencing_token) for one in leases],
+        waits=frozen.waiters,
+        sessions=frozen.sessions,
+        policies=frozen.policies,
+        cooling=sorted(dict(frozen.cooling)),
+        members_index=frozen.marks.members_index,
+    )
+
+
+class _Draw(Draw):
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed, _state_of(LockTable()))
+        self.is_uneven = self.chance.random() < 1 / 3
+
+    def command(self, origin: str) -> c.Command:
+        chance, has_access = self.chance, self.state.version > 1
+        if has_access and chance.random() < 1 / 8:
+            return self.token()
+        if chance.random() < 1 / 8:
+            return self.gap()
+        command = super().command(origin)
+        if has_access and isinstance(command, c.Once):
+            identity = chance.choice([b"", b"r" * 16, b"b" * 16])
+            return c.Once(command.key[:2], command.fingerprint + identity, command.command)
+        return command
+
+    def asked(self, first: str) -> dict[str, Any]:
+        asked: dict[str, Any] = super().asked(first)
+        if self.state.version > 1 and not asked["session"] and self.chance.random() < 1 / 3:
+            holder, team = asked["holder"], self.chance.choice(TEAMS[:2])
+            asked["holder"] = holder_of(owner_of(holder), team, instance_of(holder))
+        return asked
+
+    def gap(self) -> c.Plain:
+        gap_ms = STEP_MS * self.chance.choice([1, 2, 4, 12, 16, 60])
+        return c.SetPolicy(c.Policy(self.chance.choice(PREFIXES), gap_ms=gap_ms))
+
+    def token(self) -> c.Plain:
+        chance = self.chance
+        name, digest = chance.choice(TEAMS), bytes([chance.randrange(12)]) * access.DIGEST_BYTES
+        grants, time_ms = (access.AccessGrant(3, ("a",)),), chance.choice([0, 1_000, 8_000])
+        kinds: list[c.Plain] = [
+            *[access.CreateAccessToken(name, digest, grants, "root", time_ms)] * 3,
+            *[access.RotateAccessToken(name, digest, time_ms)] * 4,
+            access.RevokeAccessToken(name),
+            access.NoteAccessTokens((name,)),
+        ]
+        return chance.choice(kinds)

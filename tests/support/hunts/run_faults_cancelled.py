@@ -1,0 +1,71 @@
+"""Kinds of rounds in which the command ends first, and what it had started goes on writing."""
+
+import contextlib
+import os
+import signal
+import time
+from typing import TYPE_CHECKING
+
+from gorilla.cli.run.process_tree import children_of
+from tests.support.hunts.run_faults import fault
+from tests.support.network.tunnel import State
+
+if TYPE_CHECKING:
+    from tests.support.hunts.run_safety import Stage, Victim
+
+
+def kill(pid: int) -> None:
+    with contextlib.suppress(ProcessLookupError):  # it has ended when it was told to
+        os.kill(pid, signal.SIGKILL)
+
+
+def commands_of(victim: "Victim") -> list[int]:
+    """Return the process that leads the command's group, unless it has ended.
+
+    Orphans are the guard's children too.
+    """
+    found = []
+    for pid in children_of(victim.guard):
+        with contextlib.suppress(ProcessLookupError):
+            found += [pid] if os.getpgid(pid) == pid else []
+    return found
+
+
+def end_commands(stage: "Stage") -> list[int]:
+    """Kill the commands, and return what they leave, in the order in which it will end."""
+    commands = [pid for victim in stage.victims for pid in commands_of(victim)]
+    for pid in commands:
+        kill(pid)
+    left = [pid for victim in stage.victims for pid in victim.pids if pid not in commands]
+    stage.rng.shuffle(left)
+    return left
+
+
+def end_slowly(stage: "Stage", left: list[int]) -> None:
+    """One after the other, for longer than a lease lasts."""
+    for pid in left:
+        time.sleep(stage.rng.uniform(0, 3 * stage.lease_s / len(left)))
+        kill(pid)
+
+
+@fault("command killed")
+def kill_commands(stage: "Stage") -> None:
+    end_slowly(stage, end_commands(stage))
+
+
+@fault("command cancelled")
+def cancel(stage: "Stage") -> None:
+    """The wrapper is told to end; who ignores that goes on for a while."""
+    stage.send(signal.SIGTERM)
+    time.sleep(stage.rng.uniform(0, 1))
+    end_slowly(stage, end_commands(stage))
+
+
+@fault("command cancelled, wrapper cut off")
+def cancel_and_cut_off(stage: "Stage") -> None:
+    """What goes on does so until the lock is lost."""
+    stage.send(signal.SIGTERM)
+    time.sleep(stage.rng.uniform(0, 1))
+    end_commands(stage)
+    time.sleep(stage.rng.uniform(0, stage.lease_s))
+    stage.tunnels.set(State.SILENT)

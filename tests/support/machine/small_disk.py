@@ -1,0 +1,63 @@
+"""A small file system for a server alone: it can be filled up, and the machine sees no mount."""
+
+import contextlib
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+
+from gorilla.storage.server_account import server_account
+from tests.support.machine.namespaces import with_mounts
+
+
+class SmallDisk:
+    """Mounted at ``place`` in a mount namespace that lasts from the start to :meth:`close`."""
+
+    def __init__(self, place: Path, size: str) -> None:
+        """Mount it.
+
+        Raises:
+            RuntimeError: That is not allowed here.
+
+        """
+        account = server_account(place)
+        if account is None:
+            raise RuntimeError("only root can mount a disk for a server's account")
+        self._account = account
+        owner = f"uid={account.pw_uid},gid={account.pw_gid},mode=700"
+        mounting = f"mount -t tmpfs -o size={size},{owner} tmpfs '{place}' && echo mounted || exit"
+        self._holder = subprocess.Popen(
+            [*with_mounts(mounting), "cat"],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+        assert self._holder.stdout is not None
+        told = self._holder.stdout.readline().strip()
+        if told != "mounted":
+            self.close()
+            raise RuntimeError(told)
+        self._filler = Path(f"/proc/{self._holder.pid}/root{place}/filler")
+
+    def entering(self) -> Sequence[str]:
+        """Return what to put before a command for it to run with the disk, as who owns it."""
+        ids = (f"--setuid={self._account.pw_uid}", f"--setgid={self._account.pw_gid}")
+        return ["nsenter", f"--target={self._holder.pid}", "--mount", *ids, "--"]
+
+    def fill(self) -> None:
+        """Leave no byte free."""
+        with contextlib.suppress(OSError), self._filler.open("ab", buffering=0) as file:
+            while True:
+                file.write(b"x" * 4096)
+
+    def make_room(self) -> None:
+        """Free all that was filled up."""
+        self._filler.unlink()
+
+    def close(self) -> None:
+        """Let it go; the last process that uses it takes it along."""
+        assert self._holder.stdin is not None
+        assert self._holder.stdout is not None
+        self._holder.stdin.close()
+        self._holder.wait()
+        self._holder.stdout.close()

@@ -1,0 +1,50 @@
+"""A node, its history in memory, and the writer between the two."""
+
+import asyncio
+
+from gorilla.service.history import HistoryWriter
+from gorilla.service.history_records import Retention
+from tests.support.service.history import MemoryHistory
+from tests.support.service.history_events import EventMaker, HistoryNode
+from tests.support.service.node import LoopClock
+
+KEEP = Retention(days=36_500, rows=1_000_000)
+"""All: the events of tests are years old, and a database goes by its own clock."""
+
+
+class Setting:
+    """A node, its history and a writer between the two; to be made on a running loop."""
+
+    def __init__(self, history: MemoryHistory | None = None, maker: EventMaker | None = None):
+        self.history = history or MemoryHistory()
+        self.maker = maker or EventMaker()
+        self.node = HistoryNode(self.maker)
+        self.clock = LoopClock(asyncio.get_running_loop())
+        self.writer = HistoryWriter(
+            self.history, self.node, self.node, self.clock, keep=KEEP, jitter=lambda: 1.0
+        )
+
+    def slow_down(self) -> None:
+        """Let the history take a second for each portion of events."""
+        append = self.history.append
+
+        async def slow(*given):
+            await asyncio.sleep(1)
+            return await append(*given)
+
+        self.history.append = slow
+
+    async def settle(self) -> None:
+        """Let the writer do all that is to do."""
+        for _ in range(1_000):
+            failed = self.writer.health().failed_total
+            has_more = await self.writer.attempt()
+            health = self.writer.health()
+            assert health.failed_total == failed, health.last_error
+            if not has_more and health.behind in {None, 0}:
+                return
+        raise AssertionError("the writer found no end")
+
+    @property
+    def tokens(self) -> list[int]:
+        return sorted(hold.fencing_token for hold in self.history.holds.values())

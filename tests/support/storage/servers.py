@@ -1,0 +1,91 @@
+"""PostgreSQL servers as people have them: made by a plain ``initdb``, of any version, a standby."""
+
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from gorilla.storage.server_account import give, popen_arguments, server_account
+from gorilla.storage.server_builds import installed, of_wheel
+from gorilla.storage.server_programs import reachable_programs
+from tests.support.cluster.local_cluster import free_ports
+from tests.support.storage.postgres import reachable_directory
+
+
+def every_version() -> dict[int, Path]:
+    """Where the server programs of each major version are that is here."""
+    return {**of_wheel(), **installed(server_account(Path("none")))}
+
+
+class Server:
+    """One on a port of 127.0.0.1, with the user and database that ``initdb`` makes.
+
+    Args:
+        programs: Of which version.
+        directory: Becomes that of the server's account.
+        options: More of them for ``initdb``.
+        entering: What to put before each command; it sees to the account, too.
+
+    """
+
+    def __init__(
+        self,
+        programs: Path,
+        directory: Path,
+        options: Sequence[str] = (),
+        entering: Sequence[str] = (),
+    ) -> None:
+        self._account = server_account(directory / "data")
+        self._directory = directory
+        give(directory, self._account)
+        self._programs = reachable_programs(programs, directory, self._account, in_use=False)
+        self._data = directory / "data"
+        self._entering = entering
+        (self.port,) = free_ports(1)
+        self._run("initdb", "--auth=trust", "--username=gorilla", "-D", str(self._data), *options)
+        self.start()
+
+    def start(self) -> None:
+        """Start it, and wait until it answers."""
+        options = f"-c listen_addresses=127.0.0.1 -p {self.port} -k {self._directory} -F"
+        log = str(self._directory / "log")
+        self._run("pg_ctl", "start", "-w", "-D", str(self._data), "-l", log, "-o", options)
+
+    def stop(self) -> None:
+        """Stop it, whoever is connected."""
+        self._run("pg_ctl", "stop", "-w", "-D", str(self._data), "-m", "fast")
+
+    def become_standby(self) -> None:
+        """Start anew as one that waits for what a primary writes."""
+        self.stop()
+        (self._data / "standby.signal").touch()
+        self.start()
+
+    def promote(self) -> None:
+        """Make a primary of a standby; who is connected stays so."""
+        self._run("pg_ctl", "promote", "-w", "-D", str(self._data))
+
+    def url(self, database: str = "postgres", user: str = "gorilla") -> str:
+        """URL of a database."""
+        return f"postgresql://{user}@127.0.0.1:{self.port}/{database}"
+
+    def _run(self, program: str, *arguments: str) -> None:
+        subprocess.run(
+            [*self._entering, self._programs / program, *arguments],
+            check=True,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=60,
+            **popen_arguments(None if self._entering else self._account, self._directory),
+        )
+
+
+@contextmanager
+def running(programs: Path) -> Iterator[Server]:
+    """A server of its own for as long as the block runs."""
+    with reachable_directory() as directory:
+        server = Server(programs, directory)
+        try:
+            yield server
+        finally:
+            server.stop()

@@ -1,0 +1,352 @@
+"""Who may do what over HTTP: every route, right, prefix and mode."""
+
+import asyncio
+import re
+
+import pytest
+
+from gorilla.api.access import _LASTING, NEEDS, Scope
+from gorilla.api.acts import is_act
+from gorilla.domain.access import Right
+from gorilla.service.access.control import AccessMode
+from gorilla.service.access.rules import ConfiguredRule, RuleKind
+from tests.support.api.access import ALL, grant, guarded_api
+
+DENIED = {401, 403}
+
+
+def path_of(route, lock="a%2Fx"):
+    """Return a path of a route, with names that exist nowhere."""
+    path = route.template.replace("{resource}", lock)
+    return re.sub(r"\{\w+\}", "nowhere", path)
+
+
+def method_of(route):
+    """A stream of events has no end, so only its head is read."""
+    return "HEAD" if route.operation_id == "watchEvents" else route.method
+
+
+async def status(api, who, route, lock="a%2Fx"):
+    answered = await api.ask(who, method_of(route), path_of(route, lock))
+    return answered.status
+
+
+async def test_every_route_says_which_right_it_needs():
+    async with guarded_api() as api:
+        served = {route.operation_id for route in api.api.api.router.routes}
+
+    assert served | {"watchEvents"} == set(NEEDS)
+
+
+async def test_without_a_token_only_calls_without_a_need_are_served():
+    async with guarded_api() as api:
+        for route in api.api.api.router.routes:
+            is_open = NEEDS[route.operation_id] is None and "/access" not in route.template
+            api.api.api._access._slowdown._failed.clear()
+            for who in (None, "gorilla_unknown", "not a token"):
+                assert (await status(api, who, route) != 401) == is_open, route.operation_id
+
+
+@pytest.mark.parametrize("right", list(Right))
+async def test_each_right_opens_its_calls_and_no_others(right):
+    async with guarded_api() as api:
+        await api.allow("one", grant(right))
+        for route in api.api.api.router.routes:
+            need = NEEDS[route.operation_id]
+            if need is None:
+                continue
+            is_allowed = need.right in {right, Right.LOOK}
+            answered = await status(api, "one", route)
+            assert (answered not in DENIED) == is_allowed, (route.operation_id, answered)
+
+
+async def test_a_right_ends_at_its_prefix():
+    async with guarded_api() as api:
+        every = Right.LOOK | Right.LOCK | Right.BREAK | Right.OPERATE
+        await api.allow("a", grant(every, prefixes=("a/",)))
+        for route in api.api.api.router.routes:
+            need = NEEDS[route.operation_id]
+            if need is None:
+                continue
+            answered = await status(api, "a", route), await status(api, "a", route, "b%2Fx")
+            allowed = tuple(each not in DENIED for each in answered)
+            if need.scope is Scope.LOCK:
+                assert allowed == (True, False), route.operation_id
+            elif need.scope is Scope.ALL:
+                assert allowed == (False, False), route.operation_id
+            else:
+                assert allowed == (True, True), route.operation_id
+
+
+@pytest.mark.parametrize("mode", [AccessMode.OPEN, AccessMode.WARN])
+async def test_everything_works_without_a_token_until_access_is_enforced(mode):
+    async with guarded_api(mode) as api:
+        for route in api.api.api.router.routes:
+            is_served = "/access" not in route.template or route.operation_id == "getCaller"
+            assert (await status(api, None, route) != 401) == is_served, route.operation_id
+        refusals = list(api.api.api._access._control.refusals)
+
+    on_tokens = [one for one in refusals if NEEDS[one.operation] is None]
+    others = [one for one in refusals if NEEDS[one.operation] is not None]
+    assert on_tokens
+    assert all(refusal.is_enforced for refusal in on_tokens)
+    assert bool(others) == (mode is AccessMode.WARN)
+    assert all(not refusal.is_enforced for refusal in others)
+
+
+async def test_calls_on_several_locks_check_each():
+    async with guarded_api() as api:
+        await api.allow("a", grant(Right.LOCK, Right.OPERATE, prefixes=("a/",), owners=("ci-*",)))
+
+        def several(*locks, owner="ci-1"):
+            body = {"resources": locks, "owner": owner, "timeout": 30}
+            return api.ask("a", "POST", "/api/v1/locks", json=body)
+
+        assert (await several("a/1", "b/1")).status == 403
+        assert (await several("a/1", "a/2", owner="anna")).status == 403
+        assert (await several("a/1", "a/2")).status == 200
+        session = await api.ask("a", "POST", "/api/v1/sessions", json={"owner": "anna", "ttl": 9})
+        assert session.status == 403
+        for prefix, expected in (("a/b", 200), ("b", 403), ("", 403)):
+            path = f"/api/v1/policies?prefix={prefix}"
+            answered = await api.ask("a", "PUT", path, json={"maxTimeout": 9})
+            assert answered.status == expected, prefix
+            if expected == 403:
+                assert (await api.ask("a", "DELETE", path)).status == 403
+
+
+async def test_the_secrets_of_groups_and_sessions_open_no_locks_under_other_prefixes():
+    async with guarded_api() as api:
+        await api.allow("a", grant(Right.LOCK, prefixes=("a/",)))
+        await api.allow("too", grant(Right.LOCK, prefixes=("a/",)))
+        await api.allow("b", grant(Right.LOCK, prefixes=("b/",)))
+        body = {"resources": ["a/1", "a/2"], "owner": "w", "timeout": 30}
+        group = (await api.ask("a", "POST", "/api/v1/locks", json=body)).json["group"]
+        begun = await api.ask("a", "POST", "/api/v1/sessions", json={"owner": "w", "ttl": 30})
+        session = begun.json["id"]
+        body = {"owner": "w", "session": session}
+        assert (await api.ask("a", "POST", "/api/v1/locks/a%2F3", json=body)).status == 200
+        calls = [
+            ("GET", f"/api/v1/sessions/{session}", {}),
+            ("PUT", f"/api/v1/sessions/{session}", {}),
+            ("DELETE", f"/api/v1/sessions/{session}", {}),
+            ("DELETE", f"/api/v1/groups/{group}", {}),
+            ("PUT", f"/api/v1/groups/{group}", {"json": {"timeout": 60}}),
+        ]
+
+        refused = [await api.ask("b", method, path, **more) for method, path, more in calls]
+        served = [await api.ask("too", method, path, **more) for method, path, more in calls[:4]]
+
+    assert [answered.status for answered in refused] == [403] * 5
+    assert refused[0].json["missing"] == {"right": "lock"}
+    assert [answered.status for answered in served] == [200, 200, 204, 204]
+
+
+async def test_an_owner_must_be_one_of_the_tokens():
+    async with guarded_api() as api:
+        await api.allow("ci", grant(Right.LOCK, owners=("ci-*", "anna")))
+
+        got = [(await api.acquire("ci", owner, owner)).status for owner in ("ci-7", "anna", "eve")]
+        refused = await api.acquire("ci", "db", "eve")
+
+    assert got == [200, 200, 403]
+    assert refused.json["missing"] == {"right": "lock", "resource": "db", "owner": "eve"}
+    assert "only as owner 'ci-*' or 'anna', not as 'eve'" in refused.json["detail"]
+
+
+@pytest.mark.parametrize(
+    ("given", "told"),
+    [
+        ({"may": ["lock", "operate"]}, "'some' does not have the right 'lock' for all locks."),
+        (
+            {"may": ["operate"], "prefixes": ["a/"]},
+            "'some' has the right 'operate' for 'a/' only as owner 'ci-*', not as '*'.",
+        ),
+        (
+            {"may": ["operate"], "prefixes": ["a/"], "owners": ["ci-1", "eve"]},
+            "'some' has the right 'operate' for 'a/' only as owner 'ci-*', not as 'eve'.",
+        ),
+        ({"may": ["look"], "owners": ["*ci"]}, "number 0 may have a * only as its last character"),
+    ],
+)
+async def test_who_gives_more_than_it_has_is_told_what_is_missing(given, told):
+    async with guarded_api() as api:
+        operates = grant(Right.OPERATE) if "lock" in given["may"] else None
+        limited = grant(Right.OPERATE, prefixes=("a/",), owners=("ci-*",))
+        await api.allow("some", operates or limited)
+        body = {"name": "new", "grants": [given]}
+        answered = await api.ask("some", "POST", "/api/v1/access/tokens", json=body)
+
+    assert told in answered.json["detail"]
+
+
+async def test_operations_of_a_batch_are_checked_one_by_one():
+    async with guarded_api() as api:
+        await api.allow("a", grant(Right.LOCK, prefixes=("a/",)))
+        operations = [
+            {
+                "method": "POST",
+                "path": f"/api/v1/locks/{lock}",
+                "body": {"owner": "w", "timeout": 9},
+            }
+            for lock in ("a%2F1", "b%2F1")
+        ]
+        answered = await api.ask("a", "POST", "/api/v1/batch", json={"operations": operations})
+
+    assert [result["status"] for result in answered.json["results"]] == [200, 403]
+
+
+async def test_a_lock_belongs_to_the_identity_that_took_it():
+    async with guarded_api() as api:
+        await api.allow("one", grant(Right.LOCK))
+        await api.allow("two", grant(Right.LOCK))
+
+        first = await api.acquire("one", "db", "ci")
+        again = await api.acquire("one", "db", "ci")
+        other = await api.acquire("two", "db", "ci")
+
+    assert again.json["token"] == first.json["token"]
+    assert other.status == 409
+    assert other.json["holder"]["owner"] == "ci"
+    assert "\\u001f" not in other.content.decode()
+
+
+async def test_another_identity_does_not_get_the_answer_under_the_same_key():
+    async with guarded_api() as api:
+        await api.allow("one", grant(Right.LOCK))
+        await api.allow("two", grant(Right.LOCK))
+        body = {"owner": "ci", "timeout": 30}
+        asked = {"json": body, "headers": {"Idempotency-Key": "deploy-1"}}
+
+        first = await api.ask("one", "POST", "/api/v1/locks/db", **asked)
+        again = await api.ask("one", "POST", "/api/v1/locks/db", **asked)
+        other = await api.ask("two", "POST", "/api/v1/locks/db", **asked)
+
+    assert again.json["token"] == first.json["token"]
+    assert other.json["code"] == "lock_held"
+
+
+async def test_a_caller_sees_only_what_it_may_look_at():
+    async with guarded_api() as api:
+        await api.allow("a", grant(Right.LOCK, prefixes=("a/",)))
+        for lock in ("a%2F1", "a%2F2", "b%2F1"):
+            assert (await api.acquire("root", lock, lock[0])).status == 200
+        for prefix in ("a/", "b/", "a/b"):
+            path = f"/api/v1/policies?prefix={prefix}"
+            assert (await api.ask("root", "PUT", path, json={"maxTimeout": 99})).status == 200
+
+        def names(answered):
+            return [lock["resource"] for lock in answered.json["locks"]]
+
+        everything = names(await api.ask("root", "GET", "/api/v1/locks"))
+        seen = names(await api.ask("a", "GET", "/api/v1/locks"))
+        narrower = names(await api.ask("a", "GET", "/api/v1/locks?prefix=a/2"))
+        others = names(await api.ask("a", "GET", "/api/v1/locks?prefix=b"))
+        policies = (await api.ask("a", "GET", "/api/v1/policies")).json["policies"]
+
+    assert everything == ["a/1", "a/2", "b/1"]
+    assert (seen, narrower, others) == (["a/1", "a/2"], ["a/2"], [])
+    assert [policy["prefix"] for policy in policies] == ["a/", "a/b"]
+
+
+async def test_an_explanation_does_not_name_locks_out_of_sight():
+    async with guarded_api() as api:
+        await api.allow("a", grant(Right.LOCK, prefixes=("a/",)))
+        await api.acquire("root", "a%2F1", "x")
+        await api.acquire("root", "b%2F1", "y")
+        waiting = asyncio.ensure_future(api.acquire("root", "b%2F1", "x", wait=30))
+        async with asyncio.timeout(5):
+            while not api.node.replica.table.waiters:
+                await asyncio.sleep(0.01)
+
+        path = "/api/v1/locks/a%2F1/explain"
+        full = (await api.ask("root", "GET", path)).json
+        seen = (await api.ask("a", "GET", path)).json
+        refused = (await api.acquire("a", "a%2F1", "z")).json
+        waiting.cancel()
+
+    assert full["holders"][0]["waitsFor"][0]["waitsFor"] == "b/1"
+    assert "b/1" in full["sentence"]
+    assert seen["holders"][0]["waitsFor"] == []
+    assert "b/1" not in str(seen) + str(refused)
+
+
+async def test_an_explanation_tells_identities_with_the_same_owner_name_apart():
+    async with guarded_api() as api:
+        for name in ("one", "two"):
+            await api.allow(name, grant(Right.LOCK))
+        await api.acquire("one", "db", "ci")
+        refused = (await api.acquire("two", "db", "ci")).json["explain"]
+        waiting = asyncio.ensure_future(api.acquire("two", "db", "ci", wait=30))
+        async with asyncio.timeout(5):
+            while not api.node.replica.table.waiters:
+                await asyncio.sleep(0.01)
+
+        path = "/api/v1/locks/db/explain?owner=ci"
+        waits = [(await api.ask(who, "GET", path)).json for who in ("two", "root")]
+        waiting.cancel()
+
+    assert "'ci' holds 'db' with another identity, 'one', for at most" in refused["sentence"]
+    for found in waits:
+        assert (found["position"], found["ahead"]) == (1, 0)
+        assert [holder["identity"] for holder in found["holders"]] == ["one"]
+
+
+async def test_an_operator_sees_the_rules_of_the_settings_that_it_may_give_itself():
+    lock = grant(Right.LOCK, prefixes=("a/b",))
+    rules = (
+        ConfiguredRule(kind=RuleKind.TOKEN, name="chief", grant=grant(ALL)),
+        ConfiguredRule(kind=RuleKind.CERTIFICATE, name="*.ci.example", grant=lock),
+        ConfiguredRule(kind=RuleKind.ISSUER, name="github", grant=lock, claims={"job": 7}),
+    )
+    async with guarded_api() as api:
+        path = "/api/v1/access/tokens"
+        before = (await api.ask("root", "GET", path)).json
+        api.api.api._access._control.configured_rules = rules
+        await api.allow("some", grant(Right.LOCK, Right.OPERATE, prefixes=("a/",)))
+        seen = {
+            who: (await api.ask(who, "GET", path)).json["configured"] for who in ("root", "some")
+        }
+
+    assert "configured" not in before
+    assert [one["name"] for one in seen["root"]] == ["chief", "*.ci.example", "github"]
+    assert seen["some"] == seen["root"][1:]
+    assert seen["some"][1] == {
+        "kind": "issuer",
+        "name": "github",
+        "claims": {"job": 7},
+        "grants": [{"may": ["lock"], "prefixes": ["a/b"]}],
+    }
+
+
+async def test_only_who_may_do_as_much_makes_a_token_with_the_name_of_a_configured_one():
+    async with guarded_api() as api:
+        chief = ConfiguredRule(kind=RuleKind.TOKEN, name="chief", grant=grant(ALL))
+        api.api.api._access._control.configured_rules = (chief,)
+        await api.allow("some", grant(Right.OPERATE, prefixes=("a/",)))
+        body = {"name": "chief", "grants": [{"may": ["operate"], "prefixes": ["a/"]}]}
+        answers = [
+            await api.ask(who, "POST", "/api/v1/access/tokens", json=body)
+            for who in ("some", "root")
+        ]
+
+    assert [answered.status for answered in answers] == [403, 201]
+
+
+@pytest.mark.parametrize(("right", "expected"), [(Right.LOCK, 403), (Right.BREAK, 400)])
+async def test_a_release_without_its_token_is_told_to_add_the_token(right, expected):
+    async with guarded_api() as api:
+        await api.allow("one", grant(right))
+
+        answered = await api.ask("one", "DELETE", "/api/v1/locks/a")
+
+    assert answered.status == expected
+    assert "To release your own lock" in answered.json["detail"]
+
+
+async def test_every_act_but_a_snapshot_waits_for_revocations_and_is_no_part_of_a_batch():
+    async with guarded_api() as api:
+        acts = [route for route in api.api.api.router.routes if is_act(route)]
+
+    assert {route.operation_id for route in acts} - {"takeSnapshot"} == _LASTING
+    assert not any(route.is_operation for route in acts)

@@ -1,0 +1,233 @@
+"""Tokens that end, and access that is turned on and off, while jobs are at work."""
+
+import asyncio
+import re
+
+import pytest
+
+from gorilla.domain.access import Right
+from gorilla.domain.holders import parts_of
+from gorilla.domain.limits import TOKEN_GRACE_MS
+from gorilla.domain.table import LockTable
+from gorilla.service.access.control import AccessMode
+from tests.support.api.access import grant, guarded_api
+from tests.support.api.server import changeable_api
+
+
+async def test_a_revoked_token_ends_its_waits_and_streams_at_once():
+    async with guarded_api() as api:
+        await api.allow("ci", grant(Right.LOCK))
+        await api.acquire("root", "db", "x")
+        held = await api.acquire("ci", "other", "w")
+        waiting = asyncio.ensure_future(api.acquire("ci", "db", "w", wait=60))
+        watching = asyncio.ensure_future(api.ask("ci", "GET", "/api/v1/events"))
+        async with asyncio.timeout(5):
+            while not (api.node.replica.table.waiters and api.api.api.router):
+                await asyncio.sleep(0.01)
+            await asyncio.sleep(0.1)
+
+        assert (await api.ask("root", "DELETE", "/api/v1/access/tokens/ci")).status == 204
+        refused = await asyncio.wait_for(waiting, 5)
+        ended = await asyncio.wait_for(watching, 5)
+        extended = await api.ask(
+            "ci", "PUT", f"/api/v1/locks/other/{held.json['token']}", json={"timeout": 60}
+        )
+
+        assert refused.status == 401
+        assert ended.status == 200
+        assert extended.status == 401
+        assert not api.node.replica.table.waiters
+        # What it holds stays until its time is over: its job may still be at work.
+        assert api.node.replica.table.lease("other") is not None
+
+
+async def test_a_job_that_began_before_access_was_enforced_finds_its_lock_again():
+    async with guarded_api(AccessMode.OPEN) as api:
+        first = await api.acquire(None, "db", "ci-1")
+        waiting = asyncio.ensure_future(api.acquire(None, "db", "ci-2", wait=60))
+        async with asyncio.timeout(5):
+            while not api.node.replica.table.waiters:
+                await asyncio.sleep(0.01)
+        async with guarded_api(node=api.node) as enforced:
+            await enforced.allow("ci", grant(Right.LOCK))
+            again = await enforced.acquire("ci", "db", "ci-1")
+            path = f"/api/v1/locks/db/{again.json['token']}"
+            extended = await enforced.ask("ci", "PUT", path, json={"timeout": 60, "owner": "ci-1"})
+            place = asyncio.ensure_future(enforced.acquire("ci", "db", "ci-2", wait=60))
+            replaced = await asyncio.wait_for(waiting, 5)
+            path = f"/api/v1/locks/db/{extended.json['token']}"
+            released = await enforced.ask("ci", "DELETE", path)
+            granted = await asyncio.wait_for(place, 5)
+            # And back again.
+            back = await api.acquire(None, "db", "ci-2")
+
+    assert again.json["token"] == first.json["token"]
+    assert (extended.status, released.status, granted.status) == (200, 204, 200)
+    assert replaced.json["code"] == "wait_replaced"
+    assert back.json["token"] == granted.json["token"]
+
+
+@pytest.mark.parametrize("mode", [AccessMode.WARN, AccessMode.ENFORCE])
+async def test_the_record_of_an_expired_token_says_whose_it_was(mode):
+    async with guarded_api(mode) as api:
+        await api.allow("ci", grant(Right.LOCK), ttl_ms=1)
+        await asyncio.sleep(0.01)
+        answered = await api.ask("ci", "GET", "/api/v1/locks")
+        [refusal] = api.api.api._access._control.refusals
+
+    assert answered.status == (401 if mode is AccessMode.ENFORCE else 200)
+    assert refusal.identity == "ci"
+    assert refusal.reason == "The token of 'ci' has expired."
+
+
+async def test_a_job_keeps_its_session_when_access_is_opened_again_without_any_token():
+    async with guarded_api() as api:
+        await api.allow("ci", grant(Right.LOCK))
+        begun = await api.ask("ci", "POST", "/api/v1/sessions", json={"owner": "w", "ttl": 30})
+        session = {"owner": "w", "session": begun.json["id"]}
+        assert (await api.ask("ci", "POST", "/api/v1/locks/a", json=session)).status == 200
+        for name in ("ci", "root"):
+            await api.node.tokens.revoke(name)
+        api.node.replica.expect_identities()
+        async with changeable_api(node=api.node) as opened:
+            locks = [
+                await opened.ask("POST", f"/api/v1/locks/{lock}", json=session) for lock in "ab"
+            ]
+
+    assert [answered.status for answered in locks] == [200, 200]
+
+
+async def test_a_session_that_this_node_does_not_know_yet_is_looked_up_after_a_confirmed_read():
+    async with guarded_api() as api:
+        await api.allow("ci", grant(Right.LOCK))
+        begun = await api.ask("ci", "POST", "/api/v1/sessions", json={"owner": "w", "ttl": 30})
+        locks, session = api.node.locks, begun.json["id"]
+        behind = LockTable()
+
+        async def confirmed_ms():
+            behind.session = table.session
+            return 0
+
+        table = api.node.replica.table
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(behind, "session", lambda _session: None, raising=False)
+            patch.setattr(api.node.replica, "table", behind)
+            patch.setattr(locks._moments, "confirmed_ms", confirmed_ms)
+            holder = await locks.holder("w", "", (), session)
+
+    assert parts_of(holder) == ("w", "ci")
+
+
+async def test_a_token_that_ends_during_a_request_costs_no_lock_that_was_held_before(monkeypatch):
+    async with guarded_api() as api:
+        for name in ("ci", "new"):
+            await api.allow(name, grant(Right.LOCK))
+        first = await api.acquire("ci", "db")
+        acquire = api.node.locks.acquire
+
+        async def revoked_after(**asked):
+            outcome = await acquire(**asked)
+            await api.node.tokens.revoke(asked["holder"].partition("\x1f")[2])
+            return outcome
+
+        monkeypatch.setattr(api.node.locks, "acquire", revoked_after)
+        refused = [await api.acquire("ci", "db"), await api.acquire("new", "other")]
+        kept, other = map(api.node.replica.table.lease, ("db", "other"))
+
+    assert [answered.status for answered in refused] == [401, 401]
+    assert kept is not None
+    assert kept.fencing_token == first.json["fencingToken"]
+    assert other is None
+
+
+async def holds(api, who):
+    """Take a lock, a group and a session; return the paths that keep and end them."""
+    body = {"resources": ["g1", "g2"], "owner": "w", "timeout": 30}
+    begun = await api.ask(who, "POST", "/api/v1/sessions", json={"owner": "w", "ttl": 30})
+    return (
+        f"/api/v1/locks/db/{(await api.acquire(who, 'db')).json['token']}",
+        f"/api/v1/groups/{(await api.ask(who, 'POST', '/api/v1/locks', json=body)).json['group']}",
+        f"/api/v1/sessions/{begun.json['id']}",
+    )
+
+
+def move_clock(api, by_ms):
+    wall_ms = api.node.clock.wall_ms
+    api.node.clock.wall_ms = lambda: wall_ms() + by_ms
+
+
+@pytest.mark.parametrize(
+    "ending",
+    ["expired", "expired, created again", "expired, rotated", "overlap", "no overlap", "twice"],
+)
+async def test_a_token_that_has_ended_keeps_and_ends_its_holds_and_does_nothing_else(ending):
+    async with guarded_api() as api:
+        old = await api.allow("ci", grant(Right.LOCK), ttl_ms=600_000)
+        lock, group, session = await holds(api, old)
+        if ending == "twice":
+            await api.node.tokens.rotate("ci", overlap_ms=60_000)
+        if not ending.startswith("expired"):
+            await api.node.tokens.rotate("ci", overlap_ms=0 if ending == "no overlap" else 60_000)
+        # A former secret is refused also where the clock is behind.
+        move_clock(api, -60_000 if ending in {"no overlap", "twice"} else 601_000)
+        if ending == "expired, created again":
+            await api.allow("ci", grant(Right.LOCK))
+        if ending == "expired, rotated":
+            made = await api.ask("root", "POST", "/api/v1/access/tokens/ci/rotate")
+            assert (await api.acquire(made.json["token"], "new")).status == 200
+
+        served = set()
+        for route in api.api.api.router.routes:
+            api.api.api._access._slowdown._failed.clear()
+            path = re.sub(r"\{\w+\}", "nowhere", route.template)
+            if "/api/" in path and (await api.ask(old, route.method, path)).status != 401:
+                served.add(route.operation_id)
+        operations = [
+            {"method": "PUT", "path": lock, "body": {"timeout": 60}},
+            {"method": "PUT", "path": session},
+            {"method": "POST", "path": "/api/v1/locks/x", "body": {"owner": "w", "timeout": 9}},
+        ]
+        batch = await api.ask(old, "POST", "/api/v1/batch", json={"operations": operations})
+        assert [one["status"] for one in batch.json["results"]] == [200, 200, 401]
+        lock = f"/api/v1/locks/db/{batch.json['results'][0]['body']['token']}"
+        ended = [(await api.ask(old, "DELETE", path)).status for path in (lock, group, session)]
+
+    assert ended == [204] * 3
+    assert served == {
+        *("extendLock", "releaseLock", "getLock", "extendGroup", "releaseGroup"),
+        *("keepSession", "showSession", "endSession", "runBatch"),
+    }
+
+
+@pytest.mark.parametrize("is_rotated", [False, True])
+async def test_the_grace_period_ends_after_a_day_or_with_a_revocation(is_rotated):
+    async with guarded_api() as api:
+        paths = {}
+        for name in ("late", "revoked"):
+            await api.allow(name, grant(Right.LOCK), ttl_ms=60_000)
+            paths[name] = f"/api/v1/locks/{name}/{(await api.acquire(name, name)).json['token']}"
+            if is_rotated:
+                await api.node.tokens.rotate(name, overlap_ms=0)
+
+        async def statuses():
+            return [(await api.ask(name, "GET", path)).status for name, path in paths.items()]
+
+        move_clock(api, TOKEN_GRACE_MS - 600_000)
+        assert await statuses() == [200, 200]
+        await api.node.tokens.revoke("revoked")
+        assert await statuses() == [200, 401]
+        move_clock(api, 660_000)
+        assert await statuses() == [401, 401]
+
+
+async def test_a_caller_is_told_when_the_token_that_it_shows_ends():
+    async with guarded_api() as api:
+        await api.allow("ci", grant(Right.LOCK))
+        endless = (await api.ask("ci", "GET", "/api/v1/access")).json
+        made = await api.node.tokens.rotate("ci", overlap_ms=3_600_000)
+        told = (await api.ask("ci", "GET", "/api/v1/access")).json
+
+    assert set(endless) == {"mode", "identity", "grants"}
+    assert told["expireAtMs"] == made.record.old_ends_wall_ms
+    assert told["graceUntilMs"] == told["expireAtMs"] + TOKEN_GRACE_MS
+    assert 3_000 < told["expiresIn"] <= 3_600

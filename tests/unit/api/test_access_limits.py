@@ -1,0 +1,115 @@
+"""What one identity may have and ask for over HTTP, and how wrong tokens are slowed down."""
+
+import asyncio
+
+from gorilla.domain.access import Right
+from tests.support.api.access import grant, guarded_api
+
+
+async def test_an_identity_has_no_more_than_it_may():
+    limits = {"locks": 2, "waits": 1, "sessions": 1}
+    async with guarded_api(limits=limits) as api:
+        for name in ("one", "two"):
+            await api.allow(name, grant(Right.LOCK))
+        first = [await api.acquire("one", lock) for lock in ("a", "b", "c")]
+        again = await api.acquire("one", "a")
+        path = f"/api/v1/locks/a/{again.json['token']}"
+        kept = await api.ask("one", "PUT", path, json={"timeout": 60})
+        other = await api.acquire("two", "c")
+        session = {"owner": "w", "ttl": 30}
+        sessions = [await api.ask("one", "POST", "/api/v1/sessions", json=session) for _ in "12"]
+        await api.ask("one", "DELETE", f"/api/v1/locks/a/{kept.json['token']}")
+        waiting = asyncio.ensure_future(api.acquire("one", "c", wait=30))
+        async with asyncio.timeout(5):
+            while not api.node.replica.table.waiters:
+                await asyncio.sleep(0.01)
+        crowd = await api.acquire("one", "c", owner="x", wait=30)
+        waiting.cancel()
+
+    assert [answered.status for answered in first] == [200, 200, 429]
+    assert first[2].json["bound"] == "access.max_locks"
+    assert "Retry-After".lower() in first[2].headers
+    assert (again.status, kept.status, other.status) == (200, 200, 200)
+    assert [answered.status for answered in sessions] == [201, 429]
+    assert crowd.json["bound"] == "access.max_waits"
+
+
+async def test_many_requests_at_once_get_no_more_than_one_after_the_other():
+    async with guarded_api(limits={"locks": 3, "waits": 2, "sessions": 2}) as api:
+        await api.allow("one", grant(Right.LOCK))
+        await api.allow("two", grant(Right.LOCK))
+        await api.acquire("root", "busy")
+        body = {"owner": "w", "timeout": 30}
+        operations = [
+            {"method": "POST", "path": f"/api/v1/locks/{n}", "body": body} for n in range(20)
+        ]
+        answered = await api.ask("one", "POST", "/api/v1/batch", json={"operations": operations})
+        session = {"owner": "w", "ttl": 30}
+        asked = (api.ask("one", "POST", "/api/v1/sessions", json=session) for _ in range(6))
+        begun = await asyncio.gather(*asked)
+        asked = (api.acquire("two", "busy", f"w{n}", wait=0.1) for n in range(6))
+        waited = await asyncio.gather(*asked)
+        released = answered.json["results"][0]["body"]
+        await api.ask("one", "DELETE", f"/api/v1/locks/0/{released['token']}")
+        again = [(await api.acquire("one", lock)).status for lock in ("x", "y")]
+
+    statuses = sorted(result["status"] for result in answered.json["results"])
+    assert statuses == [200] * 3 + [429] * 17
+    assert sorted(one.status for one in begun) == [201] * 2 + [429] * 4
+    assert sorted(one.status for one in waited) == [409] * 2 + [429] * 4
+    assert again == [200, 429]
+
+
+async def test_who_asks_too_often_is_told_when_to_ask_again_but_keeps_its_lock():
+    async with guarded_api(limits={"requests_per_s": 20}) as api:
+        await api.allow("one", grant(Right.LOCK))
+        lock = (await api.acquire("one", "a")).json
+        looked = [(await api.ask("one", "GET", "/api/v1/locks/a")).status for _ in range(40)]
+        path = f"/api/v1/locks/a/{lock['token']}"
+        kept = await api.ask("one", "PUT", path, json={"timeout": 60})
+        other = await api.ask("root", "GET", "/api/v1/locks/a")
+
+    assert looked[0] == 200
+    assert 429 in looked
+    assert (kept.status, other.status) == (200, 200)
+
+
+async def test_wrong_tokens_wait_and_valid_ones_from_the_same_address_do_not():
+    async with guarded_api() as api:
+        wrong = [
+            asyncio.ensure_future(api.ask(f"gorilla_{n}", "GET", "/api/v1/locks"))
+            for n in range(40)
+        ]
+        done, waiting = await asyncio.wait(wrong, timeout=0.5)
+        right = await asyncio.wait_for(api.ask("root", "GET", "/api/v1/locks"), 0.5)
+        answers = await asyncio.gather(*wrong)
+
+    assert done
+    assert waiting
+    assert right.status == 200
+    assert {answered.status for answered in answers} == {401}
+
+
+async def test_operations_of_a_batch_are_counted_like_requests_and_extensions_are_not():
+    async with guarded_api(limits={"requests_per_s": 20}) as api:
+        await api.allow("one", grant(Right.LOCK))
+        lock = (await api.acquire("one", "a")).json
+        extend = {
+            "method": "PUT",
+            "path": f"/api/v1/locks/a/{lock['token']}",
+            "body": {"timeout": 60},
+        }
+        look = {"method": "GET", "path": f"/api/v1/locks/a/{lock['token']}"}
+        operations = [*[look] * 40, extend]
+        asked = {"json": {"operations": operations}}
+        results = (await api.ask("one", "POST", "/api/v1/batch", **asked)).json["results"]
+        extend["path"] = f"/api/v1/locks/a/{results[-1]['body'].get('token')}"
+        asked = {"json": {"operations": [extend]}}
+        kept = await api.ask("one", "POST", "/api/v1/batch", **asked)
+
+    statuses = [result["status"] for result in results]
+    assert 429 in statuses[:-1]
+    assert statuses.count(200) >= 2
+    assert statuses[-1] == 200
+    assert kept.status == 200
+    assert kept.json["results"][0]["status"] == 200

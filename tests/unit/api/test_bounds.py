@@ -1,0 +1,70 @@
+"""Answers stay readable at the bounds, and for what earlier releases stored beyond them."""
+
+import io
+import json
+from urllib.parse import quote
+
+import pytest
+import yaml
+
+from gorilla.cli.terminal.output import Output
+from gorilla.client import AsyncClient
+from gorilla.client.calls import access
+from gorilla.domain.access import Right
+from gorilla.service.access.control import AccessMode
+from tests.support.api.access import ALL, grant, guarded_api
+
+GROWS = quote("\u0958" * 200)
+"""A name that has 400 characters in NFC."""
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"),
+    [
+        ("DELETE", f"locks/{GROWS}/token", None),
+        ("DELETE", f"locks/{GROWS}?reason=stuck", None),
+        ("POST", f"locks/{GROWS}/lift-gap", {"owner": "a", "reason": "b"}),
+        ("DELETE", f"policies?prefix={GROWS}", None),
+    ],
+    ids=["release", "force", "gap", "policy"],
+)
+async def test_a_name_that_is_too_long_only_in_nfc_is_not_found(method, path, body):
+    async with guarded_api(AccessMode.OPEN) as api:
+        answered = await api.ask(None, method, f"/api/v1/{path}", json=body)
+
+    assert answered.status == 404
+
+
+@pytest.mark.parametrize("levels", [200, 201, 2_000])
+async def test_deep_metadata_of_an_earlier_release_is_listed_whole(levels):
+    stored = "[" * levels + "]" * levels
+    async with guarded_api(AccessMode.OPEN) as api:
+        await api.node.locks.acquire(lock="a", holder="o", ttl_ms=60_000, metadata=stored.encode())
+        async with AsyncClient(api.api.base_url) as client:
+            locks = [lock async for lock in client.list_locks()]
+
+    for form, read in (("json", json.loads), ("yaml", yaml.safe_load)):
+        out = io.StringIO()
+        Output(form, stdout=out).show(locks)
+        (lock,) = read(out.getvalue())
+        assert lock["metadata"] == (json.loads(stored) if levels <= 200 else [stored])
+
+
+async def test_access_tokens_come_in_pages_for_those_who_ask(monkeypatch):
+    monkeypatch.setattr(access, "PAGE", 20)
+    names = [f"t{number:02}" for number in range(60)]
+    async with guarded_api() as api:
+        await api.allow("t03-hidden", grant(ALL))
+        for name in names:
+            await api.allow(name, grant(Right.OPERATE, prefixes=("a/",)))
+
+        whole = await api.ask("t00", "GET", "/api/v1/access/tokens")
+        page = await api.ask("t00", "GET", "/api/v1/access/tokens?limit=2&cursor=t03")
+        async with AsyncClient(api.api.base_url, token=api.tokens["t00"]) as client:
+            followed = await client.tokens.list()
+
+    assert [one["name"] for one in whole.json["tokens"]] == names
+    assert "cursor" not in whole.json
+    assert [one["name"] for one in page.json["tokens"]] == ["t04", "t05"]
+    assert page.json["cursor"] == "t05"
+    assert [one.name for one in followed.tokens] == names

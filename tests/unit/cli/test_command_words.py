@@ -1,0 +1,90 @@
+"""Options before a command's first word are ours, those after it are the command's."""
+
+import click
+import pytest
+from click.shell_completion import ShellComplete
+
+from gorilla.cli.app import root
+from gorilla.cli.run.commands import run
+from gorilla.cli.run.elect import elect
+from tests.support.cli.invoking import gorilla
+
+
+def read(command, *args):
+    return command.make_context(command.name, list(args)).params
+
+
+@pytest.mark.parametrize(
+    ("args", "words"),
+    [
+        (["a", "pg_dump", "-h", "db1", "shop"], ["pg_dump", "-h", "db1", "shop"]),
+        (["a", "./job", "--timeout", "5", "--help"], ["./job", "--timeout", "5", "--help"]),
+        (["a", "--", "./job", "--timeout", "5"], ["./job", "--timeout", "5"]),
+        (["--", "a", "./job", "--timeout", "5"], ["./job", "--timeout", "5"]),
+        (["a", "git", "checkout", "--", "file"], ["git", "checkout", "--", "file"]),
+        (["a", "--", "npm", "x", "--", "-v"], ["npm", "x", "--", "-v"]),
+        (["a", "-"], ["-"]),
+        (["a", "--", "-odd-", "-x"], ["-odd-", "-x"]),
+    ],
+)
+@pytest.mark.parametrize("command", [run, elect])
+def test_everything_from_the_commands_first_word_on_is_its_own(command, args, words):
+    assert read(command, *args)["command"] == tuple(words)
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        ["--timeout", "30", "--reason", "--", "a", "sh", "-c"],
+        ["a", "--timeout", "30", "--reason", "--", "--", "sh", "-c"],
+        ["--timeout=30", "a", "-ojson", "--reason=--", "sh", "-c"],
+        ["-o", "json", "--reason", "--", "a", "--timeout", "30s", "sh", "-c"],
+    ],
+)
+@pytest.mark.parametrize("command", [run, elect])
+def test_options_before_and_after_the_name_of_the_lock_are_ours(command, args):
+    found = read(command, *args)
+
+    assert found["command"] == ("sh", "-c")
+    assert found["resource" if command is run else "name"] == "a"
+    assert (found["timeout"], found["reason"]) == (30, "--")
+
+
+@pytest.mark.parametrize(
+    "args", [["--strange", "a", "x"], ["a", "--strange", "x"], ["a", "--wait"]]
+)
+def test_an_option_before_the_command_that_there_is_not_is_refused(args):
+    with pytest.raises(click.UsageError, match=r"--strange|--wait"):
+        read(run, *args)
+
+
+@pytest.mark.parametrize(
+    ("words", "named"),
+    [
+        (["./backup.sh", "--no-wait"], "--no-wait is passed to ./backup.sh"),
+        (["x", "a", "--timeout", "30s", "--no-wait"], "--timeout, --no-wait are passed to x"),
+        (["x", "--owner=a", "--pass-token", "--", "-v"], "--owner, --pass-token are passed to x"),
+        # These no script had that ran, or they may be the command's as well as ours.
+        (["az", "vm", "create", "--name", "a", "--no-wait"], None),
+        (["az", "-h", "--no-wait"], None),
+        (["x", "--timeout", "soon", "--no-wait"], None),
+        (["x", "--timeout", "30s", "--token", "secret"], None),
+        (["--", "./backup.sh", "--no-wait"], None),
+        (["x", "--", "--no-wait"], None),
+    ],
+)
+def test_who_surely_means_an_option_of_ours_behind_the_command_is_told(words, named):
+    # The lease is too short, so that nothing is asked for.
+    err = gorilla("run", "a", "--timeout", "0.1", *words).err
+
+    assert "too short to extend the lock" in err
+    assert ("warning" in err) is (named is not None)
+    assert named is None or named in " ".join(err.split())
+
+
+def test_options_of_the_command_are_not_completed_as_ours():
+    def offered(*args):
+        return {one.value for one in ShellComplete(root, {}, "", "").get_completions([*args], "--")}
+
+    assert "--no-wait" in offered("run", "a")
+    assert offered("run", "a", "pg_dump") == set()

@@ -1,0 +1,148 @@
+"""Programs with one owner name, against the real API in memory and on virtual time."""
+
+import asyncio
+
+import pytest
+
+from gorilla.client._async.calls import AsyncPlainCalls
+from gorilla.client.errors import AlreadyHeld, Deadlock, LockHeld
+from gorilla.domain.commands import NoReusePolicy
+from tests.support.client.memory import Fate, MemoryClient, MemoryIo, client, holders
+from tests.support.service.node import Node, on_virtual_time
+
+
+class Program(MemoryClient, AsyncPlainCalls):
+    """A client with the plain calls too."""
+
+
+def twins() -> tuple[Program, Program]:
+    node = Node()
+    return Program(node), Program(node)
+
+
+async def without_reuse(one: MemoryClient, how: str) -> dict:
+    """Return the options of a lock that is not reused, by its request or by a policy."""
+    if how == "request":
+        return {"owner": "job", "timeout": 30, "reuse": False}
+    await one.io.node.policies.set(NoReusePolicy(""))
+    return {"owner": "job", "timeout": 30}
+
+
+HOW = pytest.mark.parametrize("how", ["request", "policy"])
+
+
+@pytest.mark.parametrize(("reuse", "warnings"), [(None, 3), (True, 0)])
+@on_virtual_time
+async def test_who_gets_the_hold_of_another_is_warned_unless_it_said_so(reuse, warnings, caplog):
+    one, other = twins()
+    options = {"owner": "job", "timeout": 30, "reuse": reuse}
+    held = await one.lock("db", extend=False, **options).acquire()
+    await one.acquire_all(["a", "b"], **options)
+    assert caplog.messages == []
+
+    shared = await other.lock("db", extend=False, **options).acquire()
+    await other.acquire("db", **options)
+    await other.acquire_all(["a", "b"], **options)
+
+    assert shared.fencing_token == held.fencing_token
+    assert ["'job' already held" in one for one in caplog.messages] == [True] * warnings
+    assert not any(b"reuse" in call.body for call in other.io.sent)
+
+
+@HOW
+@on_virtual_time
+async def test_a_copy_is_refused_and_a_lost_answer_is_no_copy(how, caplog):
+    one, other = twins()
+    options = await without_reuse(one, how)
+    one.io.fate = lambda _: Fate.UNANSWERED if len(one.io.sent) == 1 else Fate.SERVED
+
+    async with one.lock("db", **options):
+        with pytest.raises(LockHeld, match="Another job with the owner name 'job'"):
+            await other.lock("db", **options).acquire()
+        with pytest.raises(LockHeld):
+            await one.acquire("db", **options)
+        with pytest.raises(AlreadyHeld):
+            await one.lock("db", **options).acquire()
+
+    assert holders(one) == []
+    assert caplog.messages == []
+
+
+@on_virtual_time
+async def test_tasks_of_one_client_are_rivals_in_the_cluster():
+    one = client()
+    lock = one.lock("db", owner="job", timeout=30, limit=2, reuse=False)
+
+    held = await asyncio.gather(*(lock.acquire() for _ in range(3)), return_exceptions=True)
+
+    assert isinstance(held.pop(), LockHeld)
+    assert len(holders(one)) == 2
+    for each in held:
+        await each.release()
+    assert holders(one) == []
+
+
+@HOW
+@on_virtual_time
+async def test_copies_keep_their_order_through_many_slices_of_a_wait(how):
+    one, other = twins()
+    options = await without_reuse(one, how)
+    held = await one.lock("db", **options).acquire()
+    first = asyncio.ensure_future(other.lock("db", wait=None, **options).acquire())
+    await asyncio.sleep(20)
+    second = asyncio.ensure_future(one.acquire("db", wait=1_000, **options))
+    await asyncio.sleep(0.1)
+    tickets = list(one.io.node.replica.table.waiters.queue("db"))
+
+    await asyncio.sleep(200)
+
+    assert list(one.io.node.replica.table.waiters.queue("db")) == tickets
+    await held.release()
+    await (await first).release()
+    assert (await second).fencing_token == 3
+
+
+@HOW
+@on_virtual_time
+async def test_an_interrupted_copy_gives_back_its_own_grant_and_not_that_of_another(how):
+    one, other = twins()
+    options = await without_reuse(one, how)
+    async with one.lock("theirs", **options):
+        other.io.fate = lambda call: Fate.SLOW if call.wait_s else Fate.SERVED
+        for name in ("db", "theirs"):
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(other.lock(name, wait=10, **options).acquire(), 2)
+            await other.registered.errands.wait()
+
+        assert (len(holders(one)), len(holders(one, "theirs"))) == (0, 1)
+
+
+@HOW
+@on_virtual_time
+async def test_a_deadlock_between_copies_is_found(how):
+    one, other = twins()
+    options = await without_reuse(one, how)
+
+    async def work(program: Program, first: str, second: str, pause_s: float) -> None:
+        async with program.lock(first, **options):
+            await asyncio.sleep(pause_s)
+            async with program.lock(second, wait=10, **options):
+                pass
+
+    ends = await asyncio.gather(
+        work(one, "a", "b", 1), work(other, "b", "a", 2), return_exceptions=True
+    )
+
+    assert list(map(type, ends)) == [type(None), Deadlock]
+
+
+@on_virtual_time
+async def test_a_grant_that_the_cluster_calls_new_is_used_whatever_its_number():
+    one = client()
+    async with one.lock("db", timeout=30) as before:
+        number = before.fencing_token
+    anew = MemoryIo(Node())
+    one.io.node, one.io.api = anew.node, anew.api
+
+    async with one.lock("db", timeout=30) as held:
+        assert held.fencing_token == number

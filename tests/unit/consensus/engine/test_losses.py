@@ -1,0 +1,298 @@
+"""A member whose disk lost what it had made durable: it gives no vote until it has it all again."""
+
+import random
+
+import pytest
+
+from gorilla.consensus.journal.losses import LOSSES_FILE, MARKS_FILE, SyncedFrames
+from gorilla.consensus.journal.segments import segment_name
+from gorilla.service.ports import Role
+from tests.support.consensus.engines import Cluster, Node, acknowledgement, newcomer
+from tests.support.consensus.journals import files_of
+from tests.support.consensus.simdisk import SimDisk
+
+
+def image(node):
+    """A copy of the node's disk as it is."""
+    return files_of(node.disk)
+
+
+def set_back(node, files):
+    """Make the disk what it was at ``files``."""
+    disk = node.disk
+    for name in disk.names():
+        disk.remove(name)
+    for name, data in files.items():
+        file = disk.append(name)
+        file.write(data)
+        file.sync()
+    disk.sync_directory()
+
+
+def cut(node, size=200):
+    """Take the last bytes off the journal, synced as they are."""
+    name = max(name for name in node.disk.names() if name.startswith("journal-"))
+    node.disk.truncate(name, len(node.disk.read(name)) - size)
+
+
+def stop(cluster, name):
+    cluster.nodes[name].kill()
+    for other in cluster.nodes.values():
+        if other.name != name:
+            other.engine.disconnected(name)
+
+
+def start(cluster, name):
+    cluster.nodes[name].start()
+    cluster.connect(name)
+
+
+@pytest.mark.parametrize("whole_disk", [False, True])
+def test_it_learns_again_what_it_lost_and_votes_after(whole_disk):
+    cluster = Cluster()
+    leader = cluster.elect()
+    victim, other = cluster.followers()
+    cluster.fill(leader, range(1, 5))
+    old = image(victim)
+    cluster.fill(leader, range(5, 12))
+    stop(cluster, victim.name)
+    if whole_disk:
+        set_back(victim, old)
+    else:
+        cut(victim)
+    had = leader.journal.last_index
+
+    cluster.isolate(other.name)  # no majority without the victim: it must not count again
+    start(cluster, victim.name)
+    cluster.run(0.5)
+
+    assert victim.journal.last_index >= had
+    assert victim.journal.frames.is_lossy
+    assert leader.engine.view().commit_index <= had
+
+    cluster.cut.clear()
+    cluster.run(3)
+
+    assert not victim.journal.frames.is_lossy
+    assert victim.journal.frames.losses.count == 1
+    assert len(cluster.digests()) == 1
+    assert cluster.leader().engine.view().commit_index > had
+    cluster.restart(victim.name)
+    assert not victim.journal.frames.is_lossy
+
+
+@pytest.mark.parametrize("whole_disk", [False, True])
+def test_it_does_not_elect_a_leader_that_lacks_what_it_helped_to_commit(whole_disk):
+    cluster = Cluster()
+    leader = cluster.elect()
+    victim, behind = cluster.followers()
+    old = image(victim)
+    cluster.fill(leader, [1])
+    cluster.run(1)  # so soon all remember it
+    cluster.isolate(behind.name)
+    cluster.fill(leader, range(2, 5))
+    committed = leader.engine.view().commit_index
+    assert behind.journal.last_index < committed
+    stop(cluster, victim.name)
+    if whole_disk:
+        set_back(victim, old)
+    else:
+        cut(victim, 800)
+    cluster.remove(leader.name)
+    cluster.cut.clear()
+    start(cluster, victim.name)
+
+    cluster.run(5)
+
+    assert Role.LEADER not in {victim.role, behind.role}
+
+
+def test_all_that_start_together_find_the_loss_by_their_own_disks():
+    cluster = Cluster()
+    leader = cluster.elect()
+    cluster.fill(leader, range(1, 12))
+    victim = cluster.followers()[0]
+    for node in cluster.nodes.values():
+        node.kill()
+    cut(victim)
+    for node in cluster.nodes.values():
+        node.start()
+    for name in cluster.nodes:
+        cluster.connect(name)
+
+    assert victim.journal.frames.is_lossy
+    cluster.run(5)
+    assert not victim.journal.frames.is_lossy
+    assert len(cluster.digests()) == 1
+
+
+def test_no_restart_and_no_power_loss_is_taken_for_a_loss():
+    cluster = Cluster()
+    rng = random.Random(7)
+    for number in range(12):
+        leader = cluster.elect()
+        cluster.acquire(leader, number + 1, lock=f"l{number}")
+        cluster.run(rng.choice((0.02, 0.04, 0.2)))
+        name = rng.choice(sorted(cluster.nodes))
+        cluster.restart(name, power=True, seed=number)
+        assert not any(node.journal.frames.losses.life for node in cluster.nodes.values())
+
+
+def test_marks_of_another_member_or_torn_ones_tell_nothing():
+    disk = SimDisk()
+    frames = SyncedFrames(disk, "a")
+    frames.opened(5)
+    frames.synced(9)
+    frames.mark()
+    file = disk.append(MARKS_FILE)
+    file.write(b"\xff" * 17)
+
+    other = SyncedFrames(disk, "b")
+    other.opened(1)
+    assert not other.is_lossy
+
+
+def test_a_loss_is_remembered_until_it_is_made_good():
+    disk = SimDisk()
+    before = SyncedFrames(disk, "a")
+    before.opened(9)
+    before.mark()
+    again = SyncedFrames(disk, "a")
+    again.opened(8)
+    assert again.is_lossy
+    assert LOSSES_FILE in disk.names()
+    disk.crash(random.Random(1), power=True)
+    after = SyncedFrames(disk, "a")
+    after.opened(20)
+    assert after.is_lossy
+    after.relearned()
+    assert not SyncedFrames(disk, "a").is_lossy
+    assert segment_name(1) not in disk.names()
+
+
+def test_a_late_acknowledgement_from_before_the_loss_does_not_count():
+    cluster = Cluster()
+    leader = cluster.elect()
+    victim, other = cluster.followers()
+    cluster.fill(leader, [1])
+    old = acknowledgement(leader, leader.journal.last_index, stamp=victim.journal.frames.stamp)
+    stop(cluster, victim.name)
+    cut(victim)
+    cluster.isolate(other.name)
+    start(cluster, victim.name)
+    cluster.run(0.3)
+
+    leader.engine.received(victim.name, old | {"next_node_idx": leader.journal.last_index + 1})
+
+    assert leader.engine._core.match_index(victim.name) == 0
+
+
+def test_a_member_that_went_back_to_a_release_without_losses_counts():
+    cluster = Cluster()
+    leader = cluster.elect()
+    victim = cluster.followers()[0]
+    leader.journal.frames.heard(victim.name, (2 << 48) + 9)
+    old = acknowledgement(leader, leader.journal.last_index)
+
+    cluster.fill(leader, [1])
+    leader.engine.received(victim.name, old | {"next_node_idx": leader.journal.last_index + 1})
+
+    assert leader.engine._core.match_index(victim.name) == leader.journal.last_index
+
+
+def test_a_mark_that_can_not_be_written_stops_nobody():
+    disk = SimDisk()
+    frames = SyncedFrames(disk, "a")
+    frames.opened(1)
+    disk.fail_at("write", 1)
+    frames.synced(2)
+    frames.mark()
+    frames.synced(3)
+    frames.mark()
+    assert frames.frame == 3
+
+
+def test_marks_take_no_more_room_than_they_may():
+    disk = SimDisk()
+    frames = SyncedFrames(disk, "a")
+    frames.opened(1)
+    for frame in range(2, 12_000):
+        frames.synced(frame)
+        frames.mark()
+    assert len(disk.read(MARKS_FILE)) <= 64 * 1024
+    after = SyncedFrames(disk, "a")
+    after.opened(11_998)
+    assert after.is_lossy
+
+
+def join(cluster, name):
+    leader = cluster.leader()
+    node = Node(name, [leader.engine.me], cluster.clock, joining=newcomer(name))
+    cluster.nodes[name] = node
+    cluster.connect(name)
+    leader.engine.roster.add_learner(newcomer(name))
+    return node
+
+
+def test_a_candidate_that_hears_of_its_loss_with_a_vote_does_not_lead():
+    cluster = Cluster()
+    cluster.remove(cluster.elect().name)
+
+    def remember_more(_frm, to, message):
+        """Whoever votes has heard of more meanwhile, from one that died."""
+        if message["type"] == "response_vote":
+            message["stamps"][to] += 5
+        return True
+
+    cluster.filter = remember_more
+    cluster.run(5)
+
+    lossy = [node for node in cluster.nodes.values() if node.journal.frames.is_lossy]
+    assert lossy
+    assert Role.LEADER not in {node.role for node in lossy}
+
+
+def test_a_newcomer_whose_disk_lost_something_has_it_again_before_it_counts():
+    cluster = Cluster(1)
+    leader = cluster.elect()
+    cluster.fill(leader, range(1, 4))
+    new = join(cluster, "b")
+    cluster.fill(leader, range(4, 8))
+    stop(cluster, "b")
+    cut(new)
+    start(cluster, "b")
+    cluster.run(1)
+
+    assert new.journal.frames.losses.count == 1
+    assert leader.engine.roster.has_nearly_all("b", 0)
+    leader.engine.roster.change("add", newcomer("b"))
+    cluster.run(2)
+    cluster.fill(leader, [9])
+    assert leader.applied == new.applied == leader.journal.last_index
+
+
+def test_a_node_stops_in_order_though_its_last_mark_can_not_be_written():
+    disk = SimDisk()
+    frames = SyncedFrames(disk, "a")
+    frames.opened(1)
+    frames.synced(2)
+    frames.mark()
+    frames.synced(3)
+    disk.fail_at("write", 1)
+    frames.close()
+    frames.close()
+    assert frames.frame == 3
+
+
+def test_the_only_member_says_that_nobody_can_give_back_what_its_disk_lost(caplog):
+    cluster = Cluster(1)
+    leader = cluster.elect()
+    cluster.fill(leader, range(1, 5))
+    leader.kill()
+    cut(leader)
+    leader.start()
+    cluster.run(3)
+
+    assert leader.role is Role.FOLLOWER
+    [told] = [one.message for one in caplog.records if "too few other members" in one.message]
+    assert "restore a snapshot" in told

@@ -1,0 +1,80 @@
+"""Offers that wait for each other share an entry; a caller alone waits for nobody."""
+
+from gorilla.consensus.gathering import EXPECTED_S, UNDER_WAY_S, Gathering
+from gorilla.domain import codec
+from tests.support.consensus.engines import Cluster, acquires
+
+
+def entry(gathering: Gathering, commands: int, now: float) -> None:
+    gathering.came(commands, now)
+    gathering.went(are_all=True)
+    gathering.proposed(now)
+
+
+def test_a_single_caller_never_waits() -> None:
+    gathering = Gathering()
+    for now in range(5):
+        gathering.came(1, now)
+        assert gathering.due_s(is_under_way=False) <= now
+        gathering.went(are_all=True)
+        gathering.proposed(now)
+
+
+def test_the_first_of_many_waits_for_the_others_and_not_for_long() -> None:
+    gathering = Gathering()
+    entry(gathering, 8, 1.0)
+
+    gathering.came(5, 2.0)
+    assert gathering.due_s(is_under_way=False) == 2.0 + EXPECTED_S
+    gathering.came(3, 2.0 + EXPECTED_S / 2)
+    assert gathering.due_s(is_under_way=False) <= 2.0
+
+    gathering.went(are_all=True)
+    gathering.came(1, 3.0)
+    gathering.went(are_all=True)
+    gathering.came(1, 4.0)
+    assert gathering.due_s(is_under_way=False) <= 4.0
+
+
+def test_all_wait_for_the_entry_under_way_and_not_for_long() -> None:
+    gathering = Gathering()
+    entry(gathering, 1, 1.0)
+
+    gathering.came(1, 1.0)
+    assert gathering.due_s(is_under_way=True) == 1.0 + UNDER_WAY_S
+
+
+def test_what_did_not_fit_an_entry_goes_into_the_next_at_once() -> None:
+    gathering = Gathering()
+    gathering.came(900, 1.0)
+    gathering.went(are_all=False)
+
+    assert gathering.due_s(is_under_way=False) <= 1.0
+
+
+def test_a_leader_writes_no_entry_before_as_many_ask_as_the_last_time() -> None:
+    cluster = Cluster()
+    leader = cluster.elect()
+    for number in range(1, 4):
+        assert cluster.acquire(leader, number, lock=f"l{number}")
+    cluster.settle()
+    before = leader.journal.last_index
+
+    for number in range(4, 7):
+        assert leader.journal.last_index == before
+        assert cluster.acquire(leader, number, lock=f"l{number}")
+        assert leader.engine.is_patient() == (number == 5)
+        leader.turn()
+    assert leader.journal.last_index == before + 1
+
+    cluster.settle()
+    assert cluster.acquire(leader, 7, lock="l7")
+    assert leader.engine.next_due() - leader.engine.now() <= 1.01 * EXPECTED_S
+    cluster.clock.now += EXPECTED_S
+    leader.turn()
+    assert leader.journal.last_index == before + 2
+
+
+def test_commands_are_counted_without_being_read() -> None:
+    assert codec.count_commands(acquires(1, 30)) == 30
+    assert codec.count_commands(b"nonsense") == 0

@@ -1,0 +1,121 @@
+"""The settings of TLS and of the secrets between the nodes: what is used, and what is refused."""
+
+import re
+import subprocess
+
+import pytest
+
+from gorilla.config import ConfigError, Secret, load_config
+from gorilla.daemon.__main__ import main
+from gorilla.daemon.peer_options import name_check, peer_options
+from gorilla.tls.files import CertificateError, CertificateFiles
+from tests.support.security.certificates import Certificates
+from tests.support.tree import ROOT
+
+MEMBERS = "n1=127.0.0.1:4000/127.0.0.1:4100,n2=127.0.0.1:4001/127.0.0.1:4101"
+
+
+def settings(cert, key, ca, **more):
+    return {
+        "GORILLA_MEMBERS": MEMBERS,
+        "GORILLA_TLS_CERT_FILE": str(cert),
+        "GORILLA_TLS_KEY_FILE": str(key),
+        "GORILLA_TLS_PEER_CA_FILE": str(ca),
+        **more,
+    }
+
+
+def options(environ, name="n1"):
+    config = load_config(None, environ)
+    return peer_options(config, config.member(name), "1")
+
+
+def test_the_nodes_use_tls_only_if_their_authority_is_set(tmp_path):
+    made = Certificates(tmp_path)
+    files = made.issue("n1")
+
+    assert options({"GORILLA_MEMBERS": MEMBERS}).tls is None
+    assert options(settings(*files, "")).tls is None
+    assert options(settings(*files, made.ca)).tls is not None
+
+
+def test_a_node_does_not_start_with_a_certificate_that_the_others_would_refuse(tmp_path):
+    made = Certificates(tmp_path)
+
+    with pytest.raises(CertificateError, match=r"n2\.pem is for localhost, n2, and not for"):
+        options(settings(*made.issue("n2"), made.ca))
+
+
+def test_a_renewed_certificate_for_another_machine_is_not_taken_up(tmp_path):
+    made = Certificates(tmp_path)
+    cert, key = made.issue("n1")
+    check = name_check(load_config(None, settings(cert, key, made.ca)), "n1")
+    files = CertificateFiles(str(cert), str(key), str(made.ca), check)
+
+    for wrong, right in zip(made.issue("n2"), (cert, key), strict=True):
+        right.write_bytes(wrong.read_bytes())
+
+    assert not files.refresh()
+    assert "n1.pem is for localhost, n2" in files.fault
+
+
+@pytest.mark.parametrize(("node", "expected"), [("n1", 0), ("n2", 2), ("", 0)])
+def test_check_config_names_a_certificate_of_another_node(
+    tmp_path, monkeypatch, capsys, node, expected
+):
+    made = Certificates(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    for name, value in settings(*made.issue("n1"), made.ca, GORILLA_NODE=node).items():
+        monkeypatch.setenv(name, value)
+
+    assert main(["check-config"]) == expected
+    assert ("not for the member n2" in capsys.readouterr().err) == (expected == 2)
+
+
+def test_a_certificate_without_the_short_name_of_a_member_is_refused_with_the_remedy(
+    tmp_path, monkeypatch, capsys
+):
+    made = Certificates(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    files = made.issue("n1.shop.example", "10.0.0.1")
+    for name, value in settings(*files, made.ca).items():
+        monkeypatch.setenv(name, value)
+
+    assert main(["check-config"]) == 2
+    said = capsys.readouterr().err
+    assert "is for n1.shop.example, and not for the member n1 or n2: issue one that also" in said
+
+
+def test_check_config_notes_that_a_certificate_has_expired(tmp_path, monkeypatch, capsys):
+    made = Certificates(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    said = []
+    for days in (30, 0):
+        for name, value in settings(*made.issue("n1", days=days), made.ca).items():
+            monkeypatch.setenv(name, value)
+        assert main(["check-config"]) == 0
+        said.append("n1.pem expired on " in capsys.readouterr().out)
+
+    assert said == [False, True]
+
+
+def test_the_previous_secret_may_stand_in_a_file_and_needs_a_new_one(tmp_path):
+    old = tmp_path / "old"
+    old.write_text("the secret before this\n")
+    previous = {"GORILLA_MEMBERS": MEMBERS, "GORILLA_CLUSTER_SECRET_PREVIOUS_FILE": str(old)}
+
+    found = options({**previous, "GORILLA_CLUSTER_SECRET": "the secret of today"})
+    with pytest.raises(ConfigError, match=r"cluster\.secret_previous: needs cluster\.secret"):
+        load_config(None, previous)
+
+    assert found.previous_secret == Secret("the secret before this")
+
+
+def test_the_certificate_that_the_manual_makes_can_be_used(tmp_path):
+    page = (ROOT / "docs" / "operations" / "tls.md").read_text()
+    commands = re.search(r"```sh\n(openssl req -x509 -newkey .*?)```", page, re.DOTALL)
+
+    subprocess.run(["sh", "-ec", commands[1]], cwd=tmp_path, check=True, capture_output=True)
+
+    files = (tmp_path / name for name in ("n1.pem", "n1.key", "ca.pem"))
+    assert options(settings(*files)).tls is not None

@@ -1,0 +1,59 @@
+"""The manifests of ``deploy/kubernetes`` fit together, as Kubernetes would not tell."""
+
+import yaml
+
+from gorilla.daemon.arguments import parser
+from tests.support.deploy.containers import STATEFULSET
+
+DIRECTORY = STATEFULSET.parent
+
+
+def manifests(kind: str) -> list[dict]:
+    """Return all manifests of a kind."""
+    texts = [path.read_text(encoding="utf-8") for path in sorted(DIRECTORY.glob("*.yaml"))]
+    found = [one for text in texts for one in yaml.safe_load_all(text)]
+    return [one for one in found if one["kind"] == kind]
+
+
+def selects(selector: dict[str, str], labels: dict[str, str]) -> bool:
+    return bool(selector) and selector.items() <= labels.items()
+
+
+def test_services_budget_and_policy_are_for_the_nodes_and_no_other_pods():
+    [nodes], [drill] = manifests("StatefulSet"), manifests("CronJob")
+    [budget], [policy] = manifests("PodDisruptionBudget"), manifests("NetworkPolicy")
+    selectors = [
+        *(service["spec"]["selector"] for service in manifests("Service")),
+        budget["spec"]["selector"]["matchLabels"],
+        policy["spec"]["podSelector"]["matchLabels"],
+    ]
+    node = nodes["spec"]["template"]["metadata"]["labels"]
+    other = drill["spec"]["jobTemplate"]["spec"]["template"]["metadata"]["labels"]
+
+    assert len(selectors) == 4
+    assert all(selects(selector, node) for selector in selectors)
+    assert not any(selects(selector, other) for selector in selectors)
+
+
+def test_kubernetes_does_not_replace_pods_by_itself():
+    """``tests/integration/deploy/test_kubernetes_update.py`` shows why, in ``make ci-long``."""
+    [nodes] = manifests("StatefulSet")
+
+    assert nodes["spec"]["updateStrategy"]["type"] == "OnDelete"
+
+
+def test_every_manifest_is_named_where_they_are_applied():
+    applied = (DIRECTORY / "kustomization.yaml").read_text(encoding="utf-8")
+
+    for path in DIRECTORY.glob("*.yaml"):
+        assert path.name == "kustomization.yaml" or f"- {path.name}\n" in applied
+
+
+def test_the_monthly_drill_is_a_command_that_exists():
+    [drill] = manifests("CronJob")
+    [container] = drill["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+
+    asked = parser().parse_args(container["args"])
+
+    assert (asked.command, asked.action, asked.max_age) == ("snapshots", "drill", 7 * 86_400)
+    assert str(asked.scratch) == container["volumeMounts"][0]["mountPath"]

@@ -1,0 +1,179 @@
+"""Access tokens in the replicated state."""
+
+import pytest
+
+from gorilla.domain.access import (
+    AccessGrant,
+    CreateAccessToken,
+    NoteAccessTokens,
+    RevokeAccessToken,
+    RotateAccessToken,
+)
+from gorilla.domain.holders import holder_of, identity_of, owner_of
+from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS, Bounds
+from gorilla.domain.outcomes import Done, Full, NotFound
+from gorilla.domain.restore import restored
+from gorilla.domain.snapshot_format import read
+from gorilla.domain.table import LockTable
+from tests.support.domain.builders import batch, entry, raised
+
+EVERYTHING = (AccessGrant(15, ("",)),)
+
+
+def digest(letter: str) -> bytes:
+    return letter.encode() * 32
+
+
+def create(name="ci", letter="a", ttl_ms=0, grants=EVERYTHING):
+    return CreateAccessToken(name, digest(letter), grants, "root", ttl_ms)
+
+
+class Tokens:
+    """A table, and its time."""
+
+    def __init__(self, version=2, **bounds) -> None:
+        self.table = LockTable(raised(version).freeze(), Bounds(**bounds))
+        self.number = 0
+
+    def do(self, command, at_ms=1_000):
+        self.number += 1
+        applied = self.table.apply(entry(at_ms, batch((self.number, command))))
+        return applied.outcomes[0][2]
+
+    @property
+    def wall_ms(self) -> int:
+        return self.table.now_ms + self.table.wall_offset_ms
+
+
+def test_a_token_is_found_by_its_digest():
+    tokens = Tokens()
+
+    assert tokens.do(create()) == Done()
+    assert tokens.table.access.find(digest("a")).name == "ci"
+    assert tokens.table.access.find(digest("b")) is None
+
+
+def test_the_same_request_succeeds_again_and_another_one_does_not():
+    tokens = Tokens()
+    tokens.do(create())
+    changes = tokens.table.access.changes
+
+    assert tokens.do(create()) == Done()
+    assert tokens.do(create(letter="b")) == Done(changed=False)
+    assert tokens.do(create(name="other")) == Done(changed=False), "the digest is taken"
+    assert tokens.table.access.changes == changes
+
+
+def test_after_a_rotation_both_are_valid_for_a_while():
+    tokens = Tokens()
+    tokens.do(create(ttl_ms=90_000))
+    first_end = tokens.table.access.get("ci").ends_wall_ms
+
+    assert tokens.do(RotateAccessToken("ci", digest("b"), 5_000), at_ms=50_000) == Done()
+    token = tokens.table.access.get("ci")
+    assert tokens.table.access.find(digest("a")) is tokens.table.access.find(digest("b")) is token
+    assert token.old_ends_wall_ms == tokens.wall_ms + 5_000
+    assert token.ends_wall_ms == first_end + 49_000, "its lifetime begins again"
+
+    assert tokens.do(RotateAccessToken("ci", digest("b"), 9_000)) == Done(changed=False)
+    assert tokens.table.access.get("ci") is token, "a repeated request changes nothing"
+    tokens.do(RotateAccessToken("ci", digest("c"), 0))
+    assert tokens.table.access.find(digest("a")) is tokens.table.access.find(digest("b")) is None
+
+
+def test_a_revoked_token_is_gone_with_its_former_one():
+    tokens = Tokens()
+    tokens.do(create())
+    tokens.do(RotateAccessToken("ci", digest("b"), 5_000))
+
+    assert tokens.do(RevokeAccessToken("ci")) == Done()
+    assert tokens.do(RevokeAccessToken("ci")) == NotFound()
+    assert tokens.do(RotateAccessToken("ci", digest("c"), 0)) == NotFound()
+    assert tokens.table.access.find(digest("a")) is tokens.table.access.find(digest("b")) is None
+
+
+def test_from_cluster_version_3_on_former_secrets_are_kept_for_their_grace_period():
+    tokens = Tokens(version=3)
+    tokens.do(create(ttl_ms=10))
+    expired_ms = tokens.wall_ms + 10
+    tokens.do(create(letter="b"), at_ms=2_000)
+    tokens.do(RotateAccessToken("ci", digest("c"), 500), at_ms=3_000)
+    tokens.do(RotateAccessToken("ci", digest("d"), 0), at_ms=4_000)
+
+    loaded = LockTable.load(tokens.table.freeze().chunks()).access
+    ends = (expired_ms, tokens.wall_ms - 500, tokens.wall_ms)
+    assert loaded.find(digest("a")).former == tuple(zip(map(digest, "abc"), ends, strict=True))
+
+    tokens.do(RotateAccessToken("ci", digest("e"), 0), at_ms=3_500 + TOKEN_GRACE_MS)
+    assert [one for one in "abcde" if tokens.table.access.find(digest(one))] == ["c", "d", "e"]
+    tokens.do(RevokeAccessToken("ci"))
+    assert not any(tokens.table.access.find(digest(one)) for one in "cde")
+
+
+def test_a_token_keeps_only_so_many_former_secrets():
+    tokens = Tokens(version=3)
+    tokens.do(create())
+    for number in range(FORMER_SECRETS_MAX + 1):
+        tokens.do(RotateAccessToken("ci", bytes([number]) * 32, 0))
+
+    assert len(tokens.table.access.get("ci").former) == FORMER_SECRETS_MAX
+    assert tokens.table.access.find(digest("a")) is None
+
+
+@pytest.mark.parametrize(("version", "outcome"), [(2, NotFound()), (3, Done())])
+def test_an_expired_token_can_be_rotated_from_cluster_version_3_on(version, outcome):
+    tokens = Tokens(version)
+    tokens.do(create(ttl_ms=10))
+
+    assert tokens.do(RotateAccessToken("ci", digest("b"), 5_000), at_ms=2_000) == outcome
+    token = tokens.table.access.get("ci")
+    assert token.is_over(tokens.wall_ms) == (version == 2)
+    assert token.old_ends_wall_ms < tokens.wall_ms, "the overlap does not revive it"
+
+
+def test_a_name_is_free_again_when_its_token_has_ended():
+    tokens = Tokens()
+    tokens.do(create(ttl_ms=10))
+
+    assert tokens.do(create(letter="b")) == Done(changed=False)
+    assert tokens.do(create(letter="b"), at_ms=1_010) == Done()
+
+
+def test_when_there_is_no_room_the_token_that_ended_first_makes_place():
+    tokens = Tokens(access_tokens=2)
+    tokens.do(create("a", "a", ttl_ms=20))
+    tokens.do(create("b", "b", ttl_ms=10))
+
+    assert tokens.do(create("c", "c")) == Full("access_tokens_max")
+    assert tokens.do(create("c", "c"), at_ms=2_000) == Done()
+    assert [token.name for token in tokens.table.access] == ["a", "c"]
+
+
+def test_a_noted_use_does_not_count_as_a_change():
+    tokens = Tokens()
+    tokens.do(create())
+    changes = tokens.table.access.changes
+
+    assert tokens.do(NoteAccessTokens(("ci", "nobody")), at_ms=9_000) == Done()
+    assert tokens.table.access.get("ci").used_wall_ms == tokens.wall_ms
+    assert tokens.table.access.changes == changes
+
+
+def test_snapshots_and_restores_keep_the_tokens():
+    tokens = Tokens()
+    before = b"".join(tokens.table.freeze().chunks())
+    tokens.do(create())
+    data = b"".join(tokens.table.freeze().chunks())
+
+    assert LockTable.load([data]).freeze().digest() == tokens.table.digest()
+    assert [token.name for token in restored(tokens.table, 0, 0).access] == ["ci"]
+    # Only a state with tokens needs the later format.
+    assert [one[19] for one in (before, data)] == [1, 2]
+    assert read([before]).access == []
+
+
+@pytest.mark.parametrize(("owner", "identity"), [("ci-1", "shop"), ("ci-1", ""), ("ö x", "a@b")])
+def test_a_holder_is_an_owner_and_an_identity(owner, identity):
+    holder = holder_of(owner, identity)
+
+    assert (owner_of(holder), identity_of(holder)) == (owner, identity)

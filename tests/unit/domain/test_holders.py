@@ -1,0 +1,65 @@
+"""A table whose holders have identities does exactly what one without them does."""
+
+import random
+from collections import Counter
+
+from msgspec.structs import replace
+
+from gorilla.domain.commands import Once
+from gorilla.domain.holders import SEPARATOR, holder_of, instance_of, owner_of
+from gorilla.domain.table import LockTable
+from gorilla.domain.usage import Used
+from tests.support.domain.queue_commands import Draw
+from tests.support.domain.queue_replicas import Replicas
+from tests.support.domain.queue_state import BOUNDS
+from tests.support.selection import sized
+
+RUNS, ENTRIES = sized(12, 60), 50
+IDENTITY = "shop"
+
+
+def identified(command):
+    """Return the command as it is when the holder has an identity."""
+    if isinstance(command, Once):
+        return replace(command, command=identified(command.command))
+    holder = getattr(command, "holder", None)
+    if holder is None:
+        return command
+    return replace(command, holder=holder_of(owner_of(holder), IDENTITY, instance_of(holder)))
+
+
+def shown(applied) -> str:
+    separator = SEPARATOR.encode("unicode_escape").decode()
+    return repr(applied).replace(separator + IDENTITY, "").replace(2 * separator, separator)
+
+
+def counts(table: LockTable) -> Counter:
+    """Count anew what the identity has."""
+    return Counter(
+        {
+            Used.LOCKS: len(table.leases(limit=10_000)),
+            Used.WAITS: len(table.waiters),
+            Used.SESSIONS: table.session_count,
+        }
+    )
+
+
+def test_identities_change_nothing_but_who_is_the_same():
+    for seed in range(RUNS):
+        replicas = Replicas()
+        draw, restarts = Draw(seed, replicas.model), random.Random(seed)
+        plain, other = LockTable(bounds=BOUNDS), LockTable(bounds=BOUNDS)
+        for _ in range(ENTRIES):
+            entry = draw.entry()
+            replicas.apply(entry)
+            batches = tuple(
+                replace(batch, commands=tuple((n, identified(one)) for n, one in batch.commands))
+                for batch in entry.batches
+            )
+            expected = plain.apply(entry)
+            assert shown(other.apply(replace(entry, batches=batches))) == shown(expected), seed
+            assert {what: other.usage.of(what, IDENTITY) for what in Used} == counts(other), seed
+            assert counts(other) == counts(plain)
+            if restarts.random() < 1 / 10:
+                other = LockTable(other.freeze(), BOUNDS)
+                plain = LockTable(plain.freeze(), BOUNDS)

@@ -1,0 +1,33 @@
+"""The keys of an identity provider: what stands beside them, and what comes in their place."""
+
+import json
+
+import pytest
+
+from gorilla.identity.keys import read_keys
+from tests.support.security.issuer import SigningKey
+
+GOOD = SigningKey("one", "ES256").public
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        None,
+        {},
+        {"kty": "oct", "k": "AAAA", "alg": "HS256"},
+        {**GOOD, "alg": "none"},
+        {**GOOD, "alg": ["ES256"]},
+        {**GOOD, "crv": "secp256k1"},
+        {**GOOD, "x": "!"},
+        {**GOOD, "use": "enc"},
+        {"kty": "RSA", "n": "AA", "e": "AA"},
+        {"kty": "OKP", "crv": "X25519", "x": "A" * 43},
+        {"kty": "OKP", "crv": "Ed25519", "x": "A" * 43, "alg": "none"},
+    ],
+)
+def test_a_key_that_can_not_be_used_does_not_stand_in_the_way_of_others(odd):
+    keys = read_keys(json.dumps({"keys": [odd, {**GOOD, "kid": "two"}]}).encode())
+
+    assert len(keys) == 1
+    assert keys.find("two", "ES256") is not None

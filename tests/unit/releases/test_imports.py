@@ -1,0 +1,166 @@
+"""The import paths of the releases still work: ``tests/released/*-imports.toml`` lists them."""
+
+import importlib
+import pickle
+import pkgutil
+import subprocess
+import sys
+import tomllib
+from unittest import mock
+
+import pytest
+
+import gorilla.client
+import gorilla.wire
+from gorilla import moved
+from gorilla.client.core import retry
+from tests.support.releases.builds import RELEASES
+from tests.support.tree import ROOT
+
+RELEASED = ROOT / "tests" / "released"
+
+REMOVED = {"gorilla.client.ending:acquire", "gorilla.client.taking:Taken"}
+"""Internals of 0.1.0 that have no successor."""
+
+GENERATORS = ("gorilla.client.reference:", "gorilla.client.reference_reading:")
+"""They wrote the reference, which ``tools/docs`` does now; that is not installed."""
+
+
+def paths_of(version: str) -> list[str]:
+    modules = tomllib.loads((RELEASED / f"{version}-imports.toml").read_text())
+    return [f"{module}:{name}" for module, names in modules.items() for name in names]
+
+
+def is_there(path: str) -> bool:
+    try:
+        pkgutil.resolve_name(path)
+    except (ImportError, AttributeError):
+        return False
+    return True
+
+
+def run(program: str) -> None:
+    done = subprocess.run(
+        [sys.executable, "-W", "error", "-c", program],
+        capture_output=True, text=True, timeout=60, check=False,
+    )  # fmt: skip
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_every_import_path_of_a_release_works(version):
+    paths = [path for path in paths_of(version) if not path.startswith(GENERATORS)]
+
+    gone = {path for path in paths if not is_there(path)}
+
+    assert len(paths) > 400
+    assert gone == REMOVED & set(paths), "add rows to gorilla/moved.py"
+
+
+def test_an_old_path_of_an_exported_type_gives_that_type():
+    for path in paths_of("0.1.0"):
+        name = path.partition(":")[2]
+        if name in {*gorilla.client.__all__, "Lock", "Session"}:
+            assert pkgutil.resolve_name(path) is getattr(gorilla.client, name), path
+
+
+def test_every_row_leads_from_an_old_path_to_what_it_names():
+    for old, new in moved.MOVED.items():
+        module, there = old.partition(":")[0], pkgutil.resolve_name(new)
+        hint = f"{module} must end with keep_old_names(__name__)"
+        assert "__getattr__" in vars(importlib.import_module(module)), hint
+        if ":" in old:
+            assert pkgutil.resolve_name(old) is there, old
+
+
+def test_every_way_to_import_gives_the_present_object_without_a_warning():
+    run(
+        "import gorilla.client as client\n"
+        "assert client.making_blocking.Session is client.Session\n"
+        "import gorilla.wire.looking\n"
+        "assert gorilla.wire.looking.LinkBody is client.LinkBody\n"
+        "from gorilla.wire import asking, bodies\n"
+        "assert (asking.GroupBody, bodies.ReadyBody) == (client.GroupBody, client.ReadyBody)\n"
+        "from gorilla.client.locks_blocking import *\n"
+        "from gorilla.wire.bodies import *\n"
+        "from gorilla.client.errands import *\n"
+        "assert (Lock, ClusterBody) == (client.Lock, client.ClusterBody)\n"
+        "assert LockBody is client.LockBody and Errands is client.core.cleanup.Cleanup\n"
+        "assert 'HeldLock' in dir(client.locks_blocking)\n"
+    )
+
+
+def test_old_paths_need_no_extra_that_they_did_not_need():
+    run(
+        "import sys\n"
+        "sys.modules['aiohttp'] = None\n"
+        "from gorilla.client.locks_blocking import Lock\n"
+        "from gorilla.wire.membership import *\n"
+        "assert ChangeReportBody\n"
+        "try: import gorilla.client.client_async\n"
+        "except ModuleNotFoundError as error: assert error.name == 'aiohttp'\n"
+        "else: raise AssertionError\n"
+    )
+
+
+def test_a_program_without_old_names_loads_nothing_for_them():
+    run(
+        "import sys\n"
+        "before = set(sys.modules)\n"
+        "import gorilla\n"
+        "assert set(sys.modules) - before == {'gorilla'}\n"
+        "from gorilla.client import *\n"
+        "from gorilla.wire import audit\n"
+        "import gorilla.cli.app\n"
+        "assert 'gorilla.moved' not in sys.modules\n"
+    )
+
+
+def test_a_pickle_of_the_first_release_loads():
+    written = (
+        b"\x80\x02cmsgspec._utils\nrebuild\nq\x00cgorilla.wire.bodies\nHealthBody\nq\x01"
+        b"}q\x02X\x06\x00\x00\x00statusq\x03X\x02\x00\x00\x00okq\x04s\x86q\x05Rq\x06."
+    )
+
+    assert pickle.loads(written) == gorilla.client.HealthBody(status="ok")
+
+
+def test_a_patch_by_an_old_path_takes_effect_and_is_undone():
+    requester, last_s = retry.Requester, retry.LAST_S
+
+    with (
+        mock.patch("gorilla.client.asking.Asker") as fake,
+        mock.patch("gorilla.client.asking.LAST_S", -1),
+        mock.patch("gorilla.client.locks_blocking.Lock.acquire") as acquire,
+        mock.patch("gorilla.wire.bodies.ClusterBody") as body,
+    ):
+        assert (retry.Requester, retry.LAST_S) == (fake, -1)
+        assert gorilla.client.Lock.acquire is acquire
+        assert gorilla.wire.bodies.ClusterBody is body
+
+    assert (retry.Requester, retry.LAST_S) == (requester, last_s)
+    assert gorilla.wire.bodies.ClusterBody is gorilla.client.ClusterBody
+
+
+def test_a_module_may_become_a_package_and_a_package_may_move():
+    run(
+        "from gorilla.moved import MOVED\n"
+        "MOVED['gorilla.client.calls'] = 'gorilla.client.calls.audit'\n"
+        "MOVED['gorilla.bodies'] = 'gorilla.wire'\n"
+        "MOVED['gorilla.bodies.nodes'] = 'gorilla.wire.cluster'\n"
+        "from gorilla.client.calls import page, audit\n"
+        "assert page is audit.page\n"
+        "import gorilla.bodies.nodes, gorilla.wire\n"
+        "assert gorilla.bodies.nodes.ClusterBody is gorilla.wire.cluster.ClusterBody\n"
+        "assert 'nodes' not in vars(gorilla.wire)\n"
+    )
+
+
+@pytest.mark.parametrize("module", ["client", "wire", "wire.bodies", "client.asking"])
+def test_what_never_was_is_missing_as_usual(module):
+    name = f"gorilla.{module}"
+
+    with pytest.raises(AttributeError, match=f"module '{name}' has no attribute 'nothing'"):
+        _ = importlib.import_module(name).nothing
+    with pytest.raises(ModuleNotFoundError, match=f"No module named '{name}.nothing'"):
+        importlib.import_module(f"{name}.nothing")

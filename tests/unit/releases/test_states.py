@@ -1,0 +1,138 @@
+"""What each release wrote: its logs give the state that they gave there, and its snapshots open.
+
+``tests/released/VERSION.bin`` holds logs drawn as in ``test_domain_queue_model``, each with the
+running digest and the snapshot that the release's own code made of it. Those of 0.2.0 also have
+access tokens and holders with an identity. The files never change: if a test here fails, the change
+needs a new feature level.
+"""
+
+import typing
+import zlib
+
+import msgspec
+import pytest
+
+from gorilla.domain import codec, snapshot_format
+from gorilla.domain.commands import Command, DropPolicy, ForceOne, LiftGap, Policy, SetPolicy
+from gorilla.domain.events import (
+    Acquired,
+    Expired,
+    Extended,
+    Forced,
+    GapLifted,
+    LeftEvent,
+    MembersChanged,
+    QueuedEvent,
+    ReleaseAsked,
+    ReleasedEvent,
+)
+from gorilla.domain.limits import Bounds
+from gorilla.domain.outcomes import Done, Held
+from gorilla.domain.table import LockTable
+from gorilla.domain.versions import COMMAND_LEVELS, FIRST_LEVEL, ClusterVersionError
+from tests.support.domain.builders import Caller, acquire, raising, release, reloaded
+from tests.support.releases.builds import RELEASES
+from tests.support.tree import ROOT
+
+RELEASED = ROOT / "tests" / "released"
+
+
+class Kept(msgspec.Struct):
+    bounds: Bounds
+    runs: list[tuple[list[bytes], bytes, bytes]]
+    """The entries of a log, and the running digest and the snapshot after them."""
+
+
+def kept(version: str) -> Kept:
+    packed = (RELEASED / f"{version}.bin").read_bytes()
+    return msgspec.msgpack.decode(zlib.decompress(packed), type=Kept)
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_a_log_of_a_release_gives_the_state_that_it_gave_there(version):
+    released = kept(version)
+    assert len(released.runs) == 16
+
+    for entries, chain, snapshot in released.runs:
+        table = LockTable(bounds=released.bounds)
+        for data in entries:
+            table.apply(codec.decode_entry(data))
+        assert table.cluster_version == RELEASES[version].level
+        assert table.chain == chain
+        assert b"".join(table.freeze().chunks()) == snapshot
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_entries_are_written_as_a_release_wrote_them(version):
+    for entries, _, _ in kept(version).runs:
+        for data in entries:
+            entry = codec.decode_entry(data)
+            batches = [codec.encode_batch(batch) for batch in entry.batches]
+            assert codec.join_entry(entry.stamp, batches, entry.raises_to) == data
+
+
+def test_no_command_is_added_to_a_released_cluster_version():
+    version, release = list(RELEASES.items())[-1]
+    entries = [codec.decode_entry(data) for log, _, _ in kept(version).runs for data in log]
+
+    written = {type(one) for e in entries for batch in e.batches for _, one in batch.commands}
+
+    levels = {kind: COMMAND_LEVELS.get(kind, FIRST_LEVEL) for kind in typing.get_args(Command)}
+    assert {kind for kind, level in levels.items() if level <= release.level} == written
+
+
+@pytest.mark.parametrize("version", RELEASES)
+def test_a_snapshot_of_a_release_opens_whole(version):
+    released = kept(version)
+
+    for _, chain, snapshot in released.runs:
+        table = LockTable.load([snapshot], released.bounds)
+        assert table.chain == chain
+        assert b"".join(table.freeze().chunks()) == snapshot
+
+
+def test_the_first_release_refuses_a_later_snapshot_by_its_cluster_version(monkeypatch):
+    table = LockTable()
+    table.apply(raising(1, 2))
+    caller = Caller(table)
+    caller.ask(2, SetPolicy(Policy("db", gap_ms=-60_000)))
+    lease = caller.granted(3, acquire())
+    assert caller.ask(4, LiftGap("db", "ann", "again")) == Done()
+    caller.ask(5, release())
+    caller.granted(6, acquire(secret="s2"))
+    assert isinstance(caller.ask(7, ForceOne("db", lease.fencing_token, "why")), Held)
+    assert any(isinstance(event, GapLifted) for event in table.recent_events)
+    assert list(reloaded(table).recent_events) == list(table.recent_events)
+
+    # What it knows of events; the other shapes are those that it has.
+    known = (
+        Acquired | Extended | ReleasedEvent | Expired | Forced | QueuedEvent | LeftEvent
+        | ReleaseAsked | MembersChanged
+    )  # fmt: skip
+    decoder = msgspec.msgpack.Decoder(list[known])  # type: ignore[valid-type]
+    monkeypatch.setattr(snapshot_format, "_events_decoder", decoder)
+    assert len(Policy.__struct_fields__) == 7
+    with pytest.raises(ClusterVersionError, match="supports level 2"):
+        LockTable.load(table.freeze().chunks(), supported=1)
+
+
+def test_a_gap_that_began_before_the_upgrade_follows_the_policies_from_the_upgrade_on():
+    table = LockTable()
+    caller = Caller(table)
+    for lock, gap_ms in {"dropped": 60_000, "shorter": 60_000, "longer": 60_000}.items():
+        caller.ask(1, SetPolicy(Policy(lock, gap_ms=gap_ms)))
+        caller.granted(1, acquire(lock, secret=lock))
+    caller.ask(2, DropPolicy("dropped"))
+    caller.ask(2, SetPolicy(Policy("shorter", gap_ms=1_000)))
+    caller.ask(2, SetPolicy(Policy("longer", gap_ms=90_000)))
+    assert {lock: table.cooling_until_ms(lock) for lock in ("dropped", "shorter", "longer")} == {
+        "dropped": 60_001,
+        "shorter": 60_001,
+        "longer": 60_001,
+    }
+
+    table.apply(raising(10, 2))
+
+    assert table.cooling_until_ms("dropped") == 0
+    assert table.cooling_until_ms("shorter") == 1_010
+    assert table.cooling_until_ms("longer") == 60_001

@@ -1,0 +1,66 @@
+"""What grants allow, and what one may pass on."""
+
+import pytest
+
+from gorilla.domain.access import Right
+from gorilla.service.access.permissions import NOTHING, Permissions, within
+from tests.support.api.access import ALL, grant
+
+LOOK, LOCK, BREAK, OPERATE = Right
+
+
+def test_every_right_includes_the_right_to_look():
+    for right in Right:
+        permissions = Permissions([grant(right, prefixes=("a/",))])
+        assert {one for one in Right if permissions.may(one, "a/1")} == {LOOK, right}
+        assert not any(permissions.may(one, "b") for one in Right)
+    assert not any(NOTHING.has(right) for right in Right)
+
+
+def test_a_prefix_is_allowed_if_all_locks_under_it_are():
+    permissions = Permissions([grant(OPERATE, prefixes=("a/",))])
+
+    assert permissions.may(OPERATE, "a/b")
+    assert not permissions.may(OPERATE, "a")
+    assert not permissions.may(OPERATE, "")
+
+
+def test_the_encoding_of_a_name_makes_no_difference():
+    composed, decomposed = "b\u00fcro/", "bu\u0308ro/"
+
+    assert Permissions([grant(LOCK, prefixes=(composed,))]).may(LOCK, f"{decomposed}1")
+    assert Permissions([grant(LOCK, prefixes=(decomposed,))]).may(LOCK, f"{composed}1")
+
+
+@pytest.mark.parametrize(
+    ("mine", "given", "expected"),
+    [
+        ([grant(ALL)], grant(LOCK, prefixes=("a/",), owners=("x",)), True),
+        ([grant(LOCK)], grant(LOOK), True),
+        ([grant(LOCK)], grant(BREAK), False),
+        ([grant(LOCK, prefixes=("a/",))], grant(LOCK, prefixes=("a/b",)), True),
+        ([grant(LOCK, prefixes=("a/",))], grant(LOCK, prefixes=("a/b", "b")), False),
+        ([grant(LOCK, prefixes=("a/",))], grant(LOCK), False),
+        ([grant(LOCK, owners=("ci-*",))], grant(LOCK), False),
+        ([grant(LOCK, owners=("ci-*",))], grant(LOCK, owners=("ci-7", "ci-a*", "ci-*")), True),
+        ([grant(LOCK, owners=("ci-*",))], grant(LOCK, owners=("ci*",)), False),
+        ([grant(LOCK, owners=("ci-7",))], grant(LOCK, owners=("ci-7*",)), False),
+        ([grant(LOOK), grant(BREAK)], grant(LOOK, BREAK), True),
+    ],
+)
+def test_nobody_passes_on_more_than_it_has(mine, given, expected):
+    assert Permissions(mine).cover([given]) is expected
+
+
+@pytest.mark.parametrize(
+    ("asked", "seen", "expected"),
+    [
+        ([""], None, [""]),
+        ([""], ("a/", "b"), ["a/", "b"]),
+        (["a/x"], ("a/", "b"), ["a/x"]),
+        (["a"], ("a/", "ab", "b"), ["a/", "ab"]),
+        (["c"], ("a/", "b"), []),
+    ],
+)
+def test_a_list_covers_what_is_asked_for_and_seen(asked, seen, expected):
+    assert within(asked, seen) == expected

@@ -1,0 +1,210 @@
+"""Who writes the history: a follower, and the next one when it doesn't."""
+
+import asyncio
+from typing import Any
+
+from gorilla.domain.versions import FIRST_LEVEL, SHARED_HISTORY_LEVEL
+from gorilla.service.history import LOOK_S
+from gorilla.service.history_health import RETRY_S_MAX
+from gorilla.service.history_node import PLACE_MAX, duty_of
+from gorilla.service.history_turns import TURN_S
+from gorilla.service.ports import ConsensusView, Member, MemberProgress, Role
+from gorilla.service.snapshots import StorageUnavailableError
+from tests.support.service.history import MemoryHistory
+from tests.support.service.history_events import EventMaker
+from tests.support.service.history_setting import Setting
+from tests.support.service.node import on_virtual_time
+
+
+def member(name: str) -> Member:
+    # Ids say nothing about names.
+    return Member(id=f"id-of-{name[::-1]}", name=name, peer=f"{name}:4100", http=f"{name}:4000")
+
+
+def view(me: str, *, leader: str | None = "n2", cut: str = "", **fields: Any) -> ConsensusView:
+    """What a node of five sees; it has no connection to ``cut``."""
+    names = [f"n{number}" for number in range(1, 6)]
+    given = {
+        "role": Role.LEADER if me == leader else Role.FOLLOWER,
+        "term": 7,
+        "caught_up": True,
+        **fields,
+    }
+    return ConsensusView(
+        cluster_id="c1",
+        me=member(me),
+        leader=None if leader is None else member(leader),
+        commit_index=1,
+        applied_index=1,
+        last_index=1,
+        snapshot_index=0,
+        progress=tuple(
+            MemberProgress(member=member(name), connected=name not in cut.split())
+            for name in names
+            if name != me
+        ),
+        **given,
+    )
+
+
+def place(seen: ConsensusView, version: int = SHARED_HISTORY_LEVEL) -> int | None:
+    duty = duty_of(seen, version)
+    return None if duty is None else duty.place
+
+
+def test_the_first_follower_by_name_writes_and_the_leader_comes_last():
+    assert [place(view(f"n{number}")) for number in range(1, 6)] == [0, PLACE_MAX, 1, 2, PLACE_MAX]
+    assert place(view("n2", leader="n1")) == 0
+
+
+def test_a_node_that_is_not_there_comes_before_nobody():
+    assert place(view("n3", cut="n1")) == 0
+    assert place(view("n2", cut="n1 n3 n4 n5")) == 0
+
+
+def test_a_node_that_is_behind_or_knows_no_leader_writes_nothing():
+    assert place(view("n1", caught_up=False)) is None
+    assert place(view("n1", leader=None)) is None
+    assert place(view("n1", role=Role.CANDIDATE)) is None
+
+
+def test_until_every_member_knows_that_followers_may_write_the_leader_does():
+    assert place(view("n1"), FIRST_LEVEL) is None
+    assert place(view("n2"), FIRST_LEVEL) == 0
+
+
+class Way:
+    """One node's way to the history that all write."""
+
+    def __init__(self, history: MemoryHistory) -> None:
+        self._history = history
+        self.is_cut = False
+
+    def __getattr__(self, name: str) -> Any:
+        async def call(*given: Any, **more: Any) -> Any:
+            if self.is_cut:
+                raise StorageUnavailableError("no way there")
+            return await getattr(self._history, name)(*given, **more)
+
+        return call
+
+
+class Two:
+    """A follower that writes, and the next one, both running; they have applied the same."""
+
+    def __init__(self) -> None:
+        self.maker, self.history = EventMaker(), MemoryHistory()
+        self.ways = [Way(self.history) for _ in range(2)]
+        self.first, self.second = (Setting(way, self.maker) for way in self.ways)
+        self.second.node.place = 1
+        for one in (self.first, self.second):
+            one.node.place_without = PLACE_MAX + 1
+        self._stop = asyncio.Event()
+
+    async def __aenter__(self) -> "Two":
+        writers = (self.first.writer, self.second.writer)
+        self._running = [asyncio.create_task(writer.run(self._stop)) for writer in writers]
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self._stop.set()
+        await asyncio.gather(*self._running)
+
+    async def go_on(self, seconds: float) -> tuple[int, int]:
+        """Let something happen ten times a second; return how many events each wrote."""
+        before = self._written()
+        for _ in range(int(seconds * 10)):
+            self.maker.many(1)
+            self.first.node.wake()
+            self.second.node.wake()
+            await asyncio.sleep(0.1)
+        first, second = self._written()
+        return first - before[0], second - before[1]
+
+    def _written(self) -> tuple[int, int]:
+        healths = self.first.writer.health(), self.second.writer.health()
+        return healths[0].written_total, healths[1].written_total
+
+
+@on_virtual_time
+async def test_while_one_writes_the_next_looks_on_and_knows_how_far_the_history_is():
+    async with Two() as two:
+        first, second = await two.go_on(60)
+
+        behind = two.second.writer.health().behind
+
+    assert second == 0
+    assert first > 1_100
+    assert behind is not None
+    assert behind <= 40
+
+
+@on_virtual_time
+async def test_what_one_can_not_write_the_next_does_until_it_can_again():
+    async with Two() as two:
+        await two.go_on(10)
+        two.ways[0].is_cut = True
+        await two.go_on(TURN_S + 2 * LOOK_S)
+        lost, taken = await two.go_on(60)
+        behind = two.second.writer.health().behind
+        two.ways[0].is_cut = False
+        await two.go_on(RETRY_S_MAX + 5)
+        again, left = await two.go_on(60)
+
+    assert (lost, left) == (0, 0)
+    assert taken > 1_100
+    assert behind is not None
+    assert behind <= 40
+    assert again > 1_100
+    assert two.history.gaps == []
+
+
+@on_virtual_time
+async def test_events_that_one_has_forgotten_are_written_by_another_that_has_them():
+    two = Two()
+    two.maker.many(200)
+    two.first.node.kept = 100
+    async with two:
+        await two.go_on(60)
+
+    assert two.history.gaps == []
+    assert two.history.appended[0][0] == 1
+
+
+@on_virtual_time
+async def test_what_nobody_has_is_a_gap():
+    async with Two() as two:
+        await two.go_on(5)
+        for way, one in zip(two.ways, (two.first, two.second), strict=True):
+            way.is_cut, one.node.kept = True, 100
+        await two.go_on(30)
+        for way in two.ways:
+            way.is_cut = False
+        await two.go_on(60)
+
+    assert len(two.history.gaps) == 1
+    assert two.history.states["c1"].unsettled_ms is None
+    assert two.history.states["c1"].number == len(two.maker.made)
+
+
+@on_virtual_time
+async def test_who_looks_through_holds_loses_none_that_another_saw_before():
+    ahead = Setting()
+    late = Setting(ahead.history, ahead.maker)
+    ahead.maker.many(3)
+    await ahead.settle()
+    ahead.maker.many(3)
+    ahead.node.kept = late.node.kept = 2
+    await ahead.writer.attempt()
+    new = ahead.maker.acquired("new")
+    late.node.seen = len(ahead.maker.made) - 1
+    while ("c1", new) not in ahead.history.holds:
+        await ahead.writer.attempt()
+    while late.writer._settling is None or not late.writer._settling.is_past_open:
+        await late.writer.attempt()
+
+    # Its grant is forgotten before it is written.
+    ahead.maker.many(3)
+    await ahead.settle()
+
+    assert ahead.history.holds["c1", new].ended_by is None

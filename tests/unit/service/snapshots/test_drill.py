@@ -1,0 +1,210 @@
+"""A drill: what it restores, how it compares, what would be missing, and what it says."""
+
+from datetime import UTC, datetime, timedelta
+
+import msgspec
+import pytest
+
+from gorilla.api.presentation import held_lock_body
+from gorilla.daemon.drill import compared
+from gorilla.daemon.drill_report import (
+    MissingPart,
+    Report,
+    RestorePart,
+    SnapshotPart,
+    as_text,
+    length,
+)
+from gorilla.daemon.failures import CommandError, Exit
+from gorilla.domain.table import LockTable
+from gorilla.service.drill import changed_part, granted_since, scratch_state
+from gorilla.service.history_changes import fold
+from gorilla.service.history_records import Beginning, Claim, Gap
+from gorilla.service.lock_reads import LeaseView
+from gorilla.service.restore import all_leases
+from gorilla.service.snapshots import StoredSnapshot
+from tests.support.service.history import MemoryHistory
+from tests.support.service.history_events import WALL_MS, EventMaker
+from tests.support.storage.stored_snapshots import full_table, table_of
+
+ONE = Claim("c1", 1)
+
+
+async def shown(table):
+    for lease in all_leases(table):
+        yield held_lock_body(LeaseView(lease, 5, 9))
+
+
+def snapshot_at(events, tokens):
+    """A snapshot that was taken after so many events."""
+    return StoredSnapshot(
+        id=1,
+        cluster_id="c1",
+        node="n1",
+        taken_at=datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=WALL_MS + events * 10),
+        term=1,
+        applied_index=9,
+        cluster_now_ms=0,
+        lock_count=0,
+        fencing_counter=tokens,
+        chain="",
+        format_version=1,
+        digest="",
+        size_bytes=0,
+    )
+
+
+async def written(maker, count=None):
+    history = MemoryHistory()
+    await history.begin(ONE, Beginning(number=0, at_ms=WALL_MS, is_whole=True, fencing_floor=0))
+    await history.append(ONE, 0, fold(maker.made[:count]))
+    return history
+
+
+async def test_the_locks_of_a_scratch_cluster_outlast_the_drill_and_are_otherwise_the_same():
+    table = table_of(["a", "b", "c"], ttl_ms=1_000)
+
+    state = scratch_state(table, hold_ms=5_000, wall_ms=WALL_MS)
+    made = LockTable.load(state)
+
+    assert tuple(made.freeze().chunks()) == state
+    assert await compared(table, shown(made)) == 3
+    assert made.next_expiry_ms() > made.now_ms + 3_600_000
+    assert [lease.ttl_ms for lease in all_leases(made)] == [1_000] * 3
+
+
+@pytest.mark.parametrize(
+    ("names", "first"),
+    [(["a", "c"], "c"), (["a", "b"], "c"), (["a", "b", "c", "d"], "d"), (["b", "a", "c"], "a")],
+)
+async def test_a_lock_that_is_missing_added_or_changed_is_found(names, first):
+    with pytest.raises(CommandError, match=f"first at the lock '{first}'") as raised:
+        await compared(table_of(["a", "b", "c"]), shown(table_of(names)))
+
+    assert raised.value.code == Exit.NOT_RESTORED
+
+
+def test_sessions_policies_and_access_tokens_come_back():
+    table = full_table()
+
+    made = LockTable.load(scratch_state(table, hold_ms=5_000, wall_ms=WALL_MS)).freeze()
+
+    assert (len(made.sessions), len(made.policies), len(made.access)) == (1, 1, 1)
+    assert changed_part(table.freeze(), made) == ""
+
+
+@pytest.mark.parametrize("part", ["sessions", "policies", "access"])
+def test_another_part_of_the_state_that_is_missing_or_changed_is_found(part):
+    taken = full_table().freeze()
+    [one] = getattr(taken, part)
+    name = {"sessions": "holder", "policies": "owners", "access": "digest"}[part]
+    other = msgspec.structs.replace(one, **{name: "bert"})
+
+    told = [
+        changed_part(taken, msgspec.structs.replace(taken, **{part: found}))
+        for found in ([], [other], [one, one])
+    ]
+
+    assert told == [{"access": "access tokens"}.get(part, part)] * 3
+
+
+async def test_missing_would_be_what_was_granted_since_and_is_still_held():
+    maker = EventMaker()
+    maker.acquired("before")
+    taken = snapshot_at(len(maker.made), maker.tokens)
+    maker.released(maker.acquired("over"))
+    maker.acquired("later")
+
+    found = await granted_since(await written(maker), taken, last_event=1)
+
+    assert found is not None
+    assert [hold.resource for hold in found.holds] == ["later"]
+    assert found.is_complete
+    assert found.until_ms == WALL_MS + len(maker.made) * 10
+
+
+async def test_a_history_that_ends_before_the_snapshot_can_not_tell():
+    maker = EventMaker()
+    for _ in range(3):
+        maker.acquired()
+    taken = snapshot_at(3, 3)
+
+    assert await granted_since(await written(maker, 2), taken, last_event=3) is None
+    assert await granted_since(MemoryHistory(), taken, last_event=3) is None
+
+
+async def test_after_a_gap_there_may_be_more():
+    maker = EventMaker()
+    maker.acquired()
+    history = await written(maker)
+    gap = Gap(first_number=2, last_number=9, from_ms=WALL_MS + 10, to_ms=WALL_MS + 90)
+    await history.skip(ONE, gap)
+
+    found = await granted_since(history, snapshot_at(1, 1), last_event=1)
+
+    assert found is not None
+    assert not found.is_complete
+
+
+def test_lengths_have_the_units_that_people_need():
+    told = [length(seconds) for seconds in (0.04, 9.94, 10, 61, 3_600, 90_061, 259_202)]
+
+    assert told == ["0.0 s", "9.9 s", "10 s", "1 min 1 s", "1 h", "1 d 1 h", "3 d"]
+
+
+REPORT = Report(
+    snapshot=SnapshotPart(
+        id=17,
+        cluster_id="c1",
+        node="n1",
+        taken_at=datetime(2026, 3, 1, 4, tzinfo=UTC),
+        age_seconds=300,
+        locks=1_204,
+        size_bytes=1,
+    ),
+    restore=RestorePart(
+        nodes=3,
+        compared_locks=1_204,
+        compared_sessions=0,
+        compared_policies=1,
+        compared_access_tokens=12,
+        read_seconds=1,
+        prepare_seconds=1,
+        start_seconds=2,
+        total_seconds=4,
+        hold_seconds=60,
+    ),
+    missing=MissingPart(known_from=None),
+)
+
+
+@pytest.mark.parametrize(
+    ("missing", "sentence"),
+    [
+        (MissingPart(known_from=None), "What happened in the last 5 min would be missing."),
+        (
+            MissingPart(known_from="cluster", held_locks=0, is_complete=True),
+            "No lock would be missing.",
+        ),
+        (
+            MissingPart(known_from="cluster", grants=1),
+            "Missing would be what is still held of 1 lock that the cluster has granted since.",
+        ),
+        (
+            MissingPart(known_from="history", held_locks=2),
+            "Missing would be at least 2 locks that were granted since and are still held.",
+        ),
+    ],
+)
+def test_it_says_what_is_known_to_be_missing(missing, sentence):
+    told = " ".join(as_text(msgspec.structs.replace(REPORT, missing=missing)).split())
+
+    assert "1,204 locks, 1 policy and 12 access tokens came back unchanged." in told
+    assert sentence in told
+
+
+def test_it_says_what_no_restore_brings_back():
+    told = " ".join(as_text(REPORT).split())
+
+    assert "but for tokens that the audit trail shows as revoked or rotated since" in told
+    assert "Requests that wait for a lock are in no snapshot" in told

@@ -1,0 +1,26 @@
+"""Work that nobody waits for is done at once, unless there is much of it."""
+
+import asyncio
+
+from gorilla.service.portions import PAUSE_S, PORTION, Portions
+from tests.support.service.node import on_virtual_time
+
+
+@on_virtual_time
+async def test_a_little_is_done_at_once_and_much_in_portions_and_in_order():
+    loop = asyncio.get_running_loop()
+    done: list[tuple[int, float]] = []
+    began_s = loop.time()
+    portions = Portions[int](loop, "work", lambda n: done.append((n, loop.time() - began_s)))
+
+    for number in range(PORTION):
+        portions.add(number)
+    assert len(done) == PORTION
+    for number in range(PORTION, 3 * PORTION):
+        portions.add(number)
+    await asyncio.sleep(10 * PAUSE_S)
+
+    assert [number for number, _ in done] == list(range(3 * PORTION))
+    assert [round(at_s / PAUSE_S) for _, at_s in done[::PORTION]] == [0, 1, 2]
+    portions.add(0)
+    assert len(done) == 3 * PORTION + 1

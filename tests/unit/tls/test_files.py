@@ -1,0 +1,180 @@
+"""The certificate of a node: read again when it changes, and never replaced by a broken one."""
+
+import contextlib
+import socket
+import ssl
+import textwrap
+import threading
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from gorilla.tls.files import CertificateError, CertificateFiles
+from tests.support.security.certificates import Certificates
+
+
+def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> str:
+    """Connect two ends, and return the common name that the server showed."""
+    ends = socket.socketpair()
+
+    def serve() -> None:
+        with (
+            contextlib.suppress(ssl.SSLError, OSError),
+            server.wrap_socket(ends[0], server_side=True) as accepted,
+        ):
+            accepted.recv(1)
+
+    thread = threading.Thread(target=serve)
+    thread.start()
+    try:
+        with client.wrap_socket(ends[1]) as connected:
+            shown = connected.getpeercert()
+            connected.send(b"x")
+    finally:
+        thread.join(5)
+    return next(value for ((key, value),) in shown["subject"] if key == "commonName")
+
+
+def test_a_renewed_certificate_is_used_for_new_connections(tmp_path):
+    made = Certificates(tmp_path)
+    cert, key = made.issue("n1", days=10)
+    files = CertificateFiles(str(cert), str(key), str(made.ca))
+    first_end = files.ends_at
+    assert handshake(files.server, files.client) == "n1"
+    assert not files.refresh(), "nothing has changed"
+
+    made.issue("n1", days=20)
+    assert files.refresh()
+    assert files.ends_at > first_end
+    assert handshake(files.server, files.client) == "n1"
+
+
+def test_a_broken_certificate_never_replaces_one_in_use(tmp_path):
+    made = Certificates(tmp_path)
+    cert, key = made.issue("n1")
+    files = CertificateFiles(str(cert), str(key), str(made.ca))
+    whole = key.read_bytes()
+
+    made.issue("n1")
+    key.write_bytes(whole)  # as while the second of two files is still to be copied
+    assert not files.refresh()
+    assert "is not the key of the certificate" in files.fault
+    assert handshake(files.server, files.client) == "n1"
+    key.unlink()
+    assert not files.refresh()
+    made.issue("n1")
+    assert files.refresh()
+    assert files.fault is None
+
+
+@pytest.mark.parametrize(
+    "written",
+    [
+        pytest.param(lambda old, new: old.rstrip() + new, id="joined without a newline"),
+        pytest.param(lambda old, new: textwrap.indent(old + new, "  "), id="indented"),
+        pytest.param(lambda old, new: old + textwrap.indent(new, "  "), id="one indented"),
+        pytest.param(lambda old, new: (old + new).replace("\n", " "), id="on one line"),
+    ],
+)
+def test_every_authority_in_a_file_counts_however_it_was_pasted(tmp_path, written):
+    old, new = Certificates(tmp_path / "old"), Certificates(tmp_path / "new")
+    files = CertificateFiles(*map(str, old.issue("n1")), str(old.ca))
+    renewed = CertificateFiles(*map(str, new.issue("n2")))
+
+    old.ca.write_text(written(old.ca.read_text(), new.ca.read_text()))
+
+    assert files.refresh()
+    assert handshake(files.server, files.client) == "n1"
+    assert handshake(renewed.server, files.client) == "n2"
+
+
+class Calendar:
+    """The time, which a test moves."""
+
+    def __init__(self):
+        self.now = datetime.now(UTC)
+
+    def __call__(self):
+        return self.now
+
+
+def test_an_expired_certificate_never_replaces_a_valid_one(tmp_path, caplog):
+    made, calendar = Certificates(tmp_path), Calendar()
+    cert, key = made.issue("n1", days=20)
+    files = CertificateFiles(str(cert), str(key), str(made.ca), now=calendar)
+    end = files.ends_at
+
+    made.issue("n1", days=5)
+    calendar.now += timedelta(days=10)
+    for _ in range(3):
+        assert not files.refresh()
+
+    assert files.ends_at == end
+    assert "n1.pem expired on" in files.fault
+    assert caplog.text.count("the new certificate is not used, the earlier one is") == 1
+    made.issue("n1", days=30)
+    assert files.refresh()
+    assert files.fault is None
+
+
+def test_a_certificate_of_the_future_is_used_once_its_time_has_come(tmp_path):
+    made, calendar = Certificates(tmp_path), Calendar()
+    cert, key = made.issue("n1", days=20)
+    files = CertificateFiles(str(cert), str(key), str(made.ca), now=calendar)
+    end = files.ends_at
+
+    made.issue("n1", days=30, begins=calendar.now + timedelta(days=2))
+    assert not files.refresh()
+    assert "n1.pem is valid only from" in files.fault
+    assert files.ends_at == end
+    calendar.now += timedelta(days=3)
+
+    assert files.refresh()
+    assert files.fault is None
+    assert files.ends_at > end
+
+
+def test_authorities_that_have_all_expired_never_replace_valid_ones(tmp_path):
+    made, calendar = Certificates(tmp_path), Calendar()
+    old = Certificates(tmp_path / "old", began=calendar.now - timedelta(days=20 * 365))
+    cert, key = made.issue("n1")
+    files = CertificateFiles(str(cert), str(key), str(made.ca), now=calendar)
+    good = made.ca.read_bytes()
+
+    made.ca.write_bytes(old.ca.read_bytes())
+    assert not files.refresh()
+    assert "ca.pem expired on" in files.fault
+    assert handshake(files.server, files.client) == "n1"
+
+    made.ca.write_bytes(old.ca.read_bytes() + good)
+    assert files.refresh()
+
+
+@pytest.mark.parametrize(
+    ("cert", "key", "expected"),
+    [
+        ("missing.pem", "n1.key", "missing.pem can't be read: No such file"),
+        ("n1.key", "n1.key", "n1.key has no certificate in PEM form"),
+        ("n1.pem", "n2.key", "n2.key is not the key of the certificate"),
+        ("n1.pem", "missing.key", "missing.key can't be read"),
+        ("n1.pem", "n1.pem", "can't be used"),
+        ("/dev/zero", "n1.key", "/dev/zero can't be read: it is larger than 1 MiB"),
+        ("n1.pem", "/dev/zero", "/dev/zero can't be read: it is larger than 1 MiB"),
+    ],
+)
+def test_what_is_wrong_with_a_file_is_said(tmp_path, cert, key, expected):
+    made = Certificates(tmp_path)
+    made.issue("n1")
+    made.issue("n2")
+
+    with pytest.raises(CertificateError, match=expected):
+        CertificateFiles(str(tmp_path / cert), str(tmp_path / key))
+
+
+def test_a_certificate_of_another_authority_is_refused(tmp_path):
+    ours, theirs = Certificates(tmp_path / "a"), Certificates(tmp_path / "b")
+    server = CertificateFiles(*map(str, ours.issue("n1")), str(ours.ca)).server
+    client = CertificateFiles(*map(str, theirs.issue("n1")), str(theirs.ca)).client
+
+    with pytest.raises(ssl.SSLError):
+        handshake(server, client)

@@ -1,0 +1,144 @@
+"""Certificates that Python 3.13 refuses are warned of, and still start a node. OpenSSL judges."""
+
+import contextlib
+import socket
+import ssl
+import subprocess
+import threading
+from pathlib import Path
+
+import pytest
+
+from gorilla.cli.cluster.certificates import certificate_of_server
+from gorilla.cli.cluster.checks_access import check_entrance
+from gorilla.client.settings import ClientSettings
+from gorilla.config.access import TlsSection
+from gorilla.daemon.certificates import certificate_of
+from gorilla.daemon.command_line import main
+from gorilla.diagnosis.findings import Check
+from gorilla.service.time import SystemClock
+from gorilla.tls.strict import warnings_of_node
+from tests.support.cli.doctor_cases import balancer, evidence, found
+from tests.support.docs.pages import blocks_of
+
+pytestmark = pytest.mark.needs("openssl")
+
+USAGE = "-addext keyUsage=critical,keyCertSign,cRLSign"
+NO_OWN_ID = "-addext subjectKeyIdentifier=none"
+NO_ISSUER_ID = "-addext authorityKeyIdentifier=none"
+NO_USAGE = "the certificate of CN=gorilla nodes, because it lacks keyUsage"
+
+
+def follow_page(directory: Path, heading: str, old: str = "", new: str = "") -> None:
+    [code] = (block.code for block in blocks_of("operations/tls", "sh") if block.heading == heading)
+    assert old in code
+    commands = code.replace(old, new).replace("10.0.0.1", "127.0.0.1")
+    subprocess.run(["sh", "-ec", commands], cwd=directory, check=True, capture_output=True)
+
+
+def is_strictly_valid(directory: Path) -> bool:
+    verify = ["openssl", "verify", "-x509_strict", "-CAfile", "ca.pem", "n1.pem"]
+    return subprocess.run(verify, cwd=directory, capture_output=True, check=False).returncode == 0
+
+
+def warnings_in(directory: Path, ca_file: str = "ca.pem") -> list[str]:
+    return list(warnings_of_node(str(directory / "n1.pem"), "", str(directory / ca_file)))
+
+
+@pytest.fixture
+def lax(tmp_path, monkeypatch) -> Path:
+    """The authority that the manual of 0.2.0 made, and a certificate of it."""
+    follow_page(tmp_path, "Certificates of nodes", USAGE)
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+def test_strict_clients_accept_what_the_manual_makes(tmp_path):
+    follow_page(tmp_path, "Certificates of nodes")
+
+    assert is_strictly_valid(tmp_path)
+    assert warnings_in(tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "lacks"),
+    [
+        (USAGE, "", "keyUsage"),
+        ("=critical,CA:TRUE", "=CA:TRUE", "critical basicConstraints"),
+        ("-nodes", f"-nodes -config /dev/null {NO_OWN_ID} {NO_ISSUER_ID}", "subjectKeyIdentifier"),
+        ("CA:FALSE", f"CA:FALSE {NO_ISSUER_ID}", "authorityKeyIdentifier"),
+    ],
+)
+def test_what_strict_clients_miss_is_named(tmp_path, old, new, lacks):
+    follow_page(tmp_path, "Certificates of nodes", old, new)
+
+    assert not is_strictly_valid(tmp_path)
+    assert f"lacks {lacks}:" in warnings_in(tmp_path)[-1]
+
+
+def test_the_manual_mends_an_authority_without_new_certificates_for_the_nodes(lax):
+    follow_page(lax, "Strict clients")
+
+    assert is_strictly_valid(lax)
+    assert warnings_in(lax) == []
+
+
+def test_an_earlier_authority_of_the_same_name_is_not_warned_of(lax):
+    earlier = (lax / "ca.pem").read_text()
+    follow_page(lax, "Certificates of nodes")
+    (lax / "both.pem").write_text(earlier + (lax / "ca.pem").read_text())
+
+    assert warnings_in(lax, "both.pem") == []
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "init n1=10.0.0.1 --ca-cert ca.pem",
+        "init n1=10.0.0.1 --ca-cert ca.pem --ca-key ca.key",
+        "certificate n2 --ca-cert ca.pem --ca-key ca.key",
+    ],
+)
+def test_whoever_issues_with_such_an_authority_is_warned(lax, capsys, command):
+    assert main(command.split()) == 0
+    assert NO_USAGE in capsys.readouterr().err
+
+
+def test_check_config_accepts_such_an_authority_with_a_note(lax, capsys):
+    (lax / "cluster.toml").write_text(
+        'member = [{name = "n1", http = "127.0.0.1:1", peer = "127.0.0.1:2"}]\n'
+        'tls = {cert_file = "n1.pem", key_file = "n1.key", peer_ca_file = "ca.pem"}\n'
+    )
+
+    assert main(["check-config", "--config", "cluster.toml"]) == 0
+    assert NO_USAGE in capsys.readouterr().out
+
+
+async def test_a_node_uses_such_an_authority_and_logs_a_warning(lax, caplog):
+    files = TlsSection(cert_file="n1.pem", key_file="n1.key", peer_ca_file="ca.pem")
+
+    certificate_of(files, SystemClock()).stop()
+
+    assert NO_USAGE in caplog.text
+
+
+def shake_hands(listener: socket.socket, times: int) -> None:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain("n1.pem", "n1.key")
+    for _ in range(times):
+        with contextlib.suppress(OSError), listener.accept()[0] as plain:
+            context.wrap_socket(plain, server_side=True).close()
+
+
+def test_the_doctor_tells_of_such_an_authority_on_any_python(lax):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=shake_hands, args=(listener, 2), daemon=True).start()
+        url = f"https://127.0.0.1:{listener.getsockname()[1]}"
+        seen = certificate_of_server(url, ClientSettings(ca_file="ca.pem"), 30)
+
+    told = found(check_entrance(evidence(balancer("n1", certificate=seen))), Check.TLS)
+
+    is_strict = ssl.create_default_context().verify_flags & ssl.VERIFY_X509_STRICT
+    assert told[0][0] == ("bad" if is_strict else "warning")
+    assert "Python 3.13" in told[0][2]
+    assert "key usage" in told[0][2]
