@@ -45,7 +45,7 @@ log = logging.getLogger(__name__)
 class Api:
     """The handler of all requests; made by :func:`build_app`."""
 
-    def __init__(  # noqa: PLR0913  one a part
+    def __init__(
         self,
         router: Router,
         stamp: Stamp,

@@ -201,7 +201,7 @@ def verify(snapshot_id: str, config: str | None, env_file: str | None, cluster: 
     help="Give up after this time.",
 )
 @click.pass_obj
-def drill(  # noqa: PLR0913 - one argument an option
+def drill(
     cli: Cli,
     snapshot_id: str,
     *,
@@ -265,7 +265,7 @@ def drill(  # noqa: PLR0913 - one argument an option
     help="How long to grant no new locks; the default is the longest timeout that is possible.",
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
-def restore(  # noqa: PLR0913 - one argument an option
+def restore(
     config: str | None,
     env_file: str | None,
     node: str | None,

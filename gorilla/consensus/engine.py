@@ -37,7 +37,7 @@ from gorilla.service.ports import ConsensusView, Member, Replica, Role
 class Engine:
     """Raft on one node: PySyncObj behind its guards."""
 
-    def __init__(  # noqa: PLR0913  the composition of one node
+    def __init__(
         self,
         *,
         me: str,

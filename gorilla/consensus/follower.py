@@ -24,7 +24,7 @@ ToLibrary = Callable[[MemberNode, Message], None]
 class FollowerSide:
     """Handles what the leader sends."""
 
-    def __init__(  # noqa: PLR0913  it joins the parts that an append touches
+    def __init__(
         self,
         core: RaftCore,
         journal: Journal,

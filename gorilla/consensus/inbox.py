@@ -28,7 +28,7 @@ Handler = Callable[[MemberNode, Message], None]
 class Inbox:
     """Dispatches the messages of authenticated peers."""
 
-    def __init__(  # noqa: PLR0913  it joins the sides of a node
+    def __init__(
         self,
         core: RaftCore,
         election: Election,

@@ -28,7 +28,7 @@ NodeOf = Callable[[str], MemberNode]
 class LeaderSide:
     """The leader's bookkeeping. Idle on a follower, and emptied when leadership is lost."""
 
-    def __init__(  # noqa: PLR0913,PLR0917  it joins what a leader keeps
+    def __init__(
         self,
         core: RaftCore,
         transport: GuardedTransport,

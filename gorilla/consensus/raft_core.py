@@ -146,7 +146,7 @@ class GuardedTransport(Transport):
 class RaftCore(SyncObj):
     """PySyncObj with one replicated method, and its private state behind named methods."""
 
-    def __init__(  # noqa: PLR0913  the library wants all of it at once
+    def __init__(
         self,
         *,
         me: Member,

@@ -33,7 +33,7 @@ It still leads as a last resort: if nobody else can, the service goes on.
 class RosterSide:
     """The membership of the cluster, as one node handles it."""
 
-    def __init__(  # noqa: PLR0913  it joins the log, the library and the links
+    def __init__(
         self,
         core: RaftCore,
         journal: Journal,

@@ -55,7 +55,7 @@ class Links:
 class NodeReader:
     """Reads the parts of an engine; changes nothing."""
 
-    def __init__(  # noqa: PLR0913  it reads all parts of a node
+    def __init__(
         self,
         *,
         cluster_id: str,

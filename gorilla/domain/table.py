@@ -288,7 +288,7 @@ class LockTable(TableReader):
             )
         return self._rule(command, origin, NO_RETRY)
 
-    def _rule(  # noqa: C901, PLR0911, PLR0912  one case a command
+    def _rule(  # noqa: C901  one case a command
         self, command: Plain, origin: str, retry: Retry
     ) -> Fresh:
         if isinstance(command, Acquire):

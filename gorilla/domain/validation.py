@@ -58,7 +58,7 @@ _TEXTS: Final[Mapping[str, tuple[int, int]]] = MappingProxyType(
 """Least and most characters of each text, by its field name in the commands."""
 
 
-def fault_of(command: Command) -> str | None:  # noqa: C901, PLR0911, PLR0912  one case a command
+def fault_of(command: Command) -> str | None:  # noqa: C901  one case a command
     """Return the limit that ``command`` breaks, as a sentence, or None when it may be proposed."""
     if isinstance(command, Once):
         fault = _texts(key=command.key)

@@ -71,7 +71,7 @@ class Readiness(msgspec.Struct, frozen=True):
 class ClusterService:
     """The status of this node and its cluster, and whether the node is ready."""
 
-    def __init__(  # noqa: PLR0913 - everything it looks at is an input
+    def __init__(
         self,
         consensus: Consensus,
         replica: LockReplica,

@@ -75,7 +75,7 @@ class HistoryWriter:
 
     """
 
-    def __init__(  # noqa: PLR0913 - everything it needs is an input
+    def __init__(
         self,
         history: History | None,
         events: EventSource,

@@ -143,7 +143,7 @@ class LockService(LockReader):
         held = self.replica.table.holders
         return sum(all(lease.holder != holder for lease in held(lock)) for lock in locks)
 
-    async def acquire(  # noqa: PLR0913  one a field of the request
+    async def acquire(
         self,
         *,
         lock: str,
@@ -204,7 +204,7 @@ class LockService(LockReader):
             return outcome
         raise _unexpected(outcome)
 
-    async def acquire_all(  # noqa: PLR0913  one a field of the request
+    async def acquire_all(
         self,
         *,
         locks: tuple[str, ...],

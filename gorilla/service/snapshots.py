@@ -289,7 +289,7 @@ class SnapshotKeeper:
 
     """
 
-    def __init__(  # noqa: PLR0913 - everything it needs is an input
+    def __init__(
         self,
         archive: SnapshotArchive | None,
         source: SnapshotSource,

@@ -35,7 +35,7 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
 
     """
 
-    def __init__(  # noqa: PLR0913  all by their names
+    def __init__(
         self,
         *endpoints: str,
         token: str | None = None,

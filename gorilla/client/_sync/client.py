@@ -30,7 +30,7 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
 
     """
 
-    def __init__(  # noqa: PLR0913  all by their names
+    def __init__(
         self,
         *endpoints: str,
         token: str | None = None,

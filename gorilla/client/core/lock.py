@@ -31,7 +31,7 @@ LOOK_S: Final = 0.05
 class LockBase(HolderBase[H], Generic[H]):
     """A lock that can be acquired."""
 
-    def __init__(  # noqa: PLR0913, PLR0917  what a client has, and what is wanted
+    def __init__(
         self,
         asker: Requester,
         owners: Owners,

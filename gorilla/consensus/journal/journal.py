@@ -74,7 +74,7 @@ class Journal(LibraryJournal):
         self.before_forget: Callable[[], None] | None = None
 
     @classmethod
-    def open(  # noqa: PLR0913  everything of a journal is decided here
+    def open(
         cls,
         disk: Disk,
         *,

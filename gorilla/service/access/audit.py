@@ -65,7 +65,7 @@ class AuditTrail:
         refusals.on_forget = self._forgotten
         refusals.on_add = lambda: self.on_news()  # noqa: PLW0108  it is set later
 
-    def add(  # noqa: PLR0913  one a field
+    def add(
         self,
         operation: str,
         *,

@@ -76,7 +76,7 @@ class Refusals:
         """Yield the refusals, the last one first."""
         return reversed(self._kinds.values())
 
-    def add(  # noqa: PLR0913  one a field
+    def add(
         self,
         error: AccessError,
         *,
