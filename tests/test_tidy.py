@@ -119,7 +119,7 @@ MAY_SCHEDULE = {
         "service/time.py": "_arm",
     },
     "awaited, so its error is raised where somebody waits": {
-        "api/operations.py": "run",
+        "api/routes/batch.py": "run",
         "api/shared_answers.py": "find",
         "consensus/membership/leader.py": "make",
         "consensus/peers/dialer.py": "_resolve",
@@ -141,7 +141,7 @@ MAY_SCHEDULE = {
     },
     "it only ends a pause": {
         "api/shared_answers.py": "_make_later",
-        "api/slowdown.py": "wait",
+        "api/access/slowdown.py": "wait",
         "daemon/node.py": "_elapsed",
         "service/history.py": "_work",
         "service/long_reads.py": "_pause",

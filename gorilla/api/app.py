@@ -13,14 +13,13 @@ from typing import TYPE_CHECKING, cast
 
 from aiohttp import web
 
-from gorilla.api.access import AccessCheck
-from gorilla.api.acts import recorded
+from gorilla.api.access.acts import recorded
+from gorilla.api.access.check import AccessCheck
+from gorilla.api.access.visibility import filtered
 from gorilla.api.answers import Answer, Stamp
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.documents import Documents
 from gorilla.api.limits import HttpLimits
 from gorilla.api.metrics import UNKNOWN_ROUTE, RequestMetrics
-from gorilla.api.operations import OperationCalls
 from gorilla.api.plain import PlainCall, PlainRequest
 from gorilla.api.problem_answers import problem_answer, problem_of
 from gorilla.api.request_ids import RequestIds
@@ -33,8 +32,9 @@ from gorilla.api.requests import (
 )
 from gorilla.api.router import Router, split_target
 from gorilla.api.routes import routes
+from gorilla.api.routes.batch import OperationCalls
+from gorilla.api.routes.pages import Documents
 from gorilla.api.shedding import Shedding
-from gorilla.api.sight import filtered
 
 if TYPE_CHECKING:
     from gorilla.api.connection import Connection

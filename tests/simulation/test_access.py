@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.api.access import AccessCheck
+from gorilla.api.access.check import AccessCheck
 from gorilla.domain.versions import ACCESS_LEVEL
 from gorilla.service.replica import LockReplica
 from tests.support.selection import long

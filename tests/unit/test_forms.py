@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from gorilla.api.membership import address_of
+from gorilla.api.routes.membership import address_of
 from gorilla.cli.contexts import read_config
 from gorilla.cli.failures import CommandError
 from gorilla.cli.inputs import json_or_text

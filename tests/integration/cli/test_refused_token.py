@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from gorilla.api.slowdown import DELAY_S_MAX
+from gorilla.api.access.slowdown import DELAY_S_MAX
 from gorilla.cli.app import Cli
 from gorilla.cli.cluster import examination, probe
 from gorilla.cli.cluster.checks_tokens import check_tokens

@@ -3,7 +3,7 @@
 from functools import cache
 from typing import Any
 
-from gorilla.api.documents import Documents
+from gorilla.api.routes.pages import Documents
 
 _describe = Documents.describe
 

@@ -3,9 +3,9 @@
 import json
 from urllib.parse import quote_from_bytes
 
-from gorilla.api.access import bearer_of
-from gorilla.api.membership import address_of
+from gorilla.api.access.check import bearer_of
 from gorilla.api.router import decode_percent, parse_query, split_target
+from gorilla.api.routes.membership import address_of
 from gorilla.wire import (
     access,
     events,

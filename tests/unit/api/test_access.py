@@ -5,8 +5,8 @@ import re
 
 import pytest
 
-from gorilla.api.access import _LASTING, NEEDS, Scope
-from gorilla.api.acts import is_act
+from gorilla.api.access.acts import is_act
+from gorilla.api.access.check import _LASTING, NEEDS, Scope
 from gorilla.domain.access import Right
 from gorilla.service.access.control import AccessMode
 from gorilla.service.access.rules import ConfiguredRule, RuleKind

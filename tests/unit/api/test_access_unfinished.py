@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from gorilla.api.access import NEEDS
+from gorilla.api.access.check import NEEDS
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL
 from gorilla.service.access.configured import ConfiguredTokens

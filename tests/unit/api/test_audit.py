@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from gorilla.api.access import NEEDS
-from gorilla.api.acts import is_act
+from gorilla.api.access.acts import is_act
+from gorilla.api.access.check import NEEDS
 from gorilla.domain.access import Right
 from gorilla.service.access.control import AccessMode
 from tests.support.api.access import grant, guarded_api

@@ -6,8 +6,8 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from gorilla.api.machines import MachineCalls
 from gorilla.api.metrics import UNKNOWN_ROUTE, RequestMetrics
+from gorilla.api.routes.machines import MachineCalls
 
 
 def test_made_up_methods_create_no_new_series():

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from gorilla.api.app import build_app
-from gorilla.api.openapi import document_of
-from gorilla.api.shapes import INT32_MAX, plain
+from gorilla.api.document.openapi import document_of
+from gorilla.api.document.schemas import INT32_MAX, plain
 from gorilla.service.membership import MembershipService
 from gorilla.wire.bodies import LockBody, Mode, Seconds
 from gorilla.wire.cluster import MemberBody, ReadyBody

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.api.membership import address_of
+from gorilla.api.routes.membership import address_of
 from gorilla.config.addresses import parse_address
 from gorilla.config.sections import NAME_PATTERN
 from gorilla.wire.fields import FieldRuleError

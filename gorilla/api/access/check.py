@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
+from gorilla.api.access.slowdown import Slowdown
 from gorilla.api.requests import Call
 from gorilla.api.router import NO_LOCK_TOKEN, Route
-from gorilla.api.slowdown import Slowdown
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.service.access.callers import (

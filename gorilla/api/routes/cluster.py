@@ -1,11 +1,17 @@
 """The call that shows the cluster."""
 
-from typing import Literal
+from collections.abc import Iterator
+from typing import Final, Literal
 
+import msgspec
 from msgspec import UNSET
+from prometheus_client import CollectorRegistry
 
 from gorilla.api.answers import Answer, answer_json
 from gorilla.api.requests import Call
+from gorilla.api.router import Route, Success
+from gorilla.diagnosis.examination import examine
+from gorilla.diagnosis.node import NodeReport
 from gorilla.service.access.control import AccessControl
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.cluster import ClusterService, ClusterStatus
@@ -19,6 +25,7 @@ from gorilla.wire.cluster import (
     SnapshotHealthBody,
 )
 from gorilla.wire.exposure import AccessHealthBody
+from gorilla.wire.findings import FindingsBody
 from gorilla.wire.times import milliseconds_of, timestamp_of
 
 Role = Literal["leader", "follower", "candidate", "unknown"]
@@ -151,3 +158,63 @@ def _role_of_other(view: ConsensusView, progress: MemberProgress) -> Role:
     if view.leader is not None and view.leader.id == progress.member.id:
         return "leader"
     return "follower" if progress.connected and view.leader is not None else "unknown"
+
+
+_FIGURES: Final = (
+    "gorilla_background_failing",
+    "gorilla_data_free_bytes",
+    "gorilla_journal_sync_seconds_count",
+    "gorilla_journal_sync_seconds_sum",
+    "process_open_fds",
+    "process_max_fds",
+)
+"""The metrics that the checks need."""
+
+
+class FindingCalls:
+    """Handler of ``/api/v1/cluster/findings``."""
+
+    def __init__(
+        self, cluster: ClusterService, access: AccessControl | None, registry: CollectorRegistry
+    ) -> None:
+        """Examine what these say."""
+        self._cluster = cluster
+        self._access = access
+        self._registry = registry
+
+    async def list(self, _call: Call) -> Answer:
+        """``GET /api/v1/cluster/findings``: from this node's memory alone."""
+        readiness = self._cluster.readiness()
+        failed = [check.detail for check in readiness.checks if not check.ok]
+        view = cluster_body(self._cluster.view(), self._access)
+        report = NodeReport(
+            about=view.node,
+            view=view,
+            ready=readiness.ready,
+            unready=f"{'; '.join(failed)}.",
+            figures=dict(self._figures()),
+        )
+        return answer_json(msgspec.convert(examine(report), FindingsBody, from_attributes=True))
+
+    def _figures(self) -> Iterator[tuple[str, float]]:
+        for metric in self._registry.restricted_registry(_FIGURES).collect():
+            yield from ((one.name, one.value) for one in metric.samples if not one.labels)
+
+
+def finding_routes(calls: FindingCalls) -> tuple[Route, ...]:
+    """Return the route of the findings."""
+    return (
+        Route(
+            method="GET",
+            template="/api/v1/cluster/findings",
+            operation_id="listFindings",
+            handler=calls.list,
+            while_starting=True,
+            tag="cluster",
+            summary="Find out what is wrong",
+            description="The findings of gorilla doctor, as far as the node that answers can have "
+            "them: about itself, and about the cluster as it sees it. The command also asks the "
+            "other nodes, and compares them.",
+            success=Success(status=200, description="The findings.", body=FindingsBody),
+        ),
+    )

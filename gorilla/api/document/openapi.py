@@ -6,9 +6,9 @@ from typing import Any, Final
 
 import msgspec
 
-from gorilla.api.access import NEEDS
+from gorilla.api.access.check import NEEDS
+from gorilla.api.document.schemas import REFERENCE, Schema, plain, shared
 from gorilla.api.router import Parameter, Route, Success
-from gorilla.api.shapes import REFERENCE, Schema, plain, shared
 from gorilla.wire.access import TokenName
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, Resource
 from gorilla.wire.fields import TOKEN_CHARS_MAX

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 from typing_extensions import override
 
-from gorilla.api.access import NEEDS
+from gorilla.api.access.check import NEEDS
 from gorilla.api.answers import Answer
 from gorilla.api.inner_calls import InnerCall
 from gorilla.api.problem_answers import problem_of

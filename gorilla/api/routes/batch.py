@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET
 from typing_extensions import override
 
-from gorilla.api.access import AccessCheck
+from gorilla.api.access.check import AccessCheck
 from gorilla.api.answers import Answer, answer_json
 from gorilla.api.inner_calls import InnerCall
 from gorilla.api.metrics import UNKNOWN_ROUTE, RequestMetrics

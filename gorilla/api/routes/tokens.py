@@ -10,7 +10,7 @@ from typing import Final
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from gorilla.api.access import AccessCheck
+from gorilla.api.access.check import AccessCheck
 from gorilla.api.answers import Answer, answer_json, no_content
 from gorilla.api.refusals import refused
 from gorilla.api.requests import Call

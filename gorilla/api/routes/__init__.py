@@ -2,29 +2,26 @@
 
 from typing import Final
 
-from gorilla.api.access import AccessCheck
-from gorilla.api.audit import audit_routes
-from gorilla.api.cluster import ClusterCalls
+from gorilla.api.access.check import AccessCheck
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.documents import Documents
-from gorilla.api.events import event_routes
-from gorilla.api.findings import FindingCalls, finding_routes
-from gorilla.api.groups import GroupCalls, group_routes
-from gorilla.api.history import HistoryCalls, history_routes
-from gorilla.api.incidents import incident_routes
-from gorilla.api.lock_routes import lock_routes
-from gorilla.api.locks import LockCalls
-from gorilla.api.machines import METRICS_TYPE, MachineCalls
-from gorilla.api.membership import MembershipCalls, membership_routes
-from gorilla.api.operations import OperationCalls, operation_route
-from gorilla.api.overviews import OverviewCalls, overview_routes
-from gorilla.api.policies import PolicyCalls, policy_routes
-from gorilla.api.repairs import RepairCalls, repair_routes
 from gorilla.api.route_parts import page_size
 from gorilla.api.router import Parameter, Route, Success
-from gorilla.api.sessions import SessionCalls, session_routes
-from gorilla.api.snapshots import SnapshotCalls
-from gorilla.api.tokens import token_routes
+from gorilla.api.routes.audit import audit_routes, incident_routes
+from gorilla.api.routes.batch import OperationCalls, operation_route
+from gorilla.api.routes.cluster import ClusterCalls, FindingCalls, finding_routes
+from gorilla.api.routes.events import event_routes
+from gorilla.api.routes.groups import GroupCalls, group_routes
+from gorilla.api.routes.history import HistoryCalls, history_routes
+from gorilla.api.routes.locks import LockCalls, lock_routes
+from gorilla.api.routes.machines import METRICS_TYPE, MachineCalls
+from gorilla.api.routes.membership import MembershipCalls, membership_routes
+from gorilla.api.routes.overviews import OverviewCalls, overview_routes
+from gorilla.api.routes.pages import Documents
+from gorilla.api.routes.policies import PolicyCalls, policy_routes
+from gorilla.api.routes.repairs import RepairCalls, repair_routes
+from gorilla.api.routes.sessions import SessionCalls, session_routes
+from gorilla.api.routes.snapshots import SnapshotCalls
+from gorilla.api.routes.tokens import token_routes
 from gorilla.service.membership import MembershipService
 from gorilla.wire.cluster import ClusterBody, HealthBody, ReadyBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.problems import ProblemCode as Code

@@ -1,0 +1,1 @@
+"""The API document, made from the declared routes, and its page at ``/docs``."""
