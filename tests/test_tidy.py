@@ -115,7 +115,7 @@ MAY_SCHEDULE = {
     "an error stops the node": {
         "consensus/driver.py": "wake _run",
         "daemon/use_cases.py": "call_soon call_at",
-        "service/proposals.py": "_schedule_flush",
+        "service/replication/proposals.py": "_schedule_flush",
         "service/time.py": "_arm",
     },
     "awaited, so its error is raised where somebody waits": {
@@ -137,13 +137,13 @@ MAY_SCHEDULE = {
         "consensus/driver.py": "_say_leader _fail",
         "consensus/membership/requests.py": "_receive_request",
         "consensus/peers/link.py": "connection_made _close_transport",
-        "service/waits.py": "_on_answer _note_place _claim_again _on_claim _keep_place",
+        "service/locks/waits.py": "_on_answer _note_place _claim_again _on_claim _keep_place",
     },
     "it only ends a pause": {
         "api/shared_answers.py": "_make_later",
         "api/access/slowdown.py": "wait",
         "daemon/node.py": "_elapsed",
-        "service/history.py": "_work",
+        "service/history/writer.py": "_work",
         "service/long_reads.py": "_pause",
     },
     "a command that runs nodes, not a node": {

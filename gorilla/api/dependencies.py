@@ -8,18 +8,18 @@ from prometheus_client import CollectorRegistry
 
 from gorilla.api.event_feed import EventFeed
 from gorilla.api.limits import HttpLimits
-from gorilla.service.access.audit_archive import AuditArchive
 from gorilla.service.access.control import AccessControl
 from gorilla.service.access.tokens import TokenService
+from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.cluster import ClusterService
-from gorilla.service.history_queries import HistoryService
-from gorilla.service.locks import LockService
+from gorilla.service.history.queries import HistoryService
+from gorilla.service.locks.overviews import OverviewService
+from gorilla.service.locks.policies import PolicyService
+from gorilla.service.locks.repairs import RepairService
+from gorilla.service.locks.service import LockService
+from gorilla.service.locks.sessions import SessionService
 from gorilla.service.membership import MembershipService
-from gorilla.service.overviews import OverviewService
-from gorilla.service.policies import PolicyService
-from gorilla.service.repairs import RepairService
-from gorilla.service.sessions import SessionService
-from gorilla.service.snapshots import StoredSnapshot
+from gorilla.service.snapshots.keeper import StoredSnapshot
 
 
 class SnapshotOperations(Protocol):

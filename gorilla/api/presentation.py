@@ -13,8 +13,8 @@ from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
 from gorilla.domain.links import Link
 from gorilla.domain.outcomes import Lease, Session
 from gorilla.domain.waiters import EXCLUSIVE
-from gorilla.service.locks import LeaseView, WaiterView
-from gorilla.service.sessions import ListedSession, SessionView
+from gorilla.service.locks.reads import LeaseView, WaiterView
+from gorilla.service.locks.sessions import ListedSession, SessionView
 from gorilla.wire.bodies import (
     HeldLockBody,
     LockBody,

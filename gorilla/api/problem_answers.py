@@ -20,7 +20,7 @@ from gorilla.service.errors import (
     StartingError,
     UpgradeUnfinishedError,
 )
-from gorilla.service.snapshots import ArchiveError, MaybeStoredError
+from gorilla.service.snapshots.keeper import ArchiveError, MaybeStoredError
 from gorilla.wire.problems import PROBLEMS, ProblemCode, ProblemError
 
 log = logging.getLogger(__name__)

@@ -27,8 +27,8 @@ from gorilla.domain.outcomes import (
     TtlTooShort,
 )
 from gorilla.domain.waiters import EXCLUSIVE
-from gorilla.service.locks import SECRET_CHARS
-from gorilla.service.waits import WaitEnded
+from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.replication.submission import SECRET_CHARS
 from gorilla.wire.bodies import HolderBody
 from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody

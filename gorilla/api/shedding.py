@@ -18,9 +18,9 @@ from gorilla.api.listener import is_gone
 from gorilla.api.metrics import RequestMetrics
 from gorilla.api.plain import PlainRequest
 from gorilla.api.problem_answers import problem_answer, problem_of
-from gorilla.service.admission import LIMIT_MIN
 from gorilla.service.errors import OverloadedError
-from gorilla.service.proposals import Proposals
+from gorilla.service.replication.admission import LIMIT_MIN
+from gorilla.service.replication.proposals import Proposals
 
 STALE_S: Final = 0.25
 """Age from which an acquire is refused while clients hang up, as its client may be the next to do

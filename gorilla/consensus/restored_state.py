@@ -24,7 +24,12 @@ from gorilla.consensus.identity import (
 from gorilla.consensus.ports import Disk
 from gorilla.consensus.roster import encode_members
 from gorilla.consensus.snapshots import SnapshotMeta, SnapshotStore
-from gorilla.service.archive_bytes import FORMAT_VERSION, PackingError, pack_chunks, unpack
+from gorilla.service.snapshots.archive_bytes import (
+    FORMAT_VERSION,
+    PackingError,
+    pack_chunks,
+    unpack,
+)
 
 GENESIS_INDEX: Final = 3
 _MAGIC: Final = b"gorilla genesis 1\n"

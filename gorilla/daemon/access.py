@@ -18,10 +18,10 @@ from gorilla.service.access.control import (
 from gorilla.service.access.limits import IdentityLimits
 from gorilla.service.access.permissions import Permissions
 from gorilla.service.access.rules import ConfiguredRule, RuleKind
-from gorilla.service.moments import ReadPoints
 from gorilla.service.ports import Clock
-from gorilla.service.proposals import Proposals
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.replica import LockReplica
 
 if TYPE_CHECKING:
     from gorilla.config import ClusterConfig

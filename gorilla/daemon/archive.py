@@ -15,8 +15,8 @@ from gorilla.daemon.local_client import LocalClient, UnreachableError
 from gorilla.daemon.settings import Local, Settings
 
 if TYPE_CHECKING:
-    from gorilla.service.restore import Chosen
-    from gorilla.service.snapshots import StoredSnapshot
+    from gorilla.service.snapshots.keeper import StoredSnapshot
+    from gorilla.service.snapshots.restore import Chosen
     from gorilla.storage.snapshots import PostgresSnapshots
 
 TAKE_TIMEOUT_S: Final = 620.0
@@ -68,8 +68,11 @@ async def chosen(
         ArchiveError: There is none, or the archive could not be asked.
 
     """
-    from gorilla.service.known_clusters import DEFAULT_NAME, SeveralClustersError  # noqa: PLC0415
-    from gorilla.service.restore import choose  # noqa: PLC0415 - the lock table
+    from gorilla.service.snapshots.known_clusters import (  # noqa: PLC0415
+        DEFAULT_NAME,
+        SeveralClustersError,
+    )
+    from gorilla.service.snapshots.restore import choose  # noqa: PLC0415 - the lock table
 
     snapshot = arguments.snapshot if isinstance(arguments.snapshot, int) else None
     if snapshot is not None and arguments.cluster is not None:
@@ -121,7 +124,7 @@ def size(count: int) -> str:
 
 
 def _verify(arguments: argparse.Namespace, settings: Settings) -> int:
-    from gorilla.service.restore import verify  # noqa: PLC0415 - the lock table
+    from gorilla.service.snapshots.restore import verify  # noqa: PLC0415 - the lock table
 
     async def read(archive: "PostgresSnapshots") -> tuple["StoredSnapshot", str]:
         wanted = await chosen(archive, arguments, settings)

@@ -14,7 +14,7 @@ from gorilla.config.values import plain
 from gorilla.daemon.failures import Exit
 from gorilla.daemon.peer_options import peer_tls
 from gorilla.daemon.settings import Settings
-from gorilla.service.snapshots import StorageUnavailableError
+from gorilla.service.snapshots.keeper import StorageUnavailableError
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.text import visible_json
 from gorilla.tls.files import CertificateError, CertificateFiles, read_certificates, untimely

@@ -17,9 +17,9 @@ from gorilla.consensus.ports import Readable
 from gorilla.daemon.database import embedded_directory
 from gorilla.daemon.local_client import LocalClient
 from gorilla.service.event_log import EVENTS_KEPT_MAX
-from gorilla.service.history_queries import NOT_CONFIGURED, SWITCHED_OFF
-from gorilla.service.history_records import HistoryState
-from gorilla.service.snapshots import ArchiveError, SchemaOutdatedError
+from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF
+from gorilla.service.history.records import HistoryState
+from gorilla.service.snapshots.keeper import ArchiveError, SchemaOutdatedError
 
 PLACE: Final = "history"
 

@@ -42,16 +42,16 @@ from gorilla.daemon.settings import Settings
 from gorilla.daemon.time_limit import OverdueError, time_limit
 from gorilla.domain.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
-from gorilla.service.drill import GrantedSince, changed_part, granted_since, scratch_state
-from gorilla.service.lock_reads import LeaseView
-from gorilla.service.restore import VerifiedSnapshot, all_leases, hold_for, verified
-from gorilla.service.snapshots import (
+from gorilla.service.locks.reads import LeaseView
+from gorilla.service.snapshots.drill import GrantedSince, changed_part, granted_since, scratch_state
+from gorilla.service.snapshots.keeper import (
     ArchiveError,
     SnapshotCorruptError,
     SnapshotFromLaterReleaseError,
     SnapshotNotFoundError,
     StoredSnapshot,
 )
+from gorilla.service.snapshots.restore import VerifiedSnapshot, all_leases, hold_for, verified
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.storage.history import PostgresHistory
 from gorilla.storage.snapshots import PostgresSnapshots

@@ -7,10 +7,10 @@ from gorilla.config import ClusterConfig
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.formation.actions import AwaitedMember
 from gorilla.consensus.restored_state import keep_genesis
-from gorilla.service.known_clusters import described, of_name
 from gorilla.service.ports import Clock
-from gorilla.service.restore import prepare_anew
-from gorilla.service.snapshots import ArchiveError, SnapshotArchive
+from gorilla.service.snapshots.keeper import ArchiveError, SnapshotArchive
+from gorilla.service.snapshots.known_clusters import described, of_name
+from gorilla.service.snapshots.restore import prepare_anew
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from gorilla.consensus.journal import Journal
 from gorilla.daemon.use_cases import Services
 from gorilla.observability import Metrics
 from gorilla.service.background import Recurring
-from gorilla.service.history_health import HistoryHealth
+from gorilla.service.history.health import HistoryHealth
 from gorilla.service.ports import Consensus, Role
 from gorilla.service.time import SystemClock
 from gorilla.wire.access import is_expiring

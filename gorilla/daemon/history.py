@@ -8,15 +8,15 @@ import msgspec
 
 from gorilla.config import ClusterConfig
 from gorilla.domain.outcomes import Lease
-from gorilla.service.access.audit import AuditTrail
-from gorilla.service.access.audit_archive import AuditArchive
-from gorilla.service.access.audit_records import AuditStore
-from gorilla.service.history import HistoryWriter
-from gorilla.service.history_node import Duty, duty_of
-from gorilla.service.history_queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
-from gorilla.service.history_records import Retention
+from gorilla.service.audit.archive import AuditArchive
+from gorilla.service.audit.records import AuditStore
+from gorilla.service.audit.trail import AuditTrail
+from gorilla.service.history.node import Duty, duty_of
+from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
+from gorilla.service.history.records import Retention
+from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.ports import Clock, Consensus, EventSource
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.replica import LockReplica
 
 if TYPE_CHECKING:
     from gorilla.storage.history import PostgresHistory

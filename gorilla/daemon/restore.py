@@ -16,7 +16,7 @@ from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.settings import LOCAL_NODES, Local, Settings
 
 if TYPE_CHECKING:
-    from gorilla.service.restore import PreparedAnew, PreparedRestore
+    from gorilla.service.snapshots.restore import PreparedAnew, PreparedRestore
     from gorilla.storage.snapshots import PostgresSnapshots
 
 WIDTH: Final = 98
@@ -37,8 +37,14 @@ def restore(arguments: argparse.Namespace) -> int:
 
 def begin_anew(arguments: argparse.Namespace) -> int:
     """Let empty nodes form a cluster without the locks of the earlier one."""
-    from gorilla.service.known_clusters import listed, of_name  # noqa: PLC0415
-    from gorilla.service.restore import hold_anew, prepare_anew  # noqa: PLC0415 - the lock table
+    from gorilla.service.snapshots.known_clusters import (  # noqa: PLC0415
+        listed,
+        of_name,
+    )
+    from gorilla.service.snapshots.restore import (  # noqa: PLC0415
+        hold_anew,
+        prepare_anew,
+    )
 
     settings = Settings(arguments, local=Local.IF_CREATED)
     member = _first_member(arguments, settings)
@@ -141,7 +147,7 @@ def _prepare(
     arguments: argparse.Namespace, settings: Settings, node: str
 ) -> tuple["PreparedRestore", str]:
     """Return the restore, and how its cluster is named."""
-    from gorilla.service.restore import prepare_restore  # noqa: PLC0415 - the lock table
+    from gorilla.service.snapshots.restore import prepare_restore  # noqa: PLC0415 - the lock table
 
     longest_ms = int(settings.config.locks.max_timeout_s * 1_000)
 

@@ -3,8 +3,8 @@
 from hashlib import blake2b
 
 from gorilla.service.ports import Consensus, Role
-from gorilla.service.replica import LockReplica
-from gorilla.service.snapshots import Captured
+from gorilla.service.replication.replica import LockReplica
+from gorilla.service.snapshots.keeper import Captured
 
 
 class ReplicaSource:

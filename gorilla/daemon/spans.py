@@ -28,10 +28,10 @@ from gorilla.api.router import split_target
 from gorilla.domain.commands import Command
 from gorilla.domain.outcomes import Outcome
 from gorilla.service.errors import GorillaError
-from gorilla.service.pending import Done, IsGone, Pending, ProposalLimits
 from gorilla.service.ports import Clock, Consensus
-from gorilla.service.proposals import Proposals
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.pending import Done, IsGone, Pending, ProposalLimits
+from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.wire.problems import ProblemError
 

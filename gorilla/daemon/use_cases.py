@@ -18,29 +18,29 @@ from gorilla.daemon.history import NodeHistory, build_history
 from gorilla.daemon.peer_options import name_check
 from gorilla.daemon.snapshot_source import ReplicaSource
 from gorilla.daemon.tracing import start_tracing
-from gorilla.service.access.audit import AuditTrail
 from gorilla.service.access.control import AccessControl
 from gorilla.service.access.tokens import TokenService
+from gorilla.service.audit.incidents import IncidentWatch
+from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
 from gorilla.service.event_log import EventLog
 from gorilla.service.event_service import EventService
-from gorilla.service.incidents import IncidentWatch
-from gorilla.service.locks import LockService
+from gorilla.service.locks.overviews import OverviewService
+from gorilla.service.locks.policies import PolicyService
+from gorilla.service.locks.repairs import RepairService
+from gorilla.service.locks.service import LockService
+from gorilla.service.locks.sessions import SessionService
 from gorilla.service.member_events import MembersNoting
-from gorilla.service.moments import ReadPoints
-from gorilla.service.overviews import OverviewService
-from gorilla.service.pending import ProposalLimits
-from gorilla.service.policies import PolicyService
 from gorilla.service.ports import Clock, Consensus
-from gorilla.service.proposals import Proposals
-from gorilla.service.repairs import RepairService
-from gorilla.service.replica import LockReplica
-from gorilla.service.sessions import SessionService
+from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.pending import ProposalLimits
+from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.replica import LockReplica
+from gorilla.service.replication.submission import Submitter
+from gorilla.service.replication.upgrade import Upgrading
 from gorilla.service.settings import LockSettings
-from gorilla.service.snapshots import SnapshotKeeper, StoredSnapshot
-from gorilla.service.submission import Submitter
-from gorilla.service.upgrade import Upgrading
+from gorilla.service.snapshots.keeper import SnapshotKeeper, StoredSnapshot
 
 if TYPE_CHECKING:
     from gorilla.api.app import Api

@@ -12,7 +12,7 @@ from typing import Final, cast
 import msgspec
 
 from gorilla.domain.events import Event
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.replica import LockReplica
 
 EVENTS_KEPT_MAX: Final = 65_536
 """Events kept: some seconds at full load, hours at an ordinary one."""

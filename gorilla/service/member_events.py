@@ -13,8 +13,8 @@ from gorilla.domain.commands import NoteMembers
 from gorilla.domain.limits import MEMBERS_NOTED_MAX
 from gorilla.service.errors import GorillaError
 from gorilla.service.ports import Consensus, Role
-from gorilla.service.proposals import Proposals
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.replica import LockReplica
 
 _log = logging.getLogger(__name__)
 

@@ -10,12 +10,7 @@ from typing import Any, Final
 import msgspec
 from sqlalchemy import ColumnElement, Row, func, or_, select, text, tuple_
 
-from gorilla.service.access.audit_records import (
-    AuditKind,
-    AuditPage,
-    AuditQuestion,
-    AuditRecord,
-)
+from gorilla.service.audit.records import AuditKind, AuditPage, AuditQuestion, AuditRecord
 from gorilla.storage import history_search
 from gorilla.storage.encodings import readable, writable
 from gorilla.storage.history import (

@@ -9,9 +9,9 @@ from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.access.audit import DONE
-from gorilla.service.access.audit_records import AuditKind
-from gorilla.service.snapshots import KnownCluster, StoredSnapshot, TokenAct, TokenChange
+from gorilla.service.audit.records import AuditKind
+from gorilla.service.audit.trail import DONE
+from gorilla.service.snapshots.keeper import KnownCluster, StoredSnapshot, TokenAct, TokenChange
 from gorilla.storage.history_times import milliseconds, moment
 from gorilla.storage.tables import (
     clusters,

@@ -8,7 +8,7 @@ import psycopg
 from sqlalchemy import URL
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError, TimeoutError as PoolTimeoutError
 
-from gorilla.service.snapshots import (
+from gorilla.service.snapshots.keeper import (
     ArchiveError,
     SchemaOutdatedError,
     StorageUnavailableError,

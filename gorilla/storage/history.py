@@ -14,7 +14,7 @@ from sqlalchemy import TextClause, func, insert, text, update
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from gorilla.service.history_records import (
+from gorilla.service.history.records import (
     Beginning,
     Changes,
     Claim,
@@ -25,7 +25,7 @@ from gorilla.service.history_records import (
     Question,
     Retention,
 )
-from gorilla.service.snapshots import ArchiveError
+from gorilla.service.snapshots.keeper import ArchiveError
 from gorilla.storage import history_pruning, history_rows, history_search
 from gorilla.storage.encodings import WHOLE, readable, writable
 from gorilla.storage.engine import LOCK_TIMEOUT_MS, make_engine, settings

@@ -11,7 +11,7 @@ from typing import Final
 from sqlalchemy import Table, text
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from gorilla.service.history_records import Question
+from gorilla.service.history.records import Question
 from gorilla.storage import clusters, tables
 from gorilla.storage.encodings import WHOLE
 from gorilla.wire.names import spellings

@@ -17,8 +17,8 @@ from sqlalchemy import (
 )
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from gorilla.service.access.audit_records import INCIDENTS, TRAIL, AuditKind
-from gorilla.service.history_records import Claim, HistoryState, Retention
+from gorilla.service.audit.records import INCIDENTS, TRAIL, AuditKind
+from gorilla.service.history.records import Claim, HistoryState, Retention
 from gorilla.storage.tables import (
     history_audit as audit,
     history_cursors as cursors,

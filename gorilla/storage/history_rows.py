@@ -6,7 +6,7 @@ from typing import Final
 from sqlalchemy import func, select, text
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from gorilla.service.history_records import HistoryState
+from gorilla.service.history.records import HistoryState
 from gorilla.storage.history_times import milliseconds, optional_milliseconds
 from gorilla.storage.tables import history_cursors as cursors, history_holds as holds
 

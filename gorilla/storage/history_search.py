@@ -25,7 +25,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.history_records import (
+from gorilla.service.history.records import (
     GAPS_MAX,
     EndedBy,
     Found,

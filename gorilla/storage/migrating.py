@@ -16,7 +16,7 @@ from alembic.util.exc import CommandError
 from sqlalchemy import Connection, create_engine, text
 from sqlalchemy.pool import NullPool
 
-from gorilla.service.snapshots import ArchiveError, SchemaOutdatedError
+from gorilla.service.snapshots.keeper import ArchiveError, SchemaOutdatedError
 from gorilla.storage import suitability
 from gorilla.storage.engine import ISOLATION, LOCK_TIMEOUT_MS, connect_arguments, settings
 from gorilla.storage.failures import translated

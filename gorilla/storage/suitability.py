@@ -4,7 +4,7 @@ from typing import Final
 
 from sqlalchemy import URL, Connection, text
 
-from gorilla.service.snapshots import ArchiveError
+from gorilla.service.snapshots.keeper import ArchiveError
 from gorilla.storage.encodings import WHOLE
 from gorilla.storage.urls import shown
 

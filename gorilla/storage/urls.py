@@ -8,7 +8,7 @@ from urllib.parse import unquote
 from sqlalchemy import URL
 
 from gorilla.config.database_url import SECRETS, read_database_url
-from gorilla.service.snapshots import StorageUnavailableError
+from gorilla.service.snapshots.keeper import StorageUnavailableError
 
 AUTHORITIES: Final = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian, Alpine

@@ -4,7 +4,7 @@ import pytest
 
 from gorilla.api.access.check import AccessCheck
 from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.replica import LockReplica
 from tests.support.selection import long
 from tests.support.sim.patching import replaced
 from tests.support.virtual.access import (

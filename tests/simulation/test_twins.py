@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from gorilla.service.locks import LockService
+from gorilla.service.locks.service import LockService
 from tests.support.selection import long
 from tests.support.sim.patching import replaced
 from tests.support.virtual.access import MEMBERS, GuardedCluster

@@ -10,14 +10,8 @@ from gorilla.api.requests import Call
 from gorilla.api.route_parts import NOT_SERVED, page_size, page_size_in
 from gorilla.api.router import Parameter, Route, Success
 from gorilla.domain.access import Right
-from gorilla.service.access.audit_archive import AuditArchive
-from gorilla.service.access.audit_records import (
-    INCIDENTS,
-    TRAIL,
-    AuditKind,
-    AuditQuestion,
-    AuditRecord,
-)
+from gorilla.service.audit.archive import AuditArchive
+from gorilla.service.audit.records import INCIDENTS, TRAIL, AuditKind, AuditQuestion, AuditRecord
 from gorilla.wire.audit import AuditBody, AuditRecordBody
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
 from gorilla.wire.fields import NAME_CHARS_MAX, Query, one_of, prefix_of

@@ -21,7 +21,7 @@ from gorilla.api.problem_answers import problem_answer, problem_of
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import BODY, NOT_SERVED
 from gorilla.api.router import Route, Router, Success, split_target
-from gorilla.service.keys import Key
+from gorilla.service.replication.keys import Key
 from gorilla.wire.fields import Body
 from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.operations import (

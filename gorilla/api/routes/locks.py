@@ -53,12 +53,13 @@ from gorilla.domain.outcomes import (
 )
 from gorilla.domain.usage import Used
 from gorilla.service.access.callers import ANYBODY, Caller
+from gorilla.service.audit.incidents import Incidents
 from gorilla.service.errors import GorillaError
-from gorilla.service.incidents import Incidents
-from gorilla.service.keys import Key
-from gorilla.service.locks import LeaseView, LockService
-from gorilla.service.spellings import stored_name
-from gorilla.service.waits import WaitEnded
+from gorilla.service.locks.reads import LeaseView
+from gorilla.service.locks.service import LockService
+from gorilla.service.locks.spellings import stored_name
+from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.replication.keys import Key
 from gorilla.wire.bodies import (
     NO_CONTROL_CHARACTERS,
     HolderBody,

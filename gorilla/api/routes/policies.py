@@ -24,7 +24,7 @@ from gorilla.domain.access import Right
 from gorilla.domain.commands import NoReusePolicy, Policy
 from gorilla.domain.outcomes import Done, NotFound
 from gorilla.service.access.permissions import within
-from gorilla.service.policies import PolicyService
+from gorilla.service.locks.policies import PolicyService
 from gorilla.wire.bodies import HOLDERS_MAX, NO_CONTROL_CHARACTERS
 from gorilla.wire.fields import (
     NAME_CHARS_MAX,

@@ -18,7 +18,7 @@ from gorilla.api.route_parts import (
 )
 from gorilla.api.router import NO_LOCK_TOKEN, Parameter, Route, Success
 from gorilla.domain.outcomes import Done, Held, NotFound, ReleaseRequested, Revoked
-from gorilla.service.repairs import RepairService
+from gorilla.service.locks.repairs import RepairService
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
 from gorilla.wire.fields import NAME_CHARS_MAX, Body, Query, name_of, owner_of, text_of
 from gorilla.wire.lock_requests import (

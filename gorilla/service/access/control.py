@@ -20,7 +20,7 @@ from gorilla.service.access.refusals import Refusals
 from gorilla.service.background import Recurring
 from gorilla.service.errors import GorillaError, StartingError
 from gorilla.service.ports import Clock
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.tls.clients import ClientCertificate
 

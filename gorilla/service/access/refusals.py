@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from gorilla.service.access.audit_records import new_id
 from gorilla.service.access.callers import AccessError, ForbiddenError
+from gorilla.service.audit.records import new_id
 from gorilla.service.ports import Clock
 
 log = logging.getLogger(__name__)

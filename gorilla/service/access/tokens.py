@@ -17,8 +17,8 @@ from gorilla.domain.access import (
 from gorilla.domain.outcomes import Done, Full, NotFound
 from gorilla.service.access.control import TOKEN_PREFIX, digest_of
 from gorilla.service.long_reads import LongReads
-from gorilla.service.moments import ReadPoints
-from gorilla.service.submission import SECRET_BYTES, Submitter
+from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.submission import SECRET_BYTES, Submitter
 
 STEP_TOKENS: Final = 25
 """Tokens that are presented between two pauses: about a millisecond."""

@@ -2,8 +2,8 @@
 
 from prometheus_client import CollectorRegistry
 
-from gorilla.service.locks import LockSettings
-from gorilla.service.pending import ProposalLimits
+from gorilla.service.replication.pending import ProposalLimits
+from gorilla.service.settings import LockSettings
 from tests.support.api.cases.batches import BATCH, codes, operation
 from tests.support.api.server import RunningApi, running_api
 from tests.support.service.node import Fate, Node

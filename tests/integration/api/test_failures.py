@@ -9,11 +9,16 @@ from typing_extensions import override
 from gorilla.domain.outcomes import Full, Recovering
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import StartingError
-from gorilla.service.history_health import HistoryHealth
-from gorilla.service.locks import LockService, LockSettings
-from gorilla.service.pending import ProposalLimits
+from gorilla.service.history.health import HistoryHealth
+from gorilla.service.locks.service import LockService
 from gorilla.service.ports import MemberProgress
-from gorilla.service.snapshots import MaybeStoredError, SnapshotHealth, StorageUnavailableError
+from gorilla.service.replication.pending import ProposalLimits
+from gorilla.service.settings import LockSettings
+from gorilla.service.snapshots.keeper import (
+    MaybeStoredError,
+    SnapshotHealth,
+    StorageUnavailableError,
+)
 from gorilla.wire.problems import ProblemCode
 from tests.support.api.cases.caller import expect_bad_fields, expect_lock, expect_problem
 from tests.support.api.server import Snapshots, running_api

@@ -8,8 +8,8 @@ import pytest
 from gorilla.domain.access import Right
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.holders import holder_of
-from gorilla.service.history_queries import WAITING_MAX, HistoryService
-from gorilla.service.history_records import Claim, Gap, Question
+from gorilla.service.history.queries import WAITING_MAX, HistoryService
+from gorilla.service.history.records import Claim, Gap, Question
 from gorilla.wire.problems import ProblemCode
 from gorilla.wire.times import timestamp
 from tests.support.api.access import grant, guarded_api
@@ -232,7 +232,7 @@ async def test_while_the_database_is_down_the_history_is_not_there_and_locks_are
 
 
 async def test_a_database_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gorilla.service.history_queries.ANSWER_S_MAX", 0.05)
+    monkeypatch.setattr("gorilla.service.history.queries.ANSWER_S_MAX", 0.05)
     async with running_past() as past:
         past.history.find = hang  # type: ignore[method-assign]
         answers = await asyncio.gather(*(past.ask() for _ in range(5)))

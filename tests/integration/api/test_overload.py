@@ -10,7 +10,7 @@ import pytest
 import uvloop
 
 from gorilla.api import delayed_refusals
-from gorilla.service.admission import CROWDED_LIMIT
+from gorilla.service.replication.admission import CROWDED_LIMIT
 from tests.support.api.server import (
     RawAnswer,
     RunningApi,

@@ -10,7 +10,7 @@ from gorilla.consensus.identity import load_or_create, save
 from gorilla.daemon import doctor_history
 from gorilla.daemon.__main__ import main
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.history_records import Beginning, Claim, Gap
+from gorilla.service.history.records import Beginning, Claim, Gap
 from gorilla.storage.history import PostgresHistory
 from tests.support.api.history import Past, running_past
 from tests.support.consensus.journals import open_journal, synced

@@ -8,10 +8,10 @@ from gorilla.api.access.check import NEEDS
 from gorilla.daemon.snapshot_source import ReplicaSource
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.domain.table import LockTable
-from gorilla.service.access.audit_records import AuditKind, AuditRecord
-from gorilla.service.known_clusters import of_name
-from gorilla.service.restore import choose, prepare_anew, prepare_restore
-from gorilla.service.snapshots import ArchiveError, SnapshotKeeper, TokenAct
+from gorilla.service.audit.records import AuditKind, AuditRecord
+from gorilla.service.snapshots.keeper import ArchiveError, SnapshotKeeper, TokenAct
+from gorilla.service.snapshots.known_clusters import of_name
+from gorilla.service.snapshots.restore import choose, prepare_anew, prepare_restore
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.engine import make_engine

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import pytest
 
-from gorilla.service.snapshots import SchemaOutdatedError, StorageUnavailableError
+from gorilla.service.snapshots.keeper import SchemaOutdatedError, StorageUnavailableError
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from gorilla.storage.snapshots import PostgresSnapshots

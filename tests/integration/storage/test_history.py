@@ -9,10 +9,10 @@ import pytest
 
 from gorilla.domain.events import Event
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.history import BATCH_MAX, HistoryWriter
-from gorilla.service.history_changes import fold, hold_of
-from gorilla.service.history_records import Beginning, Claim, EndedBy, Question, Retention
-from gorilla.service.snapshots import SchemaOutdatedError, StorageUnavailableError
+from gorilla.service.history.changes import fold, hold_of
+from gorilla.service.history.records import Beginning, Claim, EndedBy, Question, Retention
+from gorilla.service.history.writer import BATCH_MAX, HistoryWriter
+from gorilla.service.snapshots.keeper import SchemaOutdatedError, StorageUnavailableError
 from gorilla.service.time import SystemClock
 from gorilla.storage import history_rows, migrating
 from gorilla.storage.history import PostgresHistory

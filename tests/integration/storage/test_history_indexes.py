@@ -6,8 +6,8 @@ import pytest
 from sqlalchemy import text
 
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.access.audit_records import AuditQuestion
-from gorilla.service.history_records import Question
+from gorilla.service.audit.records import AuditQuestion
+from gorilla.service.history.records import Question
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory

@@ -2,9 +2,9 @@
 
 import pytest
 
-from gorilla.service.history import HistoryWriter
-from gorilla.service.history_changes import fold
-from gorilla.service.history_records import Claim, Question, Retention
+from gorilla.service.history.changes import fold
+from gorilla.service.history.records import Claim, Question, Retention
+from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.time import SystemClock
 from gorilla.storage.history import PostgresHistory
 from tests.support.service.history_cases import WHOLE

@@ -5,8 +5,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gorilla.service.access.audit_records import AuditKind
 from gorilla.service.access.control import AccessMode
+from gorilla.service.audit.records import AuditKind
 from tests.support.api.server import running_api
 from tests.support.cli.invoking import gorilla
 from tests.support.client.faces import FACES, face_of

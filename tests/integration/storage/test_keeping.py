@@ -7,8 +7,8 @@ import pytest
 
 from gorilla.domain.commands import ENTRY_VERSION, Acquire, Batch, Entry, Stamp
 from gorilla.domain.table import LockTable
-from gorilla.service.restore import prepare_restore, verify
-from gorilla.service.snapshots import Captured, SnapshotKeeper, StorageUnavailableError
+from gorilla.service.snapshots.keeper import Captured, SnapshotKeeper, StorageUnavailableError
+from gorilla.service.snapshots.restore import prepare_restore, verify
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from gorilla.storage.snapshots import PostgresSnapshots

@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
-from gorilla.service.archive_bytes import PIECE_BYTES_MAX
-from gorilla.service.snapshots import (
+from gorilla.service.snapshots.archive_bytes import PIECE_BYTES_MAX
+from gorilla.service.snapshots.keeper import (
     ArchiveError,
     MaybeStoredError,
     SnapshotCorruptError,

@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.events import Event
-from gorilla.service.history_queries import Completeness, HistoryAnswer
-from gorilla.service.history_records import (
+from gorilla.service.history.queries import Completeness, HistoryAnswer
+from gorilla.service.history.records import (
     EndedBy,
     Found,
     Gap,

@@ -11,9 +11,8 @@ from gorilla.domain.explanations import ExplainedHolder, Explanation
 from gorilla.domain.links import Link
 from gorilla.domain.outcomes import ReleaseRequest, ReleaseRequested, Renewed
 from gorilla.domain.waiters import Waiter
-from gorilla.service.lock_reads import WaiterView
-from gorilla.service.locks import LeasePage, LeaseView, LockView
-from gorilla.service.repairs import NumberCheck
+from gorilla.service.locks.reads import LeasePage, LeaseView, LockView, WaiterView
+from gorilla.service.locks.repairs import NumberCheck
 from tests.support.sim.checkers import views
 from tests.support.sim.history import Look, Looked
 from tests.support.sim.lock_log import SHARED

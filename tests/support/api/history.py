@@ -6,10 +6,10 @@ from typing import Any
 
 from gorilla.daemon.history import ReplicaHistorySource
 from gorilla.domain.events import Event
-from gorilla.service.history import HistoryWriter
-from gorilla.service.history_changes import fold
-from gorilla.service.history_queries import HistoryService
-from gorilla.service.history_records import Beginning, Claim
+from gorilla.service.history.changes import fold
+from gorilla.service.history.queries import HistoryService
+from gorilla.service.history.records import Beginning, Claim
+from gorilla.service.history.writer import HistoryWriter
 from tests.support.api.server import Answered, RunningApi, running_api
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import WALL_MS

@@ -6,7 +6,7 @@ import os
 import secrets
 from itertools import count
 
-from gorilla.service.access import audit_records
+from gorilla.service.audit import records
 
 for _name in (
     "gorilla.cli.app",
@@ -25,7 +25,7 @@ for _name in (
 
 def _draw_again() -> None:
     """Each process draws this number as it loads, and no two may have the same."""
-    audit_records._numbers = count(secrets.randbits(52))
+    records._numbers = count(secrets.randbits(52))
 
 
 os.register_at_fork(after_in_child=_draw_again)

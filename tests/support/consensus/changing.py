@@ -15,7 +15,7 @@ from gorilla.consensus.peers.joining import InviteError
 from gorilla.consensus.settings import EngineSettings
 from gorilla.consensus.snapshots import SnapshotStore
 from gorilla.service.ports import Member, Role
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.replica import LockReplica
 from tests.support.consensus.engines import batch
 from tests.support.consensus.simdisk import SimDisk
 

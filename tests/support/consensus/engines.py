@@ -13,7 +13,7 @@ from gorilla.consensus.snapshots import SnapshotStore
 from gorilla.domain import codec
 from gorilla.domain.commands import Acquire, Batch
 from gorilla.service.ports import Member, Role
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.replica import LockReplica
 from tests.support.consensus.simdisk import SimDisk
 
 SETTINGS = EngineSettings(compact_entries=1_000_000)

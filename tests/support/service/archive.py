@@ -7,7 +7,7 @@ import msgspec
 
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.service.ports import FrozenState
-from gorilla.service.snapshots import (
+from gorilla.service.snapshots.keeper import (
     Captured,
     KnownCluster,
     LoadedSnapshot,

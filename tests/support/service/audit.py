@@ -2,12 +2,8 @@
 
 from collections.abc import Sequence
 
-from gorilla.service.access.audit_records import (
-    AuditPage,
-    AuditQuestion,
-    AuditRecord,
-)
-from gorilla.service.snapshots import MaybeStoredError, StorageUnavailableError
+from gorilla.service.audit.records import AuditPage, AuditQuestion, AuditRecord
+from gorilla.service.snapshots.keeper import MaybeStoredError, StorageUnavailableError
 
 
 class MemoryAudit:

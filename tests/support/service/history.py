@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from gorilla.service.history_records import (
+from gorilla.service.history.records import (
     GAPS_MAX,
     Beginning,
     Changes,
@@ -21,7 +21,7 @@ from gorilla.service.history_records import (
     Retention,
     WaitedOnce,
 )
-from gorilla.service.snapshots import StorageUnavailableError
+from gorilla.service.snapshots.keeper import StorageUnavailableError
 from gorilla.wire.names import spellings
 
 

@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from gorilla.domain.events import Event, WaitEndReason
-from gorilla.service.history_changes import fold
-from gorilla.service.history_records import (
+from gorilla.service.history.changes import fold
+from gorilla.service.history.records import (
     Beginning,
     Claim,
     EndedBy,

@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from gorilla.service.history_changes import fold, hold_of
-from gorilla.service.history_records import Beginning, Claim, EndedBy, Gap, History, Question
+from gorilla.service.history.changes import fold, hold_of
+from gorilla.service.history.records import Beginning, Claim, EndedBy, Gap, History, Question
 from tests.support.service.history_cases import CASES, ONE, at, begun, case, found, holds, settle
 from tests.support.service.history_events import EventMaker, HistoryNode
 

@@ -2,8 +2,8 @@
 
 import asyncio
 
-from gorilla.service.history import HistoryWriter
-from gorilla.service.history_records import Retention
+from gorilla.service.history.records import Retention
+from gorilla.service.history.writer import HistoryWriter
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import EventMaker, HistoryNode
 from tests.support.service.node import LoopClock

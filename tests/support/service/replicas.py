@@ -3,7 +3,7 @@
 from gorilla.domain import codec
 from gorilla.domain.commands import Acquire, Batch, Command, Entry
 from gorilla.domain.outcomes import Outcome
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication.replica import LockReplica
 
 OURS = "gorilla-1/a"
 

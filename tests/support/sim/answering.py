@@ -30,8 +30,8 @@ from gorilla.domain.outcomes import (
     TtlTooShort,
 )
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
-from gorilla.service.keys import Key
-from gorilla.service.waits import WaitEnded
+from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.replication.keys import Key
 from tests.support.sim.history import Asked, Result, Wish
 from tests.support.sim.parts import Process, asking
 from tests.support.sim.queueing import Call, Told

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from gorilla.service.event_log import EventLog
-from gorilla.service.history_records import (
+from gorilla.service.history.records import (
     Beginning,
     Changes,
     Claim,
@@ -27,7 +27,7 @@ from gorilla.service.history_records import (
     Question,
     Retention,
 )
-from gorilla.service.snapshots import StorageUnavailableError
+from gorilla.service.snapshots.keeper import StorageUnavailableError
 from tests.support.service.history import MemoryHistory
 from tests.support.sim.recorded import Recorded, Write, asking
 from tests.support.sim.scheduler import Scheduler

@@ -3,8 +3,8 @@
 from typing import TYPE_CHECKING
 
 from gorilla.service.errors import NotServedError
-from gorilla.service.history_records import Kind, Question
-from gorilla.service.snapshots import ArchiveError
+from gorilla.service.history.records import Kind, Question
+from gorilla.service.snapshots.keeper import ArchiveError
 from tests.support.sim.recorded import Reading, asking
 
 if TYPE_CHECKING:

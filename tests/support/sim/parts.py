@@ -21,19 +21,20 @@ from gorilla.domain import codec
 from gorilla.domain.commands import Acquire, AcquireAll, Command, Once, Release, Renew
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL
-from gorilla.service import replica
 from gorilla.service.event_log import EventLog
-from gorilla.service.locks import LockService, LockSettings
-from gorilla.service.moments import ReadPoints
-from gorilla.service.pending import Done, IsGone, Pending
-from gorilla.service.policies import PolicyService
+from gorilla.service.locks.policies import PolicyService
+from gorilla.service.locks.repairs import RepairService
+from gorilla.service.locks.service import LockService
+from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import FrozenState, Member, Role
-from gorilla.service.proposals import Proposals
-from gorilla.service.repairs import RepairService
-from gorilla.service.replica import LockReplica
-from gorilla.service.sessions import SessionService
-from gorilla.service.submission import Submitter
-from gorilla.service.upgrade import LOOK_EVERY_S, Upgrading
+from gorilla.service.replication import replica
+from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.pending import Done, IsGone, Pending
+from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.replica import LockReplica
+from gorilla.service.replication.submission import Submitter
+from gorilla.service.replication.upgrade import LOOK_EVERY_S, Upgrading
+from gorilla.service.settings import LockSettings
 from tests.support.sim import observed_table
 from tests.support.sim.checkers.logs import checksum
 from tests.support.sim.disk import MachineDisk

@@ -3,8 +3,8 @@
 import contextvars
 from dataclasses import dataclass, field
 
-from gorilla.service.history_queries import HistoryAnswer
-from gorilla.service.history_records import Gap, HeldOnce, HistoryState, Question, WaitedOnce
+from gorilla.service.history.queries import HistoryAnswer
+from gorilla.service.history.records import Gap, HeldOnce, HistoryState, Question, WaitedOnce
 
 
 @dataclass(slots=True, frozen=True)

@@ -9,15 +9,15 @@ from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
 from gorilla.daemon.history import ReplicaHistorySource
-from gorilla.service import (
-    history,
-    history_health,
-    history_queries as history_reading,
-    history_turns,
+from gorilla.service.history import (
+    health as history_health,
+    queries as history_reading,
+    turns as history_turns,
+    writer as history,
 )
-from gorilla.service.history import HistoryWriter
-from gorilla.service.history_queries import HistoryService
-from gorilla.service.history_records import Retention
+from gorilla.service.history.queries import HistoryService
+from gorilla.service.history.records import Retention
+from gorilla.service.history.writer import HistoryWriter
 from tests.support.sim.database import Connections, Database
 from tests.support.sim.historian import Historian
 from tests.support.sim.patching import both, replaced

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from gorilla.domain.commands import Renew
 from gorilla.domain.versions import COMMAND_LEVELS, FIRST_LEVEL, batch_level
-from gorilla.service import replica
+from gorilla.service.replication import replica
 from tests.support.sim.patching import replaced
 
 if TYPE_CHECKING:

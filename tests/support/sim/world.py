@@ -7,8 +7,8 @@ from typing import Any
 from gorilla.consensus import offers, raft_core, snapshot_shipping as shipping
 from gorilla.consensus.roster import RemovedError
 from gorilla.domain.versions import FIRST_LEVEL, ClusterVersionError
-from gorilla.service import proposals, replica
 from gorilla.service.ports import Member
+from gorilla.service.replication import proposals, replica
 from tests.support.sim import checkers, churn, upgrades
 from tests.support.sim.counter import Counter, nothing
 from tests.support.sim.faults import Fault, Nemesis, plan

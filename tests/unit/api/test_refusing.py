@@ -30,7 +30,7 @@ from gorilla.domain.outcomes import (
     TtlTooShort,
 )
 from gorilla.domain.table import LockTable
-from gorilla.service.snapshots import MaybeStoredError, StorageUnavailableError
+from gorilla.service.snapshots.keeper import MaybeStoredError, StorageUnavailableError
 from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import ProblemCode as Code
 from tests.support.api.access import grant, guarded_api

@@ -14,8 +14,8 @@ from gorilla.daemon.gauges import Gauges
 from gorilla.daemon.use_cases import build_services
 from gorilla.domain.access import AccessToken
 from gorilla.observability import Metrics
-from gorilla.service.access.audit import DONE
 from gorilla.service.access.callers import UnauthenticatedError
+from gorilla.service.audit.trail import DONE
 from gorilla.service.time import SystemClock
 from tests.support.service.membership import founder
 

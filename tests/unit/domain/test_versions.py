@@ -19,7 +19,7 @@ from gorilla.domain.snapshot_format import read
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError, batch_level
 from gorilla.service.ports import MemberProgress
-from gorilla.service.upgrade import Upgrading
+from gorilla.service.replication.upgrade import Upgrading
 from tests.support.domain.builders import acquire, batch, entry, raised, raising, release, stamp
 from tests.support.service.node import Node, member, on_virtual_time
 from tests.support.service.replicas import Stand
@@ -131,7 +131,9 @@ def test_a_raise_that_was_not_written_ends_with_the_leadership():
 
 def test_a_command_of_a_later_level_is_left_out_of_the_log_until_the_version_is_raised(monkeypatch):
     levels = {Release: 2}
-    monkeypatch.setattr("gorilla.service.replica.batch_level", lambda it: batch_level(it, levels))
+    monkeypatch.setattr(
+        "gorilla.service.replication.replica.batch_level", lambda it: batch_level(it, levels)
+    )
     stand = Stand()
     stand.replica.supported = 2
     stand.replica.lead(1)

@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 
 from gorilla.service.alarm import Alarm
-from gorilla.service.history_health import history_alarm
-from gorilla.service.snapshots import ALARM, SchemaOutdatedError
+from gorilla.service.history.health import history_alarm
+from gorilla.service.snapshots.keeper import ALARM, SchemaOutdatedError
 from tests.support.service.archive import ManualClock
 
 
@@ -22,7 +22,7 @@ from tests.support.service.archive import ManualClock
         ),
         (
             history_alarm,
-            "gorilla.service.history_health",
+            "gorilla.service.history.health",
             "this node can't write the history (locks keep working): gone",
             "this node can write the history again, after 3 failures",
         ),

@@ -7,8 +7,8 @@ know of, it counts what it lacks, and nothing that happened before ``completeUpT
 
 from collections.abc import Iterator
 
-from gorilla.service.history_queries import HistoryAnswer
-from gorilla.service.history_records import EndedBy, HeldOnce, Kind, Question
+from gorilla.service.history.queries import HistoryAnswer
+from gorilla.service.history.records import EndedBy, HeldOnce, Kind, Question
 from tests.support.sim.canon import Canon, Missing, Story
 from tests.support.sim.history import History
 from tests.support.sim.recorded import Reading

@@ -8,7 +8,7 @@ vain. Only of what happened within a gap, which is told, it may know less; never
 from collections.abc import Iterator
 
 from gorilla.domain.events import Acquired, Extended, Forced, LeftEvent, ReleasedEvent
-from gorilla.service.history_records import EndedBy, HeldOnce
+from gorilla.service.history.records import EndedBy, HeldOnce
 from tests.support.sim.canon import Canon, Ended, Missing, Story
 from tests.support.sim.history import History
 from tests.support.sim.recorded import Write

@@ -17,8 +17,8 @@ from gorilla.domain.events import Acquired, ReleaseAsked
 from gorilla.domain.explanations import HOLDERS_SHOWN, Explanation
 from gorilla.domain.links import Link
 from gorilla.domain.outcomes import Lease, ReleaseRequested, Renewed, RenewedAll
-from gorilla.service.locks import LeasePage, LockView
-from gorilla.service.repairs import NumberCheck
+from gorilla.service.locks.reads import LeasePage, LockView
+from gorilla.service.locks.repairs import NumberCheck
 from tests.support.sim.history import History, Look, Step
 from tests.support.sim.lock_log import Held, Scene, State, Wait, fits, plain, scenes
 

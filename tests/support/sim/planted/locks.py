@@ -10,9 +10,9 @@ from gorilla.domain.commands import Batch
 from gorilla.domain.lock_records import LockRecord
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.table import LockTable
-from gorilla.service import proposals
 from gorilla.service.errors import NoLeaderError
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication import proposals
+from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import ClusterClock
 from tests.support.sim.patching import both, replaced
 

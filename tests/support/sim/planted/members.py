@@ -10,8 +10,8 @@ from gorilla.consensus.reads import PendingReads
 from gorilla.consensus.roster import Roster, RosterLog, encode_members, roster_after
 from gorilla.consensus.roster_side import RosterSide
 from gorilla.consensus.voters import Voters
-from gorilla.service import upgrade
-from gorilla.service.replica import LockReplica
+from gorilla.service.replication import upgrade
+from gorilla.service.replication.replica import LockReplica
 from tests.support.sim.patching import replaced
 
 

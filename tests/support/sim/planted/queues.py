@@ -13,8 +13,8 @@ from gorilla.domain.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
 from gorilla.domain.waiters import Waiters
 from gorilla.domain.working_state import WorkingState
-from gorilla.service import locks, sessions
-from gorilla.service.waits import Waits
+from gorilla.service.locks import service as locks, sessions
+from gorilla.service.locks.waits import Waits
 from tests.support.sim.patching import both, replaced
 
 

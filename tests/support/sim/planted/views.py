@@ -6,7 +6,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from gorilla.domain import chains, explanations as explaining, held_locks as holding
-from gorilla.service.lock_reads import LockReader, LockView
+from gorilla.service.locks.reads import LockReader, LockView
 from tests.support.sim.patching import replaced
 
 

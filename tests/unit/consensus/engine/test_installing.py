@@ -3,8 +3,8 @@
 import pytest
 
 from gorilla.domain.table import LockTable
-from gorilla.service import replica as replicas
 from gorilla.service.ports import Role
+from gorilla.service.replication import replica as replicas
 from tests.support.consensus.engines import lagging_follower, snapshot_piece
 from tests.support.service.replicas import Stand, acquire
 

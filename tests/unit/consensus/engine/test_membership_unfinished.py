@@ -8,8 +8,8 @@ from gorilla.consensus.identity import GenesisRef, Identity
 from gorilla.consensus.raft_core import FailStopError
 from gorilla.consensus.restored_state import _MAGIC, seed_snapshot
 from gorilla.consensus.snapshots import SnapshotStore
-from gorilla.service.archive_bytes import pack_chunks
 from gorilla.service.ports import Role
+from gorilla.service.snapshots.archive_bytes import pack_chunks
 from tests.support.consensus.engines import Cluster, append_message, lagging_follower, newcomer
 from tests.support.consensus.simdisk import SimDisk
 from tests.unit.consensus.engine.test_membership_growth import add, join, remove, roster

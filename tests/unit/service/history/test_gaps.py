@@ -4,7 +4,7 @@ import asyncio
 import logging
 import re
 
-from gorilla.service.history_records import EndedBy, Gap
+from gorilla.service.history.records import EndedBy, Gap
 from tests.support.service.history_events import WALL_MS
 from tests.support.service.history_setting import Setting
 from tests.support.service.node import on_virtual_time

@@ -1,7 +1,7 @@
 """How far an answer about the past says that it is complete."""
 
-from gorilla.service.history_queries import HistoryService
-from gorilla.service.history_records import Question
+from gorilla.service.history.queries import HistoryService
+from gorilla.service.history.records import Question
 from tests.support.service.history_events import WALL_MS, HistoryNode
 from tests.support.service.history_setting import Setting
 from tests.support.service.node import on_virtual_time

@@ -17,12 +17,12 @@ from gorilla.daemon.drill_report import (
 )
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.table import LockTable
-from gorilla.service.drill import changed_part, granted_since, scratch_state
-from gorilla.service.history_changes import fold
-from gorilla.service.history_records import Beginning, Claim, Gap
-from gorilla.service.lock_reads import LeaseView
-from gorilla.service.restore import all_leases
-from gorilla.service.snapshots import StoredSnapshot
+from gorilla.service.history.changes import fold
+from gorilla.service.history.records import Beginning, Claim, Gap
+from gorilla.service.locks.reads import LeaseView
+from gorilla.service.snapshots.drill import changed_part, granted_since, scratch_state
+from gorilla.service.snapshots.keeper import StoredSnapshot
+from gorilla.service.snapshots.restore import all_leases
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import WALL_MS, EventMaker
 from tests.support.storage.stored_snapshots import full_table, table_of

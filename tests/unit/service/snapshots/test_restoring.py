@@ -9,23 +9,23 @@ from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.domain.outcomes import Granted, Recovering, Released, Renewed
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
-from gorilla.service.archive_bytes import FORMAT_VERSION
-from gorilla.service.known_clusters import SeveralClustersError
-from gorilla.service.restore import (
-    choose,
-    hold_anew,
-    hold_for,
-    prepare_anew,
-    prepare_restore,
-    verify,
-)
-from gorilla.service.snapshots import (
+from gorilla.service.snapshots.archive_bytes import FORMAT_VERSION
+from gorilla.service.snapshots.keeper import (
     Captured,
     SnapshotCorruptError,
     SnapshotFromLaterReleaseError,
     SnapshotKeeper,
     SnapshotNotFoundError,
     StoredSnapshot,
+)
+from gorilla.service.snapshots.known_clusters import SeveralClustersError
+from gorilla.service.snapshots.restore import (
+    choose,
+    hold_anew,
+    hold_for,
+    prepare_anew,
+    prepare_restore,
+    verify,
 )
 from tests.support.service.archive import ListedState, ManualClock, MemoryArchive, NodeState
 

@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gorilla.service.archive_bytes import unpack
 from gorilla.service.errors import StartingError
-from gorilla.service.snapshots import (
+from gorilla.service.snapshots.archive_bytes import unpack
+from gorilla.service.snapshots.keeper import (
     ArchiveNotConfiguredError,
     SnapshotKeeper,
     StorageUnavailableError,

@@ -1,0 +1,172 @@
+"""Incidents: elections, members that were lost and came back, and waits refused as deadlocks.
+
+They are records beside the audit trail, and are stored with it:
+
+=============  ============================  ====================  ==============================
+kind           ``target``                    ``by``                from ``first_ms`` to ``last_ms``
+=============  ============================  ====================  ==============================
+election       who leads                     who led before        nobody led
+member_lost    the member                                          how often: ``count``
+member_back    the member                                          how often: ``count``
+deadlock       the lock; its holder is in    who wanted to wait    how often: ``count``
+               ``reason``
+=============  ============================  ====================  ==============================
+
+Every node remembers those that it saw. What concerns the cluster is stored by the leader, and a
+refused wait by the node that refused it, so each is stored once.
+"""
+
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from typing import Final
+
+import msgspec
+
+from gorilla.service.audit.records import AuditKind, AuditRecord, new_id, plain
+from gorilla.service.ports import Clock, Consensus
+
+KEPT_MAX: Final = 500
+"""Incidents of one kind that are kept in memory."""
+
+TOGETHER_MS: Final = 10 * 60_000
+"""Time for which the same incident is counted in one record."""
+
+HOURLY_MAX: Final = 500
+"""New records of one kind in an hour. More are left out: they would say nothing new."""
+
+_HOUR_MS: Final = 3_600_000
+
+_Key = tuple[str, str, str]
+
+
+class Incidents:
+    """The latest incidents that this node knows of."""
+
+    def __init__(self, node: str, clock: Clock, store: Callable[[AuditRecord], object]) -> None:
+        """Record what ``node`` saw; ``store`` puts a record, or its new count, in the database."""
+        self._node = node
+        self._clock = clock
+        self._kept: dict[AuditKind, dict[_Key, AuditRecord]] = {}
+        self._hour = 0
+        self._made: Counter[AuditKind] = Counter()
+        self.store = store
+
+    def __iter__(self) -> Iterator[AuditRecord]:
+        """Yield all that are kept."""
+        for kept in self._kept.values():
+            yield from kept.values()
+
+    def deadlock(self, lock: str, owner: str, holder: str) -> None:
+        """Record that ``owner`` may not wait for a lock that ``holder`` has, or gets before it."""
+        record = self.add(AuditKind.DEADLOCK, lock, by=owner, reason=holder)
+        if record is not None:
+            self.store(record)
+
+    def add(
+        self,
+        kind: AuditKind,
+        target: str,
+        *,
+        by: str = "",
+        reason: str = "",
+        since_ms: int | None = None,
+    ) -> AuditRecord | None:
+        """Remember an incident, and return its record; None if there were too many.
+
+        Args:
+            kind: One of ``INCIDENTS``.
+            target: See the table above, as for ``by`` and ``reason``.
+            by: See above.
+            reason: See above.
+            since_ms: When it began, if that was earlier; then it has a record of its own.
+
+        """
+        now_ms = self._clock.wall_ms()
+        kept = self._kept.setdefault(kind, {})
+        key = (target, by, reason) if since_ms is None else (target, by, str(since_ms))
+        known = kept.pop(key, None)
+        if known is not None and 0 <= now_ms - known.first_ms < TOGETHER_MS:
+            record = msgspec.structs.replace(known, count=known.count + 1, last_ms=now_ms)
+        elif not self._has_room(kind, now_ms):
+            return None
+        else:
+            record = AuditRecord(
+                id=new_id(),
+                node=self._node,
+                kind=kind,
+                target=plain(target),
+                by=plain(by),
+                reason=plain(reason),
+                first_ms=now_ms if since_ms is None else min(since_ms, now_ms),
+                last_ms=now_ms,
+            )
+        kept[key] = record
+        if len(kept) > KEPT_MAX:
+            del kept[next(iter(kept))]
+        return record
+
+    def _has_room(self, kind: AuditKind, now_ms: int) -> bool:
+        hour = now_ms // _HOUR_MS
+        if hour != self._hour:
+            self._hour = hour
+            self._made.clear()
+        self._made[kind] += 1
+        return self._made[kind] <= HOURLY_MAX
+
+
+class IncidentWatch:
+    """Records elections and lost members, as this node sees them."""
+
+    def __init__(self, consensus: Consensus, incidents: Incidents, clock: Clock) -> None:
+        """Compare what ``consensus`` says with what it said before."""
+        self._consensus = consensus
+        self._incidents = incidents
+        self._clock = clock
+        self._leader = ""
+        self._term = -1
+        self._leaderless_ms: int | None = clock.wall_ms()
+        """Since when nobody leads, None: somebody does."""
+        self._linked: set[str] = set()
+        self._lost: set[str] = set()
+        self._unstored: deque[AuditRecord] = deque(maxlen=KEPT_MAX)
+        """What this node saw while nobody led: the next leader stores it."""
+
+    def look(self) -> None:
+        """Record what changed. Call it when the leader, the term or a connection has changed."""
+        view = self._consensus.view()
+        self._follow_members({one.member.name: one.connected for one in view.progress})
+        if view.leader is None:
+            if self._leaderless_ms is None:
+                self._leaderless_ms = self._clock.wall_ms()
+            return
+        self._follow_leader(view.leader.name, view.term)
+        if view.leader.name in self._lost:
+            return  # it hardly leads any more, and can't store that it is lost
+        if view.leader == view.me:
+            for record in self._unstored:
+                self._incidents.store(record)
+        self._unstored.clear()
+
+    def _follow_leader(self, leader: str, term: int) -> None:
+        if self._leaderless_ms is None and (leader, term) == (self._leader, self._term):
+            return
+        since_ms = self._clock.wall_ms() if self._leaderless_ms is None else self._leaderless_ms
+        self._add(AuditKind.ELECTION, leader, by=self._leader, since_ms=since_ms)
+        self._leader, self._term, self._leaderless_ms = leader, term, None
+
+    def _follow_members(self, members: dict[str, bool]) -> None:
+        linked = {name for name, is_linked in members.items() if is_linked}
+        for name in sorted((self._linked - linked) & members.keys()):
+            self._add(AuditKind.MEMBER_LOST, name)
+        for name in sorted(self._lost & linked):
+            self._add(AuditKind.MEMBER_BACK, name)
+        # A member that was removed is not lost.
+        self._lost = ((self._lost | self._linked) - linked) & members.keys()
+        self._linked = linked
+
+    def _add(
+        self, kind: AuditKind, target: str, *, by: str = "", since_ms: int | None = None
+    ) -> None:
+        record = self._incidents.add(kind, target, by=by, since_ms=since_ms)
+        if record is not None:
+            self._unstored.append(record)

@@ -1,0 +1,116 @@
+"""Queries of the history, with how far each answer is complete."""
+
+import asyncio
+from typing import Final
+
+import msgspec
+
+from gorilla.service.errors import OverloadedError, StartingError
+from gorilla.service.history.node import HistorySource
+from gorilla.service.history.records import Found, History, Question
+from gorilla.service.ports import EventSource
+from gorilla.service.snapshots.keeper import ArchiveNotConfiguredError, StorageUnavailableError
+
+ANSWER_S_MAX: Final = 5.0
+"""Time limit of a query; one that takes longer is too broad."""
+
+AT_ONCE_MAX: Final = 2
+"""Most queries that run at once, so that the writer has a connection too."""
+
+WAITING_MAX: Final = 64
+"""Queries that may wait for their turn."""
+
+NOT_CONFIGURED: Final = (
+    "no database is configured, so there is no history: set database.url (GORILLA_DATABASE_URL)"
+)
+SWITCHED_OFF: Final = "the history is switched off: set history.enabled (GORILLA_HISTORY_ENABLED)"
+
+
+class Completeness(msgspec.Struct, frozen=True, kw_only=True):
+    """The completeness of the history: until then, only the events in its gaps are missing."""
+
+    number: int
+    """The last event in the history."""
+    at_ms: int
+    """Wall time."""
+    behind: int
+    """Events that the answering node has applied and the history does not have yet."""
+
+
+class HistoryAnswer(msgspec.Struct, frozen=True, kw_only=True):
+    """An answer of the history."""
+
+    found: Found
+    complete: Completeness | None
+    """None: nothing was ever written."""
+
+
+class HistoryService:
+    """Read access to the history, from any node."""
+
+    def __init__(
+        self,
+        history: History | None,
+        events: EventSource,
+        source: HistorySource,
+        *,
+        why_none: str = NOT_CONFIGURED,
+    ) -> None:
+        """Answer from ``history``.
+
+        Args:
+            history: None when there is none; every query then fails with ``why_none``.
+            events: This node's event log.
+            source: The rest of the node.
+            why_none: The reason why there is none, with the remedy.
+
+        """
+        self._history = history
+        self._events = events
+        self._source = source
+        self._why_none = why_none
+        self._turns = asyncio.Semaphore(AT_ONCE_MAX)
+        self._waiting = 0
+
+    async def ask(self, question: Question) -> HistoryAnswer:
+        """Answer a question.
+
+        Raises:
+            ArchiveError: There is no history, or it did not answer in time.
+            NotServedError: This node belongs to no cluster yet, or has too many queries.
+
+        """
+        if self._history is None:
+            raise ArchiveNotConfiguredError(self._why_none)
+        cluster_id = self._source.cluster_id()
+        if not cluster_id:
+            raise StartingError("this node belongs to no cluster yet, so it has no history")
+        if self._waiting >= WAITING_MAX:
+            raise OverloadedError("too many requests ask for the history at once")
+        self._waiting += 1
+        try:
+            async with asyncio.timeout(ANSWER_S_MAX), self._turns:
+                # Both are read before the query: later events may or may not be in the answer.
+                number, at_ms = self._events.last_number, self._source.stamped_wall_ms()
+                found = await self._history.find(cluster_id, question)
+        except TimeoutError as error:
+            raise StorageUnavailableError(
+                f"the database did not answer within {ANSWER_S_MAX:.0f} s; it answers faster if "
+                "you ask for one resource or owner, or for a shorter time"
+            ) from error
+        finally:
+            self._waiting -= 1
+        return HistoryAnswer(found=found, complete=_completeness(found, number, at_ms))
+
+
+def _completeness(found: Found, number: int, at_ms: int) -> Completeness | None:
+    state = found.state
+    if state is None:
+        return None
+    # With nothing left to write, nothing happened until the last entry that this node applied. A
+    # leader whose clock is behind may have stamped that entry, and may yet stamp times after it.
+    until_ms = at_ms if number == state.number else state.at_ms
+    if state.unsettled_ms is not None:
+        until_ms = min(until_ms, state.unsettled_ms)
+    behind = max(0, number - state.number)
+    return Completeness(number=state.number, at_ms=until_ms, behind=behind)

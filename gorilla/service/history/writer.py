@@ -1,0 +1,395 @@
+"""The writer of the history: who held what, when, why it ended, and who waited in vain.
+
+It copies the event log into PostgreSQL, in the background: no lock request waits for it. Every node
+has the events and runs a writer. Normally a follower writes; the leader does when no follower does.
+While the database is down, locks go on: the events wait in the log and are written later.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from typing import Final, Literal
+
+import msgspec
+
+from gorilla.domain.events import Event
+from gorilla.domain.limits import FENCING_EPOCH
+from gorilla.service.alarm import random_jitter
+from gorilla.service.background import keep_running
+from gorilla.service.history.changes import fold, hold_of
+from gorilla.service.history.health import HistoryHealth, history_alarm
+from gorilla.service.history.node import Duty, HistorySource
+from gorilla.service.history.pace import Pace
+from gorilla.service.history.records import Beginning, Claim, Gap, History, HistoryState, Retention
+from gorilla.service.history.turns import Turns
+from gorilla.service.ports import Clock, EventSource
+from gorilla.service.snapshots.keeper import ArchiveError, StorageUnavailableError
+
+BATCH_MAX: Final = 1_000
+"""Events in one batch, written in one transaction."""
+
+PORTIONS_MAX: Final = 4
+"""Most batches in one transaction, used while one is not enough to catch up: a distant database
+takes most of its time for the transaction itself."""
+
+GATHER_S: Final = 0.5
+"""Time for which the first event of a batch waits for more."""
+
+LOOK_S: Final = 1.0
+"""Interval at which a writer checks whether it is its turn, and what others wrote."""
+
+STEP_S_MAX: Final = 40.0
+"""Time limit of a step, which is about how long it waits for the database."""
+
+FLUSH_S_MAX: Final = 2.0
+"""Time for which a stopping node goes on writing; another node writes the rest."""
+
+PRESSING_PART: Final = 4
+"""While the next event to write is in the oldest of so many equal parts of the log, it would soon
+be dropped: events are then written before holds are compared."""
+
+SETTLE_MAX: Final = 1_000
+"""Holds compared in one step after a gap."""
+
+PRUNE_MAX: Final = 2_000
+"""Rows deleted in one step."""
+
+PRUNE_EVERY_S: Final = 300.0
+
+log = logging.getLogger("gorilla.service.history")
+
+
+class HistoryWriter:
+    """The history writer of one node: writes when it is this node's turn, and else only looks.
+
+    Each step is one short transaction, which applies only if the history is where this node thinks
+    it is. So an event is applied once, whatever happens to nodes, connections and commits. A node
+    that was wrong learns where the history is, and goes on from there.
+
+    Args:
+        history: None when none is configured; the writer then does nothing.
+        events: This node's event log.
+        source: The rest of the node.
+        clock: For the time of an alarm.
+        jitter: Returns a number from 0 to 1, so that nodes don't ask again all at once.
+
+    """
+
+    def __init__(
+        self,
+        history: History | None,
+        events: EventSource,
+        source: HistorySource,
+        clock: Clock,
+        *,
+        keep: Retention,
+        batch_max: int = BATCH_MAX,
+        jitter: Callable[[], float] = random_jitter,
+    ) -> None:
+        self._history = history
+        self._events = events
+        self._source = source
+        self._clock = clock
+        self._keep = keep
+        self._batch_max = self._portion = batch_max
+        self._alarm = history_alarm(clock, jitter)
+        self._pace = Pace(clock)
+        self._turns = Turns(events, clock)
+        self._duty: Duty | None = None
+        self._state: HistoryState | None = None
+        self._is_sure = False
+        self._looked_at = 0
+        self._settling: _Settling | None = None
+        self._prune_at_s = 0.0
+        self._written_total = 0
+        self._gaps_total = 0
+
+    async def run(self, stop: asyncio.Event) -> None:
+        """Write the history until ``stop`` is set, then write the events that are left."""
+        if self._history is None:
+            return
+        working = asyncio.create_task(keep_running("history", lambda: self._work(stop)))
+        try:
+            await stop.wait()
+            await asyncio.wait((working,), timeout=FLUSH_S_MAX)
+        finally:
+            working.cancel()
+
+    async def _work(self, stop: asyncio.Event) -> None:
+        stopped = asyncio.create_task(stop.wait())
+        try:
+            while not stop.is_set():
+                if not await self.attempt():
+                    await self._pause(stopped)
+            while await self.attempt() or self._is_behind():
+                continue
+        finally:
+            stopped.cancel()
+
+    async def attempt(self) -> bool:
+        """Do one step; a failure is recorded (:meth:`health`) and the step tried again later.
+
+        Returns:
+            Whether there is more to do at once.
+
+        """
+        try:
+            async with asyncio.timeout(STEP_S_MAX):
+                has_more = await self.step()
+        except TimeoutError:
+            self._fail(StorageUnavailableError(f"no answer within {STEP_S_MAX:.0f} s"))
+        except ArchiveError as error:
+            self._fail(error)
+        except Exception as error:
+            # A bug here must not end the loop: it is an alarm like any other, and tried again.
+            log.exception("history step failed")
+            self._fail(error)
+        else:
+            return has_more
+        return False
+
+    async def step(self) -> bool:
+        """Do the next task of this node, if there is one; return whether there are more.
+
+        Raises:
+            ArchiveError: The database did not do it, or may have done it.
+
+        """
+        duty, history, state = self._source.duty(), self._history, self._state
+        if history is None or duty is None or not self._source.cluster_id():
+            self._stand_by()
+            return False
+        self._duty, claim = duty, Claim(self._source.cluster_id(), duty.term)
+        # Until the database has answered, nothing is known for certain.
+        is_sure, self._is_sure = self._is_sure, False
+        is_look = state is None or not is_sure or self._is_for_others()
+        if state is None or is_look:
+            state = await self._look(history, claim, duty)
+        else:
+            state = await self._write(history, claim, state)
+        self._alarm.answered()
+        self._state, self._is_sure = state, state is not None and state.term <= duty.term
+        if not self._is_sure or (is_look and self._is_for_others()):
+            # Others write; this node looks again later.
+            self._alarm.end()
+            self._pace.left_to_others()
+            return False
+        if not self._has_more():
+            self._pace.caught_up(self._events.last_number, self._written_total)
+        is_idle = self._turns.is_idle(state)
+        has_more = await self._prune(history, claim, duty, is_proof=is_idle) or self._has_more()
+        if is_idle or not is_look:
+            # Reading proves nothing: a full disk, a standby and a missing right allow it.
+            self._alarm.end()
+        return has_more
+
+    def health(self) -> HistoryHealth:
+        """Return the state of the writer, without asking the database."""
+        state, last_number = self._state, self._events.last_number
+        if state is not None and self._is_sure and self._is_for_others():
+            # Others may have written what happened since this node last looked.
+            last_number = self._looked_at
+        return HistoryHealth(
+            configured=self._history is not None,
+            last_number=None if state is None else state.number,
+            behind=None if state is None else max(0, last_number - state.number),
+            failing_since=self._alarm.since,
+            last_error=self._alarm.last_error,
+            written_total=self._written_total,
+            failed_total=self._alarm.total,
+            gaps_total=self._gaps_total,
+        )
+
+    def _is_for_others(self) -> bool:
+        """Whether there are events to write and it is another node's turn, as far as known."""
+        duty, state = self._duty, self._state
+        if duty is None or state is None:
+            return False
+        return not self._turns.is_idle(state) and not self._turns.has_come(duty, state.number)
+
+    def _is_behind(self) -> bool:
+        """Whether this node has something to write, as far as known."""
+        is_known = self._is_sure and not self._turns.is_idle(self._state)
+        return is_known and not self._is_for_others()
+
+    def _has_more(self) -> bool:
+        """Whether the next step follows at once, without a pause."""
+        state, duty = self._state, self._duty
+        assert state is not None
+        assert duty is not None
+        if self._turns.is_idle(state):
+            return False
+        return (
+            self._events.last_number - state.number >= self._batch_max
+            or state.unsettled_ms is not None
+            or self._events.first_number > state.number + 1
+            # The others had their time to write.
+            or (duty.place > 0 and self._turns.has_come(duty, state.number))
+        )
+
+    def _is_pressed(self, state: HistoryState) -> bool:
+        """Whether the next event to write is among the oldest ones of the log."""
+        oldest = self._events.first_number
+        kept = self._events.last_number + 1 - oldest
+        return state.number + 1 - oldest < kept // PRESSING_PART
+
+    async def _look(self, history: History, claim: Claim, duty: Duty) -> HistoryState | None:
+        """Read the position of the history; None: it has not begun, and another node begins it."""
+        last_number = self._events.last_number
+        state = await history.state(claim.cluster_id)
+        self._turns.looked(duty, state)
+        if state is None and self._turns.has_come(duty, 0):
+            state = await self._begin(history, claim)
+        if state is None or self._state is None or state.number != self._state.number:
+            self._settling = None
+        self._looked_at = last_number
+        return state
+
+    async def _begin(self, history: History, claim: Claim) -> HistoryState:
+        """Begin the history with the oldest event that this node has."""
+        counter = self._source.fencing_counter()
+        number = self._events.first_number - 1
+        beginning = Beginning(
+            number=number,
+            at_ms=self._first_ms(),
+            is_whole=number == 0,
+            fencing_floor=counter - counter % FENCING_EPOCH,
+        )
+        return await history.begin(claim, beginning)
+
+    async def _write(self, history: History, claim: Claim, state: HistoryState) -> HistoryState:
+        """Write the next part of the history, if there is one."""
+        if self._turns.is_idle(state):
+            self._turns.rested()
+            return state
+        if self._events.first_number > state.number + 1:
+            after = await self._skip(history, claim, state)
+        elif state.unsettled_ms is not None and not self._is_pressed(state):
+            after = await self._settle(history, claim, state)
+        else:
+            after = await self._append(history, claim, state)
+        self._turns.wrote(after)
+        return after
+
+    async def _append(self, history: History, claim: Claim, state: HistoryState) -> HistoryState:
+        events = self._events.after(state.number, self._portion)
+        return await self._add(history, claim, state, events)
+
+    async def _add(
+        self, history: History, claim: Claim, state: HistoryState, events: Sequence[Event]
+    ) -> HistoryState:
+        after = await history.append(claim, state.number, fold(events))
+        if after.number == events[-1].number and after.term == claim.term:
+            self._written_total += len(events)
+            is_enough = self._events.last_number - after.number < self._portion
+            portions = 1 if is_enough else min(PORTIONS_MAX, 2 * self._portion // self._batch_max)
+            self._portion = portions * self._batch_max
+        else:
+            # Another node writes, so the holds that were compared may have changed.
+            self._settling = None
+        return after
+
+    async def _skip(self, history: History, claim: Claim, state: HistoryState) -> HistoryState:
+        """Record a gap for events that were dropped before they were written; write the rest."""
+        # Taken now: by the time that the gap is recorded, the first of them may be dropped too.
+        events = self._events.after(state.number, self._portion)
+        gap = Gap(
+            first_number=state.number + 1,
+            last_number=self._events.first_number - 1,
+            from_ms=state.at_ms,
+            to_ms=max(self._first_ms(), state.at_ms),
+        )
+        # A hold that was already compared may have ended in this gap.
+        self._settling = None
+        after = await history.skip(claim, gap)
+        if after.number != gap.last_number or after.term != claim.term:
+            return after
+        self._gaps_total += 1
+        self._pace.lost(gap, self._events.last_number, self._written_total)
+        return await self._add(history, claim, after, events) if events else after
+
+    async def _settle(self, history: History, claim: Claim, state: HistoryState) -> HistoryState:
+        """Compare the next holds of the history with those of the lock table."""
+        at = self._settling
+        if at is None or at.claim != claim:
+            self._settling = _Settling(claim)
+            # From here on, nobody of an earlier term can write.
+            after = await history.settle(claim, state.number)
+        elif not at.is_past_open:
+            after = await self._settle_open(history, at, state)
+        elif leases := self._source.leases(at.name, SETTLE_MAX):
+            after = await history.settle(claim, state.number, seen=tuple(map(hold_of, leases)))
+            at.name = leases[-1].lock
+        else:
+            self._settling = None
+            return await history.settle(claim, state.number, is_done=True)
+        if after.number != state.number:
+            self._settling = None
+        return after
+
+    async def _settle_open(
+        self, history: History, at: "_Settling", state: HistoryState
+    ) -> HistoryState:
+        """Compare the next open holds of the history with the lock table: some may have ended."""
+        holds = await history.open_holds(at.claim.cluster_id, at.token, SETTLE_MAX)
+        leases = [(token, self._source.lease(name, token)) for token, name in holds]
+        held = [hold_of(lease) for _, lease in leases if lease is not None]
+        # Another node may have written holds that this one has yet to apply.
+        newest = self._source.fencing_counter()
+        lost = [token for token, lease in leases if lease is None and token <= newest]
+        now_ms = self._source.stamped_wall_ms()
+        after = await history.settle(at.claim, state.number, seen=held, lost=lost, now_ms=now_ms)
+        at.token = holds[-1][0] if holds else at.token
+        at.is_past_open = len(holds) < SETTLE_MAX
+        return after
+
+    async def _prune(self, history: History, claim: Claim, duty: Duty, *, is_proof: bool) -> bool:
+        """Delete some rows beyond the bounds, if it is time; return whether there are more.
+
+        This always writes, so with an alarm up and no event to write, its success ends the alarm.
+        """
+        now_s = self._clock.monotonic()
+        is_time = now_s >= self._prune_at_s or (is_proof and self._alarm.count > 0)
+        if not is_time or not self._turns.is_writer(duty):
+            return False
+        has_more = await history.prune(claim, self._keep, PRUNE_MAX) >= PRUNE_MAX
+        if not has_more:
+            self._prune_at_s = now_s + PRUNE_EVERY_S
+        return has_more
+
+    def _first_ms(self) -> int:
+        """Return the wall time of the oldest event kept, or else of the last entry."""
+        events = self._events.after(self._events.first_number - 1, 1)
+        return events[0].wall_ms if events else self._source.stamped_wall_ms()
+
+    async def _pause(self, stopped: "asyncio.Task[Literal[True]]") -> None:
+        """Wait until the next step is due."""
+        if self._alarm.is_last:
+            await asyncio.wait((stopped,), timeout=self._alarm.retry_s())
+        elif not self._is_sure:
+            await asyncio.wait((stopped,), timeout=LOOK_S)
+        else:
+            if self._turns.is_idle(self._state):
+                waited = (stopped, self._events.wakeup())
+                await asyncio.wait(waited, timeout=LOOK_S, return_when=asyncio.FIRST_COMPLETED)
+            if self._is_for_others():
+                await asyncio.wait((stopped,), timeout=LOOK_S)
+            elif self._is_behind() and not self._has_more():
+                await asyncio.wait((stopped,), timeout=GATHER_S)
+
+    def _fail(self, error: Exception) -> None:
+        self._portion = self._batch_max
+        self._pace.hindered(self._alarm.add(error))
+
+    def _stand_by(self) -> None:
+        self._state, self._is_sure, self._settling = None, False, None
+        self._alarm.forget()
+
+
+class _Settling(msgspec.Struct):
+    """Progress of the comparison of holds after a gap."""
+
+    claim: Claim
+    token: int = 0
+    is_past_open: bool = False
+    name: str = ""

@@ -1,0 +1,1 @@
+"""Locks: acquiring and waiting, releasing, reading, and the rules for their names."""

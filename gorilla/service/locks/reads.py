@@ -1,0 +1,282 @@
+"""Reads of locks from the node's own state, which the leader confirms unless it may be stale."""
+
+from typing import Final
+
+import msgspec
+
+from gorilla.domain.explanations import Explanation, explain, restricted
+from gorilla.domain.holders import holder_of, owner_of
+from gorilla.domain.lease_clock import deadline_ms, remaining_ms
+from gorilla.domain.outcomes import Lease, NotFound
+from gorilla.domain.waiters import Waiter
+from gorilla.service.access.callers import Sight
+from gorilla.service.access.permissions import within
+from gorilla.service.locks import naming, spellings
+from gorilla.service.locks.estimates import HoldTimes
+from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.replica import LockReplica
+from gorilla.wire import names
+
+PAGE_MAX: Final = 1_000
+"""Most leases on one page of a list."""
+
+LOOKED_AT_MAX: Final = 10_000
+"""Most leases examined for one page of a holder's leases: a few milliseconds, however many
+exist."""
+
+WALL_STEP_MS: Final = 1_000
+"""Shift of the wall clock against cluster time from which it shows in expiry times."""
+
+
+class LeaseView(msgspec.Struct, frozen=True):
+    """A lease as of one moment."""
+
+    lease: Lease
+    remaining_ms: int
+    """The time for which its holder may still rely on it."""
+    expires_wall_ms: int
+    """The end of that time by the wall clock (milliseconds since 1970, UTC)."""
+    holders: int = 0
+    """In a list: number of holders of its lock, this one included."""
+    waiting: int = 0
+    """In a list: number of waiters for its lock."""
+
+
+class WaiterView(msgspec.Struct, frozen=True):
+    """A wait in the queue of a lock."""
+
+    waiter: Waiter
+    position: int
+    ready: bool = False
+    """Whether its turn has come."""
+
+
+class LockView(msgspec.Struct, frozen=True, kw_only=True):
+    """A lock as of one moment, held or free."""
+
+    lock: str
+    held: bool
+    slots: int = 1
+    """Number of holders that it may have at once, as present holders or waiters asked: see
+    ``Acquire.slots``."""
+    holders: tuple[LeaseView, ...] = ()
+    waiters: tuple[WaiterView, ...] = ()
+    """The first in the queue first; at most :data:`PAGE_MAX`."""
+    more_waiters: int = 0
+    """Number of waiters behind these."""
+    fencing_token: int | None = None
+    """The largest token ever granted for it; None when none is remembered."""
+    age_ms: int | None = None
+    """For a stale read, the approximate age of the state; None for a linearizable one."""
+
+
+class LeasePage(msgspec.Struct, frozen=True, kw_only=True):
+    """A page of leases, in order of lock names."""
+
+    leases: tuple[LeaseView, ...]
+    cursor: str | None = None
+    """The next page comes ``after`` this lock; None when this is the last one. A page of one
+    holder's leases may be short, or empty, and still have a next one."""
+    age_ms: int | None = None
+    """As in :class:`LockView`."""
+
+
+class LockReader:
+    """The reads of the lock service."""
+
+    def __init__(self, moments: ReadPoints, replica: LockReplica) -> None:
+        """Read from ``replica``, at the points that ``moments`` confirms."""
+        self._moments = moments
+        self.replica = replica
+        self._hold_times = HoldTimes()
+        replica.watch(self._hold_times.on_events)
+
+    def name_fault(self, lock: str, holder: str) -> str | None:
+        """Return why ``holder`` can't have a lock of this name, or None.
+
+        It may go on asking for a lock that it holds or queues for, even if new locks can't have the
+        name any more.
+        """
+        if lock.isascii() and lock[:1] != " " != lock[-1:]:
+            return None
+        table = self.replica.table
+        is_known = any(lease.holder == holder for lease in table.holders(lock))
+        if is_known or table.waiters.first_of(lock, holder) is not None:
+            return None
+        return naming.fault_of(lock)
+
+    async def status(self, lock: str, secret: str) -> LeaseView | NotFound:
+        """Return the lease of ``lock`` that ``secret`` proves (linearizable).
+
+        Raises:
+            NotServedError: No leader confirmed that this node's state is the latest.
+
+        """
+        now_ms = await self._moments.confirmed_ms()
+        lease = spellings.lease_of(self.replica.table, lock, secret)
+        return NotFound() if lease is None else self._view(lease, now_ms)
+
+    async def show(self, lock: str, *, stale: bool = False) -> LockView:
+        """Return the state of ``lock``. Raises as :meth:`status`.
+
+        Args:
+            lock: Its name; the lock may be unknown.
+            stale: Answer at once from this node's own state, which may be old.
+
+        """
+        now_ms, age_ms = await self._moments.moment(stale=stale)
+        table = self.replica.table
+        lock = spellings.stored_name(table, lock)
+        holders, queue = table.holders(lock), table.waiters.queue(lock)
+        waiters = [
+            WaiterView(waiter, n, table.has_turn(waiter))
+            for n, waiter in enumerate(queue.values(), start=1)
+        ]
+        first = holders[0] if holders else next(iter(queue.values()), None)
+        return LockView(
+            lock=lock,
+            held=bool(holders),
+            slots=1 if first is None else first.slots,
+            holders=tuple(self._view(lease, now_ms) for lease in holders),
+            waiters=tuple(waiters[:PAGE_MAX]),
+            more_waiters=max(0, len(waiters) - PAGE_MAX),
+            fencing_token=table.largest_fencing_token(lock),
+            age_ms=age_ms,
+        )
+
+    async def explain(
+        self,
+        lock: str,
+        owner: str | None = None,
+        *,
+        identity: str = "",
+        stale: bool = False,
+        sight: Sight | None = None,
+    ) -> tuple[Explanation, int | None]:
+        """Explain why ``owner`` (None: a newcomer) can't have it now. Raises as :meth:`status`.
+
+        Of several waiting identities with this owner name, it is about ``identity``, or else about
+        the first. With ``sight``, it names no locks that the caller may not see.
+
+        Returns:
+            The explanation, and for a stale read the approximate age of the state.
+
+        """
+        now_ms, age_ms = await self._moments.moment(stale=stale)
+        holder = owner and self._waiting_as(lock, owner, identity)
+        found = self._explained(lock, holder, now_ms, sight=sight)
+        fault = self.name_fault(found.lock, holder or "")
+        if fault is not None:
+            told = f"{found.sentence} A new lock can't have this name. It {fault}."
+            found = msgspec.structs.replace(found, sentence=told)
+        return found, age_ms
+
+    def _waiting_as(self, lock: str, owner: str, identity: str) -> str:
+        """Return the holder as which ``owner`` waits for a lock; ``owner`` itself if it doesn't."""
+        waiters = self.replica.table.waiters
+        lock = spellings.stored_name(self.replica.table, lock)
+        for holder in (holder_of(owner, identity), owner):
+            if waiters.first_of(lock, holder) is not None:
+                return holder
+        queue = waiters.queue(lock).values()
+        return next((each.holder for each in queue if owner_of(each.holder) == owner), owner)
+
+    def explained_now(
+        self, lock: str, owner: str, session: str = "", sight: Sight | None = None
+    ) -> Explanation:
+        """Do as :meth:`explain` from this node's present state, for use right after a refusal.
+
+        The owner's holds outside ``session`` (empty: in any session) count as in its way.
+        """
+        table = self.replica.table
+        known = table.session(session) if session else None
+        number = 0 if known is None else known.number
+        now_ms = max(table.now_ms, self.replica.now_ms())
+        return self._explained(lock, owner, now_ms, number, sight)
+
+    def _explained(
+        self,
+        lock: str,
+        owner: str | None,
+        now_ms: int,
+        session: int | None = None,
+        sight: Sight | None = None,
+    ) -> Explanation:
+        table = self.replica.table
+        lock = spellings.stored_name(table, lock)
+        found = explain(table, lock, owner, now_ms, session=session)
+        if sight is not None:
+            found = restricted(found, sight)
+        return msgspec.structs.replace(found, estimate_ms=self._hold_times.estimate_ms(found))
+
+    async def list(
+        self,
+        *,
+        prefix: str = "",
+        holder: str | None = None,
+        after: str | None = None,
+        limit: int = 100,
+        stale: bool = False,
+        seen: tuple[str, ...] | None = None,
+    ) -> LeasePage:
+        """Return the leases of locks that start with ``prefix``. Raises as :meth:`status`.
+
+        Args:
+            prefix: Of the lock's name.
+            holder: The holder of the leases; None: any.
+            after: The cursor of the page before; None starts at the first.
+            limit: Leases of the page, 1 to :data:`PAGE_MAX`.
+            stale: As in :meth:`show`.
+            seen: Only locks that start with one of these; they are in order, and none contains
+                another. None: all.
+
+        """
+        now_ms, age_ms = await self._moments.moment(stale=stale)
+        limit = min(max(1, limit), PAGE_MAX)
+        most = limit if holder is None else LOOKED_AT_MAX
+        looked_at: list[Lease] = []
+        for beginning in within(sorted(names.spellings(prefix)), seen):
+            left = most + 1 - len(looked_at)
+            looked_at += self.replica.table.leases(beginning, after=after or "", limit=left)
+        page: list[Lease] = []
+        last, cursor = None, None
+        for count, lease in enumerate(looked_at):
+            is_next = last is not None and lease.lock != last
+            if is_next and (len(page) >= limit or count >= most):
+                cursor = last
+                break
+            last = lease.lock
+            if holder in {None, owner_of(lease.holder)}:
+                page.append(lease)
+        else:
+            cursor = last if len(looked_at) > most else None
+        return LeasePage(
+            leases=tuple(self.listed(lease, now_ms) for lease in page),
+            cursor=cursor,
+            age_ms=age_ms,
+        )
+
+    def listed(self, lease: Lease, now_ms: int) -> LeaseView:
+        """Return a lease as lists show it, at the cluster time ``now_ms``."""
+        table, view = self.replica.table, self._view(lease, now_ms)
+        holders, queue = table.holders(lease.lock), table.waiters.queue(lease.lock)
+        return msgspec.structs.replace(view, holders=len(holders), waiting=len(queue))
+
+    def _view(self, lease: Lease, now_ms: int) -> LeaseView:
+        # A lease counts for as long as the state has it. The next leader's clock starts where the
+        # state stands, so it may still show a lease whose time is over by the clock alone.
+        table = self.replica.table
+        ends_ms, offset_ms = table.ends_ms(lease), table.wall_offset_ms
+        left_ms = remaining_ms(now_ms, ends_ms)
+        if ends_ms != lease.expires_at_ms:
+            return LeaseView(lease, left_ms, now_ms + offset_ms + left_ms)
+        step_ms = offset_ms - _wall_offset_ms(lease)
+        if abs(step_ms) <= WALL_STEP_MS:
+            return LeaseView(lease, left_ms, lease.expires_wall_ms)
+        return LeaseView(lease, left_ms, now_ms + offset_ms + left_ms)
+
+
+def _wall_offset_ms(lease: Lease) -> int:
+    """Return wall time minus cluster time, as of the last grant or extension of ``lease``."""
+    given_at_ms = lease.expires_at_ms - deadline_ms(0, lease.ttl_ms)
+    return lease.expires_wall_ms - lease.ttl_ms - given_at_ms

@@ -1,0 +1,379 @@
+"""The lock service: commands go through the log, reads come from the node's own state.
+
+Refusals are return values; a request that can't be served raises (:mod:`~gorilla.service.errors`).
+"""
+
+import asyncio
+import contextlib
+from hashlib import blake2b
+
+from msgspec.structs import replace
+
+from gorilla.domain import limits
+from gorilla.domain.commands import Acquire, AcquireAll, Release, ReleaseFailed, Renew
+from gorilla.domain.holders import INSTANCE_CHARS, with_instance
+from gorilla.domain.outcomes import (
+    Cooling,
+    Deadlock,
+    Full,
+    Granted,
+    GrantedAll,
+    Held,
+    KeyConflict,
+    Mismatch,
+    NotFound,
+    NotHolder,
+    Outcome,
+    PolicyRefused,
+    Recovering,
+    Released,
+    Renewed,
+    Replayed,
+    Reserved,
+    SessionNotFound,
+    TtlTooShort,
+)
+from gorilla.domain.versions import REPAIR_LEVEL, REUSE_LEVEL
+from gorilla.service.access.ownership import holder_for
+from gorilla.service.errors import NotServedError, UpgradeUnfinishedError
+from gorilla.service.locks.reads import (
+    LOOKED_AT_MAX,
+    PAGE_MAX,
+    LeasePage,
+    LeaseView,
+    LockReader,
+    LockView,
+    WaiterView,
+)
+from gorilla.service.locks.spellings import (
+    PASSING,
+    granted_as,
+    proved_as,
+    release_of_passing,
+    renamed,
+    ways_to,
+)
+from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.locks.waits import Waits
+from gorilla.service.replication.keys import Key
+from gorilla.service.replication.moments import ReadPoints, left_ms, replayed_now
+from gorilla.service.replication.pending import IsGone
+from gorilla.service.replication.replica import LockReplica
+from gorilla.service.replication.submission import (
+    SECRET_CHARS,
+    Submitter,
+    may_be_secret,
+    new_secret,
+)
+from gorilla.service.settings import LockSettings
+from gorilla.wire.idempotency import instance_in
+
+__all__ = [
+    "LOOKED_AT_MAX",
+    "PAGE_MAX",
+    "SECRET_CHARS",
+    "LeasePage",
+    "LeaseView",
+    "LockService",
+    "LockSettings",
+    "LockView",
+    "WaiterView",
+    "new_secret",
+]
+
+NotGranted = (
+    Held
+    | Reserved
+    | Cooling
+    | Mismatch
+    | Deadlock
+    | PolicyRefused
+    | SessionNotFound
+    | NotHolder
+    | Full
+    | Recovering
+    | KeyConflict
+    | Replayed
+    | WaitEnded
+)
+"""The outcomes of an acquire other than a present lease."""
+
+
+class LockService(LockReader):
+    """The operations on locks: acquire, release, renew and read. Each call ends by one deadline."""
+
+    def __init__(self, commands: Submitter, moments: ReadPoints) -> None:
+        """Submit through ``commands``; read at the points that ``moments`` confirms."""
+        super().__init__(moments, commands.replica)
+        self._commands = commands
+        self.proposals = commands.proposals
+        self._loop = commands.loop
+        self._settings = commands.settings
+        self._make_secret = commands.make_secret
+        self.waits = Waits(
+            self.proposals, self.replica, self._loop, self._settings.request_deadline_s
+        )
+
+    async def holder(self, owner: str, identity: str, locks: tuple[str, ...], session: str) -> str:
+        """Return the holder as which ``owner`` asks for locks (see :func:`holder_for`)."""
+        if session and self.replica.table.session(session) is None:
+            # It may have been opened at another node a moment ago.
+            await self._moments.confirmed_ms()
+        return holder_for(self.replica.table, owner, identity, locks, session)
+
+    def allows_reuse(self, locks: tuple[str, ...]) -> bool:
+        """Return whether the policies let an owner get its hold of ``locks`` again."""
+        table = self.replica.table
+        if not table.policy_index.forbid_reuse:
+            return True
+        return all(table.policy_of(granted_as(table, lock)).reuse for lock in locks)
+
+    async def rival(self, owner: str, key: Key | None) -> str:
+        """Return ``owner`` with an instance that only retries under ``key`` share.
+
+        Raises:
+            UpgradeUnfinishedError: The cluster version has no instances.
+            NotServedError: No leader confirmed the cluster version.
+
+        """
+        if self.replica.table.cluster_version < REUSE_LEVEL:
+            await self._moments.confirmed_ms()  # this node may lag behind
+            if (version := self.replica.table.cluster_version) < REUSE_LEVEL:
+                raise UpgradeUnfinishedError(REUSE_LEVEL, version)
+        name = self._make_secret() if key is None else instance_in(key.key)
+        digest = blake2b(name.encode(), digest_size=INSTANCE_CHARS // 2)
+        return with_instance(owner, digest.hexdigest())
+
+    def not_held(self, holder: str, locks: tuple[str, ...]) -> int:
+        """Return how many of ``locks`` the holder does not have yet."""
+        held = self.replica.table.holders
+        return sum(all(lease.holder != holder for lease in held(lock)) for lock in locks)
+
+    async def acquire(
+        self,
+        *,
+        lock: str,
+        holder: str,
+        ttl_ms: int,
+        metadata: bytes = b"[]",
+        slots: int = 1,
+        wait_ms: int = 0,
+        keep_ms: int = 0,
+        session: str = "",
+        reason: str = "",
+        key: Key | None = None,
+        hung_up: asyncio.Future[None] | None = None,
+        is_gone: IsGone | None = None,
+    ) -> Granted | NotGranted:
+        """Grant ``lock`` to ``holder`` for ``ttl_ms``, or return the reason why not.
+
+        A holder that already has it gets the same lease again, with the longer of both times.
+
+        Args:
+            lock: Its name, within ``limits``, as is the holder's.
+            holder: The owner that asks.
+            ttl_ms: At least 1 (milliseconds); lowered to the cluster's maximum. 0 with a session:
+                as long as that.
+            metadata: A JSON list, encoded.
+            slots: Number of holders that it may have at once (see ``Acquire.slots``).
+            wait_ms: Time to queue for it (milliseconds); lowered to the cluster's maximum.
+            keep_ms: Time for which its place is kept after the wait, for the owner's next request.
+            session: Id of the session that the lease belongs to.
+            reason: Shown to others who wait for the lock.
+            key: The idempotency key, if there is one.
+            hung_up: Done when the caller has hung up; the request then leaves the queue at once.
+            is_gone: Tells whether the caller has hung up; then nothing is done, if still possible.
+
+        Raises:
+            NotServedError: Nothing was done, and nothing will be.
+            OutcomeUnknownError: It may have been granted. The same holder can safely ask again.
+
+        """
+        command = Acquire(
+            lock,
+            holder,
+            min(ttl_ms, self._settings.max_timeout_ms),
+            self._make_secret(),
+            metadata,
+            slots,
+            self._place_ms(wait_ms, keep_ms) if wait_ms else 0,
+            session,
+            reason,
+        )
+        if session and not may_be_secret(session):
+            return SessionNotFound()
+        ask = self._ask if lock.isascii() else self._ask_by_every_name
+        outcome, passed_s = await ask(command, keep_ms, key, hung_up, is_gone)
+        if isinstance(outcome, Granted):
+            return Granted(outcome.lease, left_ms(outcome.remaining_ms, passed_s), outcome.is_new)
+        if isinstance(outcome, NotGranted):
+            return outcome
+        raise _unexpected(outcome)
+
+    async def acquire_all(
+        self,
+        *,
+        locks: tuple[str, ...],
+        holder: str,
+        ttl_ms: int,
+        metadata: bytes = b"[]",
+        slots: int = 1,
+        wait_ms: int = 0,
+        keep_ms: int = 0,
+        session: str = "",
+        reason: str = "",
+        key: Key | None = None,
+        hung_up: asyncio.Future[None] | None = None,
+        is_gone: IsGone | None = None,
+    ) -> GrantedAll | NotGranted:
+        """Grant all of ``locks`` at once, or none. Otherwise as :meth:`acquire`."""
+        command = AcquireAll(
+            locks,
+            holder,
+            min(ttl_ms, self._settings.max_timeout_ms),
+            self._make_secret(),
+            metadata,
+            slots,
+            self._place_ms(wait_ms, keep_ms) if wait_ms else 0,
+            session,
+            reason,
+        )
+        if session and not may_be_secret(session):
+            return SessionNotFound()
+        ask = self._ask if "".join(locks).isascii() else self._ask_by_every_name
+        outcome, passed_s = await ask(command, keep_ms, key, hung_up, is_gone)
+        if isinstance(outcome, GrantedAll):
+            left = left_ms(outcome.remaining_ms, passed_s)
+            return GrantedAll(outcome.leases, left, outcome.is_new)
+        if isinstance(outcome, NotGranted):
+            return outcome
+        raise _unexpected(outcome)
+
+    def _place_ms(self, wait_ms: int, keep_ms: int) -> int:
+        """Return the time in the queue: the wait, and the time for which the place is kept."""
+        capped_ms = min(wait_ms, self._settings.max_wait_ms, limits.WAIT_MS_MAX - keep_ms)
+        return capped_ms + keep_ms if capped_ms else 0
+
+    async def _ask(
+        self,
+        command: Acquire | AcquireAll,
+        keep_ms: int,
+        key: Key | None,
+        hung_up: asyncio.Future[None] | None,
+        is_gone: IsGone | None,
+    ) -> tuple[Outcome | WaitEnded, float]:
+        """Return the outcome, and the seconds since the command that decided it was sent."""
+        if command.wait_ms:
+            result = await self.waits.acquire(command, key, hung_up, keep_ms)
+            outcome, asked_s = result.outcome, result.asked_s
+        else:
+            asked_s = self._loop.time()
+            outcome = await self._commands.submit(command, key, is_gone)
+        passed_s = self._loop.time() - asked_s
+        if isinstance(outcome, Replayed):
+            outcome = replayed_now(outcome, passed_s)
+        return outcome, passed_s
+
+    async def _ask_by_every_name(
+        self,
+        command: Acquire | AcquireAll,
+        keep_ms: int,
+        key: Key | None,
+        hung_up: asyncio.Future[None] | None,
+        is_gone: IsGone | None,
+    ) -> tuple[Outcome | WaitEnded, float]:
+        """Do as :meth:`_ask` for locks that may be in use under another spelling of their names.
+
+        The other spellings are asked for first. Their holder gets its lease again; others are
+        refused or queue there. A new grant under another spelling is released at once, and the lock
+        is taken under its present name. So nobody gets a new lease under another spelling, and one
+        that this node sees free stays free.
+        """
+        locks = command.locks if isinstance(command, AcquireAll) else (command.lock,)
+        *others, granted = ways_to(self.replica.table, locks)
+        ends_s = self._loop.time() + command.wait_ms / 1_000
+        for names in others:
+            passing = renamed(command, names, PASSING + self._make_secret())
+            outcome, passed_s = await self._ask(passing, keep_ms, None, hung_up, is_gone)
+            release = release_of_passing(outcome)
+            if release is None:
+                return outcome, passed_s
+            deadline_s = self._loop.time() + self._settings.request_deadline_s
+            with contextlib.suppress(NotServedError):  # the lease then expires by itself
+                self.proposals.propose(release, deadline_s, lambda _: None)
+            if command.wait_ms:
+                rest_ms = round((ends_s - self._loop.time()) * 1_000)
+                command = replace(command, wait_ms=max(rest_ms, keep_ms + 1))
+        command = renamed(command, granted, command.secret)
+        return await self._ask(command, keep_ms, key, hung_up, is_gone)
+
+    async def release(
+        self, lock: str, secret: str, *, failed: bool = False, key: Key | None = None
+    ) -> Released | NotFound | KeyConflict | Full | Replayed:
+        """End the lease of ``lock`` that ``secret`` proves. Raises as :meth:`acquire`.
+
+        ``failed`` means that the work under the lock failed; under some policies it then does not
+        count.
+        """
+        if not may_be_secret(secret):
+            return NotFound()
+        if not lock.isascii():
+            lock = proved_as(self.replica.table, lock, secret)
+        is_told = failed and can_tell_failures(self.replica)
+        outcome = await self._commands.submit(
+            (ReleaseFailed if is_told else Release)(lock, secret), key
+        )
+        if isinstance(outcome, Released | NotFound | KeyConflict | Full | Replayed):
+            return outcome
+        raise _unexpected(outcome)
+
+    async def renew(
+        self,
+        lock: str,
+        secret: str,
+        *,
+        ttl_ms: int,
+        holder: str | None = None,
+        key: Key | None = None,
+        is_gone: IsGone | None = None,
+    ) -> Renewed | NotFound | NotHolder | TtlTooShort | KeyConflict | Full | Replayed:
+        """Renew the lease that ``secret`` proves for ``ttl_ms`` from now, under a new secret.
+
+        Args:
+            lock: Its name.
+            secret: The proof of the lease; invalid once it is renewed.
+            ttl_ms: As in :meth:`acquire`.
+            holder: When given, the lease must be this holder's.
+            key: The idempotency key, if there is one.
+            is_gone: As in :meth:`acquire`; if nothing is done, the old secret stays valid.
+
+        Raises:
+            NotServedError: Nothing was done, and nothing will be.
+            OutcomeUnknownError: It may have been renewed, under a secret that is lost.
+
+        """
+        if not may_be_secret(secret):
+            return NotFound()
+        if not lock.isascii():
+            lock = proved_as(self.replica.table, lock, secret)
+        asked_s = self._loop.time()
+        capped_ms = min(ttl_ms, self._settings.max_timeout_ms)
+        command = Renew(lock, secret, self._make_secret(), capped_ms, holder)
+        outcome = await self._commands.submit(command, key, is_gone)
+        if isinstance(outcome, Renewed):
+            left = left_ms(outcome.remaining_ms, self._loop.time() - asked_s)
+            return Renewed(outcome.lease, left)
+        if isinstance(outcome, Replayed):
+            return replayed_now(outcome, self._loop.time() - asked_s)
+        if isinstance(outcome, NotFound | NotHolder | TtlTooShort | KeyConflict | Full | Replayed):
+            return outcome
+        raise _unexpected(outcome)
+
+
+def can_tell_failures(replica: LockReplica) -> bool:
+    """Return whether the cluster can record failed work; before that, no policy depends on it."""
+    return replica.table.cluster_version >= REPAIR_LEVEL
+
+
+def _unexpected(outcome: Outcome | WaitEnded) -> AssertionError:
+    return AssertionError(f"the lock table answered {type(outcome).__name__}")

@@ -1,0 +1,366 @@
+"""Calls that wait for a lock, on the node of their callers.
+
+The table queues a call. When its turn comes, it tells this node
+(:class:`~gorilla.domain.outcomes.Turn`), which *claims* the lock if the caller is still there. Only
+the claim grants the lock. So a lock is never given to a caller that went away or to a node that
+died, and a node that never claimed can tell its caller for certain that nothing was done.
+
+A caller may want its place to be *kept* for a while after its wait. Then the node asks the table
+for a wait that is longer by that time, and stands in for the caller: it claims nothing, and gives
+the place up if nobody asks for it again (docs/adr/0017-places-kept-between-requests.md).
+"""
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from gorilla.domain.commands import (
+    Acquire,
+    AcquireAll,
+    Claim,
+    Command,
+    Leave,
+    Plain,
+    TakeBack,
+)
+from gorilla.domain.events import WaitEndReason
+from gorilla.domain.outcomes import Gone, Granted, GrantedAll, Outcome, Queued, Turn
+from gorilla.service.background import Recurring
+from gorilla.service.errors import DrainingError, GorillaError, NotServedError
+from gorilla.service.locks.waiting_calls import QueuePosition, WaitEnded, WaitingCall, WaitResult
+from gorilla.service.portions import Portions
+from gorilla.service.replication.keys import Key, once
+from gorilla.service.replication.pending import Done, IsGone
+from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.replica import LockReplica
+from gorilla.service.time import EventLoop
+
+__all__ = ["QueuePosition", "WaitEnded", "WaitResult", "Waits"]
+
+BEAT_S: Final = 1.0
+"""Interval of the heartbeats from a node with waiting callers; see WAITER_ORIGIN_IDLE_MS_MAX."""
+
+CLAIM_AGAIN_S: Final = 0.1
+"""Pause after a claim that could not be handed over. The turn is kept, as cluster time stands
+still."""
+
+
+class Waits:
+    """The calls of this node that wait for a lock, or may have to."""
+
+    def __init__(
+        self, proposals: Proposals, replica: LockReplica, loop: EventLoop, request_deadline_s: float
+    ) -> None:
+        """Send commands through ``proposals``, and get turns from ``replica``."""
+        self._proposals = proposals
+        self._replica = replica
+        self._loop = loop
+        self._deadline_s = request_deadline_s
+        self._calls: dict[str, WaitingCall] = {}
+        self._kept: dict[str, WaitingCall] = {}
+        """Calls that are over, but whose places are kept for their owners' next requests."""
+        self._leaving = Portions(loop, "leaving queues", self._propose_quietly)
+        """Commands that leave the queue, in portions: thousands of callers may hang up at once, and
+        each command costs every node some work."""
+        self._heartbeat = Recurring(loop, "heartbeat of waits", self._beat, BEAT_S, self._is_queued)
+        self._is_closed = False
+        replica.follow_turns(self._on_turns, self._on_adopted)
+
+    def __len__(self) -> int:
+        """Return the number of callers that wait here."""
+        return len(self._calls)
+
+    async def acquire(
+        self,
+        command: Acquire | AcquireAll,
+        key: Key | None,
+        hung_up: "asyncio.Future[None] | None",
+        keep_ms: int = 0,
+    ) -> WaitResult:
+        """Propose ``command``, and wait for its turn for as long as it says.
+
+        Args:
+            command: The command; its wait includes ``keep_ms``.
+            key: The idempotency key, if there is one.
+            hung_up: Done when the caller has hung up; the call then leaves the queue at once.
+            keep_ms: Time for which its place is kept after the wait.
+
+        Raises:
+            NotServedError: Nothing was done, and nothing will be.
+            OutcomeUnknownError: It may have been granted.
+
+        """
+        if self._is_closed:
+            raise DrainingError("this node is stopping: ask another one")
+        future: asyncio.Future[Outcome | WaitEnded] = asyncio.get_running_loop().create_future()
+        now_s, has_key = self._loop.time(), key is not None
+        call = WaitingCall(command, future, now_s, keep_ms=keep_ms, has_key=has_key)
+        self._calls[call.secret] = call
+        try:
+            self._propose(once(command, key), partial(self._on_answer, call), lambda: call.is_left)
+            await self._until_done(call, hung_up)
+            return WaitResult(future.result(), call.asked_s)
+        except asyncio.CancelledError:
+            if future.done() and not future.exception():
+                self._take_back(call, future.result())
+            self._give_up_place(call)
+            raise
+        finally:
+            if not future.done():
+                self._leave(call)
+            elif not future.cancelled():
+                # Retrieved, so that asyncio does not log an error that nobody waits for.
+                future.exception()
+            self._forget(call)
+
+    async def _until_done(self, call: WaitingCall, hung_up: "asyncio.Future[None] | None") -> None:
+        """Return once the call is decided; leave the queue if its caller or its time is gone."""
+        patience_s = self._patient_until_s(call) - self._loop.time()
+        awaited: list[asyncio.Future[Outcome | WaitEnded] | asyncio.Future[None]] = [call.future]
+        if hung_up is not None:
+            awaited.append(hung_up)
+        await asyncio.wait(awaited, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
+        gone = hung_up is not None and hung_up.done()
+        if call.future.done():
+            if gone and not call.future.exception():
+                self._take_back(call, call.future.result())
+            if gone:
+                self._give_up_place(call)
+            return
+        if gone or not call.is_claiming:
+            self._leave(call)
+            self._end(call, WaitEndReason.HUNG_UP if gone else WaitEndReason.TIMEOUT)
+            return
+        # The claim was sent at the last moment; its own deadline ends this wait.
+        await asyncio.wait([call.future])
+
+    def _patient_until_s(self, call: WaitingCall) -> float:
+        """Return when this node gives a call up; normally the table has ended its wait before."""
+        return call.ends_s + self._deadline_s
+
+    def drain(self) -> None:
+        """Refuse new calls and end the waiting ones, which another node may take.
+
+        Calls without a first answer are in an unknown state, so they wait for that answer.
+        """
+        self._is_closed = True
+        self._leaving.hurry()
+        for call in list(self._calls.values()):
+            if not (call.ticket is None or call.is_claiming or call.future.done()):
+                self._let_go(call)
+
+    def _let_go(self, call: WaitingCall) -> None:
+        if call.keep_ms:
+            self._keep_place(call, call.keep_ms)
+        else:
+            self._leave(call)
+        self._decide(
+            call, DrainingError("this node is stopping; nothing was done: ask another one")
+        )
+
+    # What the table says
+
+    def _on_answer(self, call: WaitingCall, outcome: Outcome | GorillaError) -> None:
+        """Handle the outcome of the first command: the end of the call, or a place in the queue."""
+        if not isinstance(outcome, Queued):
+            if call.is_left and isinstance(outcome, Granted | GrantedAll) and outcome.is_new:
+                self._take_back(call, outcome)
+            self._decide(call, outcome)
+            return
+        call.ticket = outcome.ticket
+        if call.is_left:
+            self._propose_quietly(Leave(outcome.ticket, call.secret))
+            return
+        self._note_place(call)
+        if self._is_closed:
+            self._let_go(call)
+            return
+        self._heartbeat.start()
+        # A repeated answer may be older than the turn, so the state is checked.
+        self._loop.call_soon(partial(self._look, call))
+
+    def _note_place(self, call: WaitingCall) -> None:
+        """Take the call's times from the table; set a timer if its place is to be kept."""
+        assert call.ticket is not None
+        now_s, table = self._loop.time(), self._replica.table
+        waiter = table.wait(call.ticket, call.secret)
+        if waiter is None:
+            return  # _look handles it in a moment.
+        call.queued(waiter, table.now_ms, now_s)
+        if call.keep_ms and call.timer is None:
+            call.timer = self._loop.call_at(max(now_s, call.ends_s), partial(self._on_over, call))
+
+    def _on_over(self, call: WaitingCall) -> None:
+        call.is_over = True
+        self._look(call)
+
+    def _on_turns(self, turns: Sequence[Turn]) -> None:
+        for turn in turns:
+            call = self._calls.get(turn.secret)
+            if call is None:
+                # A kept place is claimed only by the owner's next request.
+                if turn.left is not None:
+                    self._kept.pop(turn.secret, None)
+                elif turn.secret not in self._kept:
+                    self._propose_quietly(Leave(turn.ticket, turn.secret))
+            elif turn.left is not None:
+                self._end(call, turn.left)
+            else:
+                call.ticket = turn.ticket
+                self._claim(call)
+
+    def _on_adopted(self) -> None:
+        """Check all calls after the state was replaced: turns may have been missed."""
+        for call in list(self._calls.values()):
+            self._look(call)
+
+    def _look(self, call: WaitingCall) -> None:
+        if call.ticket is None or call.is_left or call.is_claiming or call.future.done():
+            return
+        waiter = self._replica.table.wait(call.ticket, call.secret)
+        if waiter is None:
+            self._end(call, WaitEndReason.NODE_LOST)
+        elif waiter.claim_by_ms:
+            self._claim(call)
+        elif call.is_over:
+            # The table may have given it less time than it asked for.
+            kept_ms = max(0, min(call.keep_ms, waiter.until_ms - self._replica.now_ms()))
+            self._keep_place(call, kept_ms)
+            self._end(call, WaitEndReason.TIMEOUT, kept_ms)
+
+    # Claiming, keeping a place, leaving
+
+    def _claim(self, call: WaitingCall) -> None:
+        if call.is_claiming or call.is_left or call.future.done():
+            return
+        assert call.ticket is not None
+        call.is_claiming = True
+        call.asked_s = self._loop.time()
+        try:
+            self._propose(Claim(call.ticket, call.secret), partial(self._on_claim, call))
+        except NotServedError as error:
+            self._claim_again(call, error)
+
+    def _claim_again(self, call: WaitingCall, error: NotServedError) -> None:
+        """Try again after a claim that was not taken, for as long as the caller waits."""
+        call.is_claiming = False
+        again_s = self._loop.time() + CLAIM_AGAIN_S
+        if call.is_left or self._is_closed or again_s > self._patient_until_s(call):
+            self._propose_quietly(Leave(call.ticket or 0, call.secret))
+            self._decide(call, error)
+            return
+        self._loop.call_at(again_s, partial(self._look, call))
+
+    def _on_claim(self, call: WaitingCall, outcome: Outcome | GorillaError) -> None:
+        if isinstance(outcome, Granted | GrantedAll):
+            if call.is_left or call.future.done():
+                self._take_back(call, outcome)
+            self._decide(call, outcome)
+        elif isinstance(outcome, Queued):
+            call.is_claiming = False
+            if call.is_left:
+                self._propose_quietly(Leave(outcome.ticket, call.secret))
+            else:
+                # Another turn may have come in the meantime, with an adopted state.
+                self._loop.call_soon(partial(self._look, call))
+        elif isinstance(outcome, NotServedError):
+            self._claim_again(call, outcome)
+        elif isinstance(outcome, Gone):
+            # The turn ended before the claim arrived.
+            self._end(call, WaitEndReason.UNCLAIMED)
+        else:
+            self._decide(call, outcome)
+
+    def _keep_place(self, call: WaitingCall, kept_ms: int) -> None:
+        """Keep the call's place for ``kept_ms``, or until its owner asks again."""
+        self._kept[call.secret] = call
+        until_s = self._loop.time() + kept_ms / 1_000
+        self._loop.call_at(until_s, partial(self._on_kept, call))
+
+    def _on_kept(self, call: WaitingCall) -> None:
+        """Give up a place that nobody asked for again; without a turn, the table ends it itself."""
+        waiter = self._replica.table.wait(call.ticket or 0, call.secret)
+        if waiter is not None and waiter.claim_by_ms:
+            self._give_up_place(call)
+        self._kept.pop(call.secret, None)
+
+    def _give_up_place(self, call: WaitingCall) -> None:
+        if self._kept.pop(call.secret, None) is not None:
+            self._propose_quietly(Leave(call.ticket or 0, call.secret))
+
+    def _leave(self, call: WaitingCall) -> None:
+        """Leave the queue: the caller no longer waits."""
+        if call.is_left:
+            return
+        call.is_left = True
+        if call.ticket is not None and not call.is_claiming:
+            self._leaving.add(Leave(call.ticket, call.secret))
+
+    def _take_back(self, call: WaitingCall, outcome: Outcome | WaitEnded) -> None:
+        """Take back a grant whose caller is no longer there to hear of it.
+
+        With an idempotency key the caller may still ask for the answer, so the grant stays. It also
+        stays when its owner has asked again, at any node, and was told of it.
+        """
+        if call.has_key:
+            return
+        if isinstance(outcome, Granted) and outcome.is_new:
+            self._propose_quietly(TakeBack(outcome.lease.lock, outcome.lease.secret))
+        elif isinstance(outcome, GrantedAll) and outcome.is_new:
+            self._propose_quietly(TakeBack("", call.secret))
+
+    def _end(self, call: WaitingCall, why: WaitEndReason, kept_ms: int = 0) -> None:
+        waited_ms, place = call.waited_ms(self._loop.time()), None
+        if why is WaitEndReason.TIMEOUT:
+            # The table ended the wait by cluster time, which counts whole milliseconds.
+            waited_ms = max(waited_ms, call.waited_before_ms + call.wait_ms)
+            place = self._place(call, kept_ms)
+        self._decide(call, WaitEnded(why, waited_ms, place))
+
+    def _place(self, call: WaitingCall, kept_ms: int) -> QueuePosition | None:
+        """Return the call's position in the queue; it is known even just after the call left."""
+        if call.ticket is None:
+            return None
+        table, ticket = self._replica.table, call.ticket
+        position = max(table.waiters.position(lock, ticket) for lock in call.locks)
+        if not kept_ms:
+            return QueuePosition(position)
+        until_ms = self._replica.now_ms() + kept_ms
+        return QueuePosition(position, kept_ms, until_ms + table.wall_offset_ms)
+
+    def _decide(self, call: WaitingCall, what: Outcome | WaitEnded | GorillaError) -> None:
+        if call.future.done():
+            return
+        if isinstance(what, GorillaError):
+            call.future.set_exception(what)
+        else:
+            call.future.set_result(what)
+
+    def _forget(self, call: WaitingCall) -> None:
+        if self._calls.get(call.secret) is call:
+            del self._calls[call.secret]
+        if call.timer is not None:
+            call.timer.cancel()
+
+    def _propose(self, command: Command, done: Done, is_gone: IsGone | None = None) -> None:
+        self._proposals.propose(command, self._loop.time() + self._deadline_s, done, is_gone)
+
+    def _propose_quietly(self, command: Plain) -> None:
+        """Propose a best-effort command; if it is not taken, the entry expires by itself."""
+        try:
+            self._propose(command, _ignored)
+        except NotServedError:
+            return
+
+    def _beat(self) -> None:
+        """Send the table a heartbeat from this node if calls wait here."""
+        if self._is_queued():
+            self._proposals.touch()
+
+    def _is_queued(self) -> bool:
+        return bool(self._kept) or any(call.ticket is not None for call in self._calls.values())
+
+
+def _ignored(_outcome: Outcome | GorillaError) -> None:
+    """Ignore the outcome of a best-effort command."""

@@ -1,0 +1,1 @@
+"""The way to the replicated state: commands in through the log, reads from the replica."""

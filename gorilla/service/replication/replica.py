@@ -1,0 +1,382 @@
+"""The replica of the lock table on this node, as consensus drives it."""
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from typing import Final
+
+from gorilla.domain import codec
+from gorilla.domain.commands import Batch, Stamp
+from gorilla.domain.events import Event
+from gorilla.domain.outcomes import Outcome, Turn
+from gorilla.domain.table import LockTable
+from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL, batch_level, require_support
+from gorilla.service.ports import Clock, FrozenState
+from gorilla.service.time import ClusterClock
+
+_log = logging.getLogger("gorilla.service.replica")
+
+CHAINS_KEPT: Final = 4_096
+"""Entries whose running digest is remembered, for comparison with other nodes."""
+
+TIME_MARK_MS: Final = 2_000
+"""Longest time without an entry while a lock is held (milliseconds of cluster time).
+
+The next leader continues cluster time from the last entry. So each change of leader makes a lease
+end later, by at most this and the time without a leader. With no lock held, none is written.
+"""
+
+REST_MS: Final = 10
+"""Pause before the next pulse when an entry could not end everything that is due, so that nodes can
+serve requests in between. There is no pause while a linearizable read waits for the pulse."""
+
+WATCHERS_MAX: Final = 16
+
+FREED_AT_ONCE: Final = 2_000
+"""Largest state, in locks, that is freed in one go: 100,000 take 50 ms."""
+
+Watcher = Callable[[int, Sequence[Event]], None]
+"""Callback with the log index of an entry and the events that it caused; it must not raise."""
+
+
+class LockReplica:
+    """The replicated lock table (a :class:`~gorilla.service.ports.Replica`).
+
+    Attributes:
+        table: For reading only; replaced as a whole by :meth:`load`.
+        applied_index: Log index of the last entry applied or loaded; 0 before the first.
+        first_version: The cluster version that a new cluster begins with, as formation found it.
+        supported: Highest cluster version that it can follow; only tests change it.
+        has_tokens: Whether callers can have proofs of their identity, so that holders may have one.
+        gave_turns: Whether the last applied entry decided a wait at another node.
+        batches_refused: Batches left out of entries because they were damaged or broke a limit.
+
+    """
+
+    def __init__(
+        self,
+        clock: Clock,
+        resolve: Callable[[int, Outcome], None],
+        refused: Callable[[int], None],
+        origin: str,
+        table: LockTable | None = None,
+    ) -> None:
+        """Start from ``table``, by default an empty one.
+
+        Args:
+            clock: This machine's clocks.
+            resolve: Called with number and outcome of every applied command of ``origin``.
+            refused: Called with the number of every offer that the leader refused.
+            origin: Name of this process, under which it proposes.
+            table: The state before the first entry.
+
+        """
+        self.table = table or LockTable()
+        self.applied_index = 0
+        self.gave_turns = False
+        self.has_tokens = False
+        self._expects_identities = False
+        self.batches_refused = 0
+        self.first_version = FIRST_LEVEL
+        self.supported = FEATURE_LEVEL
+        self._clock = clock
+        self._resolve = resolve
+        self._refused = refused
+        self._origin = origin
+        self._running = ClusterClock(clock)
+        self._term = 0
+        self._composed_ms: int | None = None
+        self._raises_to = 0
+        self._rests_until_ms = 0
+        self._applied_s = clock.monotonic()
+        self._chains: deque[tuple[int, bytes]] = deque(maxlen=CHAINS_KEPT)
+        self._watchers: list[Watcher] = []
+        self._adopted: list[Callable[[], None]] = []
+        self._on_turns: Callable[[Sequence[Turn]], None] | None = None
+        self._on_access: list[Callable[[], None]] = []
+        self._access_changes = 0
+
+    # Leading
+
+    def lead(self, term: int) -> None:
+        """Continue cluster time from that of the state, and stamp entries with ``term``."""
+        assert term >= max(self._term, self.table.term)
+        self._term = term
+        self._composed_ms = None
+        self._raises_to = self._rests_until_ms = 0
+        self._running.start(self.table.now_ms)
+        if self.is_founding:
+            # If this entry is lost, all later ones are too, and the next leader does the same.
+            self.raise_to(min(self.first_version, self.supported))
+
+    def follow(self) -> None:
+        """Stop cluster time on this node: only a leader's entries move it."""
+        self._running.stop()
+        self._composed_ms = None
+        self._raises_to = 0
+
+    @property
+    def is_founding(self) -> bool:
+        """Whether this is a new cluster whose first entry is yet to raise its version."""
+        table = self.table
+        return table.is_new and table.cluster_version < min(self.first_version, self.supported)
+
+    @property
+    def is_leading(self) -> bool:
+        """Whether cluster time runs on this node's clock."""
+        return self._running.is_running
+
+    def compose(self, batches: Sequence[bytes]) -> bytes | None:
+        """Stamp and join batches into one entry; None when there is nothing to write.
+
+        The entry is in flight until it is applied or the leadership ends.
+        """
+        stamp = Stamp(self._term, self._running.now_ms(), self._clock.wall_ms())
+        accepted = [batch for batch in batches if self._accepts(batch)]
+        due_ms = self._next_due_ms()
+        if not (accepted or self._raises_to) and (due_ms is None or due_ms > stamp.now_ms):
+            return None
+        self._composed_ms = stamp.now_ms
+        raises_to, self._raises_to = self._raises_to, 0
+        return codec.join_entry(stamp, accepted, raises_to)
+
+    def commands_in(self, batch: bytes) -> int:
+        """Return how many commands a batch has; 0 when it can't be decoded."""
+        return codec.count_commands(batch)
+
+    def raise_to(self, cluster_version: int) -> None:
+        """Raise the cluster version with the next entry, unless the leadership ends first.
+
+        Args:
+            cluster_version: At most what every member supports.
+
+        """
+        assert self.is_leading
+        assert self.table.cluster_version < cluster_version <= self.supported
+        self._raises_to = cluster_version
+
+    def pulse_due(self) -> bool:
+        """Return whether the leader's clock has passed an expiry that no applied entry covers.
+
+        It is also true while the entry that will cover it is in flight: until then the state shows
+        a lease that is over, so no linearizable read may be answered from it. The call means that a
+        read waits, so the next pulse is not delayed.
+        """
+        expiry_ms = self.table.next_expiry_ms()
+        if not self.is_leading or expiry_ms is None or expiry_ms > self._running.now_ms():
+            return False
+        self._rests_until_ms = 0
+        return True
+
+    def next_pulse_in_s(self) -> float | None:
+        """Return seconds until the next pulse must be composed, 0 when it is due.
+
+        None when this node does not lead, nothing expires, or the pulse for the next expiry is in
+        flight.
+        """
+        if self._raises_to:
+            return 0
+        due_ms = self._next_due_ms() if self.is_leading else None
+        return None if due_ms is None else max(0, due_ms - self._running.now_ms()) / 1_000
+
+    def _next_due_ms(self) -> int | None:
+        """Return the cluster time of the next pulse: for an expiry, a cleanup or a time mark."""
+        table, composed_ms = self.table, self._composed_ms or 0
+        expiry_ms = table.next_expiry_ms()
+        # An entry in flight does its portion of the cleanup too.
+        cleanup_ms = table.next_cleanup_ms() if self._composed_ms is None else None
+        if cleanup_ms is not None:
+            cleanup_ms = max(cleanup_ms, table.now_ms + REST_MS)
+        if expiry_ms is None or expiry_ms <= composed_ms:
+            return cleanup_ms
+        mark_ms = max(table.now_ms, composed_ms) + TIME_MARK_MS
+        return max(min(expiry_ms, mark_ms, cleanup_ms or mark_ms), self._rests_until_ms)
+
+    def _accepts(self, data: bytes) -> bool:
+        try:
+            batch = codec.decode_batch(data)
+            fault = codec.validate_batch(batch) or self._level_fault(batch)
+        except codec.FormatError as error:
+            fault = str(error)
+        if fault is None:
+            return True
+        self.batches_refused += 1
+        _log.warning("left a batch of %d bytes out of the log: %s", len(data), fault)
+        return False
+
+    def _level_fault(self, batch: Batch) -> str | None:
+        """Return why ``batch`` must wait for the end of an upgrade, or None."""
+        version = self.table.cluster_version
+        # A command above this software's own level can't even be decoded.
+        needed = batch_level(batch) if version < FEATURE_LEVEL else version
+        return f"it needs cluster version {needed}, not {version}" if needed > version else None
+
+    # Applying
+
+    def apply(self, index: int, payload: bytes) -> int:
+        """Apply one committed entry, resolve this process's commands, and call the watchers.
+
+        Returns:
+            The amount of work: its commands, or the number of its events if that is larger.
+
+        Raises:
+            FormatError: The entry can't be read, or raises the cluster version above what this
+                software supports. The node must then stop.
+
+        """
+        assert index > self.applied_index
+        entry = codec.decode_entry(payload)
+        require_support(entry.raises_to, self.supported)
+        before = self.table.cluster_version
+        applied = self.table.apply(entry)
+        self._stand_at(index)
+        if self.table.cluster_version > before:
+            _log.info("the cluster version is now %d", self.table.cluster_version)
+        if entry.stamp.term == self._term and entry.stamp.now_ms == self._composed_ms:
+            self._composed_ms = None
+            self._rest()
+        for origin, number, outcome in applied.outcomes:
+            if origin == self._origin:
+                self._resolve(number, outcome)
+        if self.table.access.changes != self._access_changes:
+            self._tell_access()
+        self.gave_turns = bool(applied.turns) and self._pass_on(applied.turns)
+        if applied.events:
+            for watcher in self._watchers:
+                watcher(index, applied.events)
+        return max(len(applied.outcomes), len(applied.events))
+
+    def _rest(self) -> None:
+        """Delay the next pulse if the last entry did not end everything that was due."""
+        expiry_ms = self.table.next_expiry_ms()
+        if expiry_ms is not None and expiry_ms <= self.table.now_ms:
+            self._rests_until_ms = self._running.now_ms() + REST_MS
+
+    def _pass_on(self, turns: Sequence[Turn]) -> bool:
+        """Pass on the turns of this process; return whether there are turns of others."""
+        mine = [turn for turn in turns if turn.origin == self._origin]
+        if mine and self._on_turns is not None:
+            self._on_turns(mine)
+        return len(mine) < len(turns)
+
+    def refused(self, offer: int) -> None:
+        """Pass on that the leader appended nothing of ``offer``."""
+        self._refused(offer)
+
+    def freeze(self) -> FrozenState:
+        """Copy the state as of the last applied entry."""
+        return self.table.freeze()
+
+    def load(self, index: int, chunks: Iterator[bytes]) -> None:
+        """Replace the state by a snapshot that was taken at log index ``index``.
+
+        Raises:
+            FormatError: The chunks are damaged; the state is as it was before.
+
+        """
+        self.adopt(index, self.decode(chunks))
+
+    def decode(self, chunks: Iterator[bytes]) -> object:
+        """Return the state of a snapshot, for :meth:`adopt`; may run beside the event loop.
+
+        Raises:
+            FormatError: The chunks are damaged.
+
+        """
+        return LockTable.load(chunks, supported=self.supported)
+
+    def adopt(self, index: int, state: object) -> Callable[[], None] | None:
+        """Replace the state by a decoded one as of ``index``; return what frees a large old one."""
+        assert isinstance(state, LockTable)
+        assert not self.is_leading
+        assert index >= self.applied_index
+        old = [self.table]
+        self.table = state
+        self._chains.clear()
+        self._stand_at(index)
+        for adopted in self._adopted:
+            adopted()
+        self._tell_access()
+        return (lambda: _take_apart(old)) if old[0].held > FREED_AT_ONCE else None
+
+    def follow_turns(
+        self, on_turns: Callable[[Sequence[Turn]], None], adopted: Callable[[], None]
+    ) -> None:
+        """Call ``on_turns`` for every turn, and every end, of a wait of this process.
+
+        Args:
+            on_turns: Called after the outcomes of the same entry; it must not raise.
+            adopted: Called when the state was replaced as a whole, as turns may have been missed.
+
+        """
+        assert self._on_turns is None
+        self._on_turns = on_turns
+        self._adopted.append(adopted)
+
+    def expect_identities(self) -> None:
+        """Expect holders with identities even if the state has no access tokens."""
+        self._expects_identities = self.has_tokens = True
+
+    def watch_access(self, callback: Callable[[], None]) -> None:
+        """Call ``callback`` whenever the rights of access tokens may have changed."""
+        self._on_access.append(callback)
+
+    def _tell_access(self) -> None:
+        self._access_changes = self.table.access.changes
+        self.has_tokens = self._expects_identities or len(self.table.access) > 0
+        for callback in self._on_access:
+            callback()
+
+    def watch(self, watcher: Watcher, adopted: Callable[[], None] | None = None) -> None:
+        """Call ``watcher`` with the events of every entry from now on.
+
+        Args:
+            watcher: Not called for events within a state that replaces the present one.
+            adopted: Called when ``table`` has such a state; it must not raise.
+
+        """
+        assert len(self._watchers) < WATCHERS_MAX
+        self._watchers.append(watcher)
+        if adopted is not None:
+            self._adopted.append(adopted)
+
+    def _stand_at(self, index: int) -> None:
+        self.applied_index = index
+        self._applied_s = self._clock.monotonic()
+        self._chains.append((index, self.table.chain))
+
+    # Looking
+
+    def now_ms(self) -> int:
+        """Return cluster time: the leader's running clock, elsewhere an estimate for display."""
+        if self.is_leading:
+            return self._running.now_ms()
+        return self.table.now_ms + int((self._clock.monotonic() - self._applied_s) * 1_000)
+
+    def stamped_ago_ms(self) -> int:
+        """Return the time since the last applied entry was stamped, by the wall clocks, at least 0.
+
+        An estimate for display: the clocks of two machines may differ.
+        """
+        return max(0, self._clock.wall_ms() - self.table.wall_offset_ms - self.table.now_ms)
+
+    def chain_at(self, index: int) -> bytes | None:
+        """Return the running digest right after ``index`` was applied, None when forgotten.
+
+        Indices with entries of consensus itself changed nothing in the table, so they have the
+        digest of the last one before them.
+
+        Args:
+            index: At most what consensus has applied on this node.
+
+        """
+        for known, chain in reversed(self._chains):
+            if known <= index:
+                return chain
+        return None
+
+
+def _take_apart(held: list[LockTable]) -> None:
+    """Free a large table in small steps: in one go, it would block the event loop."""
+    frozen = held.pop().freeze()  # outlives the table, and frees what is left part by part
+    del frozen

@@ -1,0 +1,1 @@
+"""Snapshots in the database, which outlive the cluster: taking, restoring and drilling."""

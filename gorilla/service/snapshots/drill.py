@@ -1,0 +1,113 @@
+"""The pure part of a drill: the state of a scratch cluster, and what a real restore would miss.
+
+Nothing here changes the archive or the history.
+"""
+
+from collections.abc import Sequence
+from typing import Final, Protocol
+
+import msgspec
+
+from gorilla.domain.outcomes import Session
+from gorilla.domain.restore import restored_state
+from gorilla.domain.snapshot_format import FrozenTable
+from gorilla.domain.table import LockTable
+from gorilla.service.history.records import Found, HeldOnce, Question
+from gorilla.service.snapshots.keeper import StoredSnapshot
+
+SPARE_MS: Final = 24 * 3600 * 1000
+"""Time for which the locks of a scratch cluster outlast their timeouts. So none of them ends before
+it is compared."""
+
+COUNTED_MAX: Final = 10_000
+"""Most missing locks that are counted."""
+
+_PAGE: Final = 1_000
+_CLOCKS_MS: Final = 10 * 60 * 1000
+"""How far the clocks of two nodes may differ without a missing lock being overlooked."""
+
+
+class HistorySearch(Protocol):
+    """The part of ``history_records.History`` that a drill reads."""
+
+    async def find(self, cluster_id: str, question: Question) -> Found:
+        """Search the history of a cluster."""
+        ...
+
+
+class GrantedSince(msgspec.Struct, frozen=True, kw_only=True):
+    """The locks that were granted after a snapshot and are still held, by the history."""
+
+    holds: Sequence[HeldOnce]
+    """The latest first, at most ``COUNTED_MAX``."""
+    is_complete: bool
+    """Whether these are all: there are no more, and the history has no gap since the snapshot."""
+    until_ms: int
+    """Wall time of the last event in the history."""
+
+
+def scratch_state(table: LockTable, hold_ms: int, wall_ms: int) -> tuple[bytes, ...]:
+    """Return the first state of a scratch cluster, encoded as by ``FrozenState.chunks``.
+
+    It is that of a real restore, except that no fencing tokens are reserved in the archive, and
+    that the locks last longer.
+    """
+    made = restored_state(table, table.fencing_counter, hold_ms, wall_ms, spare_ms=SPARE_MS)
+    return tuple(made.chunks())
+
+
+def changed_part(taken: FrozenTable, found: FrozenTable) -> str:
+    """Return the part of the state, besides the locks, that a restore has changed; "" if none.
+
+    Args:
+        taken: The state in the snapshot.
+        found: The state that a restored node has.
+
+    """
+    parts = {
+        "sessions": (_lasting(taken), _lasting(found)),
+        "policies": (taken.policies, found.policies),
+        "access tokens": (taken.access, found.access),
+    }
+    return next((part for part, (before, after) in parts.items() if before != after), "")
+
+
+def _lasting(state: FrozenTable) -> list[Session]:
+    """Return the sessions without the times that a restore gives anew."""
+    return [
+        msgspec.structs.replace(one, expires_at_ms=0, expires_wall_ms=0) for one in state.sessions
+    ]
+
+
+async def granted_since(
+    history: HistorySearch, snapshot: StoredSnapshot, last_event: int
+) -> GrantedSince | None:
+    """Return the locks that a restore of ``snapshot`` would miss; None if the history can't tell.
+
+    Args:
+        history: The history in the same database.
+        snapshot: The snapshot.
+        last_event: Number of the last event before it. A history that ends earlier can't tell.
+
+    Raises:
+        ArchiveError: The history could not be asked.
+
+    """
+    taken_ms = int(snapshot.taken_at.timestamp() * 1000)
+    question = Question(is_ended=False, began_from_ms=max(0, taken_ms - _CLOCKS_MS), limit=_PAGE)
+    holds: list[HeldOnce] = []
+    while True:
+        found = await history.find(snapshot.cluster_id, question)
+        if found.state is None or found.state.number < last_event:
+            return None
+        page = [one for one in found.entries if isinstance(one, HeldOnce)]
+        holds += [one for one in page if one.fencing_token > snapshot.fencing_counter]
+        if not found.has_more or len(holds) >= COUNTED_MAX:
+            break
+        question = msgspec.structs.replace(question, before=page[-1].place())
+    has_gap = any(gap.last_number > last_event for gap in found.gaps)
+    return GrantedSince(
+        holds=holds[:COUNTED_MAX],
+        is_complete=not (found.has_more or has_gap),
+        until_ms=found.state.at_ms,
+    )

@@ -1,0 +1,460 @@
+"""Snapshots in PostgreSQL, which outlive the cluster: their records, the archive, and the keeper.
+
+The archive serves for restores only. No request depends on it: with the database down, locks go on,
+an alarm is up, and snapshots catch up later.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Sequence
+from datetime import datetime
+from enum import StrEnum
+from functools import partial
+from typing import Final, Protocol
+
+import msgspec
+
+from gorilla.domain.limits import FENCING_TOKEN_MAX
+from gorilla.service.alarm import Alarm, AlarmKind, random_jitter
+from gorilla.service.errors import GorillaError, SharedCauseError, StartingError
+from gorilla.service.ports import Clock, FrozenState
+from gorilla.service.snapshots.archive_bytes import pack
+from gorilla.service.time import wall_time
+
+STORE_TIMEOUT_S: Final = 600.0
+"""Time limit for packing and storing a snapshot, enough for a million locks over a slow line."""
+
+LOOK_TIMEOUT_S: Final = 30.0
+
+log = logging.getLogger("gorilla.service.snapshots")
+
+ALARM: Final = AlarmKind(
+    log=log,
+    begins="snapshots can't be stored (locks keep working)",
+    ends="snapshots work again",
+    retry_s_min=1.0,
+    retry_s_max=60.0,
+)
+
+
+class ArchiveError(GorillaError):
+    """A call of the archive failed. The message is one line, without any password."""
+
+
+class StorageUnavailableError(ArchiveError):
+    """The database can't be reached, refused us, or did not answer in time; the line says which."""
+
+
+class MaybeStoredError(ArchiveError):
+    """Indefinite: the commit was sent and got no answer, so the snapshot may have been stored."""
+
+
+class SchemaOutdatedError(ArchiveError, SharedCauseError):
+    """The database lacks tables or columns of this release, or has those of a later one."""
+
+
+class SnapshotNotFoundError(ArchiveError):
+    """There is no snapshot of that id, or none at all."""
+
+
+class SnapshotCorruptError(ArchiveError):
+    """The stored snapshot is damaged; another one must be used."""
+
+
+class SnapshotFromLaterReleaseError(ArchiveError):
+    """A later release stored the snapshot, or used features that this one does not have."""
+
+
+class ArchiveNotConfiguredError(ArchiveError):
+    """No database is configured on this node."""
+
+
+class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
+    """The description of a snapshot. Those of one cluster are ordered by ``applied_index``."""
+
+    cluster_id: str
+    node: str
+    """Name of the node that took it."""
+    taken_at: datetime
+    """Wall clock of that node (UTC), for display; within a cluster nothing is ordered by it."""
+    term: int
+    applied_index: int
+    cluster_now_ms: int
+    lock_count: int
+    fencing_counter: int
+    chain: str
+    """Running digest of the state. It changes with every change of a lock or an access token, and
+    not with time alone."""
+    format_version: int
+    digest: str
+    """SHA-256 of the packed bytes, hexadecimal."""
+    size_bytes: int
+    """Length of the packed bytes."""
+
+
+class StoredSnapshot(SnapshotMeta, frozen=True, kw_only=True):
+    """A snapshot in the archive; a larger id was stored later."""
+
+    id: int
+
+
+class LoadedSnapshot(msgspec.Struct, frozen=True):
+    """A stored snapshot with its packed bytes; their digest has been verified."""
+
+    meta: StoredSnapshot
+    pieces: tuple[bytes, ...]
+
+
+class KnownCluster(msgspec.Struct, frozen=True, kw_only=True):
+    """A cluster that has left a trace in the archive."""
+
+    id: str
+    name: str | None = None
+    """Its ``cluster.name``; None if none was recorded."""
+    newest: StoredSnapshot | None = None
+    replaces: str | None = None
+    """The cluster that was restored or given up for it, unless that has stored a snapshot since."""
+
+
+class TokenAct(StrEnum):
+    """What can be done to an access token; the values are the operations in the audit trail."""
+
+    CREATE = "createToken"
+    ROTATE = "rotateToken"
+    REVOKE = "revokeToken"
+
+
+class TokenChange(msgspec.Struct, frozen=True):
+    """An act on an access token that took effect, or may have."""
+
+    act: TokenAct
+    name: str
+    at_ms: int
+    """Wall time of the node that answered it."""
+
+
+class SnapshotArchive(Protocol):
+    """The store of snapshots. Every method is bounded in time and raises :class:`ArchiveError`.
+
+    Calls may come from every node at once.
+    """
+
+    async def store(self, meta: SnapshotMeta, pieces: Sequence[bytes]) -> StoredSnapshot:
+        """Store a snapshot, all or nothing, and check that the archive has what was sent.
+
+        Args:
+            meta: Its ``digest`` and ``size_bytes`` are those of the pieces joined.
+            pieces: Packed bytes (see ``service.packing``), each of at most 8 MiB.
+
+        Raises:
+            MaybeStoredError: It may have been stored; any other :class:`ArchiveError` means that it
+                was not.
+
+        """
+        ...
+
+    async def list(self, limit: int = 100) -> Sequence[StoredSnapshot]:
+        """Return at most ``limit`` snapshots of all clusters, the last stored first."""
+        ...
+
+    async def latest(self, cluster_id: str | None = None) -> StoredSnapshot | None:
+        """Return the newest state of a cluster; without one, of the cluster that stored last."""
+        ...
+
+    async def register(self, cluster_id: str, name: str) -> bool:
+        """Record the name of a cluster; return False if the archive has no place for it yet."""
+        ...
+
+    async def clusters(self) -> Sequence[KnownCluster]:
+        """Return all clusters, the one that stored a snapshot last first."""
+        ...
+
+    async def token_changes(self, cluster_id: str, from_ms: int) -> Sequence[TokenChange] | None:
+        """Return what was done to access tokens from a wall time on, in order; None: not known.
+
+        The clusters that were restored from this one count too.
+        """
+        ...
+
+    async def load(self, snapshot_id: int) -> LoadedSnapshot:
+        """Read a snapshot and verify its digest.
+
+        Raises:
+            SnapshotNotFoundError: There is none of that id.
+            SnapshotCorruptError: Its bytes differ from those that were stored.
+
+        """
+        ...
+
+    async def prune(self, keep_count: int, keep_days: float) -> int:
+        """Delete snapshots beyond ``keep_count`` of their cluster, or older than ``keep_days``.
+
+        The newest of every cluster always stays, however old.
+
+        Returns:
+            The number of deleted snapshots.
+
+        """
+        ...
+
+    async def reserve_fencing_floor(
+        self,
+        snapshot_id: int | None,
+        *,
+        node: str,
+        hold_ms: int,
+        below: int = FENCING_TOKEN_MAX,
+        given_up: str = "",
+    ) -> int:
+        """Record a restore and return the fencing counter that its cluster starts from.
+
+        It is larger than any token that a cluster of this archive has granted, or will grant after
+        an earlier restore. It is never given twice, so two restores of one snapshot differ.
+
+        Args:
+            snapshot_id: None for a cluster that begins anew.
+            node: The node that is prepared, for the record.
+            hold_ms: The time without new grants, for the record.
+            below: The cluster's tokens must have room below this number.
+            given_up: The id of the cluster that one which begins anew replaces, if any.
+
+        """
+        ...
+
+
+class Captured(msgspec.Struct, frozen=True, kw_only=True):
+    """A node's state at one applied entry."""
+
+    cluster_id: str
+    node: str
+    term: int
+    applied_index: int
+    now_ms: int
+    lock_count: int
+    fencing_counter: int
+    chain: str
+    state: FrozenState
+
+
+class SnapshotSource(Protocol):
+    """The port to the state of the node. It is called on the event loop and must not block it."""
+
+    def cluster_id(self) -> str:
+        """Return the cluster's id; empty while it has not been formed."""
+        ...
+
+    def chain(self) -> str:
+        """Return the running digest of the state, as in :class:`Captured`."""
+        ...
+
+    def leads(self) -> bool:
+        """Return whether this node leads now. A wrong answer only causes an extra snapshot."""
+        ...
+
+    def capture(self) -> Captured:
+        """Freeze the state as of the last applied entry."""
+        ...
+
+
+class SnapshotHealth(msgspec.Struct, frozen=True, kw_only=True):
+    """The archive's status on this node. The alarm is up while ``failing_since`` is not None."""
+
+    configured: bool
+    last_stored: StoredSnapshot | None = None
+    """The newest snapshot of this cluster that this node knows of, whichever node stored it."""
+    age_s: float | None = None
+    """Seconds since it was taken, by the wall clocks of two nodes; in an idle cluster it keeps
+    growing."""
+    failing_since: datetime | None = None
+    last_error: str | None = None
+    stored_total: int = 0
+    failed_total: int = 0
+    last_duration_s: float | None = None
+    """Seconds for packing and storing this node's last snapshot."""
+
+
+class SnapshotKeeper:
+    """The keeper of the archive: the leader stores snapshots at intervals, any node on demand.
+
+    Every node reads the archive once an interval, so each shows a true age and alarm. Only the
+    leader stores by itself, and only if a lock changed. On demand a follower stores its own applied
+    state: it is a prefix of the same history, and its applied index says which. For the same
+    reason, a leader that is deposed while it stores does no harm.
+
+    Args:
+        archive: None when no database is configured: the keeper then does nothing.
+        name: The name under which the cluster is recorded in the archive, if any.
+        jitter: Returns a number from 0 to 1, so that nodes don't ask again all at once.
+
+    """
+
+    def __init__(
+        self,
+        archive: SnapshotArchive | None,
+        source: SnapshotSource,
+        clock: Clock,
+        *,
+        name: str | None = None,
+        interval_s: float = 60.0,
+        keep_count: int = 100,
+        keep_days: float = 30.0,
+        jitter: Callable[[], float] = random_jitter,
+    ) -> None:
+        assert interval_s > 0
+        assert keep_count >= 1
+        self._archive = archive
+        self._source = source
+        self._clock = clock
+        self._unregistered = name
+        self._interval_s = interval_s
+        self._keep = (keep_count, keep_days)
+        self._alarm = Alarm(ALARM, clock, jitter)
+        self._storing = asyncio.Lock()
+        self._captures = 0
+        self._newest: StoredSnapshot | None = None
+        self._mine: tuple[int, StoredSnapshot] | None = None
+        self._stored_total = 0
+        self._last_duration_s: float | None = None
+
+    async def run(self, stop: asyncio.Event) -> None:
+        """Keep the archive up to date until ``stop`` is set, or until cancelled."""
+        if self._archive is None:
+            return
+        while not stop.is_set():
+            try:
+                await self.step()
+            except Exception as error:
+                # A bug here must not end the loop: it is an alarm like any other, and tried again.
+                log.exception("snapshot step failed")
+                self._alarm.add(error)
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(stop.wait(), self.pause_s())
+
+    async def step(self) -> None:
+        """Read the archive's newest snapshot, and store one if this node leads and a lock changed.
+
+        Failures of the archive are recorded (:meth:`health`), not raised.
+        """
+        if self._archive is None or not self._source.cluster_id():
+            return
+        try:
+            async with asyncio.timeout(LOOK_TIMEOUT_S):
+                self._newest = await self._archive.latest(self._source.cluster_id())
+                await self._register(self._archive)
+        except TimeoutError:
+            self._alarm.add(StorageUnavailableError(f"no answer within {LOOK_TIMEOUT_S:.0f} s"))
+            return
+        except ArchiveError as error:
+            self._alarm.add(error)
+            return
+        if not self._source.leads() or not self._is_behind():
+            self._alarm.end()
+            return
+        with contextlib.suppress(ArchiveError):  # take() has recorded it
+            await self.take()
+
+    async def take(self) -> StoredSnapshot:
+        """Store this node's applied state now, and return the stored snapshot.
+
+        Calls during a store share the next one, so at most two are ever under way.
+
+        Raises:
+            StartingError: This node belongs to no cluster yet; nothing was done.
+            MaybeStoredError: It may have been stored; storing another one does no harm.
+            ArchiveError: It was not stored.
+
+        """
+        if self._archive is None:
+            raise ArchiveNotConfiguredError("no database is configured: set GORILLA_DATABASE_URL")
+        if not self._source.cluster_id():
+            raise StartingError("this node belongs to no cluster yet, so there is nothing to store")
+        seen = self._captures
+        async with self._storing:
+            if self._mine is not None and self._mine[0] > seen:
+                return self._mine[1]
+            try:
+                async with asyncio.timeout(STORE_TIMEOUT_S):
+                    stored = await self._store(self._archive)
+            except TimeoutError as error:
+                failure = MaybeStoredError(f"no answer within {STORE_TIMEOUT_S:.0f} s")
+                self._alarm.add(failure)
+                raise failure from error
+            except ArchiveError as error:
+                self._alarm.add(error)
+                raise
+            return stored
+
+    def pause_s(self) -> float:
+        """Return the pause before the next step (seconds); it grows while steps fail."""
+        return self._alarm.retry_s() if self._alarm.count else self._interval_s
+
+    def health(self) -> SnapshotHealth:
+        """Return the state of the archive as last seen, without asking the database."""
+        newest = self._newest
+        age = None if newest is None else wall_time(self._clock) - newest.taken_at
+        return SnapshotHealth(
+            configured=self._archive is not None,
+            last_stored=newest,
+            age_s=None if age is None else max(0.0, age.total_seconds()),
+            failing_since=self._alarm.since,
+            last_error=self._alarm.last_error,
+            stored_total=self._stored_total,
+            failed_total=self._alarm.total,
+            last_duration_s=self._last_duration_s,
+        )
+
+    async def _register(self, archive: SnapshotArchive) -> None:
+        """Record the cluster's name once. Snapshots must not fail for the lack of it."""
+        if self._unregistered is None:
+            return
+        try:
+            if await archive.register(self._source.cluster_id(), self._unregistered):
+                self._unregistered = None
+        except ArchiveError as error:
+            log.warning("the name of the cluster can't be recorded yet: %s", error)
+
+    def _is_behind(self) -> bool:
+        return self._newest is None or self._newest.chain != self._source.chain()
+
+    async def _store(self, archive: SnapshotArchive) -> StoredSnapshot:
+        started_s = self._clock.monotonic()
+        self._captures += 1
+        number = self._captures
+        captured = self._source.capture()
+        about = partial(
+            SnapshotMeta,
+            cluster_id=captured.cluster_id,
+            node=captured.node,
+            taken_at=wall_time(self._clock),
+            term=captured.term,
+            applied_index=captured.applied_index,
+            cluster_now_ms=captured.now_ms,
+            lock_count=captured.lock_count,
+            fencing_counter=captured.fencing_counter,
+            chain=captured.chain,
+        )
+        state = [captured.state]
+        del captured
+        packed = await pack(state[0])
+        await asyncio.to_thread(state.clear)  # freeing a large one takes its time
+        meta = about(
+            format_version=packed.format_version,
+            digest=packed.digest,
+            size_bytes=packed.size_bytes,
+        )
+        stored = await archive.store(meta, packed.pieces)
+        self._mine = (number, stored)
+        self._newest = stored
+        self._stored_total += 1
+        self._last_duration_s = self._clock.monotonic() - started_s
+        self._alarm.end()
+        await self._retain(archive)
+        return stored
+
+    async def _retain(self, archive: SnapshotArchive) -> None:
+        """Prune the archive; a failure raises the alarm, but the snapshot counts as stored."""
+        try:
+            await archive.prune(*self._keep)
+        except ArchiveError as error:
+            self._alarm.add(error)

@@ -1,0 +1,370 @@
+"""The restore of a new cluster from an archived snapshot: the first state, and why it is so.
+
+Preparing a restore adds one row to the archive and changes nothing else there: the fencing floor,
+which is given only once, even if the restore is not carried through.
+"""
+
+import asyncio
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+import msgspec
+
+from gorilla.domain.codec import FormatError, UnknownVersionError
+from gorilla.domain.lease_clock import deadline_ms
+from gorilla.domain.limits import FENCING_TOKEN_MAX, TTL_MS_MAX
+from gorilla.domain.outcomes import Lease
+from gorilla.domain.restore import restored
+from gorilla.domain.table import LockTable
+from gorilla.domain.versions import ClusterVersionError
+from gorilla.service.snapshots import restored_tokens
+from gorilla.service.snapshots.archive_bytes import FORMAT_VERSION, PackingError, unpack
+from gorilla.service.snapshots.keeper import (
+    ArchiveError,
+    LoadedSnapshot,
+    SnapshotArchive,
+    SnapshotCorruptError,
+    SnapshotFromLaterReleaseError,
+    SnapshotNotFoundError,
+    StoredSnapshot,
+)
+from gorilla.service.snapshots.known_clusters import (
+    SeveralClustersError,
+    label,
+    listed,
+    of_id,
+    of_name,
+)
+
+_LEASES_PER_LOOK: Final = 10_000
+
+
+class VerifiedSnapshot(msgspec.Struct, frozen=True, kw_only=True):
+    """A snapshot that was read in full: its digest is right, and it decodes to a lock table."""
+
+    meta: StoredSnapshot
+    table: LockTable
+    longest_ttl_ms: int
+    """The longest lease in it, 0 when there is none. Leases lost after the snapshot may have been
+    longer."""
+
+
+class HoldOff(msgspec.Struct, frozen=True):
+    """The time without new grants in the new cluster (milliseconds of cluster time), and why."""
+
+    ms: int
+    reason: str
+
+
+class Chosen(msgspec.Struct, frozen=True):
+    """The snapshot that is meant."""
+
+    snapshot_id: int
+    names: Mapping[str, str | None]
+    """The names of the archive's clusters, by their ids."""
+
+    def cluster(self, snapshot: StoredSnapshot) -> str:
+        """Return how the cluster of a snapshot is named to people."""
+        return label(snapshot.cluster_id, self.names.get(snapshot.cluster_id))
+
+
+class PreparedRestore(msgspec.Struct, frozen=True, kw_only=True):
+    """The data that the first node of the new cluster starts with."""
+
+    source: StoredSnapshot
+    genesis: Sequence[bytes]
+    """The first state of the new cluster, encoded as by ``FrozenState.chunks``."""
+    fencing_floor: int
+    """Its fencing counter: every grant gets a larger number."""
+    hold_ms: int
+    lock_count: int
+    longest_ttl_ms: int
+    reason: str
+    """An explanation for the operator: what happens to new grants and to the restored locks."""
+    tokens: Sequence[str] = ()
+    """The same for access tokens, in paragraphs."""
+    cluster_version: int
+
+
+class PreparedAnew(msgspec.Struct, frozen=True, kw_only=True):
+    """The data that a cluster starts with when it does without the locks of the lost one."""
+
+    genesis: Sequence[bytes]
+    fencing_floor: int
+
+
+async def choose(
+    archive: SnapshotArchive,
+    snapshot_id: int | None = None,
+    cluster: str | None = None,
+    name: str | None = None,
+) -> Chosen:
+    """Return ``snapshot_id``, or else the newest snapshot of the one cluster that can be meant.
+
+    Args:
+        archive: The archive of the snapshots.
+        snapshot_id: The operator's choice of a snapshot.
+        cluster: The operator's choice of a cluster: an id, its beginning, or a name.
+        name: The configured name, which counts if there is no such choice; None: any.
+
+    Raises:
+        SnapshotNotFoundError: There is none.
+        SeveralClustersError: More than one cluster may be meant.
+        ArchiveError: The archive could not be asked.
+
+    """
+    known = await archive.clusters()
+    names = {one.id: one.name for one in known}
+    if snapshot_id is not None:
+        return Chosen(snapshot_id, names)
+    stored = [one for one in known if one.newest is not None]
+    if not stored:
+        await archive.latest()  # fails if the tables are missing, and says what to do
+        raise SnapshotNotFoundError(
+            "the database has no snapshot: is GORILLA_DATABASE_URL correct? A cluster that was "
+            "lost before its first snapshot can only begin anew (gorillad begin-anew)"
+        )
+    if cluster is None:
+        meant = of_name(stored, name)
+    else:
+        # A mistyped choice must not find a cluster whose name is not known.
+        meant = of_id(stored, cluster) or [one for one in of_name(stored, cluster) if one.name]
+    if not meant:
+        raise SnapshotNotFoundError(
+            f"the database has no snapshot of cluster {cluster or name}: is GORILLA_DATABASE_URL "
+            f"correct? To use one of these, name it with --cluster ID:{listed(stored)}"
+        )
+    if len(meant) > 1:
+        raise SeveralClustersError(
+            f"the database has snapshots of {len(meant)} clusters that may be meant; name one with "
+            f"--cluster ID:{listed(meant)}"
+        )
+    assert meant[0].newest is not None
+    return Chosen(meant[0].newest.id, names)
+
+
+async def verify(archive: SnapshotArchive, snapshot_id: int) -> VerifiedSnapshot:
+    """Read a snapshot in full, and check it against its description.
+
+    Raises:
+        SnapshotNotFoundError: There is none of that id.
+        SnapshotCorruptError: It is damaged; use another one.
+        SnapshotFromLaterReleaseError: This release can't read it.
+        ArchiveError: The archive could not be asked.
+
+    """
+    loaded = await archive.load(snapshot_id)
+    return await asyncio.to_thread(verified, loaded)
+
+
+async def prepare_restore(
+    archive: SnapshotArchive,
+    snapshot_id: int | None = None,
+    *,
+    hold_s: float | None = None,
+    max_timeout_ms: int,
+    node: str,
+    wall_ms: int | None = None,
+) -> PreparedRestore:
+    """Prepare a new cluster's first state from a snapshot.
+
+    The snapshot is verified first; then a fencing floor is reserved in the archive, so that two
+    restores of one snapshot never give the same number.
+
+    Args:
+        archive: The archive of the snapshots.
+        snapshot_id: The snapshot; None is the newest (see :func:`choose`).
+        hold_s: Time without new grants (seconds); None is as long as a lost lock may last.
+        max_timeout_ms: The longest timeout that the lost cluster could grant (milliseconds).
+        node: Name of the node that is prepared, for the record.
+        wall_ms: The present wall time, for display.
+
+    Raises:
+        ValueError: ``hold_s`` is out of range.
+        ArchiveError: The snapshot is missing or damaged, or the archive could not be asked.
+
+    """
+    wished_ms = None if hold_s is None else _milliseconds(hold_s)
+    if snapshot_id is None:
+        snapshot_id = (await choose(archive)).snapshot_id
+    source = await verify(archive, snapshot_id)
+    meta, table = source.meta, source.table
+    left_ms = max(0, table.hold_until_ms - table.now_ms)
+    longest_ms = max(max_timeout_ms, source.longest_ttl_ms)
+    hold = hold_for(wished_ms, longest_ms, left_ms)
+    tokens = await _withdraw_tokens(archive, source)
+    floor = await archive.reserve_fencing_floor(meta.id, node=node, hold_ms=hold.ms)
+    genesis = await asyncio.to_thread(_genesis, table, floor, hold.ms, wall_ms)
+    return PreparedRestore(
+        source=meta,
+        genesis=genesis,
+        fencing_floor=floor,
+        hold_ms=hold.ms,
+        lock_count=table.held,
+        longest_ttl_ms=source.longest_ttl_ms,
+        reason=_explained(meta, table.held, hold),
+        tokens=tokens,
+        cluster_version=table.cluster_version,
+    )
+
+
+async def _withdraw_tokens(archive: SnapshotArchive, source: VerifiedSnapshot) -> Sequence[str]:
+    taken_ms = int(source.meta.taken_at.timestamp() * 1000)
+    from_ms = max(0, taken_ms - restored_tokens.CLOCKS_MS)
+    changes = await archive.token_changes(source.meta.cluster_id, from_ms)
+    if changes is None:
+        return [restored_tokens.UNKNOWN] if len(source.table.access) else []
+    return restored_tokens.withdraw(source.table.access, changes, taken_ms)
+
+
+async def prepare_anew(
+    archive: SnapshotArchive,
+    name: str,
+    *,
+    hold_ms: int,
+    node: str,
+    wall_ms: int,
+    is_automatic: bool = False,
+) -> PreparedAnew:
+    """Prepare an empty first state whose fencing tokens exceed all that the archive knows of.
+
+    Args:
+        archive: The archive that knows the earlier clusters.
+        name: The configured name. An operator gives up the cluster that a restore would take, if
+            that is recorded under this name.
+        hold_ms: Time without new grants (milliseconds).
+        node: Name of the node that is prepared, for the record.
+        wall_ms: The present wall time, for display.
+        is_automatic: Whether no operator asked for it. Then half of all numbers are left alone, so
+            that the other clusters of the archive can always be restored.
+
+    Raises:
+        ArchiveError: The archive could not be asked, or no fencing tokens are left.
+
+    """
+    below = FENCING_TOKEN_MAX // 2 if is_automatic else FENCING_TOKEN_MAX
+    meant = of_name([one for one in await archive.clusters() if one.newest is not None], name)
+    is_given_up = not is_automatic and [one.name for one in meant] == [name]
+    floor = await archive.reserve_fencing_floor(
+        None, node=node, hold_ms=hold_ms, below=below, given_up=meant[0].id if is_given_up else ""
+    )
+    return PreparedAnew(genesis=_genesis(LockTable(), floor, hold_ms, wall_ms), fencing_floor=floor)
+
+
+def hold_anew(hold_s: float | None, max_timeout_ms: int) -> HoldOff:
+    """Return the time without new grants in a cluster that begins anew.
+
+    Raises:
+        ValueError: ``hold_s`` is out of range.
+
+    """
+    if hold_s is None:
+        ms = deadline_ms(0, max_timeout_ms)
+        why = "as long as an earlier holder may rely on its lock; if none does, use --hold 0"
+    else:
+        ms = _milliseconds(hold_s)
+        why = "as set with --hold: an earlier holder that works for longer may get a rival"
+    return HoldOff(ms, f"No lock is granted for {_seconds(ms)} after the start, {why}.")
+
+
+def hold_for(wished_ms: int | None, longest_ms: int, left_ms: int = 0) -> HoldOff:
+    """Return the time for which new grants are held off.
+
+    A lock granted or extended after the snapshot is lost with the cluster, and its holder may rely
+    on it for the longest timeout from the moment of the loss. That moment is unknown and may be
+    just now, so nothing is deducted for the snapshot's age.
+
+    Args:
+        wished_ms: The operator's choice, or None (milliseconds).
+        longest_ms: The longest timeout that the lost cluster granted (milliseconds).
+        left_ms: Rest of an earlier restore's hold-off, if the snapshot was taken during it. It is
+            never cut short: it protects holders of a cluster that was lost before.
+
+    """
+    if wished_ms is None:
+        needed_ms = deadline_ms(0, longest_ms)
+        reason = (
+            "the holder of a lock that was granted or extended after the snapshot may still rely "
+            f"on it for the longest timeout, {_seconds(longest_ms)}; if you know that no timeout "
+            "is that long, set a shorter time with --hold SECONDS"
+        )
+    elif wished_ms == 0:
+        needed_ms = 0
+        reason = (
+            "--hold 0: a lock that was granted after the snapshot can be granted to another owner "
+            "at once, although its holder still relies on it, so two may hold it"
+        )
+    else:
+        needed_ms = wished_ms
+        reason = (
+            "this is the time set with --hold; a lock that was granted after the snapshot is safe "
+            "from a second holder if its timeout ends within that time"
+        )
+    if left_ms > needed_ms:
+        return HoldOff(
+            left_ms, "this is what is left of the hold of an earlier restore, which is kept"
+        )
+    return HoldOff(needed_ms, reason)
+
+
+def _explained(meta: StoredSnapshot, locks: int, hold: HoldOff) -> str:
+    taken = meta.taken_at.strftime("%Y-%m-%d %H:%M:%S")
+    return (
+        f"{locks} locks as of {taken} UTC are restored with their tokens, and their full timeouts "
+        "start again. They can be extended and released at once. No new lock is granted for "
+        f"{_seconds(hold.ms)}: {hold.reason}."
+    )
+
+
+def _milliseconds(hold_s: float) -> int:
+    if not math.isfinite(hold_s) or not 0 <= hold_s * 1000 <= TTL_MS_MAX:
+        raise ValueError(f"--hold must be a number of seconds from 0 to {TTL_MS_MAX // 1000}")
+    return math.ceil(hold_s * 1000)
+
+
+def _seconds(ms: int) -> str:
+    return f"{ms / 1000:.15g} s"
+
+
+def verified(loaded: LoadedSnapshot) -> VerifiedSnapshot:
+    """Decode a snapshot, and check it against its description. This blocks.
+
+    Raises:
+        SnapshotCorruptError: It is damaged.
+        SnapshotFromLaterReleaseError: This release can't read it.
+
+    """
+    meta = loaded.meta
+    try:
+        table = LockTable.load(unpack(meta.format_version, loaded.pieces))
+    except (PackingError, FormatError) as error:
+        is_later = isinstance(error, UnknownVersionError | ClusterVersionError)
+        is_later = is_later or meta.format_version > FORMAT_VERSION
+        kind = SnapshotFromLaterReleaseError if is_later else SnapshotCorruptError
+        raise kind(f"snapshot {meta.id} can't be read: {error}") from error
+    if (table.held, table.fencing_counter) != (meta.lock_count, meta.fencing_counter):
+        raise SnapshotCorruptError(
+            f"snapshot {meta.id} should contain {meta.lock_count} locks and fencing counter "
+            f"{meta.fencing_counter}, but contains {table.held} and {table.fencing_counter}"
+        )
+    longest_ms = max((lease.ttl_ms for lease in all_leases(table)), default=0)
+    return VerifiedSnapshot(meta=meta, table=table, longest_ttl_ms=longest_ms)
+
+
+def all_leases(table: LockTable) -> Iterable[Lease]:
+    """Yield every lease in order of lock names, page by page."""
+    page = table.leases(limit=_LEASES_PER_LOOK)
+    while page:
+        yield from page
+        page = table.leases(after=page[-1].lock, limit=_LEASES_PER_LOOK)
+
+
+def _genesis(table: LockTable, floor: int, hold_ms: int, wall_ms: int | None) -> tuple[bytes, ...]:
+    """Encode the restored state. Its counter is the floor itself: the first multiple after it."""
+    try:
+        made = restored(table, floor - 1, hold_ms, wall_ms)
+    except ValueError as error:
+        raise ArchiveError(f"this snapshot can't be restored: {error}") from error
+    assert made.fencing_counter == floor, "the new cluster must start from the reserved number"
+    return tuple(made.freeze().chunks())

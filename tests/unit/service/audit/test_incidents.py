@@ -1,0 +1,158 @@
+"""Incidents: who led, which members were lost, and which waits were refused as deadlocks."""
+
+import asyncio
+
+import pytest
+
+from gorilla.domain.access import Right
+from gorilla.service.access.control import AccessMode
+from gorilla.service.audit import incidents
+from gorilla.service.audit.incidents import IncidentWatch
+from gorilla.service.audit.records import INCIDENTS, AuditKind, AuditQuestion
+from gorilla.service.ports import MemberProgress
+from tests.support.api.access import grant, guarded_api
+from tests.support.service.audit import MemoryAudit
+from tests.support.service.node import WALL_START_MS, Node, member, on_virtual_time
+
+DEADLOCK = AuditKind.DEADLOCK
+
+
+class Setting:
+    """A node of three, and what it records."""
+
+    def __init__(self, store=None):
+        self.node = Node()
+        self.consensus = self.node.consensus
+        self.archive = self.node.audit(self.node.access(AccessMode.OPEN), store)
+        self.incidents = self.archive.trail.incidents
+        self.consensus.leader = None
+        self.connect("n2", "n3")
+        watch = IncidentWatch(self.consensus, self.incidents, self.node.clock)
+        self.consensus.on_change = watch.look
+        watch.look()
+
+    def connect(self, *names, members=("n2", "n3")):
+        """Have connections to ``names`` alone."""
+        self.consensus.progress = tuple(
+            MemberProgress(member=member(name), connected=name in names) for name in members
+        )
+        self.consensus.on_change()
+
+    async def told(self, **question):
+        """Return what happened, the first first."""
+        question = {"kinds": INCIDENTS, **question}
+        page = (await self.archive.ask(AuditQuestion(**question))).page
+        return [(one.kind.value, one.target, one.by) for one in reversed(page.records)]
+
+
+@on_virtual_time
+async def test_an_election_says_who_leads_who_led_before_and_how_long_nobody_did():
+    setting = Setting()
+    setting.consensus.elect(member("n2"))
+    await asyncio.sleep(60)
+    setting.consensus.lose_leader()
+    await asyncio.sleep(3)
+    setting.consensus.elect(member("n3"))
+    setting.consensus.on_change()
+
+    first, second = setting.incidents
+    assert (first.target, first.by, second.target, second.by) == ("n2", "", "n3", "n2")
+    assert (second.first_ms, second.last_ms) == (WALL_START_MS + 60_000, WALL_START_MS + 63_000)
+
+
+@on_virtual_time
+async def test_the_next_leader_stores_the_loss_of_the_last_one():
+    store = MemoryAudit()
+    setting = Setting(store)
+    setting.consensus.elect(member("n2"))
+    setting.connect("n2")
+    setting.connect("n2", "n3")
+    assert not setting.archive.trail.unstored(9), "another node leads, and stores it"
+
+    setting.connect("n3")
+    setting.consensus.lose_leader()
+    setting.consensus.elect()
+    setting.connect("n2", "n3")
+
+    assert await setting.told() == [
+        ("member_lost", "n2", ""),
+        ("election", "gorilla-1", "n2"),
+        ("member_back", "n2", ""),
+    ]
+
+
+@on_virtual_time
+async def test_a_removed_member_is_not_lost():
+    setting = Setting()
+    setting.consensus.elect()
+    setting.connect("n2", members=("n2",))
+    setting.connect("n2", "n3")
+
+    assert await setting.told() == [("election", "gorilla-1", "")]
+
+
+@on_virtual_time
+async def test_what_happens_again_soon_is_counted(monkeypatch):
+    monkeypatch.setattr(incidents, "HOURLY_MAX", 3)
+    monkeypatch.setattr(incidents, "KEPT_MAX", 2)
+    setting = Setting(MemoryAudit())
+    for _ in range(5):
+        setting.incidents.deadlock("a", "anna", "bert")
+    (counted,) = setting.incidents
+    await asyncio.sleep(601)
+    for lock in "abcd":
+        setting.incidents.deadlock(lock, "anna", "bert")
+    few = [one.target for one in setting.incidents]
+    await asyncio.sleep(3_600)
+    setting.incidents.deadlock("e", "anna", "bert")
+
+    assert counted.count == 5
+    assert few == ["a", "b"]
+    assert [one.target for one in setting.incidents] == ["b", "e"]
+    assert [one.target for one in setting.archive.trail.unstored(9)] == ["a", "a", "b", "e"]
+
+
+@pytest.mark.parametrize("store", [None, MemoryAudit()])
+@on_virtual_time
+async def test_questions_about_locks_leave_out_deadlocks_alone(store):
+    setting = Setting(store)
+    setting.consensus.elect()
+    for lock in ("a/1", "b/1", "b/2"):
+        setting.incidents.deadlock(lock, "anna", "bert")
+
+    everything = [("election", "gorilla-1", ""), *(("deadlock", x, "anna") for x in ("a/1", "b/1"))]
+    assert await setting.told(seen=("a/", "b/1")) == everything
+    assert await setting.told(seen=("a/", "b/1"), prefix="b/") == [everything[0], everything[2]]
+    assert await setting.told(seen=(), kinds=(DEADLOCK,)) == []
+
+
+def wait_for(lock, owner):
+    return "POST", f"/api/v1/locks/{lock}", {"owner": owner, "timeout": 60, "wait": 30}
+
+
+async def test_a_refused_wait_is_shown_to_those_who_may_see_the_lock():
+    async with guarded_api() as api:
+        for who, prefix in (("near", "a"), ("far", "c")):
+            await api.allow(who, grant(Right.LOOK, prefixes=(prefix,)))
+        await api.acquire("root", "a", "anna")
+        await api.acquire("root", "b", "bert")
+        method, path, body = wait_for("b", "anna")
+        waiting = asyncio.ensure_future(api.ask("root", method, path, json=body))
+        while not (await api.ask("root", "GET", "/api/v1/locks/b")).json["waiters"]:
+            await asyncio.sleep(0.01)
+        method, path, body = wait_for("a", "bert")
+        refused = await api.ask("root", method, path, json=body)
+        shown = {
+            who: (await api.ask(who, "GET", "/api/v1/incidents?kind=deadlock")).json["incidents"]
+            for who in ("root", "near", "far")
+        }
+        unknown = await api.ask("root", "GET", "/api/v1/incidents?kind=act")
+        trail = (await api.ask("root", "GET", "/api/v1/access/audit")).json["records"]
+        waiting.cancel()
+
+    assert refused.json["code"] == "deadlock"
+    (told,) = shown["root"]
+    assert (told["resource"], told["owner"], told["holder"]) == ("a", "bert", "anna")
+    assert (shown["near"], shown["far"]) == ([told], [])
+    assert unknown.status == 400
+    assert not {one["kind"] for one in trail} & set(INCIDENTS)

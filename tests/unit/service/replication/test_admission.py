@@ -1,0 +1,177 @@
+"""However much more is asked of a node than it can do, it does nearly all that it can."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+
+import pytest
+
+from gorilla.domain import codec
+from gorilla.service.replication.admission import (
+    CROWDED_LIMIT,
+    CROWDED_S,
+    IMPATIENT_FROM,
+    INTERVAL_S,
+    LIMIT_MIN,
+    Admission,
+)
+from tests.support.service.node import Node, acquired, on_virtual_time
+
+CAPACITY = 200
+"""Commands a second that the leader of these tests can write."""
+
+PATIENCE_S = 0.4
+SETTLED_S = 5.0
+COUNTED_S = 5.0
+
+
+class SlowLeader:
+    """Takes everything at once, and writes it at its own pace."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._hand_over = node.consensus.offer
+        self._free_s = 0.0
+        self.written = 0
+        node.consensus.offer = self.offer  # type: ignore[method-assign]
+
+    def offer(self, offer: int, batch: bytes) -> bool:
+        count = len(codec.decode_batch(batch).commands)
+        loop = self._node.loop
+        self._free_s = max(self._free_s, loop.time()) + count / CAPACITY
+        loop.call_at(self._free_s, self._write, offer, batch, count)
+        return True
+
+    def _write(self, offer: int, batch: bytes, count: int) -> None:
+        self.written += count
+        self._hand_over(offer, batch)
+
+
+async def load(node: Node, times: float, count: Callable[[str], None]) -> None:
+    """Ask for ``times`` as much as the leader can do, as clients do that hang up."""
+    loop, number = node.loop, 0
+    admission = node.proposals.admission
+    ends_s = loop.time() + SETTLED_S + COUNTED_S
+
+    async def ask(name: str) -> None:
+        if not admission.has_room(node.proposals.pending, loop.time()):
+            count("refused")
+            return
+        # Whoever hangs up does not end what was begun, as in the API.
+        call = asyncio.ensure_future(acquired(node, name, name))
+        done, _ = await asyncio.wait([call], timeout=PATIENCE_S)
+        if not done:
+            admission.given_up(loop.time())
+        count("done" if done else "given up")
+        await call
+
+    async with asyncio.TaskGroup() as group:
+        while loop.time() < ends_s:
+            group.create_task(ask(f"n{number}"))
+            number += 1
+            await asyncio.sleep(1 / (times * CAPACITY))
+
+
+@pytest.mark.parametrize("times", [0.8, 2, 4, 10])
+def test_nearly_all_that_a_node_can_do_is_of_use_however_much_is_asked_of_it(times: float) -> None:
+    @on_virtual_time
+    async def test() -> None:
+        node = Node()
+        leader = SlowLeader(node)
+        counts: Counter[str] = Counter()
+        counted_from_s = node.loop.time() + SETTLED_S
+
+        def count(what: str) -> None:
+            if node.loop.time() >= counted_from_s:
+                counts[what] += 1
+
+        await load(node, times, count)
+
+        possible = min(times, 1) * CAPACITY * COUNTED_S
+        assert counts["done"] >= 0.9 * possible, counts
+        if times < 1:
+            assert not counts["refused"] + counts["given up"]
+        # Nothing is written for those who were refused.
+        assert leader.written <= CAPACITY * (SETTLED_S + COUNTED_S + 1)
+
+    test()
+
+
+def judged(moments: list[tuple[float, float, int]]) -> Admission:
+    admission = Admission(10_000)
+    for now_s, took_s, pending in moments:
+        admission.learn(now_s, took_s, pending)
+    return admission
+
+
+def test_few_slow_or_rare_commands_are_no_queue() -> None:
+    rare = [(10.0 * n, 0.01, pending) for n in range(100) for pending in (3, 2, 1)]
+    assert not judged(rare).is_limiting
+
+
+def test_a_single_pause_is_no_queue() -> None:
+    quick = [(n / 1_000, 0.005, 10) for n in range(1_000)]
+    after = [(3.0, 2.0 - n / 1_000, 200 - n) for n in range(190)]
+    quick_again = [(3.0 + n / 1_000, 0.005, 10) for n in range(1_000)]
+    assert not judged(quick + after + quick_again).is_limiting
+
+
+def test_a_queue_that_stands_lowers_the_bound_until_it_is_gone() -> None:
+    slow = [(n / 100, 1.0, 100) for n in range(300)]
+    quick = [(3 + n / 100, 0.01, 2) for n in range(10_000)]
+    assert judged(slow).limit == 49
+    assert judged(slow + quick[:20]).is_limiting
+    assert not judged(slow + quick).is_limiting
+
+
+def test_a_queue_is_forgotten_when_there_was_nothing_to_do() -> None:
+    stood = judged([(n / 100, 1.0, 100 if n < 299 else 1) for n in range(300)])
+    assert not stood.has_room(500, 3.0)
+    # Slow clients are no work.
+    stood.coming = 100
+    assert stood.has_room(0, 4.0)
+    assert stood.has_room(500, 4.0)
+
+
+def test_a_burst_after_a_rest_is_no_queue() -> None:
+    alone = [(0.0, 0.01, 1)]
+    # The first outcomes come when all have asked, most of them together.
+    slow = [(10.05, 0.05, 500)] + [(10.3 + n / 1_000, 0.3, 499 - n) for n in range(30)]
+    quick = [(10.4 + n / 2_000, 0.4, 469 - n) for n in range(469)]
+    assert not judged(alone + slow + quick).is_limiting
+
+
+def test_clients_that_hang_up_are_answered_sooner() -> None:
+    admission = Admission(10_000)
+    for _ in range(IMPATIENT_FROM):
+        admission.given_up(0.0)
+    for n in range(300):
+        admission.learn(n * INTERVAL_S / 10, 0.2, 20)
+    assert admission.limit == LIMIT_MIN
+
+
+def test_a_crowd_at_the_door_is_bounded_at_once_and_forgotten_when_it_is_gone() -> None:
+    admission = Admission(10_000)
+    admission.given_up_at_door(5.0, IMPATIENT_FROM - 1)
+    assert not admission.is_limiting
+    admission.given_up_at_door(5.0, IMPATIENT_FROM)
+    assert admission.has_room(CROWDED_LIMIT - 1, 5.5)
+    assert not admission.has_room(CROWDED_LIMIT, 5.5)
+    # That nothing was proposed meanwhile says nothing: all may have waited at the door.
+    assert admission.has_room(0, 5.5)
+    assert admission.is_limiting
+    assert admission.has_room(0, 5.0 + CROWDED_S + 2 * INTERVAL_S)
+    assert not admission.is_limiting
+
+
+def test_few_who_hang_up_make_nobody_impatient() -> None:
+    admission = Admission(10_000)
+    for n in range(100):
+        admission.given_up(n / 2)
+    assert admission.is_patient(50.0)
+
+
+def test_the_last_tenth_of_the_bound_is_kept_for_those_who_have_locks() -> None:
+    admission = Admission(100)
+    assert admission.has_room(89, 0.0)
+    assert not admission.has_room(90, 0.0)
