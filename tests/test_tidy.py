@@ -114,7 +114,7 @@ MAY_SCHEDULE = {
     "the mechanism itself": {"service/background.py": "start"},
     "an error stops the node": {
         "consensus/driver.py": "wake _run",
-        "daemon/use_cases.py": "call_soon call_at",
+        "daemon/node/services.py": "call_soon call_at",
         "service/replication/proposals.py": "_schedule_flush",
         "service/time.py": "_arm",
     },
@@ -123,10 +123,10 @@ MAY_SCHEDULE = {
         "api/shared_answers.py": "find",
         "consensus/membership/leader.py": "make",
         "consensus/peers/dialer.py": "_resolve",
-        "daemon/history.py": "run",
-        "daemon/node.py": "_formed",
+        "daemon/node/storage.py": "run",
+        "daemon/node/process.py": "_formed",
         "identity/issuers.py": "run",
-        "identity/key_cache.py": "read",
+        "identity/keys.py": "read",
         "service/access/control.py": "_up_to_date",
     },
     "once, for one connection, request or event": {
@@ -142,16 +142,15 @@ MAY_SCHEDULE = {
     "it only ends a pause": {
         "api/shared_answers.py": "_make_later",
         "api/access/slowdown.py": "wait",
-        "daemon/node.py": "_elapsed",
+        "daemon/node/process.py": "_elapsed",
         "service/history/writer.py": "_work",
         "service/long_reads.py": "_pause",
     },
     "a command that runs nodes, not a node": {
-        "daemon/children.py": "__init__",
-        "daemon/cluster_watch.py": "_leader",
-        "daemon/drill.py": "_live",
-        "daemon/scratch_cluster.py": "until_ready",
-        "daemon/supervisor.py": "_run_nodes _start _until_stop _stop_nodes",
+        "daemon/commands/children.py": "__init__",
+        "daemon/commands/drill/command.py": "_live",
+        "daemon/commands/drill/scratch.py": "until_ready",
+        "daemon/commands/up.py": "_run_nodes _start _until_stop _stop_nodes _leader",
     },
 }
 """The functions that hand work to the event loop themselves, by the reason why that is safe."""

@@ -1,23 +1,22 @@
 """The configuration of a node: typed, frozen, checked as a whole."""
 
 from gorilla.config.addresses import Address, parse_address
-from gorilla.config.choices import Choice, Understood
-from gorilla.config.database import DatabaseSection, SnapshotsSection
 from gorilla.config.dotenv import EnvFile, read_env_file
-from gorilla.config.loader import load_config, understood
-from gorilla.config.problems import ConfigError, Problem
-from gorilla.config.secrets import Secret
+from gorilla.config.loader import Choice, Understood, load_config, understood
 from gorilla.config.sections import (
     ClusterConfig,
     ClusterSection,
     ConsensusSection,
+    DatabaseSection,
     HttpSection,
     JournalSection,
     LocksSection,
     LogSection,
     MemberConfig,
     NodeSection,
+    SnapshotsSection,
 )
+from gorilla.config.values import ConfigError, Problem, Secret
 
 __all__ = [
     "Address",

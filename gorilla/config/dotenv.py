@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from gorilla.config.problems import ConfigError, Problem
+from gorilla.config.values import ConfigError, Problem
 from gorilla.text import TextError, text_in
 
 OWN: Final = "GORILLA_"

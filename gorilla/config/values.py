@@ -1,14 +1,95 @@
 """Converts one value of the TOML file or the environment to the type of its field."""
 
+import difflib
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, final, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Meta
+from typing_extensions import override
 
-from gorilla.config.problems import Problem
-from gorilla.config.secrets import Secret
 from gorilla.text import NOT_A_NAME, is_content, trimmed
+
+
+@final
+class Secret:
+    """A string that prints as stars. An empty one means "not set" and is false."""
+
+    __slots__ = ("_value",)
+
+    def __init__(self, value: str = "") -> None:
+        """Keep ``value``."""
+        self._value = value
+
+    def reveal(self) -> str:
+        """Return the value itself, for the one place that needs it."""
+        return self._value
+
+    def __bool__(self) -> bool:
+        """Return whether the secret is set."""
+        return bool(self._value)
+
+    @override
+    def __repr__(self) -> str:
+        """Show whether the secret is set, never its value."""
+        return "***" if self._value else "(not set)"
+
+    @override
+    def __eq__(self, other: object) -> bool:
+        """Compare the values."""
+        return isinstance(other, Secret) and other.reveal() == self._value
+
+    @override
+    def __hash__(self) -> int:
+        """Hash the value."""
+        return hash(self._value)
+
+
+class Problem(msgspec.Struct, frozen=True):
+    """One problem. ``value`` is empty if there is none or if it must not be shown."""
+
+    key: str
+    """``section.key``, or the environment variable that set it."""
+    value: str
+    remedy: str
+    """The problem and what to write instead, in one sentence."""
+
+    @override
+    def __str__(self) -> str:
+        """Return the problem as one line."""
+        return (
+            f"{self.key} = {self.value}: {self.remedy}"
+            if self.value
+            else f"{self.key}: {self.remedy}"
+        )
+
+
+class ConfigError(Exception):
+    """The configuration can't be used.
+
+    Attributes:
+        problems: All problems that were found.
+        source: The file; empty if there is only the environment, or if a problem names the file.
+
+    """
+
+    def __init__(self, problems: Sequence[Problem], source: str = "") -> None:
+        """List ``problems`` of ``source``."""
+        self.problems = tuple(problems)
+        self.source = source
+        where = f" in {source}" if source else ""
+        count = "1 problem" if len(problems) == 1 else f"{len(problems)} problems"
+        super().__init__("\n".join([f"{count}{where}", *(f"  {p}" for p in problems)]))
+
+
+def unknown_key(key: str, name: str, known: Iterable[str]) -> Problem:
+    """Return the problem of an unknown key, with the most similar known key."""
+    candidates = sorted(known)
+    near = difflib.get_close_matches(name, candidates, n=1, cutoff=0.6)
+    hint = f"did you mean {near[0]}?" if near else f"the known keys are {', '.join(candidates)}"
+    return Problem(key, "", f"there is no such key; {hint}")
+
 
 VALUE_CHARS_MAX = 60
 

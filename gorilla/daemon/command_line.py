@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from gorilla.config import ConfigError
-from gorilla.daemon.arguments import parser
+from gorilla.daemon.commands.arguments import parser
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.extras import install_command
 from gorilla.service.errors import GorillaError
@@ -22,7 +22,7 @@ _FILE_OPTIONS: Final = ("config", "env_file", "ca_cert", "ca_key")
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return the exit code."""
     try:
-        from gorilla.daemon.commands import COMMANDS  # noqa: PLC0415 - needs packages of an extra
+        from gorilla.daemon.commands.run import COMMANDS  # noqa: PLC0415 - needs packages of an extra
     except ModuleNotFoundError as error:
         if error.name in sys.stdlib_module_names or (error.name or "").startswith("gorilla"):
             raise

@@ -1,11 +1,24 @@
 """The public keys of an issuer, read from a JWK set."""
 
+import asyncio
+import contextlib
 import json
+import logging
 from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from aiohttp import ClientError, ClientResponseError, ClientSession, ClientTimeout, DummyCookieJar
 from cryptography.exceptions import UnsupportedAlgorithm
 from jwt import PyJWK, PyJWTError
+from yarl import URL
+
+from gorilla.config.relations import is_fetchable, is_loopback, is_url
+from gorilla.config.sections import IssuerConfig
+from gorilla.service.ports import Clock
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 ALGORITHMS: Final = frozenset({
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
@@ -90,3 +103,275 @@ def _is_same(one: PyJWK, other: PyJWK) -> bool:
         and one.algorithm_name == other.algorithm_name
         and bool(one.key == other.key)
     )
+
+
+BYTES_MAX: Final = 512 * 1024
+"""Largest document that is read."""
+
+FETCH_S_MAX: Final = 10.0
+"""Longest time for one document (seconds)."""
+
+DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
+
+
+class KeysUnavailableError(Exception):
+    """The keys can't be had now. The message names the file or URL, and the reason."""
+
+
+class KeySource(Protocol):
+    """The port to the place of an issuer's keys."""
+
+    refresh_s: float
+    """After this time, the keys are read again (seconds)."""
+    again_s: float
+    """Least time between two attempts, whatever tokens name unknown keys (seconds)."""
+
+    async def read(self) -> bytes:
+        """Return the JWK set.
+
+        Raises:
+            KeysUnavailableError: It can't be read.
+
+        """
+        ...
+
+
+class KeyFile:
+    """A JWK set in a file, which somebody keeps up to date."""
+
+    refresh_s = 60.0
+    again_s = 1.0
+
+    def __init__(self, path: str) -> None:
+        """Read ``path`` on demand."""
+        self._path = Path(path)
+
+    async def read(self) -> bytes:
+        """Read the file."""
+        try:
+            return await asyncio.to_thread(self._read)
+        except OSError as error:
+            raise KeysUnavailableError(f"{self._path}: {error.strerror or error}") from error
+
+    def _read(self) -> bytes:
+        with self._path.open("rb") as opened:
+            content = opened.read(BYTES_MAX + 1)
+        if len(content) > BYTES_MAX:
+            raise OSError(f"it has more than {BYTES_MAX} bytes")
+        return content
+
+
+class KeyUrl:
+    """A JWK set at a URL."""
+
+    refresh_s = 3_600.0
+    again_s = 30.0
+
+    def __init__(self, url: str) -> None:
+        """Fetch from ``url`` on demand."""
+        self._url = url
+
+    async def read(self) -> bytes:
+        """Fetch the set."""
+        return await fetch(self._url)
+
+
+class DiscoveredKeys:
+    """A JWK set whose URL the issuer publishes, as OpenID Connect Discovery describes."""
+
+    refresh_s = KeyUrl.refresh_s
+    again_s = KeyUrl.again_s
+
+    def __init__(self, issuer: str) -> None:
+        """Ask ``issuer``, which is a URL, on demand."""
+        self._issuer = issuer
+        self._url = issuer.rstrip("/") + DISCOVERY_PATH
+
+    async def read(self) -> bytes:
+        """Fetch what the issuer says of itself, and then the set."""
+        content = await fetch(self._url)
+        try:
+            document = json.loads(content)
+        except (ValueError, RecursionError) as error:
+            raise KeysUnavailableError(f"{self._url}: it is no JSON") from error
+        said = document if isinstance(document, dict) else {}
+        if said.get("issuer") != self._issuer:
+            raise KeysUnavailableError(
+                f"{self._url}: it describes the issuer {said.get('issuer')!r:.200}, not"
+                f" {self._issuer!r}"
+            )
+        return await fetch(str(said.get("jwks_uri")))
+
+
+def source_of(config: IssuerConfig) -> KeySource:
+    """Return the source that the configuration names."""
+    if not config.keys:
+        return DiscoveredKeys(config.issuer)
+    return KeyUrl(config.keys) if is_url(config.keys) else KeyFile(config.keys)
+
+
+async def fetch(url: str) -> bytes:
+    """Fetch a document, without redirects.
+
+    Raises:
+        KeysUnavailableError: It can't be fetched, or is too large.
+
+    """
+    shown = _without_secrets(url)
+    if not is_fetchable(url):
+        raise KeysUnavailableError(f"{shown!r:.200}: it must begin with https://")
+    try:
+        async with (
+            ClientSession(
+                cookie_jar=DummyCookieJar(),
+                timeout=ClientTimeout(total=FETCH_S_MAX),
+                trust_env=not is_loopback(url),
+            ) as session,
+            session.get(URL(url), allow_redirects=False) as answer,
+        ):
+            if answer.status != 200:  # noqa: PLR2004  of HTTP
+                raise KeysUnavailableError(f"{shown}: it answers {answer.status}")
+            content = bytearray()
+            while piece := await answer.content.readany():
+                content += piece
+                if len(content) > BYTES_MAX:
+                    raise KeysUnavailableError(f"{shown}: it has more than {BYTES_MAX} bytes")
+            return bytes(content)
+    except TimeoutError as error:
+        raise KeysUnavailableError(f"{shown}: no answer within {FETCH_S_MAX:g} s") from error
+    except ClientResponseError as error:
+        # Its text has the whole URL.
+        raise KeysUnavailableError(f"{shown}: {error.message}") from None
+    except (ClientError, OSError, ValueError) as error:
+        raise KeysUnavailableError(f"{shown}: {str(error) or type(error).__name__}") from error
+
+
+def _without_secrets(url: str) -> str:
+    """Return a URL without its password and its query."""
+    before, separator, rest = url.partition("://")
+    authority, slash, path = rest.partition("/")
+    place = f"{authority.rpartition('@')[2]}{slash}{path}".partition("?")[0]
+    return f"{before}{separator}{place}"
+
+
+log = logging.getLogger(__name__)
+
+AGAIN_S: Final = 30.0
+"""Pause after a failure before the keys are read again by themselves (seconds)."""
+
+FIRST_AGAIN_S: Final = 5.0
+"""The same while there are no keys at all, if a token needs one (seconds)."""
+
+PATIENCE_S: Final = 3.0
+"""How long a request waits for keys that are being read (seconds): less than its client does."""
+
+LOG_EVERY_S: Final = 600.0
+"""Time between two log lines on an outage (seconds)."""
+
+
+class KeyCache:
+    """The keys of one issuer.
+
+    Attributes:
+        fault: Why the last attempt to read them failed; None if it did not.
+        on_gone: Called with each key that the issuer does not use any more.
+
+    """
+
+    def __init__(self, name: str, source: KeySource, clock: Clock) -> None:
+        """Read nothing yet.
+
+        Args:
+            name: The name of the issuer.
+            source: Where its keys are.
+            clock: The clock for all pauses.
+
+        """
+        self.name = name
+        self.fault: str | None = None
+        self.on_gone: Callable[[object], object] = lambda _key: None
+        self._source = source
+        self._clock = clock
+        self._keys = IssuerKeys()
+        self._read_s = float("-inf")
+        self._read_wall_ms = 0
+        self._tried_s = float("-inf")
+        self._logged_s = float("-inf")
+        self._reading: asyncio.Task[None] | None = None
+
+    @property
+    def keys(self) -> IssuerKeys:
+        """The keys as they were read last."""
+        return self._keys
+
+    @property
+    def is_up_to_date(self) -> bool:
+        """Whether a key that is not among them is none of the issuer's."""
+        return bool(self._keys) and self.fault is None and self._reading is None
+
+    @property
+    def due_in_s(self) -> float:
+        """The time until they should be read again (seconds)."""
+        now_s = self._clock.monotonic()
+        due_s = self._read_s + self._source.refresh_s
+        return max(due_s, self._tried_s + AGAIN_S) - now_s
+
+    def due_for(self, issued_s: object) -> float:
+        """Return when a token may get a key that it names and that is not here (seconds from now).
+
+        0: never, as the keys were read after it was issued (``issued_s``, its claim ``iat``).
+        """
+        if not isinstance(issued_s, int | float) or issued_s * 1_000 <= self._read_wall_ms:
+            return 0.0
+        return max(0.0, self._tried_s + self._source.again_s - self._clock.monotonic())
+
+    async def renewed(self) -> IssuerKeys:
+        """Return the keys after reading them again, because a token names an unknown one.
+
+        Wrong tokens don't cause more than one attempt in ``again_s`` of the source, and all who
+        wait share it.
+        """
+        again_s = self._source.again_s if self._keys else min(FIRST_AGAIN_S, self._source.again_s)
+        since_s = self._clock.monotonic() - self._tried_s
+        if self._reading is not None or since_s >= again_s:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self.read(), PATIENCE_S)
+        return self._keys
+
+    async def read(self) -> None:
+        """Read the keys; after a failure the earlier ones stay."""
+        if self._reading is None:
+            self._tried_s = self._clock.monotonic()
+            self._reading = asyncio.create_task(self._read())
+        # Whoever waits may hang up, and others still need the keys.
+        await asyncio.shield(self._reading)
+
+    async def _read(self) -> None:
+        began_wall_ms = self._clock.wall_ms()
+        try:
+            keys = read_keys(await self._source.read())
+        except (KeysUnavailableError, ValueError) as error:
+            self._fail(str(error))
+        else:
+            if self.fault is not None or not self._keys:
+                log.info("the keys of issuer %s are here: %d", self.name, len(keys))
+            earlier, self._keys, self.fault = self._keys, keys.after(self._keys), None
+            self._read_s, self._logged_s = self._clock.monotonic(), float("-inf")
+            self._read_wall_ms = began_wall_ms
+            for gone in set(earlier) - set(self._keys):
+                self.on_gone(gone)
+        finally:
+            self._reading = None
+
+    def _fail(self, why: str) -> None:
+        self.fault = why
+        now_s = self._clock.monotonic()
+        if now_s - self._logged_s < LOG_EVERY_S:
+            return
+        self._logged_s = now_s
+        effect = (
+            "the earlier ones stay in use"
+            if self._keys
+            else "its tokens can't be checked until then"
+        )
+        log.warning("the keys of issuer %s can't be read (%s); %s", self.name, why, effect)

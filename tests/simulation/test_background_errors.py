@@ -3,8 +3,8 @@
 import logging
 
 from gorilla.consensus.peers.registry import LinkRegistry
-from gorilla.daemon import background_errors, node as daemon
-from gorilla.daemon.use_cases import Services
+from gorilla.daemon.node import metrics as background_errors, process as daemon
+from gorilla.daemon.node.services import Services
 from gorilla.service.member_events import MembersNoting
 from tests.support.sim.patching import replaced
 from tests.support.virtual.callers import Caller

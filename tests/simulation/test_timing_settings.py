@@ -9,7 +9,7 @@ import pytest
 
 from gorilla.config import ClusterConfig, load_config
 from gorilla.config.sections import SECTIONS
-from gorilla.daemon import use_cases
+from gorilla.daemon.node import services as use_cases
 from gorilla.domain.limits import KEY_KEPT_MS
 from tests.support.service.archive import MemoryArchive
 from tests.support.sim.patching import replaced

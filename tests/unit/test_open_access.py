@@ -10,7 +10,7 @@ from gorilla.cli.cluster.exposure import check_access
 from gorilla.cli.cluster.tables import alarms, status_of
 from gorilla.cli.failures import Exit
 from gorilla.config.addresses import parse_address
-from gorilla.daemon.access_notice import LOOK_EVERY_S, AccessNotice
+from gorilla.daemon.node.access import LOOK_EVERY_S, AccessNotice
 from gorilla.diagnosis.findings import Check, diagnosis
 from gorilla.service.access.control import AccessMode
 from gorilla.wire.exposure import AccessHealthBody

@@ -8,7 +8,7 @@ import click
 from gorilla.cli.app import PROGRAM, root
 from gorilla.cli.failures import Exit
 from gorilla.cli.options import GLOBAL_OPTIONS, Verb
-from gorilla.daemon.arguments import parser
+from gorilla.daemon.commands.arguments import parser
 from tools.docs.commands import commands_of, options_of, paragraphs_of, usage_of
 from tools.docs.roff import Page
 

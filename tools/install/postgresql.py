@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.config import ConfigError
-from gorilla.daemon.arguments import parser
-from gorilla.daemon.database import embedded_directory
-from gorilla.daemon.settings import Settings
+from gorilla.daemon.commands.arguments import parser
+from gorilla.daemon.commands.database import embedded_directory
+from gorilla.daemon.commands.settings import Settings
 from gorilla.storage.server_account import EmbeddedPostgresError, first_closed, server_account
 from gorilla.storage.server_programs import find_programs
 from tools.install import InstallError, say

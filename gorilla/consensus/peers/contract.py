@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from gorilla.config.addresses import Address
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.dialer import Pace
 from gorilla.consensus.peers.encryption import PeerTls
 from gorilla.consensus.peers.handshake import PeerInfo

@@ -34,7 +34,7 @@ from msgspec import Meta
 from typing_extensions import override
 
 from gorilla.config.addresses import Address
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FIRST_LEVEL
 

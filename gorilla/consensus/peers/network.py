@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from gorilla.config.addresses import Address, parse_address
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.contract import (
     FormationLinks,
     PeerHandler,

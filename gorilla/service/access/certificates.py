@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.config.access import OF_CERTIFICATES
+from gorilla.config.sections import OF_CERTIFICATES
 from gorilla.domain.access import AccessGrant
 from gorilla.service.access.control import Proved
 from gorilla.service.access.permissions import Permissions

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from gorilla.client import AsyncClient, Forbidden, Unauthenticated, Unavailable, UnexpectedAnswer
-from gorilla.config.access import IssuerConfig, IssuerRule
+from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.access import Right
 from gorilla.identity.issuers import TrustedIssuers
 from gorilla.service.access.control import AccessMode

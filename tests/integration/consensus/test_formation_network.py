@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.formation.node import FormationError, form, roster
 from gorilla.consensus.identity import GENESIS_FILE, Identity, load, load_or_create, save
 from gorilla.consensus.peers import joining

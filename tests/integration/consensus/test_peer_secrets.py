@@ -6,7 +6,7 @@ import itertools
 import msgspec
 import pytest
 
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.frames import FrameDecoder, encode_frame
 from gorilla.consensus.peers.handshake import AcceptorHandshake, Established, Refused, Speaker
 from tests.support.consensus.peers import cluster_of, on_both_loops, until_all_linked

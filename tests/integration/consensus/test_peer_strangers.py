@@ -9,7 +9,7 @@ import socket
 import pytest
 
 from gorilla.config.addresses import Address
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.frames import encode_frame
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.consensus.peers.registry import STRANGERS_MAX

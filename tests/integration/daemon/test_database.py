@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from gorilla.config import load_config
-from gorilla.daemon.database import database_url, embedded_directory, embedded_note
+from gorilla.daemon.commands.database import database_url, embedded_directory, embedded_note
 from gorilla.daemon.failures import CommandError
 from gorilla.storage.embedded import EmbeddedPostgres, running_url
 from tests.support.storage.postgres import FAST, execute, reachable_directory

@@ -6,8 +6,8 @@ import pytest
 
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.identity import IDENTITY_FILE, load_or_create
-from gorilla.daemon import doctor
 from gorilla.daemon.__main__ import main
+from gorilla.daemon.commands import doctor
 from tests.support.consensus.journals import FIRST, frame_starts, open_journal, synced
 from tests.support.tree import ROOT
 

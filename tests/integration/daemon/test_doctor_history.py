@@ -7,8 +7,8 @@ import pytest
 
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.identity import load_or_create, save
-from gorilla.daemon import doctor_history
 from gorilla.daemon.__main__ import main
+from gorilla.daemon.commands import doctor as doctor_history
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.history.records import Beginning, Claim, Gap
 from gorilla.storage.history import PostgresHistory

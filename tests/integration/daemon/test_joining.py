@@ -3,7 +3,7 @@
 import asyncio
 
 from gorilla.config.addresses import Address
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.formation.node import form
 from gorilla.consensus.identity import Identity
 from gorilla.consensus.peers.network import PeerNetwork

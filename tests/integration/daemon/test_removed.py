@@ -3,7 +3,7 @@
 import asyncio
 
 from gorilla.config.addresses import Address
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.identity import Identity, save
 from gorilla.consensus.journal import Journal

@@ -7,9 +7,9 @@ import time
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from gorilla.config.access import IssuerConfig, IssuerRule
+from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.limits import IDENTITY_CHARS_MAX, TOKEN_GRACE_MS
-from gorilla.identity import key_cache, sources
+from gorilla.identity import keys as key_cache, keys as sources
 from gorilla.identity.issuers import TrustedIssuers
 from gorilla.service.access.callers import UnauthenticatedError
 from gorilla.service.access.control import AccessMode

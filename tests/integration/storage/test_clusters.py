@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from gorilla.api.access.check import NEEDS
-from gorilla.daemon.snapshot_source import ReplicaSource
+from gorilla.daemon.node.storage import ReplicaSource
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.domain.table import LockTable
 from gorilla.service.audit.records import AuditKind, AuditRecord

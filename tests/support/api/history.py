@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
-from gorilla.daemon.history import ReplicaHistorySource
+from gorilla.daemon.node.storage import ReplicaHistorySource
 from gorilla.domain.events import Event
 from gorilla.service.history.changes import fold
 from gorilla.service.history.queries import HistoryService

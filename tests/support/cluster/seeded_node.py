@@ -5,8 +5,9 @@ import os
 import sys
 from typing import Any
 
-from gorilla.daemon import __main__ as program, node
-from gorilla.daemon.use_cases import Services, build_services
+from gorilla.daemon import __main__ as program
+from gorilla.daemon.node import process
+from gorilla.daemon.node.services import Services, build_services
 from gorilla.service.errors import GorillaError
 from tests.support.api.access import ALL, grant
 
@@ -28,5 +29,5 @@ async def seed(services: Services) -> None:
 
 
 if __name__ == "__main__":
-    node.build_services = seeded_services
+    process.build_services = seeded_services
     sys.exit(program.main())

@@ -10,7 +10,7 @@ import pytest
 import uvloop
 
 from gorilla.config.addresses import Address
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.dialer import Pace
 from gorilla.consensus.peers.frames import FRAME_BYTES_MAX, FrameDecoder, encode_frame
 from gorilla.consensus.peers.handshake import DialerHandshake, Established, Speaker

@@ -11,9 +11,9 @@ from pathlib import Path
 from gorilla.api.app import build_app
 from gorilla.api.connection import HttpServer
 from gorilla.api.entrance import Entrance, Tls
-from gorilla.config.access import IssuerConfig, IssuerRule
+from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.identity.issuers import LEEWAY_S, TrustedIssuer, TrustedIssuers
-from gorilla.identity.key_cache import KeyCache
+from gorilla.identity.keys import KeyCache
 from gorilla.service.access.callers import UnauthenticatedError
 from gorilla.service.access.control import AccessMode
 from gorilla.service.errors import NotServedError

@@ -6,7 +6,7 @@ import ssl
 import tempfile
 from pathlib import Path
 
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.encryption import PeerTls
 from gorilla.consensus.peers.frames import (
     STRANGER_BYTES_MAX,

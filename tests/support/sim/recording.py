@@ -8,7 +8,7 @@ import asyncio
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
-from gorilla.daemon.history import ReplicaHistorySource
+from gorilla.daemon.node.storage import ReplicaHistorySource
 from gorilla.service.history import (
     health as history_health,
     queries as history_reading,

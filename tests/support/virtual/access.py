@@ -14,12 +14,11 @@ from typing import Any, Final, Self
 from typing_extensions import override
 
 from gorilla.config import ClusterConfig, MemberConfig
-from gorilla.config.access import AccessSection
-from gorilla.config.secrets import Secret
-from gorilla.config.sections import ClusterSection
+from gorilla.config.sections import AccessSection, ClusterSection
+from gorilla.config.values import Secret
 from gorilla.consensus import identity, restored_state
 from gorilla.consensus.formation import rules
-from gorilla.daemon.local_operator import LocalOperator, find_key, proof_with
+from gorilla.daemon.node.local_operator import LocalOperator, find_key, proof_with
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL, FEATURE_LEVEL, FIRST_LEVEL

@@ -17,10 +17,10 @@ from gorilla.api.app import Api
 from gorilla.api.connection import HttpServer
 from gorilla.api.server import ApiServer
 from gorilla.config import ClusterConfig, MemberConfig
-from gorilla.config.secrets import Secret
 from gorilla.config.sections import ClusterSection, ConsensusSection
-from gorilla.daemon import history, node as daemon
-from gorilla.daemon.node import NodeProcess
+from gorilla.config.values import Secret
+from gorilla.daemon.node import process as daemon, storage as history
+from gorilla.daemon.node.process import NodeProcess
 from tests.support.consensus.simdisk import SimDisk
 from tests.support.service.audit import MemoryAudit
 from tests.support.service.history import MemoryHistory

@@ -7,8 +7,8 @@ import pytest
 
 from gorilla.config import load_config
 from gorilla.consensus.gate import ConsensusGate
-from gorilla.daemon.gauges import Gauges
-from gorilla.daemon.use_cases import build_services
+from gorilla.daemon.node.metrics import Gauges
+from gorilla.daemon.node.services import build_services
 from gorilla.observability import Metrics
 from gorilla.service.time import SystemClock
 from gorilla.tls.files import CertificateError

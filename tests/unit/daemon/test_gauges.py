@@ -10,8 +10,8 @@ from prometheus_client import generate_latest
 from gorilla.config import load_config
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.gate import ConsensusGate
-from gorilla.daemon.gauges import Gauges
-from gorilla.daemon.use_cases import build_services
+from gorilla.daemon.node.metrics import Gauges
+from gorilla.daemon.node.services import build_services
 from gorilla.domain.access import AccessToken
 from gorilla.observability import Metrics
 from gorilla.service.access.callers import UnauthenticatedError

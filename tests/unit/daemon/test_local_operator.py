@@ -6,7 +6,7 @@ import stat
 import pytest
 
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.daemon.local_operator import LocalOperator, load_key, make_key, proof_with
+from gorilla.daemon.node.local_operator import LocalOperator, load_key, make_key, proof_with
 from gorilla.service.access.callers import UnauthenticatedError
 
 NOW_MS = 1_700_000_000_000

@@ -7,7 +7,7 @@ import pytest
 
 from gorilla.config import ConfigError, Secret, load_config
 from gorilla.daemon.__main__ import main
-from gorilla.daemon.peer_options import name_check, peer_options
+from gorilla.daemon.node.tls import name_check, peer_options
 from gorilla.tls.files import CertificateError, CertificateFiles
 from tests.support.security.certificates import Certificates
 from tests.support.tree import ROOT

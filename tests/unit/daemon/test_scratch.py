@@ -6,10 +6,9 @@ import sys
 
 import pytest
 
-from gorilla.daemon import scratch_cluster
+from gorilla.daemon.commands.drill import scratch as scratch_cluster
+from gorilla.daemon.commands.drill.scratch import PREFIX, ScratchCluster, check_room, scratch
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.daemon.scratch import PREFIX, check_room, scratch
-from gorilla.daemon.scratch_cluster import ScratchCluster
 
 
 def test_it_is_private_and_gone_after_the_block(tmp_path):

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from gorilla.daemon.use_cases import FailStopLoop
+from gorilla.daemon.node.services import FailStopLoop
 
 
 async def test_an_exception_in_a_callback_of_the_proposals_ends_the_node():

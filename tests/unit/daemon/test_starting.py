@@ -3,7 +3,7 @@
 import pytest
 
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.daemon.startup import StartProgress, StoppedError
+from gorilla.daemon.node.startup import StartProgress, StoppedError
 
 MIB = 1024 * 1024
 

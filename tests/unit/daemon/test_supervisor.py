@@ -12,9 +12,8 @@ from aiohttp import web
 
 from gorilla.client.settings import ENDPOINT_DEFAULT
 from gorilla.config import ClusterConfig, load_config
-from gorilla.daemon.cluster_watch import welcome
+from gorilla.daemon.commands.up import Supervisor, welcome
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.daemon.supervisor import Supervisor
 from gorilla.storage.server_account import EmbeddedPostgresError
 from tests.support.cluster.local_cluster import free_ports
 
@@ -219,7 +218,7 @@ async def test_a_second_signal_kills_what_does_not_stop():
 
 
 async def test_a_node_that_does_not_stop_is_killed_after_the_deadline(monkeypatch):
-    monkeypatch.setattr("gorilla.daemon.supervisor.STOP_MARGIN_S", 0.1)
+    monkeypatch.setattr("gorilla.daemon.commands.up.STOP_MARGIN_S", 0.1)
     task, lines = supervise(two_members(stop_deadline_s=0.1), {"n1": STUBBORN})
     await lines.until("n1 is up", "n2 is up")
 

@@ -13,8 +13,8 @@ import pytest
 from gorilla.config import load_config
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.daemon.__main__ import main
-from gorilla.daemon.arguments import parser
-from gorilla.daemon.commands import COMMANDS
+from gorilla.daemon.commands.arguments import parser
+from gorilla.daemon.commands.run import COMMANDS
 from tests.support.security.certificates import Certificates
 from tests.support.tree import ROOT
 

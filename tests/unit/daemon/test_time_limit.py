@@ -5,7 +5,7 @@ import gc
 
 import pytest
 
-from gorilla.daemon.time_limit import OverdueError, time_limit
+from gorilla.daemon.commands.drill.time_limit import OverdueError, time_limit
 
 
 def test_a_block_ends_when_its_time_is_up():

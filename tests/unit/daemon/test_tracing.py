@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from gorilla.daemon.tracing import is_asked_for, start_tracing, take_over, tracing_notes
+from gorilla.daemon.node.tracing import is_asked_for, start_tracing, take_over, tracing_notes
 from gorilla.extras import install_command
 
 ENDPOINT = {"OTEL_EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318"}

@@ -6,7 +6,7 @@ import yaml
 
 from gorilla.client.transports.tokens import AUDIENCE, MOUNTED_FILE
 from gorilla.config import load_config
-from gorilla.identity.claims import grants_for
+from gorilla.identity.issuers import grants_for
 from tests.support.docs.pages import blocks_of
 
 MEMBER = '\n[[member]]\nname = "n1"\nhttp = "127.0.0.1:1"\npeer = "127.0.0.1:2"\n'

@@ -12,9 +12,9 @@ import pytest
 from gorilla.cli.cluster.certificates import certificate_of_server
 from gorilla.cli.cluster.checks_access import check_entrance
 from gorilla.client.settings import ClientSettings
-from gorilla.config.access import TlsSection
-from gorilla.daemon.certificates import certificate_of
+from gorilla.config.sections import TlsSection
 from gorilla.daemon.command_line import main
+from gorilla.daemon.node.tls import certificate_of
 from gorilla.diagnosis.findings import Check
 from gorilla.service.time import SystemClock
 from gorilla.tls.strict import warnings_of_node

@@ -5,7 +5,7 @@ import pytest
 from gorilla.cli.cluster import checks_machines
 from gorilla.cli.cluster.checks_machines import check_machines, rate_of, wall_offset_of
 from gorilla.cli.cluster.evidence import Address
-from gorilla.daemon import doctor as examining
+from gorilla.daemon.commands import doctor as examining
 from gorilla.diagnosis.findings import Check, Grade
 from gorilla.diagnosis.node import FREE_BYTES_MIN
 from gorilla.domain import limits

@@ -5,7 +5,7 @@ import itertools
 import msgspec
 import pytest
 
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.handshake import (
     AcceptorHandshake,
     DialerHandshake,

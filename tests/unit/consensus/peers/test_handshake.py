@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.handshake import (
     AcceptorHandshake,
     DialerHandshake,

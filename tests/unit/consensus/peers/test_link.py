@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gorilla.config.secrets import Secret
+from gorilla.config.values import Secret
 from gorilla.consensus.peers.frames import FRAME_BYTES_MAX, FrameDecoder, FrameError, encode_frame
 from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, Speaker
 from gorilla.consensus.peers.link import PING, Link, LinkLimits

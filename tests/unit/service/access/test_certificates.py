@@ -3,7 +3,7 @@
 import pytest
 
 from gorilla.config import load_config
-from gorilla.daemon.certificates import certificate_rules
+from gorilla.daemon.node.tls import certificate_rules
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.service.access.callers import UnauthenticatedError
 from gorilla.service.access.certificates import CertificateRule, CertificateRules

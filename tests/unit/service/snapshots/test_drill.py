@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from gorilla.api.presentation import held_lock_body
-from gorilla.daemon.drill import compared
-from gorilla.daemon.drill_report import (
+from gorilla.daemon.commands.drill.command import compared
+from gorilla.daemon.commands.drill.report import (
     MissingPart,
     Report,
     RestorePart,

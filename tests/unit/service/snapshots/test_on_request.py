@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gorilla.daemon.use_cases import ArchiveOperations
+from gorilla.daemon.node.services import ArchiveOperations
 from gorilla.service.errors import NoLeaderError
 
 

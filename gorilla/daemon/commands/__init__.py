@@ -1,0 +1,1 @@
+"""The commands of ``gorillad``, and what they share."""

@@ -1,0 +1,174 @@
+"""``gorillad check-config``: shows the settings that a configuration changes, and their sources."""
+
+import argparse
+import json
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from gorilla.config import Choice, ClusterConfig, ConfigError, Problem, Secret
+from gorilla.config.relations import is_url
+from gorilla.config.values import plain
+from gorilla.daemon.commands.settings import Settings
+from gorilla.daemon.failures import Exit
+from gorilla.daemon.node.tls import peer_tls
+from gorilla.service.snapshots.keeper import StorageUnavailableError
+from gorilla.service.time import SystemClock, wall_time
+from gorilla.text import visible_json
+from gorilla.tls.files import CertificateError, CertificateFiles, read_certificates, untimely
+from gorilla.tls.strict import warnings_of_node
+
+
+def check_config(arguments: argparse.Namespace) -> int:
+    """Report that the configuration is valid, and list the settings that are not the default.
+
+    Raises:
+        ConfigError: It is invalid, and the output is text; JSON output lists the problems.
+
+    """
+    try:
+        settings = Settings(arguments)
+        _check_node(settings)
+        _check_certificate(settings.config)
+    except ConfigError as error:
+        if arguments.output != "json":
+            raise
+        _write_document(error.source, problems=list(map(msgspec.structs.asdict, error.problems)))
+        return Exit.USAGE
+    config = settings.config
+    rows = [(one.key, _displayed(one), one.source) for one in settings.choices]
+    notes = [*_hints(config), *_comments(settings.choices), *settings.notes]
+    if arguments.output == "json":
+        found = [{"key": key, "value": value, "source": source} for key, value, source in rows]
+        _write_document(str(settings.path or ""), settings=found, notes=notes)
+        return Exit.DONE
+    names = ", ".join(member.name for member in config.members)
+    lines = [
+        f"{settings.path or 'the environment'}: valid",
+        f"  cluster {config.cluster.name}, {_counted(config.members)}: {names}",
+        f"  cluster secret: {'set' if config.cluster_secret else 'not set (loopback only)'}",
+        f"  database: {'set' if config.database.url else 'not set'}",
+        *(f"  note: {note}" for note in notes),
+        "",
+        *_table([("not the default", "value", "from"), *rows]),
+    ]
+    sys.stdout.write("".join(f"{line}\n" for line in lines))
+    return Exit.DONE
+
+
+def _check_node(settings: Settings) -> None:
+    """Refuse the name of a node that ``gorillad run`` would refuse."""
+    chosen = settings.environment.get("GORILLA_NODE", "").strip()
+    names = [member.name for member in settings.config.members]
+    if chosen and chosen not in names:
+        remedy = f"there is no such member; write one of {', '.join(names)}"
+        raise ConfigError([Problem("GORILLA_NODE", repr(chosen), remedy)])
+    try:
+        peer_tls(settings.config, chosen)
+    except CertificateError as error:
+        raise ConfigError([Problem("tls", "", str(error))], str(settings.path or "")) from error
+
+
+def _check_certificate(config: ClusterConfig) -> None:
+    """Refuse certificate files that ``gorillad run`` would refuse."""
+    tls = config.tls
+    if not tls.cert_file:
+        return
+    try:
+        for ca_file in (tls.client_ca_file, tls.peer_ca_file):
+            CertificateFiles(tls.cert_file, tls.key_file, ca_file)
+    except CertificateError as error:
+        raise ConfigError([Problem("tls", "", str(error))]) from error
+
+
+def _counted(members: Sequence[object]) -> str:
+    return "1 member" if len(members) == 1 else f"{len(members)} members"
+
+
+def _write_document(file: str, **found: object) -> None:
+    document = {"file": file or None, "problems": [], "settings": [], "notes": [], **found}
+    is_utf8 = (sys.stdout.encoding or "utf-8").lower().replace("-", "") == "utf8"
+    sys.stdout.write(visible_json(json.dumps(document, indent=2, ensure_ascii=not is_utf8)) + "\n")
+
+
+def _table(rows: Sequence[tuple[str, object, str]]) -> list[str]:
+    texts = [(key, plain(value), source) for key, value, source in rows]
+    key_width, value_width = (max(len(row[column]) for row in texts) for column in (0, 1))
+    return [f"  {key:{key_width}}  {value:{value_width}}  {source}" for key, value, source in texts]
+
+
+def _displayed(choice: Choice) -> object:
+    """Return a value as it may be shown. A secret's length reveals stray text in it."""
+    if not isinstance(choice.value, Secret):
+        return choice.value
+    stars = f"*** ({len(choice.value.reveal())} characters)"
+    return _database(choice.value, stars) if choice.key == "database.url" else stars
+
+
+def _database(url: Secret, stars: str) -> str:
+    from gorilla.storage import urls  # noqa: PLC0415 - SQLAlchemy
+
+    try:
+        shown = urls.shown(urls.parse(url.reveal()))
+    except StorageUnavailableError:
+        return stars
+    # Any part may contain a password that was not escaped.
+    return stars if shown.count("@") > 1 or shown.count("/") > 1 else shown
+
+
+def _comments(choices: Sequence[Choice]) -> Iterator[str]:
+    """Yield notes on values that seem to include a comment, quotes or a variable by mistake."""
+    for one in choices:
+        text = one.value.reveal() if isinstance(one.value, Secret) else str(one.value)
+        if text.startswith("$") and one.key.startswith("node."):
+            yield f"{one.key} begins with $, but variables are not replaced there"
+        if not one.source.startswith("environment"):
+            continue
+        if " #" in text:
+            yield (
+                f"{one.key} has a # after a space: systemd and docker run --env-file read a "
+                "comment after a value as part of the value"
+            )
+        if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
+            yield (
+                f"the quotes around {one.key} are part of its value (docker run --env-file keeps "
+                "them)"
+            )
+
+
+def _certificate_notes(config: ClusterConfig) -> Iterator[str]:
+    """Yield what is wrong with the certificates that are not valid now, or not for every client."""
+    tls, now = config.tls, wall_time(SystemClock())
+    if not tls.cert_file:
+        return
+    if fault := untimely(tls.cert_file, read_certificates(tls.cert_file)[:1], now):
+        yield fault
+    for name in filter(None, dict.fromkeys((tls.client_ca_file, tls.peer_ca_file))):
+        if fault := untimely(name, read_certificates(name), now):
+            yield fault
+    yield from warnings_of_node(tls.cert_file, tls.peer_ca_file, tls.client_ca_file)
+
+
+def _hints(config: ClusterConfig) -> list[str]:
+    """Return notes on settings that are allowed but rarely intended."""
+    count = len(config.members)
+    hints = []
+    if count == 1:
+        hints.append("one member: if its disk is lost, all locks are lost")
+    elif count % 2 == 0:
+        hints.append(f"{count} members tolerate no more failures than {count - 1} would")
+    election_s = config.consensus.election_timeout_ms_max / 1_000
+    if config.locks.leader_grace_s <= election_s:
+        hints.append(
+            "locks.leader_grace_s is shorter than an election may take: clients get 503 during "
+            "elections"
+        )
+    hints += _certificate_notes(config)
+    hints += [
+        f"access.issuer {issuer.name}: there is no file {issuer.keys} here with its keys"
+        for issuer in config.rules.issuer
+        if issuer.keys and not is_url(issuer.keys) and not Path(issuer.keys).is_file()
+    ]
+    return hints

@@ -1,0 +1,364 @@
+"""``gorillad doctor``: examines the history and a data directory, in which it changes nothing."""
+
+import argparse
+import asyncio
+import errno
+import fcntl
+import os
+import stat
+import sys
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from gorilla.config import ClusterConfig, MemberConfig
+from gorilla.consensus.disk import LOCK_NAME
+from gorilla.consensus.examination import Examination, Finding, Grade
+from gorilla.consensus.identity import IDENTITY_FILE, IdentityError, load
+from gorilla.consensus.journal.records import FRAME_BYTES_MAX
+from gorilla.consensus.ports import Readable
+from gorilla.consensus.remedies import remedy_for
+from gorilla.daemon.commands.database import embedded_directory
+from gorilla.daemon.commands.local_client import LocalClient
+from gorilla.daemon.commands.settings import Local, Settings
+from gorilla.daemon.failures import CommandError, Exit
+from gorilla.domain.table import LockTable
+from gorilla.service.event_log import EVENTS_KEPT_MAX
+from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF
+from gorilla.service.history.records import HistoryState
+from gorilla.service.snapshots.keeper import ArchiveError, SchemaOutdatedError
+from gorilla.shell import quoted
+
+FREE_BYTES_MIN: Final = 4 * FRAME_BYTES_MAX
+"""With less free space than this, a segment and a snapshot may not fit."""
+
+LOOKS: Final = 4
+"""Attempts before trouble in a directory is believed: one in use changes while it is examined."""
+LOOK_AGAIN_S: Final = 0.25
+
+_READ_BYTES: Final = 1024 * 1024
+
+
+class ReadOnlyDirectory:
+    """Read-only access to a data directory (a ``consensus.ports.Readable``)."""
+
+    def __init__(self, directory: Path) -> None:
+        """Read from ``directory``."""
+        self._directory = directory
+
+    def names(self) -> list[str]:
+        """Return the sorted names of the files, without the lock file."""
+        with os.scandir(self._directory) as entries:
+            return sorted(
+                entry.name
+                for entry in entries
+                if entry.name != LOCK_NAME and entry.is_file(follow_symlinks=False)
+            )
+
+    def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
+        """Return up to ``size`` bytes from ``offset``, or all if ``size`` is negative."""
+        with (self._directory / name).open("rb") as file:
+            file.seek(offset)
+            return file.read(size)
+
+
+def doctor(arguments: argparse.Namespace) -> int:
+    """Examine a directory and print the findings; the exit code says whether anything is wrong."""
+    settings, directory, name = _target(arguments)
+    if not directory.is_dir():
+        raise CommandError(f"{directory} is not a directory: there is nothing to examine")
+    findings = examine(directory, name)
+    if settings is not None:
+        member = settings.member(name)
+        findings += examine_history(settings.config, member, ReadOnlyDirectory(directory))
+    sys.stdout.write(f"{directory}\n")
+    for finding in findings:
+        _tell(finding)
+    trouble = sum(finding.grade is Grade.TROUBLE for finding in findings)
+    sys.stdout.write(f"{trouble} to be fixed\n" if trouble else "healthy\n")
+    return Exit.FAILED if trouble else Exit.DONE
+
+
+def _target(arguments: argparse.Namespace) -> tuple[Settings | None, Path, str | None]:
+    """Return settings, directory and node name; for a named directory, no settings are read."""
+    if arguments.directory is not None:
+        return None, arguments.directory, None
+    settings = Settings(arguments, local=Local.IF_CREATED)
+    name = settings.member(arguments.node).name
+    return settings, settings.config.data_dir(name), name
+
+
+def _tell(finding: Finding) -> None:
+    sys.stdout.write(f"{finding.grade:<8} {finding.place}: {finding.text}\n")
+    if finding.remedy:
+        sys.stdout.write(f"{'':<8} -> {finding.remedy}\n")
+
+
+def examine(directory: Path, name: str | None = None) -> list[Finding]:
+    """Return all findings about a data directory, first those about the machine.
+
+    Args:
+        directory: The data directory, which must exist.
+        name: The node to which it should belong; None if unknown.
+
+    """
+    in_use, found = _use(directory)
+    found += _room(directory)
+    found += _permissions(directory)
+    try:
+        return found + _contents(directory, name, in_use=in_use)
+    except OSError as error:
+        text = f"can't be read: {error.strerror or error}"
+        place = error.filename or str(directory)
+        return [*found, Finding(Grade.TROUBLE, place, text, remedy_for(error))]
+
+
+def _contents(directory: Path, name: str | None, *, in_use: bool) -> list[Finding]:
+    """Examine the files, and repeat this if a running node may have changed them meanwhile."""
+    for _ in range(LOOKS - 1):
+        try:
+            found = _look(directory, name, in_use=in_use)
+            if not in_use or all(one.grade is not Grade.TROUBLE for one in found):
+                return found
+        except FileNotFoundError:
+            if not in_use:
+                raise
+        time.sleep(LOOK_AGAIN_S)
+    return _look(directory, name, in_use=in_use)
+
+
+def _look(directory: Path, name: str | None, *, in_use: bool) -> list[Finding]:
+    disk = ReadOnlyDirectory(directory)
+    return Examination(disk, name=name, in_use=in_use, decode=LockTable.load).run()
+
+
+def _use(directory: Path) -> tuple[bool, list[Finding]]:
+    """Return whether a node is running on the directory, with a finding that says so.
+
+    If no node is running, the check takes a shared lock for an instant. Nothing is written.
+    """
+    try:
+        fd = os.open(directory / LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC)
+    except OSError as error:
+        if error.errno == errno.ENOENT:
+            return False, []
+        remedy = "Run this command as the user that runs the node"
+        text = f"can't be opened: {error.strerror or error}"
+        return False, [Finding(Grade.TROUBLE, LOCK_NAME, text, remedy)]
+    try:
+        fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except BlockingIOError:
+        pid = os.pread(fd, 32, 0).decode(errors="replace").strip() or "unknown"
+        text = f"the node is running (pid {pid}): files that it is writing may look unfinished"
+        return True, [Finding(Grade.NOTE, LOCK_NAME, text)]
+    finally:
+        os.close(fd)
+    return False, [Finding(Grade.OK, LOCK_NAME, "the node is not running")]
+
+
+def _room(directory: Path) -> Iterator[Finding]:
+    place, space = "disk", os.statvfs(directory)
+    if space.f_flag & os.ST_RDONLY:
+        yield Finding(
+            Grade.TROUBLE,
+            place,
+            "the file system is mounted read-only",
+            "Find the reason in the machine's log (usually disk errors), fix it, mount the file "
+            "system for writing, and start the node",
+        )
+    free = space.f_bavail * space.f_frsize
+    full = free < FREE_BYTES_MIN
+    yield Finding(
+        Grade.TROUBLE if full else Grade.OK,
+        place,
+        f"{free // 1024 // 1024} MiB free",
+        f"Free some space: at least {FREE_BYTES_MIN // 1024 // 1024} MiB must be free. Never "
+        "remove files from the data directory"
+        if full
+        else "",
+    )
+    if space.f_files and space.f_favail == 0:
+        yield Finding(
+            Grade.TROUBLE,
+            place,
+            "no file can be created: all inodes are used",
+            "Remove files outside the data directory",
+        )
+
+
+def _permissions(directory: Path) -> Iterator[Finding]:
+    """Check owners and modes, because the files contain the tokens of locks."""
+    try:
+        paths = sorted(directory.iterdir())
+    except OSError:
+        return  # reported when the contents are examined
+    own = directory.stat()
+    faults = 0
+    for path in (directory, *paths):
+        for problem, remedy in _faults(path, own.st_uid):
+            faults += 1
+            place = path.name if path != directory else str(directory)
+            yield Finding(Grade.TROUBLE, place, problem, remedy)
+    if not faults:
+        yield Finding(Grade.OK, "permissions", "only the owner has access")
+
+
+def _faults(path: Path, owner: int) -> Iterator[tuple[str, str]]:
+    try:
+        found = path.lstat()
+    except FileNotFoundError:
+        return  # a running node has removed it
+    if stat.S_ISLNK(found.st_mode):
+        return  # a node reads plain files only, and the mode of a link means nothing
+    mode = stat.S_IMODE(found.st_mode)
+    is_directory = stat.S_ISDIR(found.st_mode)
+    needed, allowed = (0o700, 0o755) if is_directory else (0o600, 0o600)
+    fitting = f"chmod {needed:o} {quoted(path)}"
+    if found.st_uid != owner:
+        yield (
+            f"belongs to user {found.st_uid}, but the directory belongs to user {owner}",
+            f"chown {owner} {quoted(path)}",
+        )
+    if mode & needed != needed:
+        yield f"its owner can't write to it (mode {mode:o})", fitting
+    if mode & ~allowed & 0o777:
+        yield f"other users can access it (mode {mode:o})", fitting
+
+
+# Examines a member's history for ``gorillad doctor``: its database and how far behind it is.
+#
+# It reads one row of the database and asks the node if it runs. It changes and starts nothing.
+
+PLACE: Final = "history"
+
+LOOK_S_MAX: Final = 15.0
+"""Time that the database may take: about as much as a node allows itself (seconds)."""
+
+NODE_S_MAX: Final = 7.0
+"""Time that the node may take: slightly more than it allows itself for an answer (seconds)."""
+
+BEHIND_MAX: Final = EVENTS_KEPT_MAX // 8
+"""More missing events than this are trouble: events that a node has forgotten leave a gap."""
+
+_REACH: Final = (
+    "Check that the database runs and can be reached from this machine, with the URL, user and "
+    "password of database.url (GORILLA_DATABASE_URL). Locks keep working, and the history catches "
+    "up by itself if the failure does not last too long (docs/operations/history.md)"
+)
+_MIGRATE: Final = "Run gorillad migrate from the release that the nodes run"
+_CATCH_UP: Final = (
+    "Check the logs of the nodes, gorilla_history_failing and the load of the database. If the "
+    f"history falls more than {EVENTS_KEPT_MAX} events behind, it gets a gap "
+    "(docs/operations/history.md)"
+)
+
+
+class _CompleteUpTo(msgspec.Struct, frozen=True):
+    behind: int
+
+
+class _HistoryAnswer(msgspec.Struct, frozen=True):
+    """The fields that are read from ``GET /api/v1/history``."""
+
+    gaps: list[msgspec.Raw]
+    completeUpTo: _CompleteUpTo | None = None  # noqa: N815 - as it is spelled in the answer
+
+
+def examine_history(
+    config: ClusterConfig, member: MemberConfig, directory: Readable
+) -> list[Finding]:
+    """Return the findings about the history of a member's cluster.
+
+    Args:
+        config: Names the database.
+        member: The node to ask, if it is running.
+        directory: The node's data directory, which contains the cluster's id.
+
+    """
+    return list(_examine(config, member, directory))
+
+
+def _examine(config: ClusterConfig, member: MemberConfig, directory: Readable) -> Iterator[Finding]:
+    if not config.history.enabled:
+        yield Finding(Grade.NOTE, PLACE, SWITCHED_OFF)
+        return
+    url, why_none = _url(config)
+    if url is None:
+        yield Finding(Grade.NOTE, PLACE, why_none)
+        return
+    try:
+        cluster_id = _cluster_id(directory)
+        state = asyncio.run(_state(url, cluster_id))
+    except SchemaOutdatedError as error:
+        yield Finding(Grade.TROUBLE, PLACE, str(error), _MIGRATE)
+    except (ArchiveError, TimeoutError) as error:
+        text = str(error) or f"the database did not answer within {LOOK_S_MAX:.0f} s"
+        yield Finding(Grade.TROUBLE, PLACE, text, _REACH)
+    else:
+        asked = LocalClient(config, member).look(
+            "/api/v1/history?limit=1", _HistoryAnswer, NODE_S_MAX
+        )
+        yield from _judged(cluster_id, state, asyncio.run(asked))
+
+
+def _url(config: ClusterConfig) -> tuple[str | None, str]:
+    """Return the database's URL, or None and the reason why there is none to examine."""
+    if config.database.url:
+        return config.database.url.reveal(), ""
+    directory = embedded_directory(config)
+    if not (directory / "data").exists():
+        return None, NOT_CONFIGURED
+    from gorilla.storage.embedded import running_url  # noqa: PLC0415 - psycopg
+
+    return running_url(directory), "the embedded PostgreSQL is not running: gorillad up starts it"
+
+
+def _cluster_id(directory: Readable) -> str:
+    """Return the cluster's id; empty if there is none yet, or if the identity is damaged."""
+    try:
+        return (load(directory).cluster_id or "") if IDENTITY_FILE in directory.names() else ""
+    except (IdentityError, OSError):
+        return ""  # the examination of the directory reports what is wrong with the file
+
+
+async def _state(url: str, cluster_id: str) -> HistoryState | None:
+    from gorilla.storage.history import PostgresHistory  # noqa: PLC0415 - SQLAlchemy
+
+    history = PostgresHistory(url)
+    try:
+        async with asyncio.timeout(LOOK_S_MAX):
+            return await history.state(cluster_id)
+    finally:
+        await history.close()
+
+
+def _judged(
+    cluster_id: str, state: HistoryState | None, told: _HistoryAnswer | None
+) -> Iterator[Finding]:
+    if state is None:
+        which = f"cluster {cluster_id}" if cluster_id else "this node: it belongs to no cluster yet"
+        yield Finding(
+            Grade.NOTE, PLACE, f"the database can be reached, but has no history of {which}"
+        )
+        return
+    at = datetime.fromtimestamp(state.at_ms / 1_000, UTC)
+    text = (
+        f"the database can be reached; event {state.number} of {at:%Y-%m-%d %H:%M:%S} UTC is the "
+        "last one in it"
+    )
+    behind = told.completeUpTo.behind if told is not None and told.completeUpTo else None
+    if behind is None:
+        unsaid = "only a running node can say how many events are missing"
+        yield Finding(Grade.NOTE, PLACE, f"{text}; {unsaid}")
+    else:
+        much = behind > BEHIND_MAX
+        grade = Grade.TROUBLE if much else Grade.OK
+        yield Finding(grade, PLACE, f"{text}; events behind: {behind}", _CATCH_UP if much else "")
+    if state.unsettled_ms is not None:
+        yield Finding(Grade.NOTE, PLACE, "current holds are being checked after a gap")
+    if told is not None and told.gaps:
+        yield Finding(Grade.NOTE, PLACE, f"number of gaps with missing events: {len(told.gaps)}")

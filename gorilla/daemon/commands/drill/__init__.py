@@ -1,0 +1,1 @@
+"""``gorillad snapshots drill``: restores a snapshot into a scratch cluster, and compares it."""

@@ -1,0 +1,364 @@
+"""``gorillad snapshots drill``: restores a snapshot into a scratch cluster, and compares it.
+
+It only reads from the database and from the real cluster.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import math
+import os
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterable
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from gorilla.api.presentation import held_lock_body
+from gorilla.config import ClusterConfig
+from gorilla.daemon.commands.database import database_url
+from gorilla.daemon.commands.drill.report import (
+    LISTED_MAX,
+    FailedReport,
+    MissingLock,
+    MissingPart,
+    Report,
+    RestorePart,
+    SnapshotPart,
+    as_json,
+    as_text,
+    length,
+)
+from gorilla.daemon.commands.drill.scratch import ScratchCluster, check_room, scratch
+from gorilla.daemon.commands.drill.time_limit import OverdueError, time_limit
+from gorilla.daemon.commands.local_client import LocalClient
+from gorilla.daemon.commands.settings import Settings
+from gorilla.daemon.commands.snapshots import chosen
+from gorilla.daemon.failures import CommandError, Exit
+from gorilla.domain.snapshot_format import FrozenTable
+from gorilla.domain.table import LockTable
+from gorilla.service.locks.reads import LeaseView
+from gorilla.service.snapshots.drill import GrantedSince, changed_part, granted_since, scratch_state
+from gorilla.service.snapshots.keeper import (
+    ArchiveError,
+    SnapshotCorruptError,
+    SnapshotFromLaterReleaseError,
+    SnapshotNotFoundError,
+    StoredSnapshot,
+)
+from gorilla.service.snapshots.restore import VerifiedSnapshot, all_leases, hold_for, verified
+from gorilla.service.time import SystemClock, wall_time
+from gorilla.storage.history import PostgresHistory
+from gorilla.storage.snapshots import PostgresSnapshots
+from gorilla.wire.bodies import HeldLockBody
+
+LIVE_TIMEOUT_S: Final = 3.0
+NICENESS: Final = 10
+AGE_S_MAX: Final = 24 * 3600.0
+"""The largest age of the newest snapshot, unless another one is set (seconds)."""
+
+_EXITS: Final = (
+    (SnapshotNotFoundError, Exit.NO_SNAPSHOT),
+    (SnapshotCorruptError, Exit.DAMAGED),
+    (SnapshotFromLaterReleaseError, Exit.LATER_RELEASE),
+)
+
+
+class _LiveSnapshots(msgspec.Struct, frozen=True, rename="camel"):
+    configured: bool
+    failing_since: str | None
+
+
+class _Live(msgspec.Struct, frozen=True, rename="camel"):
+    """The fields that are read from the real cluster's ``GET /api/v1/cluster``."""
+
+    cluster_id: str
+    fencing_counter: int
+    snapshots: _LiveSnapshots
+
+    def is_idle_since(self, snapshot: StoredSnapshot) -> bool:
+        """Return whether there is no newer snapshot because no lock was granted since this one."""
+        are_stored = self.snapshots.configured and self.snapshots.failing_since is None
+        return are_stored and self.fencing_counter == snapshot.fencing_counter
+
+
+class _Backup(msgspec.Struct, frozen=True, kw_only=True):
+    """What the database and the real cluster say."""
+
+    snapshot: VerifiedSnapshot
+    cluster_name: str | None
+    read_s: float
+    at: datetime
+    """When it was read."""
+    since: GrantedSince | None
+    live: _Live | None
+
+    @property
+    def age_s(self) -> float:
+        """The age of the snapshot (seconds), by the clocks of two machines."""
+        return max(0.0, (self.at - self.snapshot.meta.taken_at).total_seconds())
+
+
+def drill(arguments: argparse.Namespace) -> int:
+    """Run a drill, and report its result."""
+    try:
+        report = _drilled(arguments)
+    except CommandError as error:
+        if arguments.output == "json":
+            failed = FailedReport(
+                exit_code=error.code, reason=error.code.name.lower(), detail=str(error)
+            )
+            sys.stdout.write(as_json(failed))
+        raise
+    sys.stdout.write(as_json(report) if arguments.output == "json" else as_text(report))
+    return Exit.DONE
+
+
+def _drilled(arguments: argparse.Namespace) -> Report:
+    settings = Settings(arguments, needs_members=False)
+    _yield_to_others()
+    try:
+        with time_limit(arguments.timeout):
+            backup = _read(arguments, settings)
+            return _restored(arguments, settings.config, backup)
+    except OverdueError:
+        raise CommandError(
+            f"the drill was not over after {length(arguments.timeout)}, and was ended; set another "
+            "limit with --timeout",
+            Exit.OVERDUE,
+        ) from None
+    except ArchiveError as error:
+        codes = (code for kind, code in _EXITS if isinstance(error, kind))
+        code = next(codes, Exit.NO_DATABASE)
+        raise CommandError(str(error), code) from error
+
+
+def _say(step: str) -> None:
+    """Tell a person at the terminal what goes on; a log gets only the result."""
+    if sys.stderr.isatty():
+        sys.stderr.write(f"gorillad: {step}\n")
+
+
+def _yield_to_others() -> None:
+    """Let a real node on this machine go first, and survive if memory runs out."""
+    os.nice(NICENESS)
+    with contextlib.suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+
+
+# -- the backup
+
+
+def _read(arguments: argparse.Namespace, settings: Settings) -> _Backup:
+    with contextlib.ExitStack() as stack:
+        try:
+            url = stack.enter_context(database_url(settings.config))
+        except CommandError as error:
+            raise CommandError(str(error), Exit.NO_DATABASE) from error
+        backup = asyncio.run(_asked(url, arguments, settings))
+    limit_s, meta = arguments.max_age, backup.snapshot.meta
+    if limit_s is None:
+        limit_s = AGE_S_MAX if arguments.snapshot == "latest" else math.inf
+    is_idle = backup.live is not None and backup.live.is_idle_since(meta)
+    if backup.age_s > limit_s and not is_idle:
+        raise CommandError(
+            f"snapshot {meta.id} is {length(backup.age_s)} old, which is more than "
+            f"{length(limit_s)}: gorilla doctor says whether snapshots fail; to allow "
+            "this age, set --max-age",
+            Exit.TOO_OLD,
+        )
+    return backup
+
+
+async def _asked(url: str, arguments: argparse.Namespace, settings: Settings) -> _Backup:
+    archive, history = PostgresSnapshots(url), PostgresHistory(url)
+    try:
+        begun_s = time.monotonic()
+        wanted = await chosen(archive, arguments, settings)
+        _say(f"reading snapshot {wanted.snapshot_id}")
+        snapshot = verified(await archive.load(wanted.snapshot_id))
+        read_s = time.monotonic() - begun_s
+        since = None
+        with contextlib.suppress(ArchiveError):
+            since = await granted_since(history, snapshot.meta, snapshot.table.event_counter)
+    finally:
+        await archive.close()
+        await history.close()
+    live = await _live(settings.config) if settings.has_members else None
+    is_same = live is not None and live.cluster_id == snapshot.meta.cluster_id
+    return _Backup(
+        snapshot=snapshot,
+        cluster_name=wanted.names.get(snapshot.meta.cluster_id),
+        read_s=read_s,
+        at=wall_time(SystemClock()),
+        since=since,
+        live=live if is_same else None,
+    )
+
+
+async def _live(config: ClusterConfig) -> _Live | None:
+    """Return what the real cluster says about itself, if it can be reached."""
+    answers = await asyncio.gather(
+        *(
+            LocalClient(config, member).look("/api/v1/cluster", _Live, LIVE_TIMEOUT_S)
+            for member in config.members
+        )
+    )
+    known = [answer for answer in answers if answer is not None]
+    return max(known, key=lambda answer: answer.fencing_counter, default=None)
+
+
+# -- the scratch cluster
+
+
+def _restored(arguments: argparse.Namespace, config: ClusterConfig, backup: _Backup) -> Report:
+    snapshot = backup.snapshot
+    longest_ms = max(int(config.locks.max_timeout_s * 1_000), snapshot.longest_ttl_ms)
+    left_ms = max(0, snapshot.table.hold_until_ms - snapshot.table.now_ms)
+    hold_ms = hold_for(None, longest_ms, left_ms).ms
+    taken = {
+        address.port
+        for member in config.members
+        for address in (
+            member.http_bind,
+            member.peer_bind,
+            member.http_address,
+            member.peer_address,
+        )
+    }
+    with scratch(arguments.scratch or Path(tempfile.gettempdir())) as place:
+        cluster = ScratchCluster(place, arguments.nodes, taken)
+        _say(f"restoring {snapshot.table.held} locks into {place.directory}")
+        begun_s = time.monotonic()
+        first = scratch_state(snapshot.table, hold_ms, SystemClock().wall_ms())
+        check_room(place.directory, 2 * arguments.nodes * sum(map(len, first)))
+        cluster.restore(first)
+        del first
+        prepared_s = time.monotonic()
+        with cluster.running():
+            asyncio.run(cluster.until_ready())
+            ready_s = time.monotonic()
+            _say("comparing the locks")
+            # The last node got the state from the first, as the others of a real cluster do.
+            locks = cluster.locks(cluster.names[-1])
+            count = asyncio.run(compared(snapshot.table, locks))
+        state = _compared_rest(snapshot.table, cluster)
+    meta = snapshot.meta
+    return Report(
+        snapshot=SnapshotPart(
+            id=meta.id,
+            cluster_id=meta.cluster_id,
+            cluster_name=backup.cluster_name,
+            node=meta.node,
+            taken_at=meta.taken_at.astimezone(UTC),
+            age_seconds=round(backup.age_s, 3),
+            locks=meta.lock_count,
+            size_bytes=meta.size_bytes,
+        ),
+        restore=RestorePart(
+            nodes=arguments.nodes,
+            compared_locks=count,
+            compared_sessions=len(state.sessions),
+            compared_policies=len(state.policies),
+            compared_access_tokens=len(state.access),
+            read_seconds=round(backup.read_s, 3),
+            prepare_seconds=round(prepared_s - begun_s, 3),
+            start_seconds=round(ready_s - prepared_s, 3),
+            total_seconds=round(backup.read_s + ready_s - begun_s, 3),
+            hold_seconds=hold_ms / 1_000,
+        ),
+        missing=_missing(backup),
+    )
+
+
+def _compared_rest(table: LockTable, cluster: ScratchCluster) -> FrozenTable:
+    """Compare what is in the snapshot besides locks with the last node, and return the snapshot.
+
+    Raises:
+        CommandError: There is a difference.
+
+    """
+    state = table.freeze()
+    if changed := changed_part(state, cluster.state(cluster.names[-1])):
+        raise CommandError(
+            f"the {changed} of the restored cluster differ from those of the snapshot",
+            Exit.NOT_RESTORED,
+        )
+    return state
+
+
+async def compared(table: LockTable, locks: AsyncIterable[HeldLockBody]) -> int:
+    """Compare every lock of a restored cluster with the snapshot, and return their number.
+
+    Raises:
+        CommandError: There is a difference.
+
+    """
+    expected = iter(all_leases(table))
+    count = 0
+    async for lock in locks:
+        lease = next(expected, None)
+        wanted = None if lease is None else held_lock_body(LeaseView(lease, 0, 0))
+        if wanted is None or _lasting(lock) != _lasting(wanted):
+            raise _difference(lock.resource)
+        count += 1
+    lease = next(expected, None)
+    if lease is not None:
+        raise _difference(lease.lock)
+    return count
+
+
+def _lasting(lock: HeldLockBody) -> tuple[object, ...]:
+    """Return the fields that a restore must not change."""
+    return (
+        lock.resource,
+        lock.fencing_token,
+        lock.owner,
+        lock.identity,
+        bytes(lock.metadata),
+        lock.created_at_ms,
+        lock.mode,
+        lock.limit,
+        lock.session,
+        lock.reason,
+    )
+
+
+def _difference(lock: str) -> CommandError:
+    return CommandError(
+        f"the restored cluster differs from the snapshot, first at the lock {lock!a}",
+        Exit.NOT_RESTORED,
+    )
+
+
+def _missing(backup: _Backup) -> MissingPart:
+    live, since, meta = backup.live, backup.since, backup.snapshot.meta
+    grants = None if live is None else max(0, live.fencing_counter - meta.fencing_counter)
+    if grants == 0:
+        return MissingPart(
+            known_from="cluster", until=backup.at, held_locks=0, is_complete=True, grants=0
+        )
+    if since is None:
+        if live is None:
+            return MissingPart(known_from=None)
+        return MissingPart(known_from="cluster", until=backup.at, grants=grants)
+    return MissingPart(
+        known_from="history",
+        until=max(meta.taken_at, datetime.fromtimestamp(since.until_ms / 1_000, UTC)),
+        held_locks=len(since.holds),
+        is_complete=since.is_complete,
+        grants=grants,
+        locks=[
+            MissingLock(
+                resource=one.resource,
+                owner=one.owner,
+                granted_at=datetime.fromtimestamp(one.granted_ms / 1_000, UTC),
+                fencing_token=one.fencing_token,
+            )
+            for one in since.holds[:LISTED_MAX]
+        ],
+    )

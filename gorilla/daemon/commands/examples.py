@@ -1,0 +1,36 @@
+"""``gorillad example-config``: prints the example files, from a checkout or an installed wheel."""
+
+import argparse
+import sys
+from pathlib import Path
+from typing import Final
+
+from gorilla.daemon.failures import CommandError, Exit
+
+EXAMPLES: Final = {
+    "cluster": "cluster.example.toml",
+    "env": ".env.example",
+    "service": "deploy/gorillad.service",
+    "haproxy": "deploy/haproxy.cfg",
+    "nginx": "deploy/nginx.conf",
+    "alerts": "deploy/prometheus/alerts.yaml",
+    "dashboard": "deploy/grafana/gorilla.json",
+}
+"""The paths of the files in the source tree; a wheel has all of them in one directory."""
+
+
+def example_config(arguments: argparse.Namespace) -> int:
+    """Print the chosen file unchanged."""
+    sys.stdout.flush()
+    sys.stdout.buffer.write(file_of(EXAMPLES[arguments.what]).read_bytes())
+    sys.stdout.flush()
+    return Exit.DONE
+
+
+def file_of(path: str) -> Path:
+    """Return the place of an example file, which is named by its path in the source tree."""
+    here = Path(__file__).resolve().parents[1]
+    for place in (here / "examples" / Path(path).name, here.parent.parent / path):
+        if place.is_file():
+            return place
+    raise CommandError(f"there is no {path} beside {here}: install Gorilla again from its source")

@@ -1,0 +1,368 @@
+"""``gorillad init``: everything that a new cluster needs, one folder for each machine.
+
+It makes a private certificate authority, certificates, the cluster secret, configuration files and
+the first operator token, and connects to nothing.
+"""
+
+import argparse
+import os
+import secrets
+import shutil
+import sys
+from collections.abc import Mapping
+from datetime import datetime
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from gorilla.config import ConfigError, load_config
+from gorilla.config.addresses import check_written
+from gorilla.daemon.commands.examples import EXAMPLES, file_of
+from gorilla.daemon.failures import CommandError, Exit
+from gorilla.service.access.tokens import new_token
+from gorilla.service.time import SystemClock, wall_time
+from gorilla.shell import command, quoted
+from gorilla.text import bytes_in
+from gorilla.tls.authority import Authority, request, roots
+from gorilla.tls.strict import warnings_of_authorities
+
+DATA: Final = "/var/lib/gorilla"
+HTTP_PORT: Final = 4_000
+PEER_PORT: Final = 4_100
+SECRET_BYTES: Final = 32
+
+_FILE_MODE: Final = 0o600
+_DIRECTORY_MODE: Final = 0o700
+
+_TOML: Final = """\
+# Written by gorillad init; the same on every machine. gorillad example-config shows every setting.
+[cluster]
+name = "{name}"
+secret_file = "{installed}/cluster.secret"
+
+{members}
+[access]
+mode = "enforce"
+
+# The first operator token. Create others with it (gorilla token create), then remove this table.
+[[access.token]]
+name = "first-operator"
+sha256 = "{digest}"
+may = ["look", "lock", "break", "operate"]
+
+[tls]
+cert_file = "{installed}/node.pem"
+key_file = "{installed}/node.key"
+client_ca_file = "{installed}/ca.pem"
+peer_ca_file = "{installed}/ca.pem"
+required = true
+"""
+
+_MEMBER: Final = """\
+[[member]]
+name = "{name}"
+http = "{http}"
+peer = "{peer}"
+"""
+
+_ENV: Final = """\
+GORILLA_NODE={node}
+GORILLA_NODE_DATA_DIR={data}
+"""
+
+
+class Machine(msgspec.Struct, frozen=True):
+    """A machine of the new cluster."""
+
+    name: str
+    host: str
+    http: str
+    peer: str
+
+
+class NewCluster(msgspec.Struct, frozen=True, kw_only=True):
+    """What is to be made.
+
+    Attributes:
+        hosts: More names for the certificates.
+        ca_cert: The certificates of the company's authority; None: a new one is made.
+        ca_key: Its key; None: others have it, and sign requests.
+
+    """
+
+    name: str
+    directory: Path
+    machines: tuple[Machine, ...]
+    hosts: tuple[str, ...]
+    ca_cert: Path | None
+    ca_key: Path | None
+
+
+def init(arguments: argparse.Namespace) -> int:
+    """Write the files, all of them or none."""
+    directory: Path = arguments.directory or Path(f"gorilla-{arguments.name}")
+    if directory.exists():
+        raise CommandError(f"{directory} exists already: name another one with --directory")
+    cluster = NewCluster(
+        name=arguments.name,
+        directory=directory,
+        machines=tuple(_machine(text) for text in arguments.member),
+        hosts=tuple(arguments.host),
+        ca_cert=arguments.ca_cert,
+        ca_key=arguments.ca_key,
+    )
+    now = wall_time(SystemClock())
+    authority, chain = _trust(cluster, now)
+    part = directory.with_name(f"{directory.name}.part-{secrets.token_hex(4)}")
+    try:
+        part.mkdir(mode=_DIRECTORY_MODE, parents=True)
+        _write_all(part, cluster, authority, roots(chain), now)
+        part.rename(directory)
+    finally:
+        shutil.rmtree(part, ignore_errors=True)
+    sys.stdout.write((directory / "README.md").read_text())
+    _warn_of(chain)
+    return Exit.DONE
+
+
+def certificate(arguments: argparse.Namespace) -> int:
+    """Issue one certificate, in two new files."""
+    authority = _authority(arguments.ca_cert, arguments.ca_key)
+    directory: Path = arguments.directory
+    cert, key = authority.issue(
+        arguments.name, tuple(arguments.host), wall_time(SystemClock()), arguments.days
+    )
+    files = {f"{arguments.name}.key": key, f"{arguments.name}.pem": cert}
+    there = [name for name in files if (directory / name).exists()]
+    if there:
+        raise CommandError(f"{directory / there[0]} exists already: move it away first")
+    _write(directory, files)
+    sys.stdout.write(f"{directory / arguments.name}.pem and .key are written\n")
+    _warn_of(authority.certificates)
+    return Exit.DONE
+
+
+def _warn_of(authorities: bytes) -> None:
+    sys.stdout.flush()  # so that the warnings come last, where they are seen
+    sys.stderr.writelines(f"warning: {text}\n" for text in warnings_of_authorities(authorities))
+
+
+def _machine(text: str) -> Machine:
+    """Read ``name=host``; the ports are those that everybody expects."""
+    name, equals, host = text.partition("=")
+    bracketed = f"[{host}]" if ":" in host and not host.startswith("[") else host
+    if not equals or not host:
+        raise CommandError(
+            f"{text!r}: write each member as name=host, like n1=10.0.0.1", Exit.USAGE
+        )
+    http, peer = f"{bracketed}:{HTTP_PORT}", f"{bracketed}:{PEER_PORT}"
+    try:
+        address = check_written(http)
+    except ValueError as error:
+        raise CommandError(f"{text!r}: {error}", Exit.USAGE) from error
+    if address.is_wildcard:
+        raise CommandError(f"{text!r}: write the address that the others reach", Exit.USAGE)
+    return Machine(name, address.host, http, peer)
+
+
+def _authority(certificates: Path, key: Path) -> Authority:
+    """Return the authority of two files."""
+    try:
+        return Authority.load(_read(certificates), _read(key))
+    except ValueError as error:
+        raise CommandError(f"{certificates} and {key} can't be used: {error}") from error
+
+
+def _chain(certificates: Path) -> bytes:
+    """Return the certificates of an authority whose key others have; a root is among them."""
+    chain = _read(certificates)
+    try:
+        roots(chain)
+    except ValueError as error:
+        raise CommandError(f"{certificates} can't be used: {error}") from error
+    return chain
+
+
+def _read(file: Path) -> bytes:
+    try:
+        return bytes_in(file)
+    except OSError as error:
+        raise CommandError(f"{file} can't be read: {error.strerror}") from error
+
+
+def _write_all(
+    part: Path, cluster: NewCluster, authority: Authority | None, trusted: bytes, now: datetime
+) -> None:
+    if authority and cluster.ca_cert is None:
+        _write(part / "authority", {"ca.pem": authority.trusted, "ca.key": authority.key})
+    token = new_token()
+    shared = {
+        "cluster.toml": _configuration(cluster, token),
+        "cluster.secret": f"{secrets.token_hex(SECRET_BYTES)}\n".encode(),
+        "ca.pem": trusted,
+        "gorillad.service": file_of(EXAMPLES["service"]).read_bytes(),
+    }
+    _check(part, shared)
+    for machine in cluster.machines:
+        hosts = (machine.host, *cluster.hosts)
+        if authority:
+            proof, key = authority.issue(machine.name, hosts, now)
+        else:
+            proof, key = request(machine.name, hosts)
+        own = {
+            "env": _ENV.format(node=machine.name, data=DATA).encode(),
+            "node.pem" if authority else "node.csr": proof,
+            "node.key": key,
+        }
+        _write(part / machine.name, {**shared, **own})
+    _write(part, {"ca.pem": trusted, "operator.token": f"{token}\n".encode()})
+    text = readme(cluster, authority.ends_at(now) if authority else None)
+    _write(part, {"README.md": text.encode()})
+
+
+def _trust(cluster: NewCluster, now: datetime) -> tuple[Authority | None, bytes]:
+    """Return the authority, unless others have its key, and its certificates up to the root."""
+    if cluster.ca_cert is None:
+        if cluster.ca_key is not None:
+            raise CommandError("--ca-key needs --ca-cert", Exit.USAGE)
+        authority = Authority.create(f"Gorilla {cluster.name}", now)
+    elif cluster.ca_key is not None:
+        authority = _authority(cluster.ca_cert, cluster.ca_key)
+    else:
+        return None, _chain(cluster.ca_cert)
+    return authority, authority.certificates
+
+
+def _configuration(cluster: NewCluster, token: str) -> bytes:
+    members = (_MEMBER.format(name=m.name, http=m.http, peer=m.peer) for m in cluster.machines)
+    return _TOML.format(
+        name=cluster.name,
+        installed=INSTALLED,
+        members="\n".join(members),
+        digest=sha256(token.encode()).hexdigest(),
+    ).encode()
+
+
+def _check(part: Path, shared: Mapping[str, bytes]) -> None:
+    """Check the configuration as a node would read it, so that a mistake is found here."""
+    text = shared["cluster.toml"].decode().replace(INSTALLED, str(part.resolve()))
+    _write(part, {"check.toml": text.encode(), "cluster.secret": shared["cluster.secret"]})
+    try:
+        load_config(part / "check.toml", {})
+    except ConfigError as error:
+        faults = "; ".join(str(problem) for problem in error.problems)
+        raise CommandError(faults, Exit.USAGE) from error
+    (part / "check.toml").unlink()
+    (part / "cluster.secret").unlink()
+
+
+def _write(directory: Path, files: Mapping[str, bytes]) -> None:
+    directory.mkdir(mode=_DIRECTORY_MODE, exist_ok=True)
+    for name, content in files.items():
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
+        with os.fdopen(os.open(directory / name, flags, _FILE_MODE), "wb") as file:
+            file.write(content)
+
+
+INSTALLED: Final = "/etc/gorilla"
+"""The directory on a machine that the files are for."""
+
+_README: Final = """\
+# Cluster {name}
+{signing}
+Each machine first needs the program and the user `gorilla`: see docs/operations/production.md.
+Then copy its folder and start the node:
+
+{copies}
+The first start needs all nodes. On your own machine, use the cluster with:
+
+    export GORILLA_ENDPOINTS={endpoints}
+    export GORILLA_CA_FILE={here}/ca.pem
+    export GORILLA_TOKEN=$(cat {here}/operator.token)
+    gorilla cluster status
+
+`operator.token` may do everything. Create tokens for people and programs with it:
+
+    gorilla token create anna --may operate --may break --may lock
+    gorilla token create ci-shop --may lock --prefix deploy/
+
+When there is another token with all these rights, like anna's, remove the table `[[access.token]]`
+from `cluster.toml` on each machine and restart the nodes one by one. After that, `operator.token`
+is worthless. A token can only give the rights that it has.
+
+{renewing}"""
+
+_SIGNING: Final = """
+Let your authority sign `node.csr` in each folder, for servers and clients. Save the certificate
+beside it as `node.pem`, followed by the certificates between it and the root.
+"""
+
+_RENEWING_REQUESTED: Final = f"""\
+`gorilla doctor` warns 30 days before a certificate ends. Then let your authority sign `node.csr`
+again, and replace {INSTALLED}/node.pem. No restart is needed.
+"""
+
+_RENEWING: Final = """\
+The certificates end on {ends}, and `gorilla doctor` warns 30 days before. To renew one, issue it
+and copy it to its machine; no restart is needed:
+
+    gorillad certificate {names} \\
+        --ca-cert {cert} --ca-key {key}
+    scp {node}.pem {to}/node.pem
+    scp {node}.key {to}/node.key
+"""
+
+_KEEPING: Final = """
+`authority/ca.key` signs all certificates. Keep it safe, and off the machines of the cluster.
+"""
+
+
+def readme(cluster: NewCluster, ends_at: datetime | None) -> str:
+    """Return the README; ``ends_at`` is when the certificates end, if they are issued already."""
+    folder = _path(cluster.directory)
+    return _README.format(
+        name=cluster.name,
+        signing="" if ends_at else _SIGNING,
+        copies="".join(_copying(folder, machine) for machine in cluster.machines),
+        endpoints=quoted(",".join(f"https://{machine.http}" for machine in cluster.machines)),
+        here=quoted(cluster.directory.resolve()),
+        renewing=_renewing(cluster, folder, ends_at) if ends_at else _RENEWING_REQUESTED,
+    )
+
+
+def _copying(folder: str, machine: Machine) -> str:
+    login = quoted(f"root@{machine.host}")
+    return (
+        f"    scp -r {folder}/{machine.name}/. {_place(machine)}/\n"
+        f"    ssh {login} 'chgrp -R gorilla {INSTALLED} && chmod -R g+rX {INSTALLED} &&"
+        f" mv {INSTALLED}/gorillad.service /etc/systemd/system/ && systemctl daemon-reload &&"
+        " systemctl enable --now gorillad'\n"
+    )
+
+
+def _renewing(cluster: NewCluster, folder: str, ends_at: datetime) -> str:
+    first = cluster.machines[0]
+    cert, key = cluster.ca_cert, cluster.ca_key
+    text = _RENEWING.format(
+        ends=f"{ends_at:%Y-%m-%d}",
+        names=command(first.name, first.host, *cluster.hosts),
+        cert=_path(cert) if cert else f"{folder}/authority/ca.pem",
+        key=_path(key) if key else f"{folder}/authority/ca.key",
+        node=first.name,
+        to=_place(first),
+    )
+    return text if cert else text + _KEEPING
+
+
+def _place(machine: Machine) -> str:
+    host = f"[{machine.host}]" if ":" in machine.host else machine.host
+    return quoted(f"root@{host}:{INSTALLED}")
+
+
+def _path(path: Path) -> str:
+    """Return a path that no program takes for an option, and scp not for another machine."""
+    text = str(path)
+    is_misread = text.startswith("-") or ":" in text.partition("/")[0]
+    return quoted(f"./{text}" if is_misread else text)

@@ -1,0 +1,142 @@
+"""Requests of ``gorillad`` to nodes, above all to those of this machine."""
+
+import ssl
+from typing import Final, TypeVar
+
+import aiohttp
+import msgspec
+
+from gorilla.config import Address, ClusterConfig, MemberConfig
+from gorilla.daemon.failures import CommandError
+from gorilla.daemon.node.local_operator import load_key, proof_with
+from gorilla.service.time import SystemClock
+from gorilla.tls.files import CertificateError, trust
+
+CONNECT_TIMEOUT_S: Final = 3.0
+
+Answer = TypeVar("Answer")
+
+
+class RefusedError(CommandError):
+    """The node refused the request; ``code`` of the problem is in ``problem``."""
+
+    def __init__(self, message: str, problem: str) -> None:
+        """Take the node's sentence, and the code of its problem."""
+        super().__init__(message)
+        self.problem = problem
+
+
+class UnreachableError(Exception):
+    """Nothing listens at the member's address."""
+
+
+class _Problem(msgspec.Struct, frozen=True):
+    detail: str
+    code: str = ""
+
+
+class LocalClient:
+    """A client of one member, with the rights of an operator if its data directory is here."""
+
+    def __init__(self, config: ClusterConfig, member: MemberConfig) -> None:
+        """Ask ``member``."""
+        self._config = config
+        self._member = member
+
+    def _key(self) -> bytes | None:
+        """Return the key of the member's data directory, if it is on this machine."""
+        try:
+            return load_key(self._config.data_dir(self._member.name))
+        except OSError:
+            return None  # it belongs to another user, who has the rights
+
+    async def ask(
+        self,
+        method: str,
+        path: str,
+        answer: type[Answer],
+        body: object = None,
+        timeout_s: float = 30.0,
+    ) -> Answer:
+        """Send a request and return its answer.
+
+        Raises:
+            UnreachableError: No node listens there.
+            CommandError: The node refused, or did not answer; the message says why.
+
+        """
+        timeout = aiohttp.ClientTimeout(total=timeout_s, connect=CONNECT_TIMEOUT_S)
+        name, key = self._member.name, self._key()
+        is_local = key is not None
+        proof = f"Bearer {proof_with(key, SystemClock().wall_ms())}" if key is not None else ""
+        try:
+            async with (
+                aiohttp.ClientSession(timeout=timeout) as session,
+                session.request(
+                    method,
+                    f"{self._root(is_local=is_local)}{path}",
+                    json=body,
+                    headers={"Authorization": proof} if proof else {},
+                    ssl=self._context(is_local=is_local),
+                ) as reply,
+            ):
+                return _read(await reply.read(), answer, ok=reply.ok)
+        except aiohttp.ClientConnectorError as error:
+            raise UnreachableError(str(error)) from error
+        except (aiohttp.ClientError, TimeoutError) as error:
+            raise CommandError(
+                f"{name} did not answer: {str(error) or 'no answer in time'}"
+            ) from error
+
+    async def look(self, path: str, answer: type[Answer], timeout_s: float) -> Answer | None:
+        """Return the answer to a GET request, or None if there is none that can be used."""
+        try:
+            return await self.ask("GET", path, answer, timeout_s=timeout_s)
+        except (CommandError, UnreachableError, OSError):
+            return None
+
+    def _root(self, *, is_local: bool) -> str:
+        address = self._member.http_bind if is_local else self._member.http_address
+        if address.is_wildcard:
+            address = Address("::1" if ":" in address.host else "127.0.0.1", address.port)
+        return f"{_scheme(self._config)}://{address}"
+
+    def _context(self, *, is_local: bool) -> ssl.SSLContext | bool:
+        """Return a context that trusts the certificate which the node on this machine has."""
+        tls = self._config.tls
+        if not tls.required:
+            return True
+        trusted = tls.cert_file if is_local else tls.peer_ca_file
+        if not trusted:
+            return ssl.create_default_context()
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        try:
+            trust(context, trusted)
+        except CertificateError as error:
+            raise CommandError(str(error)) from error
+        if is_local:
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            context.check_hostname = False
+        return context
+
+
+def url_of(config: ClusterConfig, member: MemberConfig) -> str:
+    """Return the URL at which others reach a node."""
+    return f"{_scheme(config)}://{member.http_address}"
+
+
+def _scheme(config: ClusterConfig) -> str:
+    """Return the scheme that all nodes understand: those with TLS, and those without it yet."""
+    return "https" if config.tls.required else "http"
+
+
+def _read(content: bytes, answer: type[Answer], *, ok: bool) -> Answer:
+    try:
+        if ok:
+            return msgspec.json.decode(content, type=answer)
+        problem = msgspec.json.decode(content, type=_Problem)
+    except msgspec.DecodeError as error:
+        raise CommandError(
+            "the node's answer can't be read: does the node run another release?"
+        ) from error
+    raise RefusedError(problem.detail, problem.code)

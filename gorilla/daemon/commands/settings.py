@@ -1,0 +1,152 @@
+"""Reads the configuration that the command line and the environment select."""
+
+import argparse
+import os
+from enum import Enum, auto
+from pathlib import Path
+
+from gorilla.config import (
+    Choice,
+    ClusterConfig,
+    EnvFile,
+    MemberConfig,
+    NodeSection,
+    Secret,
+    read_env_file,
+    understood,
+)
+from gorilla.daemon.commands.examples import EXAMPLES, file_of
+from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.node.tracing import tracing_notes
+
+DEFAULT_CONFIG = Path("cluster.toml")
+
+NO_MEMBERS = "nobody=127.0.0.1:1/127.0.0.1:2"
+"""Stands for the members where a command needs none, and none are configured."""
+
+LOCAL_NODES = ("n1", "n2", "n3")
+"""The members of the local cluster, which the example configuration describes."""
+
+
+class Local(Enum):
+    """When a command that is given no configuration uses that of the local cluster."""
+
+    NEVER = auto()
+    """For what creates or runs a single node: it must not become a member of the wrong cluster."""
+    IF_CREATED = auto()
+    """If the data of all its nodes is here, as after ``gorillad up``."""
+    ALWAYS = auto()
+
+
+class Settings:
+    """The settings of one command.
+
+    Attributes:
+        config: The whole configuration.
+        path: The configuration file; None if there is only the environment.
+        environment: The variables of the process, which override those of the ``--env-file``.
+        choices: The settings that are not the default.
+        notes: Remarks on unusual variables, which are no reason to refuse them.
+        altered: The notes on secrets in the env file, which only this process can report.
+        has_members: Whether the cluster's members are known.
+        is_local: Whether nothing names the members, so that they are those of the local cluster.
+
+    """
+
+    def __init__(
+        self,
+        arguments: argparse.Namespace,
+        *,
+        needs_members: bool = True,
+        local: Local = Local.NEVER,
+    ) -> None:
+        """Read the configuration.
+
+        Args:
+            arguments: The parsed command line.
+            needs_members: Whether a configuration must name the members. Without them, the
+                variables that the command needs are enough.
+            local: When the local cluster takes the place of a configuration.
+
+        Raises:
+            ConfigError: The configuration is invalid.
+
+        """
+        env_file: Path | None = arguments.env_file
+        given = EnvFile() if env_file is None else read_env_file(_at_home(env_file), os.environ)
+        self.environment = {**given, **{k: v for k, v in os.environ.items() if v or k not in given}}
+        is_configured = self._is_configured(arguments)
+        self.is_local = not is_configured and self._may_be_local(local)
+        self.path = file_of(EXAMPLES["cluster"]) if self.is_local else self._config_path(arguments)
+        self.has_members = needs_members or is_configured
+        if not self.has_members:
+            self.path = None
+            self.environment["GORILLA_MEMBERS"] = NO_MEMBERS
+        places = {k: str(env_file) for k, v in given.items() if not os.environ.get(k)}
+        altered = {f"{places[name]}: {name}" for name in given.altered & places.keys()}
+        found = understood(self.path, self.environment, places)
+        self.config: ClusterConfig = found.config
+        self.choices: tuple[Choice, ...] = found.choices
+        self.altered = [
+            f"{one.key} has a $NAME or a \\ in {one.source} that is replaced; to keep it as it is, "
+            "put the value in single quotes"
+            for one in found.choices
+            if isinstance(one.value, Secret) and one.source in altered
+        ]
+        strange = [f"{name} is not a setting of gorillad and is ignored" for name in found.strange]
+        self.notes = [*strange, *self.altered, *tracing_notes(self.environment)]
+
+    def _is_configured(self, arguments: argparse.Namespace) -> bool:
+        """Return whether a file or a variable is to name the members."""
+        names = ("GORILLA_CONFIG", "GORILLA_MEMBERS")
+        is_named = any(self.environment.get(name, "").strip() for name in names)
+        # A link whose target is missing is a configuration that can't be read.
+        return arguments.config is not None or is_named or os.path.lexists(DEFAULT_CONFIG)
+
+    def _may_be_local(self, local: Local) -> bool:
+        if local is not Local.IF_CREATED:
+            return local is Local.ALWAYS
+        named = self.environment.get("GORILLA_NODE_DATA_DIR", "").strip()
+        data = _at_home(Path(named or NodeSection().data_dir))
+        return all((data / name).is_dir() for name in LOCAL_NODES)
+
+    def _config_path(self, arguments: argparse.Namespace) -> Path | None:
+        chosen: Path | None = arguments.config
+        if chosen is not None:
+            return _at_home(chosen)
+        named = self.environment.get("GORILLA_CONFIG", "").strip()
+        if named:
+            return _at_home(Path(named))
+        if self.environment.get("GORILLA_MEMBERS") and not DEFAULT_CONFIG.exists():
+            return None
+        return DEFAULT_CONFIG
+
+    def for_children(self) -> list[str]:
+        """Return the arguments that give a child process the same settings."""
+        return [] if self.path is None else ["--config", str(self.path)]
+
+    def member(self, name: str | None) -> MemberConfig:
+        """Return the member called ``name``.
+
+        Raises:
+            CommandError: No member was named, or there is none with this name.
+
+        """
+        names = ", ".join(member.name for member in self.config.members)
+        chosen = name or self.environment.get("GORILLA_NODE", "").strip()
+        if not chosen:
+            raise CommandError(f"name the node with --node or GORILLA_NODE: {names}", Exit.USAGE)
+        try:
+            return self.config.member(chosen)
+        except KeyError:
+            raise CommandError(
+                f"there is no member {chosen}; the members are {names}", Exit.USAGE
+            ) from None
+
+
+def _at_home(path: Path) -> Path:
+    """Return the path with ``~`` expanded, or unchanged if there is no such home directory."""
+    try:
+        return path.expanduser()
+    except RuntimeError:
+        return path

@@ -1,0 +1,67 @@
+"""``gorillad token bootstrap``: the first access token, made on a member's machine."""
+
+import argparse
+import asyncio
+import sys
+from typing import Final
+
+import msgspec
+
+from gorilla.daemon.commands.local_client import LocalClient, RefusedError, UnreachableError
+from gorilla.daemon.commands.settings import Local, Settings
+from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.node.local_operator import load_key
+
+NAME_DEFAULT: Final = "operator"
+
+_TOKENS: Final = "/api/v1/access/tokens"
+_EVERYTHING: Final = [{"may": ["look", "lock", "break", "operate"]}]
+
+
+class _Made(msgspec.Struct, frozen=True):
+    token: str
+
+
+def bootstrap(arguments: argparse.Namespace) -> int:
+    """Create a token that may do everything, and print it alone on stdout."""
+    settings = Settings(arguments, local=Local.IF_CREATED)
+    member = settings.member(arguments.node)
+    directory = settings.config.data_dir(member.name)
+    try:
+        key = load_key(directory)
+    except OSError as error:
+        raise CommandError(
+            f"{error.filename} can't be read ({error.strerror}): run this command as the user that"
+            " runs gorillad, for example with sudo -u"
+        ) from error
+    if key is None:
+        raise CommandError(
+            f"no node has run with the data directory {directory}: start {member.name} on this"
+            " machine first, or run this command where it runs"
+        )
+    client = LocalClient(settings.config, member)
+    try:
+        made = asyncio.run(_make(client, arguments.name, replace=arguments.replace))
+    except UnreachableError as error:
+        raise CommandError(f"{member.name} does not run on this machine: {error}") from error
+    sys.stderr.write(
+        f"gorillad: {arguments.name!r} may do everything. This is its token; it is not shown"
+        " again:\n"
+    )
+    sys.stdout.write(f"{made.token}\n")
+    return Exit.DONE
+
+
+async def _make(client: LocalClient, name: str, *, replace: bool) -> _Made:
+    try:
+        body = {"name": name, "grants": _EVERYTHING}
+        return await client.ask("POST", _TOKENS, _Made, body)
+    except RefusedError as error:
+        if error.problem != "token_exists":
+            raise
+        if not replace:
+            raise CommandError(
+                f"there is a token {name!r} already. If it is lost, replace it with --replace: the"
+                " old one is then refused at once. Or create another one with --name."
+            ) from error
+    return await client.ask("POST", f"{_TOKENS}/{name}/rotate", _Made, {"overlap": 0})

@@ -1,0 +1,318 @@
+"""``gorillad up``: runs a whole cluster on this machine under one process.
+
+It checks that the ports are free and that the database answers, migrates its tables and starts the
+nodes. It stops them in reverse order. If a node ends, this is reported, and the node stays down
+until SIGUSR1: whoever kills a node here wants to see the cluster without it.
+"""
+
+import asyncio
+import contextlib
+import os
+import signal
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Final, TextIO
+
+import msgspec
+
+from gorilla.config import ClusterConfig
+from gorilla.daemon.commands.children import Child, describe_end
+from gorilla.daemon.commands.database import database_url, embedded_directory, embedded_note
+from gorilla.daemon.commands.local_client import LocalClient, url_of
+from gorilla.daemon.commands.ports import check_addresses_free
+from gorilla.daemon.failures import Exit
+from gorilla.shell import quoted
+from gorilla.storage.server_account import PostgresNotInstalledError
+
+NAME: Final = "gorilla"
+STOP_MARGIN_S: Final = 5.0
+"""Time that a node has beyond its own ``node.stop_deadline_s`` before it is killed (seconds)."""
+
+Migrate = Callable[[str], None]
+NodeCommand = Callable[[str], Sequence[str]]
+
+
+class Supervisor:
+    """Runs the members of a configuration as child processes until it is told to stop."""
+
+    def __init__(
+        self,
+        config: ClusterConfig,
+        environment: Mapping[str, str],
+        node_command: NodeCommand,
+        migrate: Migrate,
+        out: TextIO = sys.stdout,
+    ) -> None:
+        """Prepare to run the nodes.
+
+        Args:
+            config: Names the nodes and the database.
+            environment: Passed on to the nodes.
+            node_command: Returns the command line that runs the member with a given name.
+            migrate: Brings the tables of the database at a URL up to date; blocking.
+            out: Receives the output of all processes.
+
+        """
+        self._config = config
+        self._environment = {**environment, "PYTHONUNBUFFERED": "1"}
+        self._node_command = node_command
+        self._migrate = migrate
+        self._out = out
+        self._width = max(len(NAME), *(len(member.name) for member in config.members))
+        self._stop = asyncio.Event()
+        self._hurry = asyncio.Event()
+        self._restart = asyncio.Event()
+        self._children: dict[asyncio.Task[int], Child] = {}
+        self._down: list[str] = []  # nodes that have ended and can be started again
+        self._failed = False
+
+    async def run(self) -> Exit:
+        """Run the cluster until SIGINT or SIGTERM, or until no node is left.
+
+        Raises:
+            CommandError: A port is taken.
+            GorillaError: The database can't be used.
+
+        """
+        check_addresses_free(list(self._config.members))
+        with self._signals():
+            async with contextlib.AsyncExitStack() as stack:
+                await self._open_database(stack)
+                if not self._stop.is_set():
+                    await self._run_nodes()
+        self.say("stopped")
+        return Exit.FAILED if self._failed or self._down else Exit.DONE
+
+    async def _open_database(self, stack: contextlib.AsyncExitStack) -> None:
+        """Give the nodes the configured database, the embedded one, or none if there is neither."""
+        database = database_url(self._config, make=True)
+        try:
+            url = await asyncio.to_thread(database.__enter__)
+        except PostgresNotInstalledError as error:
+            self.say("database: none, so there are no snapshots and no history; locks need neither")
+            self.say(f"  {error}, then start again")
+            return
+
+        async def close(*_: object) -> None:
+            await asyncio.to_thread(database.__exit__, None, None, None)
+
+        stack.push_async_exit(close)
+        if self._config.database.url:
+            self.say("database: the configured one (database.url)")
+        else:
+            directory = embedded_directory(self._config).absolute()
+            self.say(f"database: an embedded PostgreSQL in {directory}")
+        if note := embedded_note(self._config):
+            self.say(note)
+        await asyncio.to_thread(self._migrate, url)
+        self._environment["GORILLA_DATABASE_URL"] = url
+
+    async def _run_nodes(self) -> None:
+        watching = asyncio.create_task(
+            watch_cluster(self._config, self.say, self._stop, self._pids)
+        )
+        try:
+            for member in self._config.members:
+                await self._start(member.name)
+            await self._until_stop()
+        finally:
+            self._stop.set()
+            await self._stop_nodes()
+            await watching
+
+    async def _start(self, name: str) -> Child:
+        child = await Child.start(name, self._node_command(name), self._environment, self._tell)
+        self._children[asyncio.create_task(child.wait())] = child
+        return child
+
+    def _pids(self) -> dict[str, int]:
+        return {child.name: child.pid for child in self._children.values() if child.is_running}
+
+    async def _until_stop(self) -> None:
+        """Return after a signal to stop, or when the last node has ended."""
+        while self._children and not self._stop.is_set():
+            asked = [asyncio.create_task(event.wait()) for event in (self._stop, self._restart)]
+            try:
+                await asyncio.wait({*asked, *self._children}, return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                for task in asked:
+                    task.cancel()
+            self._report_ends()
+            if self._restart.is_set() and not self._stop.is_set():
+                await self._start_again()
+        if not self._children:
+            self.say("no node is running any more")
+
+    def _report_ends(self) -> None:
+        ended = [(child.name, task.result()) for task, child in self._ended()]
+        for name, code in ended:
+            why = "; its log lines above say why" if code > 0 else ""
+            self.say(f"{name} {describe_end(code)}{why}")
+            if code == Exit.REMOVED:
+                self._failed = True
+            else:
+                self._down.append(name)
+        if ended and self._children:
+            running = ", ".join(sorted(child.name for child in self._children.values()))
+            self.say(f"still running: {running}")
+            if self._down:
+                down = " and ".join(sorted(self._down))
+                self.say(f"to start {down} again: kill -USR1 {os.getpid()}")
+
+    async def _start_again(self) -> None:
+        self._restart.clear()
+        if not self._down:
+            self.say("there is no node to start again")
+        while self._down:
+            child = await self._start(self._down.pop(0))
+            self.say(f"{child.name} is starting again, pid {child.pid}")
+
+    async def _stop_nodes(self) -> None:
+        """Ask every node to stop. Kill those left at the deadline, or at a second signal."""
+        if self._children:
+            self.say("stopping the nodes (a second Ctrl-C kills them)")
+        for child in self._children.values():
+            child.terminate()
+        hurry = asyncio.create_task(self._hurry.wait())
+        deadline_s = self._config.node.stop_deadline_s + STOP_MARGIN_S
+        deadline_at_s = asyncio.get_running_loop().time() + deadline_s
+        while self._children and not self._hurry.is_set():
+            left_s = deadline_at_s - asyncio.get_running_loop().time()
+            if left_s <= 0:
+                break
+            await asyncio.wait(
+                {hurry, *self._children}, timeout=left_s, return_when=asyncio.FIRST_COMPLETED
+            )
+            self._note_ends()
+        hurry.cancel()
+        await self._kill_nodes()
+
+    def _note_ends(self) -> None:
+        for task, child in self._ended():
+            # SIGTERM itself ends a node that is still loading, which has not begun anything.
+            if task.result() not in {Exit.DONE, -signal.SIGTERM}:
+                self.say(f"{child.name} {describe_end(task.result())}")
+                self._failed = True
+
+    async def _kill_nodes(self) -> None:
+        for child in self._children.values():
+            self.say(f"{child.name} did not stop in time: it is killed")
+            self._failed = True
+            child.kill()
+        if self._children:
+            await asyncio.wait(self._children)
+            self._children.clear()
+
+    def _ended(self) -> Iterator[tuple[asyncio.Task[int], Child]]:
+        for task in [task for task in self._children if task.done()]:
+            yield task, self._children.pop(task)
+
+    @contextlib.contextmanager
+    def _signals(self) -> Iterator[None]:
+        loop = asyncio.get_running_loop()
+        handlers = {
+            signal.SIGINT: self._on_signal,
+            signal.SIGTERM: self._on_signal,
+            signal.SIGUSR1: self._restart.set,
+        }
+        for number, handler in handlers.items():
+            loop.add_signal_handler(number, handler)
+        try:
+            yield
+        finally:
+            for number in handlers:
+                loop.remove_signal_handler(number)
+
+    def _on_signal(self) -> None:
+        if self._stop.is_set():
+            self._hurry.set()
+        self._stop.set()
+
+    def say(self, line: str) -> None:
+        """Write a line of the supervisor itself."""
+        self._tell(NAME, line)
+
+    def _tell(self, name: str, line: str) -> None:
+        with contextlib.suppress(BrokenPipeError):  # nobody reads it; the nodes carry on
+            self._out.write(f"{name:<{self._width}} | {line}\n")
+            self._out.flush()
+
+
+POLL_S: Final = 0.5
+ANSWER_TIMEOUT_S: Final = 2.0
+LEADERLESS_S: Final = 15.0
+"""Time without a leader after which this is reported (seconds)."""
+
+
+class _Leader(msgspec.Struct, frozen=True):
+    name: str
+
+
+class _Cluster(msgspec.Struct, frozen=True):
+    """The fields that are read from ``GET /api/v1/cluster``."""
+
+    term: int
+    leader: _Leader | None
+
+
+async def watch_cluster(
+    config: ClusterConfig,
+    tell: Callable[[str], None],
+    stop: asyncio.Event,
+    pids: Callable[[], Mapping[str, int]] = dict,
+) -> None:
+    """Report the first leader (with the addresses to open) and each later one, until ``stop``."""
+    loop = asyncio.get_running_loop()
+    known: tuple[str, int] | None = None
+    heard_s = loop.time()
+    clients = [LocalClient(config, member) for member in config.members]
+    while not stop.is_set():
+        seen = await _leader(clients)
+        if seen is not None:
+            heard_s = loop.time()
+            if known is None:
+                welcome(config, seen, tell, pids())
+            elif seen != known:
+                tell(f"{seen[0]} leads now (term {seen[1]})")
+            known = seen
+        elif loop.time() - heard_s > LEADERLESS_S:
+            heard_s = loop.time()
+            tell(f"no leader for {LEADERLESS_S:.0f} s; the log lines of the nodes say why")
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(stop.wait(), POLL_S)
+
+
+async def _leader(clients: Sequence[LocalClient]) -> tuple[str, int] | None:
+    """Return the name and the term of the newest leader that any node knows."""
+    answers = await asyncio.gather(
+        *(client.look("/api/v1/cluster", _Cluster, ANSWER_TIMEOUT_S) for client in clients)
+    )
+    known = [(a.term, a.leader.name) for a in answers if a is not None and a.leader is not None]
+    if not known:
+        return None
+    term, name = max(known)
+    return name, term
+
+
+def welcome(
+    config: ClusterConfig,
+    leader: tuple[str, int],
+    tell: Callable[[str], None],
+    pids: Mapping[str, int] | None = None,
+) -> None:
+    """Report the first leader, the addresses to open, and the process of each running node."""
+    members = config.members
+    urls = [url_of(config, member) for member in members]
+    tell(f"ready: {leader[0]} leads {len(members)} nodes (term {leader[1]})")
+    width = max(len(member.name) for member in members)
+    for member, url in zip(members, urls, strict=True):
+        process = f"   pid {pids[member.name]}" if pids and member.name in pids else ""
+        tell(f"  {member.name:<{width}}   {url}/{process}")
+    # Clients ask only the first node by default: they can't know that the others belong to it.
+    tell(f"in other terminals: export GORILLA_ENDPOINTS={quoted(','.join(urls))}")
+    if config.tls.required:
+        tell("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
+    demo = quoted(f"{urls[0]}/api/v1/locks/demo")
+    tell(f"try: curl -X POST {demo} -H 'Content-Type: application/json' \\")
+    tell("""       -d '{"owner": "me", "timeout": 60, "reuse": false}'""")
+    tell("Ctrl-C stops everything; the locks are still there at the next start")

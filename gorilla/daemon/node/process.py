@@ -1,0 +1,439 @@
+"""One node: builds its parts from the bottom up, runs them, and stops them in reverse."""
+
+import asyncio
+import importlib.metadata
+import logging
+import os
+import random
+import secrets
+import signal
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+import uvloop
+
+from gorilla.api.app import build_app
+from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.server import ApiServer, ListenError, serve
+from gorilla.config import ClusterConfig, MemberConfig
+from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
+from gorilla.consensus.driver import Driver
+from gorilla.consensus.engine import Engine
+from gorilla.consensus.formation.actions import public_reason
+from gorilla.consensus.formation.node import FormationError, FormationOptions, form, roster
+from gorilla.consensus.gate import ConsensusGate, MembershipGate
+from gorilla.consensus.identity import Identity, IdentityError, load_or_create
+from gorilla.consensus.journal import CorruptJournalError, Journal, JournalFailedError
+from gorilla.consensus.membership.requests import ClusterChanges
+from gorilla.consensus.peers.handshake import require_protection
+from gorilla.consensus.peers.network import PeerNetwork, PortInUseError
+from gorilla.consensus.ports import Disk
+from gorilla.consensus.raft_core import FailStopError, LibraryMismatchError, check_library
+from gorilla.consensus.remedies import error_text, is_full
+from gorilla.consensus.roster import RemovedError
+from gorilla.consensus.settings import EngineSettings
+from gorilla.consensus.snapshots import (
+    CorruptSnapshotError,
+    SnapshotError,
+    SnapshotFailedError,
+)
+from gorilla.daemon.failures import CommandError, Exit
+from gorilla.daemon.node.access import AccessNotice
+from gorilla.daemon.node.local_operator import LocalOperator, find_key, make_key
+from gorilla.daemon.node.metrics import BackgroundErrors, Gauges
+from gorilla.daemon.node.services import Services, build_services, http_limits
+from gorilla.daemon.node.startup import (
+    StartLog,
+    StartProgress,
+    StoppedError,
+    objection,
+    open_journal,
+    open_snapshots,
+    without_collector,
+)
+from gorilla.daemon.node.tls import peer_options
+from gorilla.dashboard import dashboard_page
+from gorilla.domain.versions import ClusterVersionError
+from gorilla.observability import Metrics, NodeLog, set_up_logging
+from gorilla.service.background import keep_running
+from gorilla.service.membership import MembershipService
+from gorilla.service.ports import Member, Role
+from gorilla.service.time import SystemClock
+
+log = logging.getLogger(__name__)
+
+LEAVE_BALANCER_S: Final = 0.6
+"""Time for which a stopping node still serves while ``/_ready`` says no: two checks of a balancer
+(seconds)."""
+
+LEAVE_S_MAX: Final = 1.0
+"""Time for which a stopping leader tries to transfer leadership (seconds)."""
+
+LAST_ANSWERS_S: Final = 0.5
+"""Minimum time for pending answers, however close the deadline is (seconds)."""
+
+STARTUP_FAILURES: Final = (
+    CorruptJournalError,
+    DiskInUseError,
+    FailStopError,
+    FormationError,
+    IdentityError,
+    JournalFailedError,
+    LibraryMismatchError,
+    ListenError,
+    OSError,
+    PortInUseError,
+    SnapshotError,
+    ValueError,
+)
+"""Failures that an operator can mend, reported in one line."""
+
+
+def run_node(config: ClusterConfig, node_name: str, notes: Sequence[str] = ()) -> int:
+    """Run a node until SIGTERM or SIGINT, and return the exit code of the process.
+
+    Args:
+        config: The whole configuration.
+        node_name: The name of the member to run.
+        notes: Notes on the settings, which are logged.
+
+    Raises:
+        CommandError: The node can't start or continue; the message says what to do.
+
+    """
+    node_log = set_up_logging(config.log.level, config.log.format, node_name)
+    for note in notes:
+        log.warning("%s", note)
+    try:
+        check_library()
+        return uvloop.run(NodeProcess(config, config.member(node_name), node_log).run())
+    except RemovedError as error:
+        raise CommandError(str(error), Exit.REMOVED) from error
+    except STARTUP_FAILURES as error:
+        raise CommandError(_why(error, config.data_dir(node_name))) from error
+
+
+def _why(error: Exception, directory: Path) -> str:
+    """Return why the node can't start, with the full path of the file that is to blame."""
+    if isinstance(error, CorruptJournalError | CorruptSnapshotError):
+        return f"{directory}/{error}"
+    if isinstance(error, OSError) and error.filename is not None:
+        return error_text(error)
+    return str(error)
+
+
+class NodeProcess:
+    """The parts of one node, and their start and end."""
+
+    def __init__(
+        self, config: ClusterConfig, member: MemberConfig, node_log: NodeLog | None = None
+    ) -> None:
+        """Compose ``member`` of the cluster that ``config`` describes; it logs to ``node_log``."""
+        self._config = config
+        self._member = member
+        self._version = importlib.metadata.version("gorilla-lock")
+        self._clock = SystemClock()
+        self._metrics = Metrics(member.name, self._version)
+        self._metrics.show_clocks(lambda: self._clock.wall_ms() / 1_000, self._clock.monotonic)
+        self._log = node_log or NodeLog(member.name, config.log.level)
+        self._stop = asyncio.Event()
+        self._operator = LocalOperator(member.name, None, self._clock.wall_ms)
+
+    async def run(self) -> int:
+        """Run the node until it is told to stop."""
+        loop = asyncio.get_running_loop()
+        loop.set_exception_handler(BackgroundErrors(self._metrics, self._clock.monotonic))
+        for number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(number, self._stop.set)
+        loop.add_signal_handler(signal.SIGUSR1, self._log.switch)
+        require_protection(self._config.cluster_secret, self._member.peer_bind.host)
+        with self._disk() as disk:
+            await self._run_on(disk)
+        log.info("stopped")
+        return Exit.DONE
+
+    def _disk(self) -> DirectoryDisk:
+        directory = self._config.data_dir(self._member.name)
+        try:
+            return DirectoryDisk(directory)
+        except OSError as error:
+            why = f"{error_text(error)}{_or_elsewhere(directory, error)}"
+            raise CommandError(f"the data directory can't be used: {why}") from error
+
+    async def _run_on(self, disk: DirectoryDisk) -> None:
+        identity = load_or_create(disk, self._member.name)
+        journal: Journal | None = None
+        me = _member(self._member, identity.node_id)
+        gate, membership_gate = ConsensusGate(me), MembershipGate()
+        reading = StartProgress(disk, self._stop.is_set)
+        gate.read(identity.cluster_id or "", reading.percent)
+        membership = MembershipService(membership_gate, asyncio.get_running_loop())
+        services = build_services(
+            self._config, self._member.name, gate, self._clock, self._version, fail_stop
+        )
+        network = self._network(me, identity)
+        server = await self._serve(services, membership, disk)
+        gauges = Gauges(self._metrics, gate, services, lambda: server.connections, disk.free_bytes)
+        start_log = StartLog(services.cluster.starting)
+        try:
+            # It exists before the cluster is formed: a formed node without a journal has lost it.
+            journal = await asyncio.to_thread(
+                open_journal, reading, self._config, identity, self._metrics.observe_sync
+            )
+            await network.start()
+            identity = await self._formed(identity, disk, network, services, gate)
+            if self._stop.is_set():
+                return
+            gate.read(identity.cluster_id or "", reading.percent)
+            driver, changes = await self._drive(
+                identity, reading, journal, services, network, gauges
+            )
+            # A directory that is refused stays as it is.
+            self._operator.key = make_key(disk)
+            gate.open(driver)
+            membership_gate.open(changes)
+            gauges.start()
+            background = self._background(services, changes)
+            await self._stop.wait()
+            membership.stop()
+            await self._leave(services, driver, server, background)
+            await driver.finish(self._config.node.stop_deadline_s)
+        except StoppedError:
+            log.info("stopping before all data was read")
+        finally:
+            start_log.stop()
+            gauges.stop()
+            services.feed.end_all()
+            # This does nothing if the node was stopped in order.
+            await server.close(self._config.node.stop_deadline_s)
+            await services.close()
+            await network.close()
+            if journal is not None:
+                journal._destroy()  # noqa: SLF001  the library's name for closing
+
+    # -- parts
+
+    def _background(
+        self, services: Services, changes: ClusterChanges
+    ) -> asyncio.Future[list[None]]:
+        """Start the tasks that last until the node stops."""
+        tasks = {
+            "snapshots": services.keeper.run,
+            "history": services.history.run,
+            "check of the cluster version": services.upgrading.run,
+            "record of the members": services.noting.run,
+            "keys of issuers": services.follow_issuers,
+            "handover of a drained leader": changes.run,
+        }
+        return asyncio.gather(
+            *(keep_running(name, partial(run, self._stop)) for name, run in tasks.items())
+        )
+
+    def _network(self, me: Member, identity: Identity) -> PeerNetwork:
+        configured, secret = self._configured(), self._config.cluster_secret
+        options = peer_options(self._config, self._member, self._version)
+        return PeerNetwork(me, identity.cluster_id, secret, lambda: configured, options=options)
+
+    def _configured(self) -> tuple[Member, ...]:
+        return tuple(_member(member, "") for member in self._config.members)
+
+    async def _formed(
+        self,
+        identity: Identity,
+        disk: DirectoryDisk,
+        network: PeerNetwork,
+        services: Services,
+        gate: ConsensusGate,
+    ) -> Identity:
+        options = FormationOptions(
+            progress=lambda waiting: gate.explain(public_reason(waiting)),
+            objection=partial(objection, self._config, services.archive, disk, self._clock),
+        )
+        forming = asyncio.ensure_future(
+            form(identity, disk, self._configured(), network, options=options)
+        )
+        stopped = asyncio.ensure_future(self._stop.wait())
+        await asyncio.wait((forming, stopped), return_when=asyncio.FIRST_COMPLETED)
+        stopped.cancel()
+        if forming.done():
+            return forming.result()
+        forming.cancel()
+        return identity
+
+    async def _drive(
+        self,
+        identity: Identity,
+        reading: StartProgress,
+        journal: Journal,
+        services: Services,
+        network: PeerNetwork,
+        gauges: Gauges,
+    ) -> tuple[Driver, ClusterChanges]:
+        assert identity.cluster_id is not None
+        self._log.term = journal.getCurrentTerm()
+        if identity.level is not None:
+            services.replica.first_version = identity.level
+        with without_collector():
+            store, found = await asyncio.to_thread(
+                open_snapshots, reading, identity, services.replica
+            )
+        drivers: list[Driver] = []  # the engine needs its driver, which is built later
+        engine = Engine(
+            me=identity.node_id,
+            members=roster(identity, self._configured()),
+            joining=_member(self._member, identity.node_id) if identity.joining else None,
+            cluster_id=identity.cluster_id,
+            settings=_engine_settings(self._config),
+            replica=services.replica,
+            journal=journal,
+            snapshots=store,
+            wire=network,
+            monotonic=self._clock.monotonic,
+            random=random.Random(secrets.randbits(64)),  # noqa: S311  election timeouts
+            offload=lambda work, done: drivers[0].offload(work, done),  # noqa: PLW0108  not there yet
+            found=found,
+        )
+
+        def on_role(role: Role, term: int) -> None:
+            self._log.term = term
+            gauges.count_candidacy(role, term)
+
+        engine.on_role = on_role
+        driver = Driver(
+            engine,
+            on_change=services.follow_cluster,
+            on_failure=fail_stop,
+            heard_s=network.heard_s,
+        )
+        drivers.append(driver)
+        gauges.watch_journal(journal)
+        network.follow_roster(lambda: engine.roster.members, engine.roster.is_removed)
+        changes = ClusterChanges(
+            engine,
+            driver,
+            network.newcomers,
+            random.Random(secrets.randbits(64)),  # noqa: S311  numbers, not secrets
+            on_drain=services.cluster.drain,
+        )
+        network.attach(driver)
+        driver.start()
+        return driver, changes
+
+    async def _serve(
+        self, services: Services, membership: MembershipService, disk: Disk
+    ) -> ApiServer:
+        self._operator.key = find_key(disk)
+        services.access.accept(self._operator)
+        api = build_app(
+            ApiDependencies(
+                node=self._member.name,
+                version=self._version,
+                locks=services.locks,
+                overviews=services.overviews,
+                history=services.history.service,
+                repairs=services.repairs,
+                sessions=services.sessions,
+                policies=services.policies,
+                access=services.access,
+                audit=services.history.audit,
+                tokens=services.tokens,
+                cluster=services.cluster,
+                registry=self._metrics.registry,
+                dashboard=dashboard_page(has_actions=self._config.http.page_actions),
+                snapshots=services.snapshots,
+                membership=membership,
+                feed=services.feed,
+                limits=http_limits(self._config),
+            )
+        )
+        bind = self._member.http_bind
+        server = await serve(services.traced(api), bind.host, bind.port, services.tls)
+        log.info("serving %s, as %s of the cluster", self._member.http, self._member.name)
+        AccessNotice(services.access, bind, services.cluster)
+        return server
+
+    async def _leave(
+        self,
+        services: Services,
+        driver: Driver,
+        server: ApiServer,
+        background: asyncio.Future[list[None]],
+    ) -> None:
+        """Stop without an error for any client."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + self._config.node.stop_deadline_s
+        log.info("stopping: /_ready answers 503 from now on")
+        services.cluster.start_draining()
+        server.send_away()
+        # The balancer needs a moment to notice; until then, requests are served as usual.
+        await _elapsed(LEAVE_BALANCER_S)
+        services.feed.end_all()
+        await driver.leave(min(deadline_s, loop.time() + LEAVE_S_MAX))
+        server.stop_listening()
+        services.locks.waits.drain()
+        await services.proposals.drain(max(0.0, deadline_s - loop.time()))
+        # Consensus keeps running: pending reads need it for their answers.
+        await server.close(max(LAST_ANSWERS_S, deadline_s - loop.time()))
+        await asyncio.wait((background,), timeout=max(0.1, deadline_s - loop.time()))
+        background.cancel()
+
+
+def _or_elsewhere(directory: Path, error: OSError) -> str:
+    """Suggest another directory only to a node without data: elsewhere it would be a new member."""
+    if is_full(error) or _was_used(directory):
+        return ""
+    return (
+        ", or set node.data_dir (GORILLA_NODE_DATA_DIR) to a directory that the node can write to"
+    )
+
+
+def _was_used(directory: Path) -> bool:
+    try:
+        return any(directory.iterdir())
+    except FileNotFoundError:
+        return False
+    except OSError:
+        return True
+
+
+async def _elapsed(seconds: float) -> None:
+    """Wait for a time that is itself the condition."""
+    passed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    asyncio.get_running_loop().call_later(seconds, passed.set_result, None)
+    await passed
+
+
+def _member(member: MemberConfig, member_id: str) -> Member:
+    return Member(id=member_id, name=member.name, peer=member.peer, http=member.http)
+
+
+def _engine_settings(config: ClusterConfig) -> EngineSettings:
+    timing = config.consensus
+    return EngineSettings(
+        heartbeat_s=timing.heartbeat_interval_ms / 1000,
+        election_s_min=timing.election_timeout_ms_min / 1000,
+        election_s_max=timing.election_timeout_ms_max / 1000,
+        fallback_s=timing.leader_fallback_ms / 1000,
+        compact_entries=config.journal.compact_entries,
+    )
+
+
+def fail_stop(error: BaseException) -> None:
+    """End the process at once: continuing could break a promise (docs/adr/0004)."""
+    code = Exit.STOPPED_ITSELF
+    if isinstance(error, JournalFailedError | SnapshotFailedError | CorruptSnapshotError):
+        # The disk is at fault, not the program: a traceback helps nobody.
+        log.critical("this node stops itself: %s", error)
+    elif isinstance(error, OSError) and error.filename is not None:
+        log.critical("this node stops itself: %s", error_text(error))
+    elif isinstance(error, RemovedError):
+        log.critical("this node stops for good: %s", error)
+        code = Exit.REMOVED
+    elif isinstance(error, ClusterVersionError):
+        log.critical("this node stops itself: %s", error)
+    else:
+        log.critical("this node stops itself: %s", error, exc_info=error)
+    logging.shutdown()
+    os._exit(code)

@@ -1,0 +1,194 @@
+"""Reads a node's data when it starts, in a thread because many locks take a long time."""
+
+import asyncio
+import contextlib
+import gc
+import logging
+from collections.abc import Callable, Iterator
+from typing import Final
+
+from gorilla.config import ClusterConfig
+from gorilla.consensus.compaction import LocalState, read_local
+from gorilla.consensus.disk import DirectoryDisk
+from gorilla.consensus.formation.actions import AwaitedMember
+from gorilla.consensus.identity import Identity
+from gorilla.consensus.journal import Journal
+from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.restored_state import keep_genesis, seed_snapshot
+from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.service.background import Recurring
+from gorilla.service.ports import Clock, Replica
+from gorilla.service.snapshots.keeper import ArchiveError, SnapshotArchive
+from gorilla.service.snapshots.known_clusters import described, of_name
+from gorilla.service.snapshots.restore import prepare_anew
+
+log = logging.getLogger(__name__)
+
+TOLD_S: Final = 5.0
+"""Time between two log lines about a slow start (seconds)."""
+
+
+class StoppedError(Exception):
+    """The node was told to stop while it was reading its data."""
+
+
+class StartProgress:
+    """The progress of reading a node's data, counted within a ``with`` until the node stops."""
+
+    def __init__(self, disk: DirectoryDisk, is_stopped: Callable[[], bool]) -> None:
+        """Read ``disk`` until ``is_stopped`` returns true."""
+        self.disk: Final = disk
+        self._is_stopped = is_stopped
+        self._done = 0
+        # A snapshot is read twice: first to verify it as a whole.
+        self._total = sum(
+            (disk.directory / name).stat().st_size * (1 + name.startswith("snapshot-"))
+            for name in disk.names()
+        )
+
+    def __enter__(self) -> None:
+        """Start counting."""
+        self.disk.on_read = self._count
+
+    def __exit__(self, *_: object) -> None:
+        """Stop counting."""
+        self.disk.on_read = lambda _size: None
+
+    def percent(self) -> int:
+        """Return how much has been read (percent, 99 at most)."""
+        return min(99, 100 * self._done // max(1, self._total))
+
+    def _count(self, size: int) -> None:
+        if self._is_stopped():
+            raise StoppedError
+        self._done += size
+
+
+class StartLog:
+    """Logs the progress of a start every few seconds until it is over."""
+
+    def __init__(self, starting: Callable[[], str | None]) -> None:
+        """Begin; ``starting`` returns the progress, or None after the start."""
+        self._starting = starting
+        self._telling = Recurring(
+            asyncio.get_running_loop(), "progress of the start", self._tell, TOLD_S, starting
+        )
+        self._telling.start()
+
+    def _tell(self) -> None:
+        starting = self._starting()
+        if starting is not None:
+            log.info("starting: %s", starting)
+
+    def stop(self) -> None:
+        """Stop logging."""
+        self._telling.stop()
+
+
+def open_journal(
+    reading: StartProgress,
+    config: ClusterConfig,
+    identity: Identity,
+    on_sync: Callable[[float], None],
+) -> Journal:
+    """Read the journal; ``on_sync`` receives the duration of each later sync (seconds).
+
+    Raises:
+        StoppedError: The node is to stop.
+
+    """
+    sizes = config.journal
+    with reading:
+        journal = Journal.open(
+            reading.disk,
+            node=identity.node_id,
+            retain_entries=sizes.retain_entries,
+            retain_bytes=sizes.retain_mib * 1024 * 1024,
+            segment_bytes=sizes.segment_mib * 1024 * 1024,
+            must_exist=identity.formed,
+            on_sync=on_sync,
+            frames=SyncedFrames(reading.disk, identity.node_id),
+        )
+    if journal.recovered.bytes_cut:
+        log.warning("the unfinished end of the journal was cut off: %s", journal.recovered)
+    return journal
+
+
+def open_snapshots(
+    reading: StartProgress, identity: Identity, replica: Replica
+) -> tuple[SnapshotStore, LocalState | None]:
+    """Read a member's local snapshot; ``replica`` decodes it and is not changed.
+
+    Raises:
+        StoppedError: The node is to stop.
+
+    """
+    assert identity.cluster_id is not None
+    with reading:
+        store = SnapshotStore(reading.disk)
+        if seed_snapshot(reading.disk, store, identity):
+            log.info("the cluster starts from a restored snapshot")
+        return store, read_local(store, identity.cluster_id, replica)
+
+
+@contextlib.contextmanager
+def without_collector() -> Iterator[None]:
+    """Pause garbage collection in the block, and exclude all objects that exist after it for good.
+
+    They stay alive, and examining all of them takes longer than a client should wait.
+    """
+    gc.collect()
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+async def objection(
+    config: ClusterConfig, archive: SnapshotArchive | None, disk: DirectoryDisk, clock: Clock
+) -> AwaitedMember | None:
+    """Return why the first member must not form a cluster without a first state; None if it may.
+
+    For a cluster that is ``disposable``, this writes the first state to ``disk``.
+    """
+    if archive is None:
+        return None
+    name, node = config.cluster.name, config.members[0].name
+    try:
+        earlier = of_name(await archive.clusters(), name)
+        if earlier and config.cluster.disposable:
+            anew = await prepare_anew(
+                archive, name, hold_ms=0, node=node, wall_ms=clock.wall_ms(), is_automatic=True
+            )
+            await asyncio.to_thread(keep_genesis, disk, anew.genesis)
+            log.warning("cluster.disposable: beginning anew, without the locks of earlier clusters")
+            return None
+    except ArchiveError as error:
+        return AwaitedMember(
+            "the database",
+            f"the first start must ask the database whether this cluster existed before [{error}]. "
+            "It is asked again. To start without it, unset database.url (GORILLA_DATABASE_URL) "
+            "here; fencing tokens then begin at 1, and holders of an earlier cluster get rivals",
+            "it is waiting for the database, which must say whether this cluster existed before; "
+            "its log has the error",
+        )
+    if not earlier:
+        return None
+    more = f"; and {len(earlier) - 1} more" if earlier[1:] else ""
+    other = (
+        "If that is another cluster, give each its own cluster.name"
+        if earlier[0].name
+        else "Its name is not recorded: if it is another cluster, begin anew"
+    )
+    return AwaitedMember(
+        "the operator",
+        f"all data directories are empty, but the database knows an earlier cluster "
+        f"[{described(earlier[0])}{more}], whose holders may still be at work. Bring the "
+        f"directories back, or run one of these here, with the same configuration: `gorillad "
+        f"restore --node {node}` to get its locks back, `gorillad begin-anew --node {node}` to do "
+        f"without them. {other}",
+        "all data directories are empty, but the database knows an earlier cluster: run "
+        f"`gorillad restore` or `gorillad begin-anew` on {node}",
+    )

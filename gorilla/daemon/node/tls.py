@@ -1,0 +1,181 @@
+"""The certificate of a node for its clients: renewed files are used without a restart."""
+
+import asyncio
+import logging
+from datetime import UTC, datetime
+from typing import Final
+
+from cryptography.x509 import Certificate
+
+from gorilla.api.entrance import Tls
+from gorilla.config import ClusterConfig, MemberConfig
+from gorilla.config.sections import AccessRules, TlsSection
+from gorilla.consensus.peers.contract import PeerOptions
+from gorilla.consensus.peers.encryption import PeerTls
+from gorilla.consensus.peers.secure_stream import member_names
+from gorilla.domain.access import AccessGrant, rights_of
+from gorilla.service.access.certificates import CertificateRule, CertificateRules
+from gorilla.service.background import Recurring
+from gorilla.service.certificate_health import CertificateHealth
+from gorilla.service.ports import Clock
+from gorilla.tls.files import CertificateError, CertificateFiles, Check
+from gorilla.tls.strict import warnings_of_node
+
+log = logging.getLogger(__name__)
+
+LOOK_EVERY_S: Final = 5.0
+"""Interval between two looks at the files (seconds)."""
+
+
+class NodeCertificate:
+    """The certificate that a node shows its clients, and the watch over its files.
+
+    Attributes:
+        tls: The settings for the server.
+
+    """
+
+    def __init__(self, settings: TlsSection, clock: Clock, check: Check | None = None) -> None:
+        """Read the files.
+
+        Raises:
+            CertificateError: They can't be used.
+
+        """
+        self._clock = clock
+        pair = settings.cert_file, settings.key_file
+        self._files = CertificateFiles(*pair, settings.client_ca_file, check, now=self._now)
+        # The links with the other nodes read these files for themselves, and log what they find.
+        self._peer_files = (
+            CertificateFiles(*pair, settings.peer_ca_file, check, now=self._now, is_quiet=True)
+            if settings.peer_ca_file
+            else None
+        )
+        self.tls = Tls(self._files, is_required=settings.required)
+        self._refused_since: datetime | None = None
+        self._looking = Recurring(
+            asyncio.get_running_loop(), "watch of certificate files", self._look, LOOK_EVERY_S
+        )
+
+    def start(self) -> None:
+        """Look at the files now, and again at regular intervals."""
+        self._looking.start_now()
+
+    def _look(self) -> None:
+        used = [files for files in (self._files, self._peer_files) if files is not None]
+        for files in used:
+            files.refresh()
+        if all(files.fault is None for files in used):
+            self._refused_since = None
+        elif self._refused_since is None:
+            self._refused_since = self._now()
+
+    def stop(self) -> None:
+        """Stop looking."""
+        self._looking.stop()
+
+    def health(self) -> CertificateHealth:
+        """Return how the certificate is."""
+        return CertificateHealth(
+            ends_at=self._files.ends_at,
+            left_s=(self._files.ends_at - self._now()).total_seconds(),
+            refused_since=self._refused_since,
+        )
+
+    def _now(self) -> datetime:
+        return datetime.fromtimestamp(self._clock.wall_ms() / 1_000, UTC)
+
+
+def certificate_rules(rules: AccessRules) -> CertificateRules:
+    """Return the rules of ``[[access.certificate]]``."""
+    return CertificateRules(
+        [
+            CertificateRule(
+                rule.name,
+                AccessGrant(rights_of(rule.may), rule.prefixes, rule.owners),
+            )
+            for rule in rules.certificate
+        ]
+    )
+
+
+def certificate_of(
+    settings: TlsSection, clock: Clock, check: Check | None = None
+) -> NodeCertificate | None:
+    """Return the certificate of a node, and start the watch over its files; None without TLS.
+
+    Args:
+        settings: The files.
+        clock: Tells how long the certificate is still valid.
+        check: Checks each certificate before it is used.
+
+    Raises:
+        CertificateError: Its files can't be used.
+
+    """
+    if not settings.cert_file:
+        return None
+    certificate = NodeCertificate(settings, clock, check)
+    for text in warnings_of_node(
+        settings.cert_file, settings.peer_ca_file, settings.client_ca_file
+    ):
+        log.warning("%s", text)
+    certificate.start()
+    return certificate
+
+
+def peer_options(config: ClusterConfig, member: MemberConfig, version: str) -> PeerOptions:
+    """Return the options of ``member``, which runs this version.
+
+    Raises:
+        CertificateError: Its certificate can't be used for the other nodes.
+
+    """
+    return PeerOptions(
+        bind=member.peer_bind,
+        version=version,
+        previous_secret=config.cluster.secret_previous,
+        tls=peer_tls(config, member.name),
+    )
+
+
+def peer_tls(config: ClusterConfig, name: str) -> PeerTls | None:
+    """Return the TLS of a node with the others; None if it uses none.
+
+    Args:
+        config: The whole configuration.
+        name: Name of the member, which its certificate must have; empty if it is not known.
+
+    Raises:
+        CertificateError: The certificate can't be used.
+
+    """
+    tls = config.tls
+    if not (tls.cert_file and tls.peer_ca_file):
+        return None
+    files = CertificateFiles(
+        tls.cert_file, tls.key_file, tls.peer_ca_file, name_check(config, name)
+    )
+    return PeerTls(files, required=tls.required)
+
+
+def name_check(config: ClusterConfig, name: str) -> Check | None:
+    """Return what checks that the other nodes will accept a certificate as that of ``name``.
+
+    It also keeps a renewed certificate out that was copied to the wrong machine. With an empty
+    name, the certificate may be that of any member. None: the other nodes see no certificate.
+    """
+    if not config.tls.peer_ca_file:
+        return None
+    members = [name] if name else [member.name for member in config.members]
+
+    def check(certificate: Certificate) -> None:
+        names = member_names(certificate)
+        if names.isdisjoint(members):
+            raise CertificateError(
+                f"{config.tls.cert_file} is for {', '.join(sorted(names)) or 'nobody'}, and not for"
+                f" the member {' or '.join(members)}: issue one that also has this name, as common"
+                " name or DNS name. The other nodes accept no other"
+            )
+
+    return check

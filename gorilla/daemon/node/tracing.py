@@ -1,0 +1,81 @@
+"""Whether a node sends OpenTelemetry spans: its standard variables ask for them."""
+
+import importlib.util
+import logging
+import os
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Final
+
+from gorilla.extras import install_command
+
+if TYPE_CHECKING:
+    from gorilla.daemon.node.spans import Spans
+
+log = logging.getLogger(__name__)
+
+_ENDPOINTS: Final = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
+_PROTOCOLS: Final = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
+_PACKAGES: Final = ("opentelemetry.sdk", "opentelemetry.exporter.otlp.proto.http")
+
+
+def is_asked_for(environment: Mapping[str, str]) -> bool:
+    """Return whether the variables name a collector, or the exporter for one on this machine."""
+    exporters = _first(environment, "OTEL_TRACES_EXPORTER").lower().split(",")
+    if _first(environment, "OTEL_SDK_DISABLED").lower() == "true":
+        return False
+    return "otlp" in exporters or (exporters == [""] and bool(_first(environment, *_ENDPOINTS)))
+
+
+def tracing_notes(environment: Mapping[str, str]) -> Iterator[str]:
+    """Yield why a node can't send the spans that it is asked for."""
+    if not is_asked_for(environment):
+        return
+    if not _is_installed():
+        yield (
+            "the variables OTEL_... ask for traces, and the packages for them are missing, so none "
+            f"are sent: {install_command('tracing')}"
+        )
+    endpoint = _first(environment, *_ENDPOINTS)
+    if endpoint and not endpoint.lower().startswith(("http://", "https://")):
+        yield "traces can't be sent: OTEL_EXPORTER_OTLP_ENDPOINT must begin with http:// or https://"
+    if _first(environment, *_PROTOCOLS).lower() == "grpc":
+        yield "traces are sent over HTTP, not gRPC: collectors usually take them on port 4318"
+    if "tracecontext" not in (_first(environment, "OTEL_PROPAGATORS").lower() or "tracecontext"):
+        yield "OTEL_PROPAGATORS is ignored: a request joins a trace only by its header traceparent"
+
+
+def take_over(environment: Mapping[str, str]) -> None:
+    """Give OpenTelemetry, which reads the variables of the process, those of the env file too."""
+    os.environ.update({k: v for k, v in environment.items() if k.startswith("OTEL_")})
+
+
+def start_tracing(node: str, version: str, term: Callable[[], int]) -> "Spans | None":
+    """Start to send the spans of ``node`` if that is asked for and possible.
+
+    Args:
+        node: Name of the node.
+        version: Its release.
+        term: Returns the present term.
+
+    """
+    if not (is_asked_for(os.environ) and _is_installed()):
+        return None
+    from gorilla.daemon.node.spans import Spans  # noqa: PLC0415 - the packages of an extra
+
+    try:
+        return Spans(node, version, term)
+    except ValueError as error:
+        log.warning("no traces are sent: %s", error)
+        return None
+
+
+def _first(environment: Mapping[str, str], *names: str) -> str:
+    """Return the first of the variables that is set, or an empty string."""
+    return next((text for name in names if (text := environment.get(name, "").strip())), "")
+
+
+def _is_installed() -> bool:
+    try:
+        return all(importlib.util.find_spec(name) is not None for name in _PACKAGES)
+    except ModuleNotFoundError:
+        return False
