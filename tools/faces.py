@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 CLIENT: Final = Path(__file__).parents[1] / "gorilla" / "client"
-GENERATED: Final = ("areas", "calls", "client", "events", "factory")
+GENERATED: Final = ("areas", "calls", "client", "factory")
 HEAD: Final = "# Written by `make generate` from gorilla/client/_async/{}.py: change it there.\n"
 
 NAMES: Final = {
@@ -28,7 +28,7 @@ NAMES: Final = {
     "__aiter__": "__iter__",
     "__anext__": "__next__",
     "_async": "_sync",
-    "aiohttp": "urllib3",
+    "aiohttp": "blocking",
     "AsyncIo": "BlockingIo",
     "BackgroundCleanup": "Cleanup",
     "each": "each_now",
@@ -49,7 +49,7 @@ PHRASES: Final = {
 """What docstrings and messages say instead, in this order."""
 
 SHARED: Final = (
-    "self._asker.",
+    "self._requester.",
     "self._following.",
     "self.let_go",
     "acquire_in_slices",

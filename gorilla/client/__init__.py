@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 
 from gorilla import keep_old_names
 from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots, Tokens
+from gorilla.client._sync.calls import Events
 from gorilla.client._sync.client import Client
-from gorilla.client._sync.events import Events
 from gorilla.client._sync.factory import HeldSession, Session as Session
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock as Lock
 from gorilla.client.calls.access import Grant
 from gorilla.client.calls.cluster import ChangeOptions
 from gorilla.client.calls.history import HistoryQuery
-from gorilla.client.calls.options import AcquireOptions
+from gorilla.client.calls.locks import AcquireOptions
 from gorilla.client.calls.policies import Rules
 from gorilla.client.core.options import AsyncLockOptions, LockOptions
 from gorilla.client.errors import (
@@ -140,8 +140,8 @@ if TYPE_CHECKING:
         AsyncSnapshots,
         AsyncTokens,
     )
+    from gorilla.client._async.calls import AsyncEvents
     from gorilla.client._async.client import AsyncClient
-    from gorilla.client._async.events import AsyncEvents
     from gorilla.client._async.factory import AsyncHeldSession, AsyncSession
     from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncLock
 
@@ -295,7 +295,7 @@ __all__ = [
 _ASYNC_MODULES = {
     "AsyncClient": "client",
     "AsyncCluster": "areas",
-    "AsyncEvents": "events",
+    "AsyncEvents": "calls",
     "AsyncHeldGroup": "locks",
     "AsyncHeldLock": "locks",
     "AsyncHeldSession": "factory",

@@ -6,8 +6,7 @@ import traceback
 import pytest
 
 from gorilla.client import Client
-from gorilla.client.core.proving import TokenUnavailable
-from gorilla.client.transports.tokens import FileTokens
+from gorilla.client.transports.tokens import FileTokens, TokenUnavailable
 from gorilla.config.sections import SECTIONS
 from gorilla.config.values import settings_of
 from gorilla.daemon.command_line import main

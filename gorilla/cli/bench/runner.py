@@ -22,14 +22,13 @@ import msgspec
 from gorilla.cli.bench.figures import Figures, Tally
 from gorilla.cli.bench.workloads import WORKLOADS, Workload
 from gorilla.cli.cluster.latency import code_of
-from gorilla.client.core.endpoints import Endpoints
 from gorilla.client.core.ports import Io
-from gorilla.client.core.retry import Requester
+from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.core.runner import run_now
 from gorilla.client.errors import GorillaError
 from gorilla.client.settings import ClientSettings
+from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import proving
-from gorilla.client.transports.urllib3 import BlockingIo
 
 WARM_UP_S: Final = 0.5
 PROGRESS_S: Final = 0.5

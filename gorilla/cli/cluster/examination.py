@@ -14,7 +14,7 @@ from gorilla.cli.cluster.evidence import Address, Around, Look
 from gorilla.cli.cluster.parallel import each
 from gorilla.cli.cluster.probe import OK, ClusterProbe
 from gorilla.client.calls import Call, access
-from gorilla.client.calls.machines import metrics, ready
+from gorilla.client.calls.cluster import metrics, ready
 from gorilla.client.core.ports import AttemptFailed, HttpAnswer
 from gorilla.client.core.refusals import raised, refusal_of
 from gorilla.client.errors import RequestRefused

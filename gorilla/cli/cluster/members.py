@@ -15,9 +15,8 @@ from gorilla.client.calls import Call
 from gorilla.client.core.ports import HttpAnswer, Io, NotSent
 from gorilla.client.core.runner import run_now
 from gorilla.client.settings import ClientSettings
-from gorilla.client.transports.common import place_of
-from gorilla.client.transports.reasons import reason_of
-from gorilla.client.transports.urllib3 import BlockingIo
+from gorilla.client.transports.blocking import BlockingIo
+from gorilla.client.transports.common import place_of, reason_of
 
 _PLAIN: Final = "http://"
 _SECURED: Final = "https://"

@@ -22,8 +22,8 @@ from gorilla.client.core.refusals import raised, refusal_of, stranger
 from gorilla.client.core.runner import run_now
 from gorilla.client.errors import GorillaError, RequestRefused
 from gorilla.client.settings import ClientSettings
+from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import proving
-from gorilla.client.transports.urllib3 import BlockingIo
 from gorilla.wire.cluster import ClusterBody
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ from gorilla.cli.options import Verb
 from gorilla.cli.terminal.durations import duration
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import GAP, Styled, row_lines, shown_safely
-from gorilla.client._sync.events import Events
+from gorilla.client._sync.calls import Events
 from gorilla.client.errors import Unavailable
 from gorilla.wire.events import (
     EVENT_BODIES,

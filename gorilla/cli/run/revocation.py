@@ -14,7 +14,7 @@ from gorilla.wire.problems import ProblemCode
 
 if TYPE_CHECKING:
     from gorilla.client import Client
-    from gorilla.client._sync.events import Events
+    from gorilla.client._sync.calls import Events
 
 TIMEOUT_S_MIN: Final = 6.0
 """Length of the shortest leases for which this is used (seconds). Shorter ones are extended so

@@ -24,7 +24,7 @@ class AnnouncingClient(Client):
         super().__init__(*endpoints, **options)
         self._say = say
         self._is_over = self.settings.deadline_s <= 2 * SILENT_S
-        self._asker.watch = self._watch
+        self._requester.watch = self._watch
 
     @contextmanager
     def _watch(self, wait_s: float) -> Iterator[None]:

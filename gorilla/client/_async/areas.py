@@ -26,11 +26,11 @@ T = TypeVar("T")
 class _Area:
     """The calls of one kind."""
 
-    def __init__(self, asker: Requester | Runtimes[Any]) -> None:
-        self._asker = asker
+    def __init__(self, requester: Requester | Runtimes[Any]) -> None:
+        self._requester = requester
 
     async def _value(self, call: Call[T], endpoint: str | None = None) -> T:
-        return await self._asker.value(call, endpoint)
+        return await self._requester.value(call, endpoint)
 
 
 class AsyncSessions(_Area):

@@ -2,15 +2,15 @@
 
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-from typing import TypeVar
+from types import TracebackType
+from typing import NoReturn, Self, TypeVar
 
-from typing_extensions import Unpack
+from typing_extensions import Unpack, override
 
-from gorilla.client._async.events import AsyncEvents
-from gorilla.client.calls import Call, groups, history, incidents, locks, machines, overviews
+from gorilla.client.calls import Call, cluster, groups, history, incidents, locks, overviews
 from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.history import HistoryQuery, Moment
-from gorilla.client.calls.options import AcquireOptions, fields_of
+from gorilla.client.calls.locks import AcquireOptions, fields_of
 from gorilla.client.core.events import Following
 from gorilla.client.core.pages import Cursor, each
 from gorilla.client.core.remarks import warn_if_repeated
@@ -18,11 +18,69 @@ from gorilla.client.core.retry import Requester
 from gorilla.client.core.wait import acquire_in_slices
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.cluster import HealthBody, ReadyBody
+from gorilla.wire.events import StreamBody
 from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
 from gorilla.wire.incidents import IncidentsBody
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody, AskedHoldersBody, GroupBody
 from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
 from gorilla.wire.overviews import OverviewBody, SearchBody
+
+
+class AsyncEvents:
+    """An endless iterator over events.
+
+    When a connection breaks, it resumes after the last event, at any node. If events are missing,
+    it returns a :class:`GapEventBody`. Only :meth:`close` may be called by another task.
+    """
+
+    def __init__(self, following: Following) -> None:
+        """Connect to nothing yet."""
+        self._following = following
+
+    @property
+    def last_id(self) -> int | None:
+        """Number of the last event that was returned or passed over: resume ``after`` this one."""
+        return self._following.last_id
+
+    def __aiter__(self) -> Self:
+        """Return itself."""
+        return self
+
+    async def __anext__(self) -> StreamBody:
+        """Return the next event.
+
+        Raises:
+            RequestRefused: The request was refused.
+            Unavailable: No node could serve it before the deadline. The next call tries again.
+
+        """
+        event = await self._following.next_event()
+        if event is None:
+            raise StopAsyncIteration
+        return event
+
+    async def close(self) -> None:
+        """Hang up: there are no more events. May be called again."""
+        await self._following.close()
+
+    async def __aenter__(self) -> Self:
+        """Return itself; it is closed at the end of the block."""
+        return self
+
+    async def __aexit__(
+        self,
+        _kind: type[BaseException] | None,
+        _error: BaseException | None,
+        _trace: TracebackType | None,
+    ) -> None:
+        """Hang up."""
+        await self.close()
+
+    @override
+    def __reduce__(self) -> NoReturn:
+        """Refuse to be copied."""
+        raise TypeError("a watch can't be pickled or copied: pass its last_id instead")
+
 
 T = TypeVar("T")
 
@@ -35,10 +93,10 @@ class AsyncPlainCalls:
     idempotency key: ``idempotency_key``, or else a new one.
     """
 
-    _asker: Requester
+    _requester: Requester
 
     async def _value(self, call: Call[T], endpoint: str | None = None) -> T:
-        return await self._asker.value(call, endpoint)
+        return await self._requester.value(call, endpoint)
 
     async def acquire(
         self,
@@ -50,7 +108,7 @@ class AsyncPlainCalls:
         """Acquire a lock; it is held until it is released, or its timeout is over."""
         body = AcquireBody(**fields_of(options))
         make = partial(locks.acquire, resource, instance=new_instance())
-        lock = await acquire_in_slices(self._asker, make, body, idempotency_key)
+        lock = await acquire_in_slices(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:
             warn_if_repeated(lock)
         return lock
@@ -95,7 +153,7 @@ class AsyncPlainCalls:
         """Acquire several locks at once: all of them, or none."""
         body = AcquireAllBody(resources=tuple(resources), **fields_of(options))
         make = partial(groups.acquire, instance=new_instance())
-        group = await acquire_in_slices(self._asker, make, body, idempotency_key)
+        group = await acquire_in_slices(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:
             warn_if_repeated(group)
         return group
@@ -135,7 +193,7 @@ class AsyncPlainCalls:
 
         """
         return each(
-            Cursor(self._asker, locks.pages(prefix, owner, page, stale=stale), locks.on_page)
+            Cursor(self._requester, locks.pages(prefix, owner, page, stale=stale), locks.on_page)
         )
 
     async def overview(
@@ -231,7 +289,7 @@ class AsyncPlainCalls:
             query: See :class:`HistoryQuery`.
 
         """
-        return each(Cursor(self._asker, history.pages(query, page), history.on_page))
+        return each(Cursor(self._requester, history.pages(query, page), history.on_page))
 
     async def history_page(
         self,
@@ -286,7 +344,9 @@ class AsyncPlainCalls:
                 to a number, for programs that store their position. ``last_id`` advances anyway.
 
         """
-        return AsyncEvents(Following(self._asker, prefix, owner, types, after, positions=positions))
+        return AsyncEvents(
+            Following(self._requester, prefix, owner, types, after, positions=positions)
+        )
 
     async def ready(self, endpoint: str | None = None, *, leader: bool = False) -> ReadyBody:
         """Check that a node serves requests, and return the checks that it made.
@@ -299,12 +359,12 @@ class AsyncPlainCalls:
             Unavailable: It does not serve; ``problem.checks`` has the checks that it made.
 
         """
-        return await self._value(machines.ready(verbose=True, leader=leader), endpoint)
+        return await self._value(cluster.ready(verbose=True, leader=leader), endpoint)
 
     async def health(self, endpoint: str | None = None) -> HealthBody:
         """Check that the process of a node is alive."""
-        return await self._value(machines.health(), endpoint)
+        return await self._value(cluster.health(), endpoint)
 
     async def metrics(self, endpoint: str | None = None) -> str:
         """Return the metrics of a node, in the text format of Prometheus."""
-        return await self._value(machines.metrics(), endpoint)
+        return await self._value(cluster.metrics(), endpoint)

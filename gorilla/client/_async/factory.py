@@ -29,7 +29,7 @@ from gorilla.wire.bodies import HeldLockBody
 class MakesAsyncLocks:
     """Makes locks; no request is sent before they are acquired."""
 
-    _asker: Requester
+    _requester: Requester
     _owners: Owners
     _registered: Registered
     _followed: Runtimes[Any] | None = None
@@ -47,7 +47,7 @@ class MakesAsyncLocks:
 
         """
         return AsyncLock(
-            self._asker,
+            self._requester,
             self._owners,
             self._registered,
             *described((resource,), options, self._session()),
@@ -74,7 +74,7 @@ class MakesAsyncLocks:
         if isinstance(resources, str):
             raise TypeError("resources: must be a list of names, not one name")
         return AsyncLock(
-            self._asker,
+            self._requester,
             self._owners,
             self._registered,
             *described(tuple(resources), options, self._session(), is_group=True),
@@ -163,7 +163,7 @@ class AsyncHolds(MakesAsyncLocks):
         """
         wanted = WantedSession(ttl_s=ttl, owner=owner, metadata=metadata)
         return AsyncSession(
-            self._asker, self._owners, self._registered, wanted, on_lost, self._followed
+            self._requester, self._owners, self._registered, wanted, on_lost, self._followed
         )
 
     def election(self, name: str, **options: Unpack[AsyncLockOptions]) -> AsyncLock[AsyncHeldLock]:
@@ -183,9 +183,9 @@ class AsyncHolds(MakesAsyncLocks):
 
     async def leader(self, name: str) -> HeldLockBody | None:
         """Return the leader of an election; None: there is none."""
-        state = await self._asker.value(locks.show(ELECTIONS + name))
+        state = await self._requester.value(locks.show(ELECTIONS + name))
         return state.holders[0] if state.holders else None
 
     async def _let_all_go(self) -> None:
         """Release what is still held before the client is closed, within a bound."""
-        await let_all_go(self._asker, self._registered)
+        await let_all_go(self._requester, self._registered)

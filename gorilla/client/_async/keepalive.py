@@ -67,7 +67,7 @@ class KeepaliveTask(Keeper):
 
     @override
     async def pause_until(self, at_s: float) -> bool:
-        now_s = self._extension.asker.now_s
+        now_s = self._extension.requester.now_s
         while not self.is_over:
             left_s = at_s - now_s()
             if left_s <= 0 or self._woken.is_set():

@@ -28,11 +28,11 @@ T = TypeVar("T")
 class _Area:
     """The calls of one kind."""
 
-    def __init__(self, asker: Requester | Runtimes[Any]) -> None:
-        self._asker = asker
+    def __init__(self, requester: Requester | Runtimes[Any]) -> None:
+        self._requester = requester
 
     def _value(self, call: Call[T], endpoint: str | None = None) -> T:
-        return run_now(self._asker.value(call, endpoint))
+        return run_now(self._requester.value(call, endpoint))
 
 
 class Sessions(_Area):

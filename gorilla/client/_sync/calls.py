@@ -3,15 +3,15 @@
 
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import TypeVar
+from types import TracebackType
+from typing import NoReturn, Self, TypeVar
 
-from typing_extensions import Unpack
+from typing_extensions import Unpack, override
 
-from gorilla.client._sync.events import Events
-from gorilla.client.calls import Call, groups, history, incidents, locks, machines, overviews
+from gorilla.client.calls import Call, cluster, groups, history, incidents, locks, overviews
 from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.history import HistoryQuery, Moment
-from gorilla.client.calls.options import AcquireOptions, fields_of
+from gorilla.client.calls.locks import AcquireOptions, fields_of
 from gorilla.client.core.events import Following
 from gorilla.client.core.pages import Cursor, each_now
 from gorilla.client.core.remarks import warn_if_repeated
@@ -20,11 +20,69 @@ from gorilla.client.core.runner import run_now
 from gorilla.client.core.wait import acquire_in_slices
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.cluster import HealthBody, ReadyBody
+from gorilla.wire.events import StreamBody
 from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
 from gorilla.wire.incidents import IncidentsBody
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody, AskedHoldersBody, GroupBody
 from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
 from gorilla.wire.overviews import OverviewBody, SearchBody
+
+
+class Events:
+    """An endless iterator over events.
+
+    When a connection breaks, it resumes after the last event, at any node. If events are missing,
+    it returns a :class:`GapEventBody`. Only :meth:`close` may be called by another thread.
+    """
+
+    def __init__(self, following: Following) -> None:
+        """Connect to nothing yet."""
+        self._following = following
+
+    @property
+    def last_id(self) -> int | None:
+        """Number of the last event that was returned or passed over: resume ``after`` this one."""
+        return self._following.last_id
+
+    def __iter__(self) -> Self:
+        """Return itself."""
+        return self
+
+    def __next__(self) -> StreamBody:
+        """Return the next event.
+
+        Raises:
+            RequestRefused: The request was refused.
+            Unavailable: No node could serve it before the deadline. The next call tries again.
+
+        """
+        event = run_now(self._following.next_event())
+        if event is None:
+            raise StopIteration
+        return event
+
+    def close(self) -> None:
+        """Hang up: there are no more events. May be called again."""
+        run_now(self._following.close())
+
+    def __enter__(self) -> Self:
+        """Return itself; it is closed at the end of the block."""
+        return self
+
+    def __exit__(
+        self,
+        _kind: type[BaseException] | None,
+        _error: BaseException | None,
+        _trace: TracebackType | None,
+    ) -> None:
+        """Hang up."""
+        self.close()
+
+    @override
+    def __reduce__(self) -> NoReturn:
+        """Refuse to be copied."""
+        raise TypeError("a watch can't be pickled or copied: pass its last_id instead")
+
 
 T = TypeVar("T")
 
@@ -37,10 +95,10 @@ class PlainCalls:
     idempotency key: ``idempotency_key``, or else a new one.
     """
 
-    _asker: Requester
+    _requester: Requester
 
     def _value(self, call: Call[T], endpoint: str | None = None) -> T:
-        return run_now(self._asker.value(call, endpoint))
+        return run_now(self._requester.value(call, endpoint))
 
     def acquire(
         self,
@@ -52,7 +110,7 @@ class PlainCalls:
         """Acquire a lock; it is held until it is released, or its timeout is over."""
         body = AcquireBody(**fields_of(options))
         make = partial(locks.acquire, resource, instance=new_instance())
-        lock = run_now(acquire_in_slices(self._asker, make, body, idempotency_key))
+        lock = run_now(acquire_in_slices(self._requester, make, body, idempotency_key))
         if options.get("reuse") is None:
             warn_if_repeated(lock)
         return lock
@@ -97,7 +155,7 @@ class PlainCalls:
         """Acquire several locks at once: all of them, or none."""
         body = AcquireAllBody(resources=tuple(resources), **fields_of(options))
         make = partial(groups.acquire, instance=new_instance())
-        group = run_now(acquire_in_slices(self._asker, make, body, idempotency_key))
+        group = run_now(acquire_in_slices(self._requester, make, body, idempotency_key))
         if options.get("reuse") is None:
             warn_if_repeated(group)
         return group
@@ -137,7 +195,7 @@ class PlainCalls:
 
         """
         return each_now(
-            Cursor(self._asker, locks.pages(prefix, owner, page, stale=stale), locks.on_page)
+            Cursor(self._requester, locks.pages(prefix, owner, page, stale=stale), locks.on_page)
         )
 
     def overview(
@@ -233,7 +291,7 @@ class PlainCalls:
             query: See :class:`HistoryQuery`.
 
         """
-        return each_now(Cursor(self._asker, history.pages(query, page), history.on_page))
+        return each_now(Cursor(self._requester, history.pages(query, page), history.on_page))
 
     def history_page(
         self,
@@ -288,7 +346,7 @@ class PlainCalls:
                 to a number, for programs that store their position. ``last_id`` advances anyway.
 
         """
-        return Events(Following(self._asker, prefix, owner, types, after, positions=positions))
+        return Events(Following(self._requester, prefix, owner, types, after, positions=positions))
 
     def ready(self, endpoint: str | None = None, *, leader: bool = False) -> ReadyBody:
         """Check that a node serves requests, and return the checks that it made.
@@ -301,12 +359,12 @@ class PlainCalls:
             Unavailable: It does not serve; ``problem.checks`` has the checks that it made.
 
         """
-        return self._value(machines.ready(verbose=True, leader=leader), endpoint)
+        return self._value(cluster.ready(verbose=True, leader=leader), endpoint)
 
     def health(self, endpoint: str | None = None) -> HealthBody:
         """Check that the process of a node is alive."""
-        return self._value(machines.health(), endpoint)
+        return self._value(cluster.health(), endpoint)
 
     def metrics(self, endpoint: str | None = None) -> str:
         """Return the metrics of a node, in the text format of Prometheus."""
-        return self._value(machines.metrics(), endpoint)
+        return self._value(cluster.metrics(), endpoint)

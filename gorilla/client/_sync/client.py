@@ -12,8 +12,8 @@ from gorilla.client.core.cleanup import Cleanup
 from gorilla.client.core.ports import Io
 from gorilla.client.core.setup import ClientBase
 from gorilla.client.settings import ClientSettings, settings_of
+from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import proving
-from gorilla.client.transports.urllib3 import BlockingIo
 
 
 class Client(Holds, PlainCalls, ClientBase[BlockingIo]):

@@ -31,7 +31,7 @@ from gorilla.wire.bodies import HeldLockBody
 class MakesLocks:
     """Makes locks; no request is sent before they are acquired."""
 
-    _asker: Requester
+    _requester: Requester
     _owners: Owners
     _registered: Registered
     _followed: Runtimes[Any] | None = None
@@ -49,7 +49,7 @@ class MakesLocks:
 
         """
         return Lock(
-            self._asker,
+            self._requester,
             self._owners,
             self._registered,
             *described((resource,), options, self._session()),
@@ -72,7 +72,7 @@ class MakesLocks:
         if isinstance(resources, str):
             raise TypeError("resources: must be a list of names, not one name")
         return Lock(
-            self._asker,
+            self._requester,
             self._owners,
             self._registered,
             *described(tuple(resources), options, self._session(), is_group=True),
@@ -160,7 +160,9 @@ class Holds(MakesLocks):
 
         """
         wanted = WantedSession(ttl_s=ttl, owner=owner, metadata=metadata)
-        return Session(self._asker, self._owners, self._registered, wanted, on_lost, self._followed)
+        return Session(
+            self._requester, self._owners, self._registered, wanted, on_lost, self._followed
+        )
 
     def election(self, name: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:
         """Return an election: a lock whose holder is the leader.
@@ -179,9 +181,9 @@ class Holds(MakesLocks):
 
     def leader(self, name: str) -> HeldLockBody | None:
         """Return the leader of an election; None: there is none."""
-        state = run_now(self._asker.value(locks.show(ELECTIONS + name)))
+        state = run_now(self._requester.value(locks.show(ELECTIONS + name)))
         return state.holders[0] if state.holders else None
 
     def _let_all_go(self) -> None:
         """Release what is still held before the client is closed, within a bound."""
-        run_now(let_all_go(self._asker, self._registered))
+        run_now(let_all_go(self._requester, self._registered))

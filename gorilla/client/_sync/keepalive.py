@@ -73,7 +73,7 @@ class KeepaliveThread(Keeper):
 
     @override
     async def pause_until(self, at_s: float) -> bool:
-        now_s = self._extension.asker.now_s
+        now_s = self._extension.requester.now_s
         with self._guard:
             while not self.is_over:
                 left_s = at_s - now_s()
@@ -103,8 +103,8 @@ class KeepaliveThread(Keeper):
                     self._woken.notify_all()
 
     def _take_turn(self, own: object) -> None:
-        now_s = self._extension.asker.now_s
-        until_s = now_s() + self._extension.asker.settings.attempt_s + TURN_S
+        now_s = self._extension.requester.now_s
+        until_s = now_s() + self._extension.requester.settings.attempt_s + TURN_S
         with self._guard:
             while self._turn is not None:
                 left_s = until_s - now_s()

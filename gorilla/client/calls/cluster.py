@@ -10,8 +10,8 @@ from typing import Final, TypedDict
 import msgspec
 from msgspec import UNSET
 
-from gorilla.client.calls.call import Call, change, read, segment
-from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
+from gorilla.client.calls.call import Call, change, read, segment, target
+from gorilla.wire.cluster import ClusterBody, HealthBody, ReadyBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
 from gorilla.wire.membership import (
     CHANGE_S_DEFAULT,
@@ -115,3 +115,19 @@ def _change(
 
 def _member(member: str) -> str:
     return f"{_MEMBERS}/{segment(member)}"
+
+
+def health() -> Call[HealthBody]:
+    """Ask whether a node is alive."""
+    return read("/_health", HealthBody)
+
+
+def ready(*, verbose: bool = False, leader: bool = False) -> Call[ReadyBody]:
+    """Ask whether a node serves, or leads; with ``verbose``, the answer has the checks it made."""
+    query = {"verbose": "" if verbose else None, "role": "leader" if leader else None}
+    return read("/_ready", ReadyBody, query)
+
+
+def metrics() -> Call[str]:
+    """Ask for the metrics of a node, in the text format of Prometheus."""
+    return Call(method="GET", path=target("/metrics"), decode=bytes.decode, accept="text/plain")

@@ -168,7 +168,9 @@ def _positive(name: str, value: float | None) -> None:
         raise ValueError(f"{name}: must be more than 0 seconds")
 
 
-async def take(begun: Beginning[Any], asker: Requester, wanted: Wanted, owner: str) -> Extension:
+async def take(
+    begun: Beginning[Any], requester: Requester, wanted: Wanted, owner: str
+) -> Extension:
     """Acquire ``wanted`` for ``owner``, waiting as long as it says.
 
     An interrupted call leaves nothing behind: see :mod:`gorilla.client.core.handover`.
@@ -178,32 +180,32 @@ async def take(begun: Beginning[Any], asker: Requester, wanted: Wanted, owner: s
             timeout; if the same owner asks again, it gets the same lock.
 
     """
-    patience = Patience(asker, wanted)
+    patience = Patience(requester, wanted)
     errands = begun.errands
     while True:
         try:
-            answered = await _ask(begun, asker, wanted, owner, patience.slice())
-            if await _is_new(asker, errands, wanted, owner, answered.value):
-                return await _begun(begun, asker, wanted, answered)
+            answered = await _ask(begun, requester, wanted, owner, patience.slice())
+            if await _is_new(requester, errands, wanted, owner, answered.value):
+                return await _begun(begun, requester, wanted, answered)
         except ModeConflict as error:
             if not patience.is_own(error):
                 raise
-            await _clear(asker, errands, wanted, owner, error)
+            await _clear(requester, errands, wanted, owner, error)
         except (WaitTimeout, WaitReplaced, InvalidRequest, Unavailable, OutcomeUnknown) as error:
             if not patience.is_left(error):
                 raise
             if isinstance(error, Unavailable | OutcomeUnknown):
-                await asker.pause(patience.pause_s())
+                await requester.pause(patience.pause_s())
 
 
 async def _ask(
-    begun: Beginning[Any], asker: Requester, wanted: Wanted, owner: str, one: Slice
+    begun: Beginning[Any], requester: Requester, wanted: Wanted, owner: str, one: Slice
 ) -> Answered[GroupBody | LockBody]:
     """Ask once; an interrupted call releases what it was granted, or leaves the queue."""
     call = wanted.call(owner, one)
-    begun.undoing = partial(_undo, begun.errands, asker, wanted, owner, call, asker.now_s())
+    begun.undoing = partial(_undo, begun.errands, requester, wanted, owner, call, requester.now_s())
     try:
-        return await ask_slice(asker, one, call)
+        return await ask_slice(requester, one, call)
     except SessionNotFound as error:
         lost = None if wanted.session is None else wanted.session.lose(LossReason.NOT_FOUND)
         if lost is None:
@@ -212,11 +214,16 @@ async def _ask(
 
 
 def _undo(
-    errands: Cleanup, asker: Requester, wanted: Wanted, owner: str, call: Call[Any], asked_s: float
+    errands: Cleanup,
+    requester: Requester,
+    wanted: Wanted,
+    owner: str,
+    call: Call[Any],
+    asked_s: float,
 ) -> Errand:
     """Return an errand that finds out what ``call`` was granted, and releases it."""
-    looks, pause_s = _looks(wanted, owner, call, asker.now_s() - asked_s)
-    return undo(asker, looks, partial(_give_back, asker, errands, wanted), pause_s)
+    looks, pause_s = _looks(wanted, owner, call, requester.now_s() - asked_s)
+    return undo(requester, looks, partial(_give_back, requester, errands, wanted), pause_s)
 
 
 def _looks(
@@ -234,16 +241,16 @@ def _looks(
 
 
 async def _give_back(
-    asker: Requester, errands: Cleanup, wanted: Wanted, body: GroupBody | LockBody
+    requester: Requester, errands: Cleanup, wanted: Wanted, body: GroupBody | LockBody
 ) -> None:
     """Release what was granted but is no longer wanted."""
     with errands.doubts.unless_definite(lambda: wanted.kind_of(body).secrets):
         release = wanted.release_of(body)
-        await asker.ask(release, deadline_s=ERRAND_S, attempt_s=ERRAND_S / 2)
+        await requester.ask(release, deadline_s=ERRAND_S, attempt_s=ERRAND_S / 2)
 
 
 async def _clear(
-    asker: Requester, errands: Cleanup, wanted: Wanted, owner: str, error: ModeConflict
+    requester: Requester, errands: Cleanup, wanted: Wanted, owner: str, error: ModeConflict
 ) -> None:
     """Release what ``owner`` still holds: a request with the same mode and limit returns it."""
     conflict = error.conflict
@@ -254,11 +261,11 @@ async def _clear(
     )
     look = left.call(owner, AT_ONCE, UNDONE_S)
     with suppress(RequestRefused):
-        await undo(asker, [look], partial(_give_back, asker, errands, left))
+        await undo(requester, [look], partial(_give_back, requester, errands, left))
 
 
 async def _is_new(
-    asker: Requester, errands: Cleanup, wanted: Wanted, owner: str, body: GroupBody | LockBody
+    requester: Requester, errands: Cleanup, wanted: Wanted, owner: str, body: GroupBody | LockBody
 ) -> bool:
     """Return whether the grant can be used; if it is left over from an earlier hold, release it.
 
@@ -269,7 +276,7 @@ async def _is_new(
     given = kind.locks
     if body.repeated is not False and _was_held(errands, kind, owner):
         with suppress(NotFound):
-            await asker.ask(wanted.release_of(body), deadline_s=RELEASE_S)
+            await requester.ask(wanted.release_of(body), deadline_s=RELEASE_S)
         errands.doubts.discard(kind.secrets)
         return False
     for lock in given:
@@ -287,7 +294,7 @@ def _was_held(errands: Cleanup, kind: OneLock | Group, owner: str) -> bool:
 
 
 async def _begun(
-    begun: Beginning[Any], asker: Requester, wanted: Wanted, answered: Answered[Any]
+    begun: Beginning[Any], requester: Requester, wanted: Wanted, answered: Answered[Any]
 ) -> Extension:
     """Return the extension of what was granted, once it is settled how long that surely lasts."""
     errands = begun.errands
@@ -302,31 +309,31 @@ async def _begun(
         expires_s=inf if wanted.timeout_s is None else answered.sent_s + kept.left_s,
         session=wanted.session,
     )
-    extension = Extension(asker, hold, kind)
-    begun.undoing = partial(let_go, asker, errands, extension, ERRAND_S)
+    extension = Extension(requester, hold, kind)
+    begun.undoing = partial(let_go, requester, errands, extension, ERRAND_S)
     if wanted.timeout_s is not None:
         begun.remarks.granted(wanted.name, wanted.timeout_s, kept.left_s, kind.locks)
-        await _count_from_now(asker, hold, kind, kept.left_s)
+        await _count_from_now(requester, hold, kind, kept.left_s)
     if wanted.max_lifetime_s is not None:
-        hold.ends_s = asker.now_s() + wanted.max_lifetime_s
-    if hold.look(asker.now_s()) is not None:
+        hold.ends_s = requester.now_s() + wanted.max_lifetime_s
+    if hold.look(requester.now_s()) is not None:
         # It was granted, but was over before its answer came.
-        await let_go(asker, errands, extension)
-    hold.check(asker.now_s())
+        await let_go(requester, errands, extension)
+    hold.check(requester.now_s())
     return extension
 
 
-async def _count_from_now(asker: Requester, hold: Hold, kind: Kind[Any], left_s: float) -> None:
+async def _count_from_now(requester: Requester, hold: Hold, kind: Kind[Any], left_s: float) -> None:
     """Ask how long the lease lasts if the request was sent long before its grant, as after a wait.
 
     Without an answer, the lease counts from the first request: that is short, and never too long.
     """
-    took_s = asker.now_s() - hold.sent_s
+    took_s = requester.now_s() - hold.sent_s
     if took_s <= WAITED_SHARE * left_s:
         return
     deadline_s = max(0.1, left_s / 3)
     try:
-        looked = await asker.ask(kind.status(hold), deadline_s=deadline_s)
+        looked = await requester.ask(kind.status(hold), deadline_s=deadline_s)
     except NotFound:
         hold.lose(LossReason.NOT_FOUND)
     except GorillaError as error:
@@ -336,7 +343,7 @@ async def _count_from_now(asker: Requester, hold: Hold, kind: Kind[Any], left_s:
 
 
 async def let_go(
-    asker: Requester,
+    requester: Requester,
     errands: Cleanup,
     extension: Extension,
     deadline_s: float = RELEASE_S,
@@ -346,7 +353,7 @@ async def let_go(
     """Release a hold, whatever is left of it; afterwards it counts as released.
 
     Args:
-        asker: Sends the request.
+        requester: Sends the request.
         errands: Remembers releases whose outcome is unknown.
         extension: The extension of the hold.
         deadline_s: Longest time that it may take (seconds).
@@ -359,13 +366,13 @@ async def let_go(
     """
     hold = extension.hold
     hold.released()
-    until_s = asker.now_s() + deadline_s
+    until_s = requester.now_s() + deadline_s
     try:
         with errands.doubts.unless_definite(lambda: extension.kind.secrets):
             await extension.resolve(deadline_s)
-            left_s = max(LAST_S, until_s - asker.now_s())
+            left_s = max(LAST_S, until_s - requester.now_s())
             release = replace(extension.kind.release(hold), insists=True)
-            await asker.ask(with_others(release) if joins else release, deadline_s=left_s)
+            await requester.ask(with_others(release) if joins else release, deadline_s=left_s)
     except NotFound as error:
         lost = LockLost(hold.resource, hold.fencing_token, LossReason.NOT_FOUND)
         raise (hold.error or lost) from error

@@ -190,7 +190,7 @@ def is_interruption(error: BaseException) -> bool:
 
 
 async def undo(
-    asker: Requester,
+    requester: Requester,
     calls: Sequence[Call[T]],
     release: Callable[[T], Coroutine[Any, Any, None]],
     pause_s: float = 0.0,
@@ -198,7 +198,7 @@ async def undo(
     """Find out with ``calls`` what was granted, and release it.
 
     Args:
-        asker: Sends the requests.
+        requester: Sends the requests.
         calls: Requests that return it. The next one is sent if one gets no answer; with a pause,
             all are sent.
         release: Releases what a call returns.
@@ -208,9 +208,9 @@ async def undo(
     share_s = ERRAND_S / len(calls)
     for number, call in enumerate(calls):
         if number and pause_s:
-            await asker.pause(pause_s)
+            await requester.pause(pause_s)
         try:
-            answered = await asker.ask(call, deadline_s=share_s, attempt_s=ERRAND_S / 2)
+            answered = await requester.ask(call, deadline_s=share_s, attempt_s=ERRAND_S / 2)
         except (Unavailable, OutcomeUnknown) as error:
             log.debug("an interrupted request got no answer, and is checked again: %s", error)
         except RequestRefused:

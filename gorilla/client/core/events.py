@@ -4,14 +4,89 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final
 
+import msgspec
 from typing_extensions import override
 
 from gorilla.client.calls import Call
 from gorilla.client.calls.events import EVENT_STREAM, watch
-from gorilla.client.core.event_stream import EventReader, ServerEvent, TooLargeError
 from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, Opened, Stream
 from gorilla.client.core.retry import Requester, ask
 from gorilla.wire.events import PositionEventBody, StreamBody
+
+EVENT_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Largest event that is read."""
+
+RETRY_S_MAX: Final = 10.0
+
+_decode: Final = msgspec.json.Decoder(StreamBody).decode
+
+
+class TooLargeError(Exception):
+    """An event is too long, so this is not a stream of Gorilla's."""
+
+
+class ServerEvent(msgspec.Struct, frozen=True):
+    """One event of a stream."""
+
+    number: int
+    """Its number, after which another stream resumes."""
+    event: StreamBody | None
+    """None: a newer cluster sent an event that this client does not know."""
+
+
+class EventReader:
+    """Reads one stream.
+
+    Attributes:
+        retry_s: The pause that the stream asks for before the next one is opened (seconds).
+
+    """
+
+    def __init__(self) -> None:
+        """Begin with nothing."""
+        self.retry_s = 0.0
+        self._rest = bytearray()
+        self._id = 0
+        self._data: list[bytes] = []
+
+    def feed(self, data: bytes) -> list[ServerEvent]:
+        """Take the next bytes, and return the events that they complete.
+
+        Raises:
+            TooLargeError: An event has more than :data:`EVENT_BYTES_MAX`.
+
+        """
+        self._rest += data
+        *lines, rest = self._rest.split(b"\n")
+        self._rest = rest
+        told = [one for line in lines if (one := self._line(bytes(line))) is not None]
+        if len(self._rest) + sum(map(len, self._data)) > EVENT_BYTES_MAX:
+            raise TooLargeError(f"an event has more than {EVENT_BYTES_MAX} bytes")
+        return told
+
+    def _line(self, line: bytes) -> ServerEvent | None:
+        line = line.removesuffix(b"\r")
+        if not line:
+            return self._dispatch()
+        name, _, value = line.partition(b":")
+        value = value.removeprefix(b" ")
+        if name == b"id" and value.isdigit():
+            self._id = int(value)
+        elif name == b"data":
+            self._data.append(value)
+        elif name == b"retry" and value.isdigit():
+            self.retry_s = min(int(value) / 1_000, RETRY_S_MAX)
+        return None
+
+    def _dispatch(self) -> ServerEvent | None:
+        data, self._data = b"\n".join(self._data), []
+        if not data:
+            return None
+        try:
+            return ServerEvent(self._id, _decode(data))
+        except msgspec.MsgspecError:
+            return ServerEvent(self._id, None)
+
 
 SILENCE_S: Final = 30.0
 """A stream without even a heartbeat for this long counts as broken (seconds)."""
@@ -22,7 +97,7 @@ class Following:
 
     def __init__(
         self,
-        asker: Requester,
+        requester: Requester,
         prefix: str | None,
         owner: str | None,
         types: Sequence[str] | None,
@@ -36,7 +111,7 @@ class Following:
         """
         self.last_id = after
         self.is_closed = False
-        self._asker = asker
+        self._requester = requester
         self._what = (prefix, owner, types)
         self._positions = positions
         self._told: deque[ServerEvent] = deque()
@@ -78,18 +153,18 @@ class Following:
         return told.event
 
     async def _connect(self) -> None:
-        asker = self._asker
+        requester = self._requester
         if self._fruitless:
-            self._pause_s = max(self._pause_s, asker.endpoints.pause_s(self._fruitless))
+            self._pause_s = max(self._pause_s, requester.endpoints.pause_s(self._fruitless))
         if self._pause_s:
-            await asker.pause(self._pause_s)
+            await requester.pause(self._pause_s)
         self._pause_s = 0.0
         self._fruitless += 1
-        opening = _Opening(asker.io)
+        opening = _Opening(requester.io)
         call = watch(*self._what, self.last_id)
-        settings = asker.settings
+        settings = requester.settings
         answered = await ask(
-            opening, asker.endpoints, call, settings.deadline_s, settings.attempt_s
+            opening, requester.endpoints, call, settings.deadline_s, settings.attempt_s
         )
         self._reader = EventReader()
         self._endpoint = answered.endpoint
@@ -114,7 +189,7 @@ class Following:
 
     async def _leave(self) -> None:
         """Hang up, and ask another endpoint first next time, if there is one."""
-        self._asker.endpoints.failed(self._endpoint)
+        self._requester.endpoints.failed(self._endpoint)
         await self._hang_up()
 
     async def _hang_up(self) -> None:

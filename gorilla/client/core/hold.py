@@ -211,7 +211,7 @@ class HoldBase(HeldView):
         self._registered.errands.begin_elsewhere(self._last_errand, self.registered_as)
 
     def _last_errand(self) -> "Errand":
-        return let_go(self._asker, self._registered.errands, self._extension, ERRAND_S)
+        return let_go(self._requester, self._registered.errands, self._extension, ERRAND_S)
 
     async def lengthen(self, timeout_s: float | None) -> None:
         """Extend the hold now; ``timeout_s`` also applies to all later extensions."""
@@ -222,16 +222,16 @@ class HoldBase(HeldView):
             if timeout_s is not None:
                 self._hold.timeout_s = timeout_s
             asked_s = self._hold.timeout_s
-            await self._extension.extend(asked_s, self._asker.settings.deadline_s)
+            await self._extension.extend(asked_s, self._requester.settings.deadline_s)
         await self._extension.tell()
 
     async def look_up(self) -> LockBody | SessionStateBody:
         """Ask the cluster for its state."""
         async with self._exclusive_request():
-            await self._extension.resolve(self._asker.settings.deadline_s)
+            await self._extension.resolve(self._requester.settings.deadline_s)
             call: Call[LockBody | SessionStateBody] = self._kind.status(self._hold)
             try:
-                return await self._asker.value(call)
+                return await self._requester.value(call)
             except NotFound as error:
                 self._hold.trouble = error
                 raise (self._hold.lose(LossReason.NOT_FOUND) or error) from error
@@ -262,7 +262,7 @@ class HoldBase(HeldView):
         try:
             async with self._alone():
                 errands = self._registered.errands
-                await let_go(self._asker, errands, self._extension, joins=joins)
+                await let_go(self._requester, errands, self._extension, joins=joins)
         finally:
             self._hold.released()
             self._keep_no_more()
@@ -295,7 +295,7 @@ class HoldBase(HeldView):
         except LockLost as found:
             lost = found
         except GorillaError as trouble:
-            left_s = max(0.0, self._hold.until_s - self._asker.now_s())
+            left_s = max(0.0, self._hold.until_s - self._requester.now_s())
             log.warning(
                 "%s could not be released (%s); it expires in about %.1f s",
                 self.resource,
@@ -313,7 +313,7 @@ class HoldBase(HeldView):
         """Release what the cluster may still hold after the lease is over here."""
         try:
             errands = self._registered.errands
-            await let_go(self._asker, errands, self._extension, ERRAND_S)
+            await let_go(self._requester, errands, self._extension, ERRAND_S)
         except GorillaError as error:
             log.debug("%s may be held for a moment longer: %s", self.resource, error)
 

@@ -84,9 +84,9 @@ class Keeper(Protocol):
 class Extension:
     """Extends one hold; an extension without an answer is repeated before the next one."""
 
-    def __init__(self, asker: Requester, hold: Hold, kind: Kind[Any]) -> None:
+    def __init__(self, requester: Requester, hold: Hold, kind: Kind[Any]) -> None:
         """Begin with nothing under way."""
-        self.asker = asker
+        self.requester = requester
         self.hold = hold
         self.kind = kind
         self.afterwards: Callable[[], Awaitable[None]] | None = None
@@ -104,7 +104,7 @@ class Extension:
         if due_s == inf or granted_s < self.hold.timeout_s / 2:
             # A lease much shorter than was asked for has no time to wait for others.
             return due_s
-        return self.asker.io.shared_s(due_s, self.hold.timeout_s * STEP)
+        return self.requester.io.shared_s(due_s, self.hold.timeout_s * STEP)
 
     async def extend(self, timeout_s: float, deadline_s: float, *, joins: bool = False) -> None:
         """Extend the hold, so that it lasts ``timeout_s`` from now on.
@@ -120,7 +120,7 @@ class Extension:
 
         """
         await self.resolve(deadline_s)
-        self._asked_s = self.asker.now_s()
+        self._asked_s = self.requester.now_s()
         call = self.kind.extension(self.hold, timeout_s)
         await self._ask(with_others(call) if joins else call, deadline_s)
 
@@ -130,14 +130,14 @@ class Extension:
             await self._ask(replace(self._unanswered, joins=False), deadline_s)
 
     async def _ask(self, call: "Call[Any]", deadline_s: float) -> None:
-        hold, now_s = self.hold, self.asker.now_s()
+        hold, now_s = self.hold, self.requester.now_s()
         # After its end or release, this only finds out what may be left of it.
         until_s = hold.until_s if hold.is_held else inf
         left_s = max(0.05, min(deadline_s, until_s - now_s))
-        attempt_s = min(self.asker.settings.attempt_s, left_s / ATTEMPTS)
+        attempt_s = min(self.requester.settings.attempt_s, left_s / ATTEMPTS)
         self._unanswered = call
         try:
-            answered = await self.asker.ask(call, deadline_s=left_s, attempt_s=attempt_s)
+            answered = await self.requester.ask(call, deadline_s=left_s, attempt_s=attempt_s)
         except TimeoutTooShort as error:
             # It lasts longer than was asked for. The answer may be a repeated one, so it counts
             # from the first request.
@@ -157,7 +157,7 @@ class Extension:
         if not self.kind.note(answered.value) and hold.is_held:
             # One of several locks was released by force; the rest is not what was asked for.
             hold.lose(LossReason.NOT_FOUND)
-            hold.check(self.asker.now_s())
+            hold.check(self.requester.now_s())
         self._is_news = True
 
     async def tell(self) -> None:
@@ -176,26 +176,26 @@ async def keep(keeper: Keeper, extension: Extension, *, extends: bool) -> None:
         extends: Whether to extend it at all; otherwise only its end is awaited.
 
     """
-    hold, asker = extension.hold, extension.asker
+    hold, requester = extension.hold, extension.requester
     not_before_s = 0.0
-    while hold.look(asker.now_s()) is None and hold.is_held:
+    while hold.look(requester.now_s()) is None and hold.is_held:
         due_s = max(_due_s(extension), not_before_s) if extends else hold.expires_s
         if not await keeper.pause_until(min(due_s, hold.until_s)):
             return
-        now_s = asker.now_s()
+        now_s = requester.now_s()
         is_wanted = extends and extension.is_wanted
         if not is_wanted or now_s < due_s or now_s >= hold.until_s:
             continue
         try:
             async with keeper.turn():
-                if asker.now_s() >= extension.due_s() and not keeper.is_over:
+                if requester.now_s() >= extension.due_s() and not keeper.is_over:
                     timeout_s = hold.extension_timeout_s(now_s)
                     await extension.extend(timeout_s, hold.until_s - now_s, joins=True)
             await extension.tell()
         except LockLost:
             break
         except GorillaError as error:
-            now_s = asker.now_s()
+            now_s = requester.now_s()
             _note(hold, error, now_s)
             not_before_s = now_s + _soon_s(hold, now_s)
     if hold.error is not None:
@@ -222,7 +222,7 @@ def _due_s(extension: Extension) -> float:
     if extension.is_wanted:
         return due_s
     # It is about to be handed over, or that was interrupted and never happens.
-    now_s = extension.asker.now_s()
+    now_s = extension.requester.now_s()
     return max(due_s, now_s + _soon_s(extension.hold, now_s))
 
 

@@ -33,7 +33,7 @@ class LockBase(HolderBase[H], Generic[H]):
 
     def __init__(
         self,
-        asker: Requester,
+        requester: Requester,
         owners: Owners,
         registered: Registered,
         wanted: Wanted,
@@ -42,7 +42,7 @@ class LockBase(HolderBase[H], Generic[H]):
         runtimes: Runtimes[Any] | None = None,
     ) -> None:
         """Describe the lock and its session; no request is sent yet."""
-        self._asker = asker
+        self._requester = requester
         self._owners = owners
         self._registered = registered
         self._wanted = wanted
@@ -71,7 +71,7 @@ class LockBase(HolderBase[H], Generic[H]):
 
     @override
     def _anew(self, runtime: Runtime[Any]) -> Self:
-        parts = (runtime.asker, runtime.owners, runtime.registered)
+        parts = (runtime.requester, runtime.owners, runtime.registered)
         return type(self)(*parts, self._wanted, self._wishes)
 
     @override
@@ -117,13 +117,13 @@ class LockBase(HolderBase[H], Generic[H]):
         # A session has one owner, whoever acquires in it.
         named = wanted.owner or (None if within is None else within.owner)
         owner = named or self._actor()
-        instance, asker = instance_of(self._actor()), owner
+        instance, requester = instance_of(self._actor()), owner
         if named is not None and wanted.reuse is False:
             # The cluster tells it from all others with that owner, so this client need not.
             instance += "-rival"
-            asker = f"{owner} ({instance})"
+            requester = f"{owner} ({instance})"
         try:
-            await self._reserve(begun, asker)
+            await self._reserve(begun, requester)
         except AlreadyHeld as error:
             if self._registered.is_around(begun.locks):
                 # The wait would never end: the block that holds it can't end before this call.
@@ -131,7 +131,7 @@ class LockBase(HolderBase[H], Generic[H]):
             if named is None:
                 owner = await self._reserve_beside(begun, error)
             else:
-                wanted = await self._reserve_later(begun, asker, error)
+                wanted = await self._reserve_later(begun, requester, error)
         extension = await self._take(begun, replace(wanted, instance=instance), owner)
         held = begun.held = self._held(extension, owner)
         held.registered_as = begun.locks
@@ -145,12 +145,12 @@ class LockBase(HolderBase[H], Generic[H]):
         around = holds_of(wanted.resources, self._registered.outer)
         if around and wanted.wait_s != 0:
             try:
-                return await take(begun, self._asker, replace(wanted, wait_s=0.0), owner)
+                return await take(begun, self._requester, replace(wanted, wait_s=0.0), owner)
             except (LockHeld, CoolingDown):
                 for name in {one.resource for one in around}:
-                    state = await self._asker.value(locks.show(name))
+                    state = await self._requester.value(locks.show(name))
                     refuse_endless(around, state, wanted.mode)
-        return await take(begun, self._asker, wanted, owner)
+        return await take(begun, self._requester, wanted, owner)
 
     async def _reserve(self, begun: Beginning[H], owner: str) -> None:
         """Let nothing else in this client ask for it under ``owner``.
@@ -177,10 +177,10 @@ class LockBase(HolderBase[H], Generic[H]):
 
     async def _reserve_later(self, begun: Beginning[H], owner: str, error: AlreadyHeld) -> Wanted:
         """Wait until the named owner has released it: the cluster would return the same lock."""
-        wanted, now_s = self._wanted, self._asker.now_s
+        wanted, now_s = self._wanted, self._requester.now_s
         until_s = inf if wanted.wait_s is None else now_s() + wanted.wait_s
         while now_s() < until_s:
-            await self._asker.pause(min(LOOK_S, until_s - now_s()))
+            await self._requester.pause(min(LOOK_S, until_s - now_s()))
             try:
                 await self._reserve(begun, owner)
             except AlreadyHeld:

@@ -113,8 +113,8 @@ class Registry(Generic[H]):
         self._held: WeakValueDictionary[tuple[str, str], H] = WeakValueDictionary()
         self._nameless: WeakSet[H] = WeakSet()
 
-    def reserve(self, locks: Locks, asker: object) -> None:
-        """Note that ``asker`` asks for them.
+    def reserve(self, locks: Locks, requester: object) -> None:
+        """Note that ``requester`` asks for them.
 
         Raises:
             AlreadyHeld: The owner already holds one of them, or is asking for it.
@@ -127,17 +127,17 @@ class Registry(Generic[H]):
             taken = [key for key in locks if key in self._asked or self._is_held(key)]
             if taken:
                 raise AlreadyHeld(*min(taken))
-            self._asked.update(dict.fromkeys(locks, asker))
+            self._asked.update(dict.fromkeys(locks, requester))
 
     def _is_held(self, key: tuple[str, str]) -> bool:
         held = self._held.get(key)
         return held is not None and not held.is_over
 
-    def give_up(self, locks: Locks, asker: object) -> None:
-        """Note that ``asker`` no longer asks for them, if it did; it was granted nothing."""
+    def give_up(self, locks: Locks, requester: object) -> None:
+        """Note that ``requester`` no longer asks for them, if it did; it was granted nothing."""
         with self._guard:
             for key in locks:
-                if self._asked.get(key) is asker:
+                if self._asked.get(key) is requester:
                     del self._asked[key]
 
     def fill(self, locks: Locks, held: H) -> None:

@@ -24,19 +24,19 @@ class Cursor(Generic[B, T]):
 
     def __init__(
         self,
-        asker: Requester,
+        requester: Requester,
         page: Callable[[str | None], Call[B]],
         read: Callable[[B], tuple[tuple[T, ...], str | None]],
     ) -> None:
         """Begin before the first page.
 
         Args:
-            asker: Sends the requests.
+            requester: Sends the requests.
             page: Returns the call for the page at a cursor; None: the first one.
             read: Returns the items on a page, and the cursor of the next one, if there is one.
 
         """
-        self._asker = asker
+        self._requester = requester
         self._page = page
         self._read = read
         self._cursor: str | None = None
@@ -46,7 +46,7 @@ class Cursor(Generic[B, T]):
         """Return the items on the next page, maybe none; None after the last one."""
         if self._is_over:
             return None
-        body = await self._asker.value(self._page(self._cursor))
+        body = await self._requester.value(self._page(self._cursor))
         items, self._cursor = self._read(body)
         self._is_over = self._cursor is None
         return items

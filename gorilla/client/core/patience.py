@@ -26,12 +26,12 @@ REPLACED_MAX: Final = 8
 class Patience:
     """The wait of one acquisition: whether to ask again, and how."""
 
-    def __init__(self, asker: Requester, wanted: "Wanted") -> None:
+    def __init__(self, requester: Requester, wanted: "Wanted") -> None:
         """Begin the wait."""
         self._wanted = wanted
         self._is_unique = wanted.owner is None or wanted.reuse is False
         """Whether no other thread, task or program counts as the same holder."""
-        self._slices = Slices(asker, wanted.wait_s)
+        self._slices = Slices(requester, wanted.wait_s)
         self._replaced = 0
         self._cleared = 0
         self._pause_s = 0.1

@@ -10,10 +10,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
 from gorilla.client.core.cleanup import Cleanup
-from gorilla.client.core.endpoints import Endpoints
 from gorilla.client.core.owners import Owners, Registry
 from gorilla.client.core.ports import Io
-from gorilla.client.core.retry import Requester
+from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.settings import ClientSettings, own_name
 
 if TYPE_CHECKING:
@@ -43,7 +42,7 @@ class Runtime(Generic[T]):
         """Begin with nothing; ``name`` is the first part of its owners."""
         self.transport, io, errands = connect(settings)
         endpoints = Endpoints(settings.endpoints, random.Random(os.urandom(16)))  # noqa: S311
-        self.asker = Requester(io, endpoints, settings)
+        self.requester = Requester(io, endpoints, settings)
         self.owners = Owners(name)
         self.registered: Registered = Registry(errands)
         self.successors: dict[int, Runtime[T]] = {}
@@ -74,7 +73,7 @@ class Runtimes(Generic[T]):
 
     async def value(self, call: "Call[V]", endpoint: str | None = None) -> V:
         """Return the decoded answer; as :meth:`Requester.value`."""
-        return await self.current().asker.value(call, endpoint)
+        return await self.current().requester.value(call, endpoint)
 
     def _made(self) -> Runtime[T]:
         name = self._settings.name if self._is_named else own_name()

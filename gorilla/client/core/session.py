@@ -60,7 +60,7 @@ class WantedSession:
 
 
 async def open_session(
-    begun: Beginning[Any], asker: Requester, wanted: WantedSession, owner: str
+    begun: Beginning[Any], requester: Requester, wanted: WantedSession, owner: str
 ) -> Extension:
     """Open a session.
 
@@ -76,10 +76,10 @@ async def open_session(
 
     async def end(opened: SessionBody) -> None:
         ending = sessions.end(opened.id)
-        await asker.ask(ending, deadline_s=ERRAND_S, attempt_s=ERRAND_S / 2)
+        await requester.ask(ending, deadline_s=ERRAND_S, attempt_s=ERRAND_S / 2)
 
-    begun.undoing = partial(undo, asker, [call], end)
-    answered = await asker.ask(call)
+    begun.undoing = partial(undo, requester, [call], end)
+    answered = await requester.ask(call)
     given: SessionBody = answered.value
     hold = Hold(
         resource=f"{_PREFIX}{given.number}",
@@ -91,7 +91,7 @@ async def open_session(
         is_session=True,
     )
     begun.remarks.granted("session", wanted.ttl_s, given.ttl)
-    return Extension(asker, hold, Life(given))
+    return Extension(requester, hold, Life(given))
 
 
 class SessionBase(HoldBase):
@@ -149,10 +149,12 @@ class SessionBase(HoldBase):
         children = [one for one in self._children() if one.is_kept_by_session]
         if children:
             # Its next heartbeat must not wait for this.
-            left_s = max(0.05, self._hold.next_extension_s() - self._asker.now_s())
+            left_s = max(0.05, self._hold.next_extension_s() - self._requester.now_s())
             show = sessions.show(self._hold.secret)
             try:
-                asked = await self._asker.ask(show, deadline_s=left_s, attempt_s=left_s / ATTEMPTS)
+                asked = await self._requester.ask(
+                    show, deadline_s=left_s, attempt_s=left_s / ATTEMPTS
+                )
             except GorillaError as error:
                 log.debug("%s could not be checked: %s", self._hold.resource, error)
             else:
@@ -177,7 +179,7 @@ class SessionHolder(HolderBase[S]):
 
     def __init__(
         self,
-        asker: Requester,
+        requester: Requester,
         owners: Owners,
         registered: Registered,
         wanted: WantedSession,
@@ -185,7 +187,7 @@ class SessionHolder(HolderBase[S]):
         runtimes: Runtimes[Any] | None = None,
     ) -> None:
         """Describe the session; no request is sent yet."""
-        self._asker = asker
+        self._requester = requester
         self._owners = owners
         self._registered = registered
         self._wanted = wanted
@@ -195,7 +197,7 @@ class SessionHolder(HolderBase[S]):
 
     @override
     def _anew(self, runtime: Runtime[Any]) -> Self:
-        parts = (runtime.asker, runtime.owners, runtime.registered)
+        parts = (runtime.requester, runtime.owners, runtime.registered)
         return type(self)(*parts, self._wanted, self._on_lost)
 
     @abstractmethod
@@ -209,7 +211,7 @@ class SessionHolder(HolderBase[S]):
     @override
     async def _begin(self, begun: Beginning[S]) -> S:
         owner = self._wanted.owner or self._actor()
-        extension = await open_session(begun, self._asker, self._wanted, owner)
+        extension = await open_session(begun, self._requester, self._wanted, owner)
         held = begun.held = self._held(extension, owner)
         await held.begin()
         return held

@@ -28,8 +28,8 @@ class ClientBase(Generic[T]):
         return self._runtimes.current().transport
 
     @property
-    def _asker(self) -> Requester:
-        return self._runtimes.current().asker
+    def _requester(self) -> Requester:
+        return self._runtimes.current().requester
 
     @property
     def _owners(self) -> Owners:

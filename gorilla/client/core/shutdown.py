@@ -15,7 +15,7 @@ ASKING_S: Final = ERRAND_S + 0.5
 LOOK_S: Final = 0.01
 
 
-async def let_all_go(asker: Requester, registered: Registered) -> None:
+async def let_all_go(requester: Requester, registered: Registered) -> None:
     """Release what is still held, and what is being granted, within a bound.
 
     In a forked process, nothing is done: the locks belong to its parent.
@@ -23,21 +23,21 @@ async def let_all_go(asker: Requester, registered: Registered) -> None:
     if registered.is_forked:
         return
     try:
-        await _wait_for_acquires(asker, registered)
+        await _wait_for_acquires(requester, registered)
     except ClosedError:
         log.debug("the client was already closed: what it requested expires")
-    until_s = asker.now_s() + RELEASE_S
+    until_s = requester.now_s() + RELEASE_S
     held = registered.all()
     # Sessions come last: the end of one releases what is held in it.
     for some in (
         [one for one in held if not isinstance(one, SessionBase)],
         [one for one in held if isinstance(one, SessionBase)],
     ):
-        await asker.io.side_by_side([_let_go(asker, one, until_s) for one in some])
+        await requester.io.side_by_side([_let_go(requester, one, until_s) for one in some])
 
 
-async def _let_go(asker: Requester, held: HoldBase, until_s: float) -> None:
-    if asker.now_s() >= until_s:
+async def _let_go(requester: Requester, held: HoldBase, until_s: float) -> None:
+    if requester.now_s() >= until_s:
         log.warning("%s was still held when its client was closed: it expires", held.name)
         held.drop()
         return
@@ -49,10 +49,10 @@ async def _let_go(asker: Requester, held: HoldBase, until_s: float) -> None:
         log.warning("%s could not be released when its client was closed: %s", held.name, error)
 
 
-async def _wait_for_acquires(asker: Requester, registered: Registered) -> None:
+async def _wait_for_acquires(requester: Requester, registered: Registered) -> None:
     """Wait until no call is asking for a lock, within a bound."""
-    until_s = asker.now_s() + ASKING_S
+    until_s = requester.now_s() + ASKING_S
     # Each of these threads or tasks ends within an attempt, and none can be made to end sooner.
-    while registered.is_asking and asker.now_s() < until_s:
-        await asker.pause(LOOK_S)
+    while registered.is_asking and requester.now_s() < until_s:
+        await requester.pause(LOOK_S)
     await registered.errands.wait()

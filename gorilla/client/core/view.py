@@ -28,7 +28,7 @@ class HeldView:
         self._extension = extension
         self._kind: Kind[Any] = extension.kind
         self._hold: Hold = extension.hold
-        self._asker = extension.asker
+        self._requester = extension.requester
         self._pid = os.getpid()
         self.owner = owner
         """The owner under which it is held."""
@@ -43,7 +43,7 @@ class HeldView:
     @property
     def lost(self) -> LockLost | None:
         """The error that says why it is lost, or None; never raises."""
-        return self._hold.look(self._asker.now_s())
+        return self._hold.look(self._requester.now_s())
 
     @property
     def trouble(self) -> Exception | None:
@@ -71,7 +71,7 @@ class HeldView:
     def _check(self) -> None:
         if os.getpid() != self._pid:
             raise ForkedError
-        self._hold.check(self._asker.now_s())
+        self._hold.check(self._requester.now_s())
 
     def remaining(self) -> float:
         """Return for how many more seconds the lock is surely held, on the client's own clock.
@@ -83,13 +83,13 @@ class HeldView:
 
         """
         self.check()
-        return self._hold.remaining_s(self._asker.now_s())
+        return self._hold.remaining_s(self._requester.now_s())
 
     @override
     def __repr__(self) -> str:
         """Show its name, owner and state, without its secret."""
         standing = self._hold.standing
-        left = f", {self._hold.remaining_s(self._asker.now_s()):.3g} s left"
+        left = f", {self._hold.remaining_s(self._requester.now_s()):.3g} s left"
         end = left if standing is LeaseState.HELD and self.lost is None else ""
         return f"<{type(self).__name__} {self.resource!r} of {self.owner!r}: {standing.value}{end}>"
 

@@ -59,28 +59,28 @@ AT_ONCE: Final = Slice(0.0)
 class Slices:
     """A wait, one slice after the other."""
 
-    def __init__(self, asker: Requester, wait_s: float | None) -> None:
+    def __init__(self, requester: Requester, wait_s: float | None) -> None:
         """Begin a wait of ``wait_s`` seconds; None: as long as it takes."""
-        self._asker = asker
+        self._requester = requester
         self._is_wait = wait_s != 0
-        self.until_s = inf if wait_s is None else asker.now_s() + wait_s
+        self.until_s = inf if wait_s is None else requester.now_s() + wait_s
         """When it is over, on the client's own clock."""
-        self._most_s = asker.settings.wait_slice_s
+        self._most_s = requester.settings.wait_slice_s
         self._slice = AT_ONCE
-        self._asked_s = asker.now_s()
+        self._asked_s = requester.now_s()
         self._lost = 0
         """Attempts of earlier slices that got no answer, and may come late."""
 
     def next(self) -> Slice:
         """Return the slice to ask for now."""
-        self._asked_s = self._asker.now_s()
+        self._asked_s = self._requester.now_s()
         self._slice = self._next(self.until_s - self._asked_s)
         return self._slice
 
     def _next(self, left_s: float) -> Slice:
         if not self._is_wait:
             return AT_ONCE
-        if self._asker.endpoints.spares_places(self._asked_s):
+        if self._requester.endpoints.spares_places(self._asked_s):
             return Slice(max(WAIT_S_MIN, min(left_s, WAIT_S)))
         if left_s <= self._most_s:
             return Slice(max(WAIT_S_MIN, left_s))
@@ -91,7 +91,7 @@ class Slices:
         """Return whether ``error`` ends only a slice, and not the whole wait."""
         if isinstance(error, WaitTimeout):
             self._lost += error.refusal.lost
-            now_s = self._asker.now_s()
+            now_s = self._requester.now_s()
             took_s = now_s - self._asked_s
             if took_s < self._slice.wait_s - WAITED_S:
                 # The cluster, or a policy, has a lower limit for waits.
@@ -106,33 +106,33 @@ class Slices:
             # If the answer names the field, a node of an earlier release does not know it.
             is_unknown = any(fault.field == KEEP_PLACE for fault in error.errors)
             if is_unknown:
-                self._asker.endpoints.spare_places(self._asked_s)
+                self._requester.endpoints.spare_places(self._asked_s)
             return is_unknown
         return False
 
 
 async def acquire_in_slices(
-    asker: Requester, make: Callable[[B, str | None], Call[T]], body: B, key: str | None
+    requester: Requester, make: Callable[[B, str | None], Call[T]], body: B, key: str | None
 ) -> T:
     """Send the call that ``make`` returns for ``body``, in slices if it waits.
 
     With a key or ``keep_place`` of the caller's own, there is only one request.
     """
     if key is not None or body.wait is UNSET or body.keep_place is not UNSET:
-        return await asker.value(make(body, key))
-    slices = Slices(asker, float(body.wait))
+        return await requester.value(make(body, key))
+    slices = Slices(requester, float(body.wait))
     while True:
         one = slices.next()
         try:
-            return (await ask(asker, one, make(sliced(body, one), None))).value
+            return (await ask(requester, one, make(sliced(body, one), None))).value
         except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
             if not slices.go_on(error):
                 raise
 
 
-async def ask(asker: Requester, one: Slice, call: Call[T]) -> Answered[T]:
+async def ask(requester: Requester, one: Slice, call: Call[T]) -> Answered[T]:
     """Ask for one slice; as :meth:`~gorilla.client.core.retry.Requester.ask`."""
-    return await asker.ask(call, deadline_s=asker.settings.deadline_s + one.outage_s)
+    return await requester.ask(call, deadline_s=requester.settings.deadline_s + one.outage_s)
 
 
 def sliced(body: B, one: Slice) -> B:

@@ -22,7 +22,7 @@ class HolderBase(Generic[H]):
     It belongs to one runtime of its client. In a later one, a new object acts for it.
     """
 
-    _asker: Requester
+    _requester: Requester
     _owners: Owners
     _registered: Registered
     _runtimes: Runtimes[Any] | None = None

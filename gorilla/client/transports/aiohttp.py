@@ -37,14 +37,15 @@ from gorilla.client.core.ports import (
 from gorilla.client.errors import ClosedError, ForkedError
 from gorilla.client.transports.common import (
     DEAD,
+    HUNG_UP,
     KEPT_S,
     PROBED_WAIT_S,
     headers_of,
+    reason_of,
     socket_options,
     until_dead,
 )
-from gorilla.client.transports.reasons import HUNG_UP, reason_of
-from gorilla.client.transports.tls_files import TlsFiles
+from gorilla.client.transports.tls import TlsFiles
 
 if TYPE_CHECKING:
     from gorilla.client.calls import Call

@@ -1,16 +1,18 @@
 """The common part of both transports: headers, TLS, and probes of a node during a long wait."""
 
+import os
 import socket
 import ssl
+import sys
+from collections.abc import Iterator
 from functools import cache
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from gorilla.client.calls.machines import health
+from gorilla.client.calls.cluster import health
 from gorilla.client.core.ports import AttemptFailed, Io
-from gorilla.client.transports.traces import add_trace
 from gorilla.text import bytes_in
 from gorilla.wire.idempotency import HEADER
 
@@ -135,3 +137,73 @@ def _version() -> str:
         return version("gorilla-lock")
     except PackageNotFoundError:
         return "0"
+
+
+def add_trace(headers: dict[str, str]) -> None:
+    """Add the active span of the program to ``headers``, if there is one.
+
+    OpenTelemetry is never imported here: a program without it has no span.
+    """
+    trace = sys.modules.get("opentelemetry.trace")
+    # Without the second, another thread is still importing it.
+    if trace is None or not hasattr(trace, "get_current_span"):
+        return
+    span = trace.get_current_span()
+    context = span.get_span_context()
+    # A task that a span began, such as one that keeps a lock alive, may outlast it.
+    if context.is_valid and getattr(span, "end_time", None) is None:
+        flags = f"{context.trace_flags:02x}"
+        headers["traceparent"] = f"00-{context.trace_id:032x}-{context.span_id:016x}-{flags}"
+        if context.trace_state:
+            headers["tracestate"] = context.trace_state.to_header()
+
+
+HUNG_UP: Final = "it closed the connection without an answer"
+
+
+def reason_of(error: BaseException, *, is_sent: bool) -> str:
+    """Return why an attempt failed, in words.
+
+    Args:
+        error: The error as it was caught; its causes count as well.
+        is_sent: Whether the request was on its way.
+
+    """
+    causes = list(_causes(error))
+    plain = next(filter(None, map(_of_system, causes)), None)
+    if any(isinstance(cause, TimeoutError) for cause in causes) and plain is None:
+        return "no answer in time" if is_sent else "no connection in time"
+    if plain is not None:
+        return plain
+    if is_sent and any(isinstance(cause, ConnectionError | EOFError) for cause in causes):
+        return HUNG_UP
+    return " ".join(str(error).split()) or type(error).__name__
+
+
+def _of_system(cause: BaseException) -> str | None:
+    """Return the reason that the system or TLS gives; None if it gives none."""
+    if isinstance(cause, ssl.SSLError):
+        # Errors of libraries that derive from this one have no text of their own.
+        refused, reason = getattr(cause, "verify_message", ""), getattr(cause, "reason", "")
+        if refused:
+            return f"its certificate was rejected: {refused}"
+        return f"TLS failed: {reason.replace('_', ' ').lower()}" if reason else None
+    if isinstance(cause, socket.gaierror):
+        return "its host name is unknown"
+    if isinstance(cause, OSError) and (cause.errno or 0) > 0:
+        return os.strerror(cause.errno or 0).lower()
+    return None
+
+
+def _causes(error: BaseException) -> Iterator[BaseException]:
+    """Yield an error and all its causes, each once, the outermost first."""
+    seen: set[int] = set()
+    todo: list[BaseException | None] = [error]
+    while todo:
+        cause = todo.pop(0)
+        if cause is None or id(cause) in seen:
+            continue
+        seen.add(id(cause))
+        yield cause
+        todo += [cause.__cause__, cause.__context__]
+        todo += [one for one in cause.args if isinstance(one, BaseException)]

@@ -11,8 +11,7 @@ import msgspec
 from typing_extensions import override
 
 from gorilla.client.core import clock
-from gorilla.client.core.proving import TokenUnavailable
-from gorilla.client.transports.tokens import RUNNER_VARIABLE
+from gorilla.client.transports.tokens import RUNNER_VARIABLE, TokenUnavailable
 
 TOKEN_VARIABLE: Final = "ACTIONS_ID_TOKEN_REQUEST_TOKEN"  # noqa: S105  the name of a variable
 

@@ -12,11 +12,11 @@ from gorilla.client import errors
 from gorilla.client.calls import (
     Call,
     cluster,
+    cluster as machines,
     events,
     groups,
     history,
     locks,
-    machines,
     overviews,
     policies,
     sessions,

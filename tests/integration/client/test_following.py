@@ -59,7 +59,7 @@ async def followed(kind: str, **what: Any) -> AsyncIterator[tuple[Node, list[Cut
         apis = [await stack.enter_async_context(running_api(node)) for _ in range(2)]
         lines = [await stack.enter_async_context(cut_line(api.port)) for api in apis]
         face = await stack.enter_async_context(face_of(kind, *(line.url for line in lines)))
-        face.client._asker.endpoints.good(lines[0].url)
+        face.client._requester.endpoints.good(lines[0].url)
         watch = Watch(face, **what)
         yield node, lines, watch
         await watch.close()
@@ -119,7 +119,7 @@ async def test_a_node_that_stops_hands_its_readers_on(kind):
             running_api(node) as stopping,
             face_of(kind, stopping.base_url, other.base_url) as face,
         ):
-            face.client._asker.endpoints.good(stopping.base_url)
+            face.client._requester.endpoints.good(stopping.base_url)
             watch = Watch(face)
             assert isinstance(await watch.next(), PositionEventBody)
             await stopping.server.close(0.1)
@@ -136,7 +136,7 @@ async def test_a_node_that_falls_silent_is_left(kind, monkeypatch):
         await happens(watch.face, "a")
         told = await watch.take(2)
         lines[0].hold()
-        watch.face.client._asker.endpoints.good(lines[1].url)
+        watch.face.client._requester.endpoints.good(lines[1].url)
         await happens(watch.face, "b")
         told += await watch.take(2)
 

@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from gorilla.client import Client
-from gorilla.client.transports.urllib3 import CONNECTIONS_KEPT
+from gorilla.client.transports.blocking import CONNECTIONS_KEPT
 from tests.support.api.server import running_api
 
 THREADS = CONNECTIONS_KEPT + 20

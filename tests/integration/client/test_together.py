@@ -49,7 +49,7 @@ async def test_a_client_is_closed_in_time_though_the_node_that_it_talked_to_is_g
     async with running_api() as other, contextlib.AsyncExitStack() as first:
         api = await first.enter_async_context(running_api(other.node))
         async with face_of(kind, api.base_url, other.base_url) as face:
-            face.client._asker.endpoints.good(api.base_url)
+            face.client._requester.endpoints.good(api.base_url)
             held = [
                 await face(lambda c, n=n: c.lock(f"shard/{n}", timeout=60, owner="me").acquire())
                 for n in range(HOLDS)

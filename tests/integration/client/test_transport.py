@@ -14,8 +14,8 @@ from gorilla.client import OutcomeUnknown, Unavailable, UnexpectedAnswer
 from gorilla.client.core.ports import BODY_BYTES_MAX
 from gorilla.client.transports import (
     aiohttp as http_aiohttp,
+    blocking as http_urllib3,
     common as transport,
-    urllib3 as http_urllib3,
 )
 from tests.support.client.faces import FACES, face_of
 from tests.support.client.scripted import problem
@@ -214,7 +214,7 @@ async def test_a_node_that_says_nothing_is_left_for_another_one_that_is_asked_th
         stub(GRANTED) as node,
         face_of(kind, mute.url, node.url, attempt_s=1.0) as face,
     ):
-        face.client._asker.endpoints.good(mute.url)
+        face.client._requester.endpoints.good(mute.url)
         await face(lambda c: c.acquire("a", owner="o", timeout=30))
 
     assert mute.requests[-1].sent == node.requests[-1].sent
@@ -299,7 +299,7 @@ async def test_a_node_that_stands_still_during_a_wait_is_left_for_another_one(ki
     async with stub(is_silent) as still, stub(GRANTED) as node:
         still.is_healthy = False
         async with face_of(kind, still.url, node.url) as face:
-            face.client._asker.endpoints.good(still.url)
+            face.client._requester.endpoints.good(still.url)
             started_s = time.monotonic()
             lock = await face(lambda c: c.acquire("a", owner="o", timeout=30, wait=60))
             took_s = time.monotonic() - started_s

@@ -42,7 +42,7 @@ async def two(kind: str, **options: float) -> AsyncIterator[Two]:
         apis = [await stack.enter_async_context(running_api(node)) for _ in range(2)]
         lines = [await stack.enter_async_context(cut_line(api.port)) for api in apis]
         face = await stack.enter_async_context(face_of(kind, lines[0].url, lines[1].url, **options))
-        face.client._asker.endpoints.good(lines[0].url)
+        face.client._requester.endpoints.good(lines[0].url)
         yield Two(apis[0], (lines[0], lines[1]), face)
 
 

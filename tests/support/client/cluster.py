@@ -161,11 +161,11 @@ class Program:
     @property
     def node(self) -> str:
         """Name of the node that is asked next."""
-        return self._place.name_of(self.client._asker.endpoints.order()[0])
+        return self._place.name_of(self.client._requester.endpoints.order()[0])
 
     async def talks_to(self, name: str) -> None:
         """Let the client ask this node from now on."""
-        self.client._asker.endpoints.good(self._place.lines[name].url)
+        self.client._requester.endpoints.good(self._place.lines[name].url)
 
     async def do(self, function: Callable[..., Any], *args: Any, **options: Any) -> Any:
         """Call what blocks, in the program's thread, or await it."""

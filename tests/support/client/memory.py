@@ -22,10 +22,9 @@ from gorilla.api.app import build_app
 from gorilla.client._async.factory import AsyncHolds
 from gorilla.client.calls import Call
 from gorilla.client.core.cleanup import BackgroundCleanup
-from gorilla.client.core.endpoints import Endpoints
 from gorilla.client.core.owners import Owners, Registry
 from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, NotSent, Opened
-from gorilla.client.core.retry import Requester
+from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.settings import ClientSettings
 from tests.support.api.server import dependencies
 from tests.support.service.node import Node
@@ -156,7 +155,7 @@ class MemoryClient(AsyncHolds):
         self.io = MemoryIo(node)
         known = ClientSettings(endpoints=("http://memory-1", "http://memory-2"), **settings)
         endpoints = Endpoints(known.endpoints, random.Random(1))
-        self._asker = Requester(self.io, endpoints, known)
+        self._requester = Requester(self.io, endpoints, known)
         self._owners = Owners("test")
         self._registered = self.registered = Registry(BackgroundCleanup())
 

@@ -100,7 +100,7 @@ class Trial:
     async def hold(self) -> None:
         lock = self._client.lock(f"{self.face}/one", timeout=LEASE_S)
         self.held = await self.do(lock.acquire)
-        self.node = self._client._asker.endpoints.order()[0]
+        self.node = self._client._requester.endpoints.order()[0]
 
     async def through_one_partition(self) -> None:
         """The node that the client talks to is cut off: the lock goes on, and others are had."""

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from gorilla.api import event_feed
 from gorilla.api.event_frames import EventFilter
-from gorilla.client.core.event_stream import EventReader
+from gorilla.client.core.events import EventReader
 from gorilla.domain import limits
 from tests.support.api.streams import Parser
 from tests.support.sim.observed_table import ObservedTable

@@ -6,8 +6,7 @@ import pytest
 
 from gorilla.client import errors
 from gorilla.client.calls import Call, cluster, locks, sessions
-from gorilla.client.core.endpoints import Endpoints
-from gorilla.client.core.retry import FAULTS_MAX, Answered, ask
+from gorilla.client.core.retry import FAULTS_MAX, Answered, Endpoints, ask
 from gorilla.client.core.runner import run_now
 from gorilla.client.errors import OutcomeUnknown, Unavailable
 from gorilla.wire.problems import ProblemCode as Code

@@ -10,11 +10,10 @@ from gorilla.client import Client, ClientSettings
 from gorilla.client._async.keepalive import STOPPED_S
 from gorilla.client.core.acquire import RELEASE_S, let_go
 from gorilla.client.core.cleanup import ERRAND_S, Cleanup
-from gorilla.client.core.endpoints import Endpoints
 from gorilla.client.core.keepalive import Extension
 from gorilla.client.core.kinds import OneLock
 from gorilla.client.core.lease import Hold
-from gorilla.client.core.retry import Requester
+from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.core.runner import run_now
 from gorilla.client.errors import ClosedError, LockLost
 from gorilla.wire.bodies import LockBody
@@ -65,7 +64,7 @@ def test_a_release_is_asked_again_while_a_leader_is_elected(urls: tuple[str, ...
     busy = Step(problem(ProblemCode.NO_QUORUM, retry_after=1), 2.1)
     io = ScriptedIo([busy, ok()])
     known = ClientSettings(endpoints=urls)
-    asker = Requester(io, Endpoints(urls, random.Random(1)), known)
+    requester = Requester(io, Endpoints(urls, random.Random(1)), known)
     hold = Hold("db", "secret", 1, timeout_s=30, sent_s=io.now_s(), expires_s=io.now_s() + 30)
     at = "2025-05-04T10:11:12"
     body = LockBody(
@@ -73,7 +72,7 @@ def test_a_release_is_asked_again_while_a_leader_is_elected(urls: tuple[str, ...
         created_at=at, updated_at=at, expire_at=at, fencing_token=1,
     )  # fmt: skip
 
-    run_now(let_go(asker, Cleanup(), Extension(asker, hold, OneLock(body))))
+    run_now(let_go(requester, Cleanup(), Extension(requester, hold, OneLock(body))))
 
     assert len(io.attempts) == 2
 

@@ -6,12 +6,16 @@ import random
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.client._sync.events import Events
+from gorilla.client._sync.calls import Events
 from gorilla.client.calls.events import EVENT_STREAM
-from gorilla.client.core.endpoints import Endpoints
-from gorilla.client.core.event_stream import EVENT_BYTES_MAX, EventReader, TooLargeError
-from gorilla.client.core.events import SILENCE_S, Following
-from gorilla.client.core.retry import Requester
+from gorilla.client.core.events import (
+    EVENT_BYTES_MAX,
+    SILENCE_S,
+    EventReader,
+    Following,
+    TooLargeError,
+)
+from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.errors import InvalidRequest, Unavailable
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.events import (
@@ -47,8 +51,8 @@ def following(
     positions: bool = False,
 ) -> Following:
     settings = ClientSettings(endpoints=nodes)
-    asker = Requester(io, Endpoints(nodes, random.Random(7)), settings)
-    return Following(asker, "p", None, ("extended", "acquired"), after, positions=positions)
+    requester = Requester(io, Endpoints(nodes, random.Random(7)), settings)
+    return Following(requester, "p", None, ("extended", "acquired"), after, positions=positions)
 
 
 def numbers(events: list[StreamBody]) -> list[int]:

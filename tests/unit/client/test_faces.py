@@ -13,10 +13,10 @@ import pytest
 
 from gorilla.client import AsyncClient, Client, ClientSettings
 from gorilla.client._async.areas import AsyncCluster, AsyncPolicies, AsyncSessions, AsyncSnapshots
-from gorilla.client._async.events import AsyncEvents
+from gorilla.client._async.calls import AsyncEvents
 from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncLock
 from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots
-from gorilla.client._sync.events import Events
+from gorilla.client._sync.calls import Events
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock
 from gorilla.client.core.events import Following
 from gorilla.extras import install_command
@@ -153,7 +153,7 @@ def test_a_client_is_not_copied_and_says_what_to_pass_on(face):
 @pytest.mark.parametrize("face", [Events, AsyncEvents])
 def test_a_watch_is_not_copied(face):
     client = Client("http://127.0.0.1:1")
-    watch = face(Following(client._asker, None, None, None, 7))
+    watch = face(Following(client._requester, None, None, None, 7))
 
     with pytest.raises(TypeError, match="pass its last_id"):
         pickle.dumps(watch)

@@ -28,7 +28,7 @@ HOLDS = 50
 
 def gathering(**settings: Any) -> MemoryClient:
     one = client(**settings)
-    one._asker.io = TaskGathering(one.io)
+    one._requester.io = TaskGathering(one.io)
     return one
 
 
@@ -132,7 +132,7 @@ class OlderIo(MemoryIo):
 async def test_a_node_that_knows_no_batches_is_sent_single_calls():
     one = gathering()
     one.io = OlderIo(one.io.node)
-    one._asker.io = TaskGathering(one.io)
+    one._requester.io = TaskGathering(one.io)
     held = await hold(one)
 
     await asyncio.sleep(70)

@@ -242,7 +242,7 @@ async def test_a_client_that_is_closed_waits_for_its_errands_and_ends_its_sessio
     inside = await session.lock("a").acquire()
     await cancelled(task)
 
-    await let_all_go(one._asker, one.registered)
+    await let_all_go(one._requester, one.registered)
 
     assert holders(one) == holders(one, "a") == []
     assert tasks() == set()
@@ -260,7 +260,7 @@ async def test_a_lock_that_is_given_while_its_client_is_closed_is_let_go():
         MemoryClient.lock(one, "db", timeout=600).acquire(),
     )
     await asyncio.sleep(4)
-    await let_all_go(one._asker, one.registered)
+    await let_all_go(one._requester, one.registered)
 
     assert holders(one) == []
     held = await task

@@ -6,7 +6,7 @@ import re
 import pytest
 
 from gorilla.client import Client, LossReason
-from gorilla.client._sync.events import Events
+from gorilla.client._sync.calls import Events
 from gorilla.client._sync.factory import HeldSession, Session
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock
 from gorilla.client.core.refusals import KINDS

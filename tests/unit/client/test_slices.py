@@ -11,10 +11,9 @@ from gorilla.client import errors
 from gorilla.client.calls import groups, locks
 from gorilla.client.core.acquire import Wanted, take
 from gorilla.client.core.cleanup import Cleanup
-from gorilla.client.core.endpoints import PLACES_SPARED_S, Endpoints
 from gorilla.client.core.handover import Beginning
 from gorilla.client.core.owners import Registry
-from gorilla.client.core.retry import Requester
+from gorilla.client.core.retry import PLACES_SPARED_S, Endpoints, Requester
 from gorilla.client.core.runner import run_now
 from gorilla.client.core.wait import WAITED_S, acquire_in_slices
 from gorilla.client.settings import ClientSettings
@@ -151,11 +150,13 @@ def test_a_node_of_an_earlier_release_is_asked_as_before(ask):
 
 def test_that_a_node_keeps_no_places_is_remembered_for_a_while():
     io = ScriptedIo([UNKNOWN_FIELD, ok(LOCK)])
-    asker = asker_of(io)
+    requester = asker_of(io)
 
     def ask() -> None:
         wanted = Wanted(resources=("a",), timeout_s=30, wait_s=100.0)
-        run_now(take(Beginning(Registry(Cleanup())), asker, wanted, f"owner-{len(io.attempts)}"))
+        run_now(
+            take(Beginning(Registry(Cleanup())), requester, wanted, f"owner-{len(io.attempts)}")
+        )
 
     ask()
     ask()

@@ -6,11 +6,16 @@ import time
 
 import pytest
 
-from gorilla.client.core.proving import TokenUnavailable
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports import tokens as transport
 from gorilla.client.transports.id_token import IdTokenRequest
-from gorilla.client.transports.tokens import FileTokens, RunnerTokens, lifetime_s, proving
+from gorilla.client.transports.tokens import (
+    FileTokens,
+    RunnerTokens,
+    TokenUnavailable,
+    lifetime_s,
+    proving,
+)
 
 ENDPOINT = "https://locks.example:4000"
 LIFETIME_S = 300

@@ -7,7 +7,7 @@ from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags, TraceState, use_span
 
-from gorilla.client.calls.machines import health
+from gorilla.client.calls.cluster import health
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import headers_of
 
@@ -55,7 +55,7 @@ def test_a_request_after_the_end_of_its_span_says_nothing():
 
 def test_the_client_does_not_import_opentelemetry():
     asked = (
-        "import sys, gorilla.client.transports.urllib3, gorilla.client.transports.aiohttp\n"
+        "import sys, gorilla.client.transports.blocking, gorilla.client.transports.aiohttp\n"
         "from gorilla.client.transports.traces import add_trace\n"
         "add_trace({})\n"
         "sys.exit(any(name.startswith('opentelemetry') for name in sys.modules))"

@@ -34,14 +34,14 @@ from gorilla.client.transports.common import (
     PROBED_WAIT_S,
     headers_of,
     place_of,
+    reason_of,
     socket_options,
     until_dead,
 )
 from gorilla.client.transports.connections import Attempt, Pool, TlsPool, current
 from gorilla.client.transports.dns import Names
 from gorilla.client.transports.latches import Latch
-from gorilla.client.transports.reasons import reason_of
-from gorilla.client.transports.tls_files import TlsFiles
+from gorilla.client.transports.tls import TlsFiles
 
 if TYPE_CHECKING:
     from gorilla.client.calls import Call
