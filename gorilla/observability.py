@@ -138,7 +138,7 @@ class _TextLines(_Lines):
 class Metrics:
     """The metrics of a node, in its own registry. Names are a contract and are never renamed.
 
-    The API adds its two metrics of requests to the same registry (``gorilla.api.metrics``).
+    The API adds its two metrics of requests to the same registry (``gorilla.api.http.metrics``).
     """
 
     def __init__(self, node: str = "", version: str = "") -> None:

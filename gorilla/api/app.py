@@ -16,13 +16,14 @@ from aiohttp import web
 from gorilla.api.access.acts import recorded
 from gorilla.api.access.check import AccessCheck
 from gorilla.api.access.visibility import filtered
-from gorilla.api.answers import Answer, Stamp
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.limits import HttpLimits
-from gorilla.api.metrics import UNKNOWN_ROUTE, RequestMetrics
-from gorilla.api.plain import PlainCall, PlainRequest
+from gorilla.api.http.answers import Answer, Stamp
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
+from gorilla.api.http.plain import PlainCall, PlainRequest
+from gorilla.api.http.request_ids import RequestIds
+from gorilla.api.http.shedding import Shedding
 from gorilla.api.problem_answers import problem_answer, problem_of
-from gorilla.api.request_ids import RequestIds
 from gorilla.api.requests import (
     StreamedCall,
     check_head,
@@ -34,10 +35,9 @@ from gorilla.api.router import Router, split_target
 from gorilla.api.routes import routes
 from gorilla.api.routes.batch import OperationCalls
 from gorilla.api.routes.pages import Documents
-from gorilla.api.shedding import Shedding
 
 if TYPE_CHECKING:
-    from gorilla.api.connection import Connection
+    from gorilla.api.http.connection import Connection
 
 log = logging.getLogger(__name__)
 

@@ -6,8 +6,8 @@ from typing import Protocol
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from gorilla.api.event_feed import EventFeed
-from gorilla.api.limits import HttpLimits
+from gorilla.api.events.feed import EventFeed
+from gorilla.api.http.limits import HttpLimits
 from gorilla.service.access.control import AccessControl
 from gorilla.service.access.tokens import TokenService
 from gorilla.service.audit.archive import AuditArchive

@@ -6,7 +6,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from gorilla.api.answers import Answer, answer_json, encode_json
+from gorilla.api.http.answers import Answer, answer_json, encode_json
 from gorilla.domain.commands import SHARED, Policy
 from gorilla.domain.explanations import Explanation
 from gorilla.domain.holders import SEPARATOR, identity_of, owner_of

@@ -4,7 +4,7 @@ import logging
 import math
 from typing import Final
 
-from gorilla.api.answers import PROBLEM_JSON, Answer, encode_json
+from gorilla.api.http.answers import PROBLEM_JSON, Answer, encode_json
 from gorilla.api.requests import BrokenBodyError
 from gorilla.api.router import MethodNotAllowedError
 from gorilla.service.access.callers import AccessError, ForbiddenError

@@ -12,7 +12,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 from multidict import CIMultiDictProxy
 from typing_extensions import override
 
-from gorilla.api.limits import HEADER_BYTES_MAX, HttpLimits
+from gorilla.api.http.limits import HEADER_BYTES_MAX, HttpLimits
 from gorilla.api.router import Route, decode_percent, parse_query, split_target
 from gorilla.service.access.callers import ANYBODY
 from gorilla.service.replication.keys import Key
@@ -30,8 +30,8 @@ from gorilla.wire.idempotency import HEADER, fingerprint_of, key_of
 from gorilla.wire.problems import FieldError, InvalidFieldsError, ProblemCode, ProblemError
 
 if TYPE_CHECKING:
-    from gorilla.api.connection import Connection
-    from gorilla.api.plain import PlainRequest
+    from gorilla.api.http.connection import Connection
+    from gorilla.api.http.plain import PlainRequest
 
 _REQUEST_ID_CHARS_MAX: Final = 128
 

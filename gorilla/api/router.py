@@ -21,7 +21,7 @@ from gorilla.wire.problems import (
 )
 
 if TYPE_CHECKING:
-    from gorilla.api.answers import Answer
+    from gorilla.api.http.answers import Answer
     from gorilla.api.requests import Call
 
 Handler = Callable[["Call"], Awaitable["Answer"]]

@@ -2,7 +2,7 @@
 
 import logging
 
-from gorilla.consensus.peers.registry import LinkRegistry
+from gorilla.consensus.peers.network import LinkRegistry
 from gorilla.daemon.node import metrics as background_errors, process as daemon
 from gorilla.daemon.node.services import Services
 from gorilla.service.member_events import MembersNoting

@@ -8,7 +8,7 @@ import re
 import pytest
 from prometheus_client import generate_latest
 
-from gorilla.api.metrics import RequestMetrics
+from gorilla.api.http.metrics import RequestMetrics
 from gorilla.observability import Metrics, request_in_log, set_up_logging
 from tools.docs.metrics import page
 

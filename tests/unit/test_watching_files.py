@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.api.metrics import RequestMetrics
+from gorilla.api.http.metrics import RequestMetrics
 from gorilla.observability import Metrics
 from tests.support.deploy.alerting import panels, rules, used_metrics
 from tests.support.tree import ROOT

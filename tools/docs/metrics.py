@@ -24,7 +24,7 @@ OF_REQUESTS: Final = (
     ("`gorilla_http_requests_total`", "counter", "route, method, status", "Answered requests."),
     ("`gorilla_http_request_seconds`", "histogram", "route, method, status", "Time to the answer."),
 )
-"""What the API declares (``gorilla.api.metrics``)."""
+"""What the API declares (``gorilla.api.http.metrics``)."""
 
 
 def page() -> str:

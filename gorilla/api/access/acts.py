@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla.api.access.check import NEEDS
-from gorilla.api.answers import Answer
+from gorilla.api.http.answers import Answer
 from gorilla.api.inner_calls import InnerCall
 from gorilla.api.problem_answers import problem_of
 from gorilla.api.requests import Call

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
     from aiohttp import web
 
-    from gorilla.api.plain import PlainRequest
+    from gorilla.api.http.plain import PlainRequest
 
 log = logging.getLogger(__name__)
 

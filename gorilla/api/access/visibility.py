@@ -13,7 +13,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import FieldInfo, fields, replace
 
-from gorilla.api.answers import Answer, encode_json
+from gorilla.api.http.answers import Answer, encode_json
 from gorilla.api.requests import Call
 from gorilla.api.router import Handler, Route
 from gorilla.service.access.callers import Sight

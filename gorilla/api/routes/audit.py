@@ -5,7 +5,7 @@ from typing import Final
 from msgspec import UNSET
 
 from gorilla.api.access.check import AccessCheck
-from gorilla.api.answers import Answer, answer_json
+from gorilla.api.http.answers import Answer, answer_json
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import NOT_SERVED, page_size, page_size_in
 from gorilla.api.router import Parameter, Route, Success

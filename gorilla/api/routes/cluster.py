@@ -7,7 +7,7 @@ import msgspec
 from msgspec import UNSET
 from prometheus_client import CollectorRegistry
 
-from gorilla.api.answers import Answer, answer_json
+from gorilla.api.http.answers import Answer, answer_json
 from gorilla.api.requests import Call
 from gorilla.api.router import Route, Success
 from gorilla.diagnosis.examination import examine

@@ -2,12 +2,12 @@
 
 from typing import TYPE_CHECKING, Final
 
-from gorilla.api.answers import Answer
-from gorilla.api.event_feed import EventFeed
-from gorilla.api.event_frames import EventFilter
+from gorilla.api.events.feed import EventFeed
+from gorilla.api.events.frames import EventFilter
+from gorilla.api.http.answers import Answer
+from gorilla.api.http.streams import EVENT_STREAM, Ended, StreamAnswer
 from gorilla.api.requests import Call
 from gorilla.api.router import Parameter, Route, Success
-from gorilla.api.streams import EVENT_STREAM, Ended, StreamAnswer
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
 from gorilla.wire.events import (
     EVENT_BODIES,

@@ -4,7 +4,7 @@ from typing import Final
 
 from msgspec import UNSET, UnsetType
 
-from gorilla.api.answers import Answer, answer_json, no_content
+from gorilla.api.http.answers import Answer, answer_json, no_content
 from gorilla.api.presentation import lock_body
 from gorilla.api.refusals import refused
 from gorilla.api.replays import opened

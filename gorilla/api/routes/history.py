@@ -4,7 +4,7 @@ from typing import Final
 
 from msgspec import UNSET
 
-from gorilla.api.answers import Answer, answer_json
+from gorilla.api.http.answers import Answer, answer_json
 from gorilla.api.presentation import requester
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import NOT_SERVED, page_size, page_size_in

@@ -7,7 +7,7 @@ from typing import Any, Final, TypedDict, TypeVar
 
 from msgspec import UNSET, UnsetType
 
-from gorilla.api.answers import Answer, answer_json, no_content
+from gorilla.api.http.answers import Answer, answer_json, no_content
 from gorilla.api.presentation import (
     answer_lock_state,
     explanation_body,

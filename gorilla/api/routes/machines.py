@@ -4,7 +4,7 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, generate_latest
 
-from gorilla.api.answers import Answer, answer_json
+from gorilla.api.http.answers import Answer, answer_json
 from gorilla.api.requests import Call
 from gorilla.api.shared_answers import SharedAnswers
 from gorilla.service.cluster import ClusterService, Readiness

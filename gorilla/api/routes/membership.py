@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.api.answers import Answer, answer_json
+from gorilla.api.http.answers import Answer, answer_json
 from gorilla.api.requests import Call
 from gorilla.api.router import Parameter, Route, Success
 from gorilla.config.addresses import check_written

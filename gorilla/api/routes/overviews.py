@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from gorilla.api.answers import Answer, answer_json, encode_json
+from gorilla.api.http.answers import Answer, answer_json, encode_json
 from gorilla.api.presentation import held_lock_body
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import page_size, page_size_in

@@ -7,10 +7,10 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from gorilla.api.answers import Answer, encode_json
 from gorilla.api.dependencies import Page
 from gorilla.api.document.openapi import document_of
 from gorilla.api.document.page import docs_page, script_source, style_source
+from gorilla.api.http.answers import Answer, encode_json
 from gorilla.api.requests import Call
 from gorilla.api.router import Route
 

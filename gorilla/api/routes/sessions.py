@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from gorilla.api.answers import Answer, answer_json, no_content
+from gorilla.api.http.answers import Answer, answer_json, no_content
 from gorilla.api.presentation import (
     answer_session_state,
     listed_session_body,

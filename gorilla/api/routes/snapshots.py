@@ -3,8 +3,8 @@
 import asyncio
 from typing import Final
 
-from gorilla.api.answers import Answer, answer_json
 from gorilla.api.dependencies import SnapshotOperations
+from gorilla.api.http.answers import Answer, answer_json
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import page_size_in
 from gorilla.service.snapshots.keeper import ArchiveNotConfiguredError, StoredSnapshot

@@ -11,7 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from gorilla.api.access.check import AccessCheck
-from gorilla.api.answers import Answer, answer_json, no_content
+from gorilla.api.http.answers import Answer, answer_json, no_content
 from gorilla.api.refusals import refused
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import BODY, NOT_SERVED, PAGE_MAX, WRITE, page_size_in

@@ -28,8 +28,7 @@ from gorilla.consensus.formation.messages import Chunk, encode
 from gorilla.consensus.formation.rules import GENESIS_BYTES_MAX, Formation
 from gorilla.consensus.identity import GENESIS_FILE, GenesisRef, Identity, save
 from gorilla.consensus.peers.handshake import PeerInfo
-from gorilla.consensus.peers.joining import LINK_LOST
-from gorilla.consensus.peers.network import FormationLinks
+from gorilla.consensus.peers.network import LINK_LOST, FormationLinks
 from gorilla.consensus.ports import Disk, Message
 from gorilla.service.ports import Member
 

@@ -35,7 +35,7 @@ from gorilla.consensus.membership.plan import (
     is_in_force,
     plan,
 )
-from gorilla.consensus.peers.joining import InviteError, PeerAccess
+from gorilla.consensus.peers.network import InviteError, PeerAccess
 from gorilla.consensus.roster import RosterRefusedError
 from gorilla.service.errors import ChangeRefusal as Why, ChangeRefusedError, MemberNotFoundError
 from gorilla.service.ports import AddMember, Change, Member, TransferLeadership

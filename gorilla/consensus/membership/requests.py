@@ -29,7 +29,7 @@ from gorilla.consensus.membership.messages import (
     encode,
 )
 from gorilla.consensus.membership.plan import pinned
-from gorilla.consensus.peers.joining import PeerAccess
+from gorilla.consensus.peers.network import PeerAccess
 from gorilla.consensus.ports import Message
 from gorilla.service.errors import (
     ChangeRefusal as Why,

@@ -3,36 +3,476 @@
 import asyncio
 import contextlib
 import errno
+import itertools
+import logging
 import os
+import secrets
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 from gorilla.config.addresses import Address, parse_address
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.contract import (
-    FormationLinks,
-    PeerHandler,
-    PeerOptions,
-    PortInUseError,
-)
-from gorilla.consensus.peers.dialer import Connect, Dialer
+from gorilla.consensus.peers.admission import decide
+from gorilla.consensus.peers.dialer import Connect, Dialer, Pace
 from gorilla.consensus.peers.handshake import (
     AcceptorHandshake,
     DialerHandshake,
     PeerInfo,
     Reason,
     Refusal,
+    Refused,
     Speaker,
     require_protection,
 )
-from gorilla.consensus.peers.joining import Newcomers
 from gorilla.consensus.peers.link import LAST_WORDS_S, Link, LinkLimits
-from gorilla.consensus.peers.registry import DROPPED, LinkRegistry
+from gorilla.consensus.peers.tls import PeerTls
 from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.background import Recurring, keep_running
 from gorilla.service.ports import Member
+
+
+class PeerHandler(Protocol):
+    """Callbacks about the other members. All calls come from the event loop.
+
+    None of these may raise: asyncio closes the link then and tells the loop's exception handler.
+    """
+
+    def connected(self, peer_id: str, info: PeerInfo) -> None:
+        """There is a new link to this member; earlier messages were received or are lost."""
+        ...
+
+    def disconnected(self, peer_id: str) -> None:
+        """The link is gone; nothing more is received from it."""
+        ...
+
+    def received(self, peer_id: str, message: Message) -> None:
+        """A message came over the current link."""
+        ...
+
+    def unreachable(self, peer_id: str) -> None:
+        """Nobody listens at the member's address: its process is dead. Repeated while it is so."""
+        ...
+
+    def refused(self, peer_name: str, reason: str, text: str) -> None:
+        """A member refuses this node. Told once until the reason changes or a link is there."""
+        ...
+
+
+class FormationLinks(Protocol):
+    """Callbacks about links on which at least one side belongs to no cluster yet."""
+
+    def linked(self, info: PeerInfo) -> None:
+        """There is a new link."""
+        ...
+
+    def unlinked(self, peer: str) -> None:
+        """It is gone."""
+        ...
+
+    def received(self, peer: str, message: Message) -> None:
+        """A message came over it."""
+        ...
+
+    def invite(self, joiner: Member, members: Sequence[Member]) -> asyncio.Future[str | None]:
+        """Invite a linked node without a cluster; the result is its objection, None if it accepts.
+
+        Called again before there is an answer, it returns the same future. A link that is lost
+        counts as an objection, though the node may have accepted.
+        """
+        ...
+
+    def refused(self, name: str, reason: str, text: str) -> None:
+        """A node refuses this one, which belongs to no cluster yet."""
+        ...
+
+    def troubled(self, name: str, reason: str) -> None:
+        """A node could not be reached."""
+        ...
+
+
+class PortInUseError(OSError):
+    """Another process listens at the address."""
+
+
+@dataclass(frozen=True)
+class PeerOptions:
+    """Options of the peer network, all with a default. Durations are in seconds."""
+
+    bind: Address | None = None
+    """Where to listen if not at the advertised address."""
+    version: str = "0"
+    """Version of this software, told to the others."""
+    previous_secret: Secret = field(default_factory=Secret)
+    """Accepted besides the secret of the cluster while that is changed."""
+    tls: PeerTls | None = None
+    """None: this node uses no TLS with the others."""
+    ping_every_s: float = 0.2
+    dead_after_s: float = 3.0
+    """Silence that ends a link."""
+    handshake_s: float = 2.0
+    pace: Pace = field(default_factory=Pace)
+    unsent_bytes_max: int = 64 * 1024 * 1024
+    """Per peer; more cuts the link."""
+    jitter: Callable[[], float] = field(default_factory=lambda: secrets.SystemRandom().random)
+    """Returns random numbers from 0 to 1."""
+
+
+logger = logging.getLogger(__name__)
+
+STRANGERS_MAX: Final = 32
+"""Maximum number of connections that have not proved anything yet. One more closes the oldest."""
+
+DROPPED: Final = "dropped"
+"""The reason for closing a link that formation no longer needs."""
+
+_COMPLAIN_EVERY_S: Final = 30.0
+_NEVER_PROVED: Final = frozenset({Reason.AUTHENTICATION_FAILED, Reason.PROTOCOL})
+
+
+class LinkRegistry:
+    """All connections of this node. Exactly one per peer is current: the one opened last.
+
+    Links on which either side belongs to no cluster go to formation, the others to the handler.
+    """
+
+    def __init__(
+        self,
+        me: Member,
+        cluster_id: str | None,
+        members: Callable[[], Sequence[Member]],
+        handler: PeerHandler | None,
+        news: Callable[[str], None],
+    ) -> None:
+        """Begin without links.
+
+        Args:
+            me: This node.
+            cluster_id: None before the cluster was formed.
+            members: Returns the roster.
+            handler: Told of links between members; None until it is there.
+            news: Called with a member's name when its link came or went.
+
+        """
+        self.me = me
+        self.cluster_id = cluster_id
+        self.members = members
+        self.removed: Callable[[str], bool] | None = None
+        """Tells whether a member of this id was removed for good."""
+        self.learners: tuple[Member, ...] = ()
+        """The nodes that are dialled though the roster doesn't have them (yet)."""
+        self.handler = handler
+        self.formation: FormationLinks | None = None
+        self.current: dict[str, Link] = {}
+        self.all: set[Link] = set()
+        self.closing = False
+        """While set, nobody is told anything, and connections are closed at once."""
+        self._news = news
+        self._awaited: dict[str, asyncio.Future[None]] = {}
+        self._strangers: dict[Link, None] = {}
+        self._generations = itertools.count(1)
+        self._refusals: dict[str, Refusal] = {}
+        self._complained_at: dict[str, float] = {}
+
+    def admit(self, info: PeerInfo, dialled: str | None, *, said_unformed: bool) -> Refusal | None:
+        """Decide about a peer at the end of a handshake.
+
+        Args:
+            info: What the peer proved.
+            dialled: The member that this node called; None when it was called.
+            said_unformed: Whether this node said, in this handshake, that it had no cluster.
+
+        """
+        if dialled is not None and info.name != dialled and info.id != self.me.id:
+            return Refusal(
+                Reason.WRONG_PEER,
+                f"{info.name} answers at the address of {dialled}: one of their addresses is wrong",
+            )
+        refusal = decide(self.me, self.cluster_id, self.members(), info, self.removed)
+        if refusal is not None:
+            return refusal
+        for_formation = said_unformed or info.cluster_id is None
+        if (self.formation if for_formation else self.handler) is None:
+            return Refusal(Reason.STARTING, f"{self.me.name} is starting")
+        return None
+
+    def entered(self, cluster_id: str) -> None:
+        """This node belongs to a cluster from now on."""
+        self.cluster_id = cluster_id
+        self._refusals.clear()
+
+    def hand_over_to(self, handler: PeerHandler) -> None:
+        """Notify this handler from now on, also of refusals that nobody has heard of."""
+        self.handler = handler
+        self._refusals.clear()
+
+    def is_linked(self, name: str) -> bool:
+        """Return whether there is a link to a node of this name."""
+        return any(link.info and link.info.name == name for link in self.current.values())
+
+    def until_linked(self, peer: str) -> asyncio.Future[None]:
+        """Return a future that is done as soon as there is a link to the node of this id."""
+        awaited = self._awaited.setdefault(peer, asyncio.get_running_loop().create_future())
+        if peer in self.current:
+            self._awaited.pop(peer).set_result(None)
+        return awaited
+
+    def member_named(self, name: str) -> Member | None:
+        """Return the learner or the member of this name; a learner may replace its namesake."""
+        known = (*self.learners, *self.members())
+        return next((member for member in known if member.name == name), None)
+
+    def cut_removed(self) -> None:
+        """End the links of members that were removed for good; what was written still goes out."""
+        if self.removed is None:
+            return
+        for peer, link in list(self.current.items()):
+            if self.removed(peer):
+                link.close("it was removed from the cluster")
+
+    def troubled(self, name: str, reason: str) -> None:
+        """Tell formation why a member was not reached."""
+        if self.formation is not None and self.cluster_id is None:
+            self.formation.troubled(name, reason)
+
+    # What links report.
+
+    def opened(self, link: Link) -> None:
+        """Register a new connection."""
+        link.generation = next(self._generations)
+        self.all.add(link)
+        self._strangers[link] = None
+        if len(self._strangers) > STRANGERS_MAX:
+            # The oldest rather than this one: nobody can fill all places for long.
+            next(iter(self._strangers)).close("too many connections at once", abort=True)
+        if self.closing:
+            link.close("this node is stopping", abort=True)
+
+    def established(self, link: Link) -> None:
+        """Make it the current link of its peer; an older one is superseded."""
+        assert link.info is not None
+        self._strangers.pop(link, None)
+        peer = link.info.id
+        older = self.current.get(peer)
+        if older is not None and older.generation > link.generation:
+            link.close("a newer connection is in use", abort=True)
+            return
+        if older is not None:
+            older.close("superseded by a newer connection", abort=True)
+        self.current[peer] = link
+        if peer in self._awaited:
+            self._awaited.pop(peer).set_result(None)
+        self._refusals.pop(link.info.name, None)
+        encrypted = "" if link.certificate_names is None else ", TLS"
+        logger.info(
+            "linked with %s (%s, Gorilla %s%s)", link.info.name, peer, link.info.version, encrypted
+        )
+        self._news(link.info.name)
+        if link.formation:
+            assert self.formation is not None
+            self.formation.linked(link.info)
+        else:
+            assert self.handler is not None
+            self.handler.connected(peer, link.info)
+
+    def received(self, link: Link, message: Message) -> None:
+        """Hand over a message, unless the link is superseded."""
+        assert link.info is not None
+        peer = link.info.id
+        if self.current.get(peer) is not link or self.closing:
+            return
+        listener = self.formation if link.formation else self.handler
+        assert listener is not None
+        listener.received(peer, message)
+
+    def refused(self, link: Link, refused: Refused) -> None:
+        """Report a refused link and its reason to those concerned."""
+        refusal = refused.refusal
+        name = link.dialled or refused.peer_name or "?"
+        if not refused.by_peer:
+            self._complain(link, name, refusal)
+            self.troubled(name, f"this node refuses it: {refusal.text}")
+        elif self.member_named(name) is None or self.closing:
+            logger.debug("refused by %s: %s", link.remote, refusal.text)
+        elif link.dialled is not None or refusal.reason not in _NEVER_PROVED:
+            # Whoever calls may claim any name until it has proved itself.
+            self._surface(name, refusal)
+
+    def closed(self, link: Link, why: str) -> None:
+        """Unregister a connection; if it was current, report that."""
+        self.all.discard(link)
+        self._strangers.pop(link, None)
+        if link.info is None or self.current.get(link.info.id) is not link:
+            logger.debug("connection with %s closed: %s", link.remote, why)
+            return
+        peer = link.info.id
+        del self.current[peer]
+        level = logging.DEBUG if self._has_served(link, why) else logging.INFO
+        logger.log(level, "link with %s lost: %s", link.info.name, why)
+        self._news(link.info.name)
+        if self.closing:
+            return
+        if link.formation:
+            assert self.formation is not None
+            self.formation.unlinked(peer)
+        else:
+            assert self.handler is not None
+            self.handler.disconnected(peer)
+
+    def _has_served(self, link: Link, why: str) -> bool:
+        """Return whether two nodes formed a cluster over a link; they link anew as members."""
+        assert link.info is not None
+        if not link.formation:
+            return False
+        members = () if self.cluster_id is None else self.members()
+        return why == DROPPED or link.info.id in {member.id for member in members}
+
+    def _surface(self, name: str, refusal: Refusal) -> None:
+        self.troubled(name, refusal.text)
+        if self._refusals.get(name) == refusal:
+            return
+        self._refusals[name] = refusal
+        if refusal.reason == Reason.STARTING:
+            return
+        logger.warning("%s refuses this node: %s", name, refusal.text)
+        listener = self.formation if self.cluster_id is None else self.handler
+        if listener is not None:
+            listener.refused(name, refusal.reason, refusal.text)
+
+    def _complain(self, link: Link, name: str, refusal: Refusal) -> None:
+        """Log that this node refuses another; one line per reason and half minute is enough."""
+        now = asyncio.get_running_loop().time()
+        last = self._complained_at.get(refusal.reason)
+        if refusal.reason == Reason.STARTING or (
+            last is not None and now - last < _COMPLAIN_EVERY_S
+        ):
+            return
+        self._complained_at[refusal.reason] = now
+        who = link.remote if name == "?" else f"{link.remote}, which calls itself {name}"
+        logger.warning("refused %s: %s", who, refusal.text)
+
+
+# The leader's access to the links, to bring a node into the cluster.
+#
+# The code that changes the membership gets a :class:`PeerAccess`; ``PeerNetwork.newcomers`` is one.
+# The steps on the leader, in this order:
+#
+# 1. ``dial((member, ...))``: look for the newcomer where it is said to be. Its id may still be "".
+# 2. ``unformed(name)``: poll until it gives the newcomer's ``PeerInfo``. Its ``id`` is the member
+# id.
+#    A newcomer that was invited before (the leader changed, say) is found too: its ``cluster_id``
+# is
+#    then that of the cluster.
+# 3. ``await invite(member, members, deadline_s)``: with that id. When it returns, the newcomer has
+#    written down that it belongs to the cluster. It is safe to invite again.
+# 4. The newcomer links as any member does: ``PeerHandler.connected`` tells of it. Go on to ``dial``
+#    it until it is in the roster; ``dial(())`` ends that.
+
+LINK_LOST: Final = "the link was lost before it answered"
+"""Stands for an objection when no answer came. The next link shows whether the node has accepted;
+otherwise it is asked again."""
+
+LINKED_AGAIN_S: Final = 5.0
+"""Maximum wait for the next link (seconds)."""
+
+
+class InviteError(Exception):
+    """The node was not seen to accept an invitation; the message says why. It is not a member.
+
+    It may still have accepted, if the answer was lost: asking again finds that out.
+    """
+
+
+class PeerAccess(Protocol):
+    """The links, as needed to add a node (see above). All calls come from the event loop."""
+
+    def dial(self, nodes: Sequence[Member]) -> None:
+        """Dial these nodes besides the roster from now on, instead of those named before."""
+        ...
+
+    def unformed(self, name: str) -> PeerInfo | None:
+        """Return the linked node of this name that is no member; None when there is none, or two.
+
+        It belongs to no cluster yet, or to this one because it was invited before.
+        """
+        ...
+
+    async def invite(self, joiner: Member, members: Sequence[Member], deadline_s: float) -> None:
+        """Invite a node; it then records durably that it belongs to this cluster.
+
+        Args:
+            joiner: The node, with the addresses that it will have in the roster.
+            members: The present roster, this node included.
+            deadline_s: Event loop time (seconds) after which to give up.
+
+        Raises:
+            InviteError: It is not linked, objects, or did not answer in time.
+
+        """
+        ...
+
+
+class Newcomers:
+    """The nodes that are linked with this one and are no members. Implements PeerAccess."""
+
+    def __init__(self, registry: LinkRegistry, roster_changed: Callable[[], None]) -> None:
+        """Look at the links of ``registry``; ``roster_changed`` makes the dialers look again."""
+        self._registry = registry
+        self._roster_changed = roster_changed
+
+    def dial(self, nodes: Sequence[Member]) -> None:
+        """Dial these nodes besides the roster (see :class:`PeerAccess`)."""
+        self._registry.learners = tuple(nodes)
+        self._roster_changed()
+
+    def unformed(self, name: str) -> PeerInfo | None:
+        """Return the newcomer of this name (see :class:`PeerAccess`)."""
+        registry = self._registry
+        others = {member.id for member in registry.members()}
+        found = [
+            link.info
+            for peer, link in registry.current.items()
+            if link.info is not None and link.info.name == name and peer not in others
+        ]
+        if registry.removed is not None:  # its link is about to be cut
+            found = [info for info in found if not registry.removed(info.id)]
+        return found[0] if len(found) == 1 else None
+
+    async def invite(self, joiner: Member, members: Sequence[Member], deadline_s: float) -> None:
+        """Invite a node to this cluster (see :class:`PeerAccess`)."""
+        registry = self._registry
+        link = registry.current.get(joiner.id)
+        if link is None or registry.formation is None:
+            raise InviteError(f"{joiner.name} is not connected to {registry.me.name}: start it")
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                objection = await self._invite(registry.formation, joiner, members)
+                while objection == LINK_LOST and await self._is_linked_again(joiner.id):
+                    objection = await self._invite(registry.formation, joiner, members)
+        except TimeoutError as error:
+            raise InviteError(f"{joiner.name} did not answer the invitation in time") from error
+        if objection is not None:
+            raise InviteError(f"{joiner.name} does not join: {objection}")
+
+    async def _invite(
+        self, formation: FormationLinks, joiner: Member, members: Sequence[Member]
+    ) -> str | None:
+        """Invite a node once; return its objection."""
+        link = self._registry.current.get(joiner.id)
+        if link is None:
+            return LINK_LOST  # it came, and went before this could go on
+        if link.info is not None and link.info.cluster_id is not None:
+            return None  # of this cluster, or there would be no link: it was invited before
+        return await asyncio.shield(formation.invite(joiner, members))
+
+    async def _is_linked_again(self, joiner_id: str) -> bool:
+        """Wait for the next link, which may be there already: two that dial each other have two."""
+        linked = self._registry.until_linked(joiner_id)
+        done, _ = await asyncio.wait((linked,), timeout=LINKED_AGAIN_S)
+        return bool(done)
+
 
 __all__ = ["FormationLinks", "PeerHandler", "PeerNetwork", "PeerOptions", "PortInUseError"]
 

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import msgspec
 
-from gorilla.api.entrance import TlsCounts
-from gorilla.api.streams import Ended
+from gorilla.api.http.streams import Ended
+from gorilla.api.http.tls import TlsCounts
 from gorilla.consensus.journal import Journal
 from gorilla.daemon.node.services import Services
 from gorilla.observability import Metrics

@@ -16,7 +16,7 @@ import uvloop
 
 from gorilla.api.app import build_app
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.server import ApiServer, ListenError, serve
+from gorilla.api.http.server import ApiServer, ListenError, serve
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
 from gorilla.consensus.driver import Driver

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from gorilla.api.entrance import Tls
-from gorilla.api.event_feed import EventFeed
-from gorilla.api.limits import HttpLimits
+from gorilla.api.events.feed import EventFeed
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.tls import Tls
 from gorilla.config import ClusterConfig
 from gorilla.daemon.node.access import access_control, trusted_issuers
 from gorilla.daemon.node.storage import NodeHistory, ReplicaSource, build_history

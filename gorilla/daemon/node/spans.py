@@ -38,8 +38,8 @@ from gorilla.wire.problems import ProblemError
 if TYPE_CHECKING:
     from aiohttp import web
 
-    from gorilla.api.answers import Answer
     from gorilla.api.app import Api
+    from gorilla.api.http.answers import Answer
 
 LAST_SPANS_S: Final = 1.0
 """Time for which a stopping node waits until its last spans are sent (seconds)."""

@@ -7,12 +7,11 @@ from typing import Final
 
 from cryptography.x509 import Certificate
 
-from gorilla.api.entrance import Tls
+from gorilla.api.http.tls import Tls
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.config.sections import AccessRules, TlsSection
-from gorilla.consensus.peers.contract import PeerOptions
-from gorilla.consensus.peers.encryption import PeerTls
-from gorilla.consensus.peers.secure_stream import member_names
+from gorilla.consensus.peers.network import PeerOptions
+from gorilla.consensus.peers.tls import PeerTls, member_names
 from gorilla.domain.access import AccessGrant, rights_of
 from gorilla.service.access.certificates import CertificateRule, CertificateRules
 from gorilla.service.background import Recurring

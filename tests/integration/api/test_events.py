@@ -7,9 +7,9 @@ import socket
 import msgspec
 import pytest
 
-from gorilla.api.event_feed import EventFeed
-from gorilla.api.limits import HttpLimits
-from gorilla.api.streams import Ended
+from gorilla.api.events.feed import EventFeed
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.streams import Ended
 from gorilla.service.event_log import EventLog
 from gorilla.service.event_service import EventService
 from gorilla.wire.events import StreamBody

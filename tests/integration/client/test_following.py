@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from gorilla.api.limits import HttpLimits
+from gorilla.api.http.limits import HttpLimits
 from gorilla.client import ClosedError, errors
 from gorilla.client.core import events
 from gorilla.wire.events import (

@@ -8,9 +8,8 @@ import pytest
 from gorilla.config.values import Secret
 from gorilla.consensus.formation.node import FormationError, form, roster
 from gorilla.consensus.identity import GENESIS_FILE, Identity, load, load_or_create, save
-from gorilla.consensus.peers import joining
-from gorilla.consensus.peers.joining import InviteError
-from gorilla.consensus.peers.network import PeerNetwork
+from gorilla.consensus.peers import network as joining
+from gorilla.consensus.peers.network import InviteError, PeerNetwork
 from gorilla.service.ports import Member
 from tests.support.consensus.disks import MemoryDisk, PowerCutError
 from tests.support.consensus.forming import BytesReader

@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.frames import FrameDecoder, encode_frame
 from gorilla.consensus.peers.handshake import AcceptorHandshake, Established, Refused, Speaker
+from gorilla.consensus.peers.link import FrameDecoder, encode_frame
 from tests.support.consensus.peers import cluster_of, on_both_loops, until_all_linked
 
 OLD, NEW = Secret("the old secret of all nodes"), Secret("the new secret of all nodes")

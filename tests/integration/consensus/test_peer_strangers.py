@@ -10,9 +10,8 @@ import pytest
 
 from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.frames import encode_frame
-from gorilla.consensus.peers.network import PeerNetwork
-from gorilla.consensus.peers.registry import STRANGERS_MAX
+from gorilla.consensus.peers.link import encode_frame
+from gorilla.consensus.peers.network import STRANGERS_MAX, PeerNetwork
 from gorilla.service.ports import Member
 from tests.support.consensus.peers import (
     DEADLINE_S,

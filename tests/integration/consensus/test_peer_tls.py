@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from gorilla.consensus.peers.dialer import Pace
-from gorilla.consensus.peers.encryption import PeerTls
-from gorilla.consensus.peers.registry import STRANGERS_MAX
+from gorilla.consensus.peers.network import STRANGERS_MAX
+from gorilla.consensus.peers.tls import PeerTls
 from gorilla.tls.authority import Authority
 from gorilla.tls.files import CertificateFiles
 from tests.support.consensus.peers import (

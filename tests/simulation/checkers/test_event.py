@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from gorilla.api.answers import encode_json
-from gorilla.api.event_frames import TYPES, EventFilter, event_body
+from gorilla.api.events.frames import TYPES, EventFilter, event_body
+from gorilla.api.http.answers import encode_json
 from gorilla.domain.commands import Claim, Renew
 from gorilla.domain.events import Expired, Extended, MembersChanged, ReleasedEvent
 from gorilla.domain.outcomes import Done, Released, Renewed

@@ -6,7 +6,7 @@ import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from gorilla.api.entrance import Tls
+from gorilla.api.http.tls import Tls
 from gorilla.tls.files import CertificateFiles
 from tests.support.security.certificates import Certificates
 

@@ -13,10 +13,10 @@ from yarl import URL
 
 from gorilla.api.app import Api, build_app
 from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
-from gorilla.api.entrance import Tls
-from gorilla.api.event_feed import EventFeed
-from gorilla.api.limits import HttpLimits
-from gorilla.api.server import ApiServer, serve
+from gorilla.api.events.feed import EventFeed
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.server import ApiServer, serve
+from gorilla.api.http.tls import Tls
 from gorilla.dashboard import dashboard_page
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import Membership

@@ -17,8 +17,8 @@ from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 from yarl import URL
 
-from gorilla.api.answers import Answer
 from gorilla.api.app import build_app
+from gorilla.api.http.answers import Answer
 from gorilla.client._async.factory import AsyncHolds
 from gorilla.client.calls import Call
 from gorilla.client.core.cleanup import BackgroundCleanup

@@ -11,7 +11,7 @@ from gorilla.consensus.engine import Engine
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.membership.requests import ClusterChanges
 from gorilla.consensus.peers.handshake import PeerInfo
-from gorilla.consensus.peers.joining import InviteError
+from gorilla.consensus.peers.network import InviteError
 from gorilla.consensus.settings import EngineSettings
 from gorilla.consensus.snapshots import SnapshotStore
 from gorilla.service.ports import Member, Role

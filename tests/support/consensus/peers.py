@@ -12,8 +12,8 @@ import uvloop
 from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.peers.dialer import Pace
-from gorilla.consensus.peers.frames import FRAME_BYTES_MAX, FrameDecoder, encode_frame
 from gorilla.consensus.peers.handshake import DialerHandshake, Established, Speaker
+from gorilla.consensus.peers.link import FRAME_BYTES_MAX, FrameDecoder, encode_frame
 from gorilla.consensus.peers.network import PeerNetwork, PeerOptions
 from gorilla.service.ports import Member
 from tests.support.cluster.local_cluster import free_ports

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Any
 
-from gorilla.api.event_frames import Frames
+from gorilla.api.events.frames import Frames
 from gorilla.consensus.outbox import Outbox
 from gorilla.consensus.raft_core import RaftCore
 from gorilla.domain.events import Event

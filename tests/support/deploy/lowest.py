@@ -17,9 +17,9 @@ from tools.install.packages import UV, uv_environment
 EXTRAS = {"client": ("async", "cli"), "server": ("server", "cli", "tracing", "embedded")}
 TEST_PACKAGES = ("hypothesis", "pytest", "pytest-asyncio", "pytest-timeout")
 SERVER_TESTS = (
-    "tests/integration/api/test_pipelining.py",  # aiohttp
-    "tests/integration/api/test_plain_requests.py",
-    "tests/integration/api/test_broken_requests.py",
+    "tests/integration/api/http/test_pipelining.py",  # aiohttp
+    "tests/integration/api/http/test_plain_requests.py",
+    "tests/integration/api/http/test_broken_requests.py",
     "tests/integration/identity/test_issuers.py",  # PyJWT, with a weak RSA key
     "tests/integration/api/test_metrics.py",  # prometheus-client
     "tests/integration/storage/test_migrations.py",  # Alembic, SQLAlchemy, psycopg

@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 
 from gorilla.api.app import build_app
-from gorilla.api.connection import HttpServer
-from gorilla.api.entrance import Entrance, Tls
+from gorilla.api.http.connection import HttpServer
+from gorilla.api.http.tls import Entrance, Tls
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.identity.issuers import LEEWAY_S, TrustedIssuer, TrustedIssuers
 from gorilla.identity.keys import KeyCache

@@ -7,15 +7,16 @@ import tempfile
 from pathlib import Path
 
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.encryption import PeerTls
-from gorilla.consensus.peers.frames import (
+from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, Speaker
+from gorilla.consensus.peers.link import (
     STRANGER_BYTES_MAX,
     FrameDecoder,
     FrameError,
+    Link,
+    LinkLimits,
     encode_frame,
 )
-from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, Speaker
-from gorilla.consensus.peers.link import Link, LinkLimits
+from gorilla.consensus.peers.tls import PeerTls
 from gorilla.tls.files import CertificateFiles
 from tests.support.fuzz.hunt import damaged
 from tests.support.security.certificates import Certificates

@@ -8,9 +8,9 @@ import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from gorilla.api.event_feed import EventFeed
-from gorilla.api.limits import HttpLimits
-from gorilla.api.streams import Ended
+from gorilla.api.events.feed import EventFeed
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.streams import Ended
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
 from gorilla.service.event_service import EventService, Start

@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass, field
 from typing import Any
 
-from gorilla.api.event_frames import EventFilter
+from gorilla.api.events.frames import EventFilter
 from gorilla.domain.events import Event
 
 

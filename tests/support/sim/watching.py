@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from gorilla.api import event_feed
-from gorilla.api.event_frames import EventFilter
+from gorilla.api.events import feed as event_feed
+from gorilla.api.events.frames import EventFilter
 from gorilla.client.core.events import EventReader
 from gorilla.domain import limits
 from tests.support.api.streams import Parser

@@ -12,10 +12,11 @@ from typing import Any, Self, TypeVar
 
 from typing_extensions import override
 
-from gorilla.api import answers, app, shedding
+from gorilla.api import app
 from gorilla.api.app import Api
-from gorilla.api.connection import HttpServer
-from gorilla.api.server import ApiServer
+from gorilla.api.http import answers, shedding
+from gorilla.api.http.connection import HttpServer
+from gorilla.api.http.server import ApiServer
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.config.sections import ClusterSection, ConsensusSection
 from gorilla.config.values import Secret
@@ -210,7 +211,7 @@ class _Listening:
 
 
 async def _serve(api: Api, host: str, port: int, _tls: None) -> ApiServer:
-    """Serve an API at a simulated address, else as :func:`gorilla.api.server.serve` does."""
+    """Serve an API at a simulated address, else as :func:`gorilla.api.http.server.serve` does."""
     server = HttpServer(
         api.entry, stamp=api.stamp, ids=api.ids, limits=api.limits, shedding=api.shedding
     )

@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from gorilla.api.event_feed import PIECE_EVENTS_MAX, EventFeed
-from gorilla.api.event_frames import TYPES, EventFilter, Frames, event_body, position_frame
-from gorilla.api.limits import HttpLimits
-from gorilla.api.streams import Ended
+from gorilla.api.events.feed import PIECE_EVENTS_MAX, EventFeed
+from gorilla.api.events.frames import TYPES, EventFilter, Frames, event_body, position_frame
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.streams import Ended
 from gorilla.domain import events as domain
 from gorilla.service.errors import OverloadedError
 from gorilla.service.event_log import EventLog
@@ -107,7 +107,7 @@ async def test_events_of_many_entries_reach_a_reader_in_one_piece():
 async def test_an_event_is_encoded_once_for_all_who_want_it(monkeypatch):
     encoded = []
     monkeypatch.setattr(
-        "gorilla.api.event_frames.event_body",
+        "gorilla.api.events.frames.event_body",
         lambda event: encoded.append(event.number) or event_body(event),
     )
     watched = Watched()

@@ -11,8 +11,8 @@ from typing import Any
 
 import msgspec
 
-from gorilla.api.answers import encode_json
-from gorilla.api.event_frames import TYPES, EventFilter, event_body
+from gorilla.api.events.frames import TYPES, EventFilter, event_body
+from gorilla.api.http.answers import encode_json
 from gorilla.domain.events import Event, MembersChanged
 from tests.support.sim.happened import Happened
 from tests.support.sim.history import History

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from gorilla.api.event_feed import EventFeed
+from gorilla.api.events.feed import EventFeed
 from gorilla.domain.events import Event, Extended
 from gorilla.domain.working_state import WorkingState
 from gorilla.service.event_log import EventLog

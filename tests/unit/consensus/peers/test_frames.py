@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.consensus.peers.frames import (
+from gorilla.consensus.peers.link import (
     FRAME_BYTES_MAX,
     STRANGER_BYTES_MAX,
     FrameDecoder,

@@ -5,9 +5,16 @@ import asyncio
 import pytest
 
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.frames import FRAME_BYTES_MAX, FrameDecoder, FrameError, encode_frame
 from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, Speaker
-from gorilla.consensus.peers.link import PING, Link, LinkLimits
+from gorilla.consensus.peers.link import (
+    FRAME_BYTES_MAX,
+    PING,
+    FrameDecoder,
+    FrameError,
+    Link,
+    LinkLimits,
+    encode_frame,
+)
 
 SECRET = Secret("a secret for the test")
 LIMITS = LinkLimits(handshake_s=5.0, unsent_bytes_max=10_000)

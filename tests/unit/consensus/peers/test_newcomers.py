@@ -5,8 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gorilla.consensus.peers.joining import LINK_LOST, Newcomers
-from gorilla.consensus.peers.registry import LinkRegistry
+from gorilla.consensus.peers.network import LINK_LOST, LinkRegistry, Newcomers
 from gorilla.service.ports import Member
 
 

@@ -4,11 +4,11 @@ import asyncio
 import errno
 from typing import Final
 
-from gorilla.api.answers import Stamp
 from gorilla.api.app import Api
-from gorilla.api.connection import HttpServer
-from gorilla.api.entrance import Entrance, Tls
-from gorilla.api.listener import Listener
+from gorilla.api.http.answers import Stamp
+from gorilla.api.http.connection import HttpServer
+from gorilla.api.http.listener import Listener
+from gorilla.api.http.tls import Entrance, Tls
 
 BACKLOG: Final = 4_096
 """Connections that may wait to be accepted; the system may allow fewer. Further clients can't

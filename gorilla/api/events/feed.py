@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.api.event_frames import (
+from gorilla.api.events.frames import (
     HEARTBEAT,
     EventFilter,
     Frames,
@@ -21,8 +21,8 @@ from gorilla.api.event_frames import (
     position_frame,
     unknown_gap_frame,
 )
-from gorilla.api.limits import HttpLimits
-from gorilla.api.streams import Ended, StreamAnswer
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.streams import Ended, StreamAnswer
 from gorilla.service.background import Recurring
 from gorilla.service.errors import OverloadedError
 from gorilla.service.event_service import EventService, Start

@@ -8,7 +8,7 @@ import pytest
 import uvloop
 from msgspec.structs import replace
 
-from gorilla.api.answers import no_content
+from gorilla.api.http.answers import no_content
 from gorilla.api.routes.locks import LockCalls
 from gorilla.domain.commands import Acquire, Release
 from tests.support.api.server import raw_connection, read_raw, running_api, until

@@ -10,10 +10,10 @@ from aiohttp import HttpVersion11, web
 from aiohttp.abc import AbstractStreamWriter
 from typing_extensions import override
 
-from gorilla.api.answers import Answer, wait_for_reader
+from gorilla.api.http.answers import Answer, wait_for_reader
 
 if TYPE_CHECKING:
-    from gorilla.api.connection import Connection
+    from gorilla.api.http.connection import Connection
 
 EVENT_STREAM: Final = "text/event-stream"
 

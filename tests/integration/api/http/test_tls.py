@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import uvloop
 
-from gorilla.api import entrance
-from gorilla.api.limits import HttpLimits
+from gorilla.api.http import tls as entrance
+from gorilla.api.http.limits import HttpLimits
 from tests.support.api.secured import Secured
 from tests.support.api.server import raw_connection, read_raw, running_api, send_raw, until
 

@@ -12,8 +12,8 @@ import contextlib
 import socket
 from typing import Final, Protocol
 
-from gorilla.api.delayed_refusals import DelayedRefusals
-from gorilla.api.limits import PLAIN_BYTES_MAX
+from gorilla.api.http.delayed_refusals import DelayedRefusals
+from gorilla.api.http.limits import PLAIN_BYTES_MAX
 from gorilla.service.background import Recurring
 
 IDLE_S_MAX: Final = 5.0

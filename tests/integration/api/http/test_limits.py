@@ -8,8 +8,8 @@ import pytest
 import uvloop
 
 from gorilla.api.app import build_app
-from gorilla.api.limits import HttpLimits
-from gorilla.api.server import ListenError, serve
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.server import ListenError, serve
 from tests.support.api.server import (
     RawAnswer,
     dependencies,

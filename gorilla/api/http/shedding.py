@@ -12,11 +12,11 @@ from typing import Final
 
 from aiohttp import web
 
-from gorilla.api.answers import PROBLEM_JSON, Stamp
-from gorilla.api.limits import PLAIN_BYTES_MAX
-from gorilla.api.listener import is_gone
-from gorilla.api.metrics import RequestMetrics
-from gorilla.api.plain import PlainRequest
+from gorilla.api.http.answers import PROBLEM_JSON, Stamp
+from gorilla.api.http.limits import PLAIN_BYTES_MAX
+from gorilla.api.http.listener import is_gone
+from gorilla.api.http.metrics import RequestMetrics
+from gorilla.api.http.plain import PlainRequest
 from gorilla.api.problem_answers import problem_answer, problem_of
 from gorilla.service.errors import OverloadedError
 from gorilla.service.replication.admission import LIMIT_MIN

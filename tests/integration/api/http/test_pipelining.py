@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gorilla.api import plain_connection
+from gorilla.api.http import plain_connection
 from tests.support.api.server import raw_connection, read_raw, running_api, until
 from tests.support.service.node import Fate
 

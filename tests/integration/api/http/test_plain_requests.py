@@ -5,9 +5,9 @@ import gc
 
 import pytest
 
-from gorilla.api import plain_connection
-from gorilla.api.limits import HttpLimits
-from gorilla.api.plain import BODY_S_MAX, read_plain
+from gorilla.api.http import plain_connection
+from gorilla.api.http.limits import HttpLimits
+from gorilla.api.http.plain import BODY_S_MAX, read_plain
 from tests.support.api.server import raw_connection, read_raw, running_api, until
 from tests.support.service.node import Fate
 

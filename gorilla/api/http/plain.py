@@ -13,13 +13,13 @@ from aiohttp import HttpVersion, HttpVersion11
 from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 
-from gorilla.api.limits import HEADERS_MAX, PLAIN_BYTES_MAX
+from gorilla.api.http.limits import HEADERS_MAX, PLAIN_BYTES_MAX
 from gorilla.api.requests import RequestCall, request_id_of_trace
 
 if TYPE_CHECKING:
     import asyncio
 
-    from gorilla.api.connection import Connection
+    from gorilla.api.http.connection import Connection
 
 BODY_S_MAX: Final = 0.5
 """Time within which the body of a plain request may follow its headers."""

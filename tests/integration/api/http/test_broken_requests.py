@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gorilla.api.limits import HttpLimits
+from gorilla.api.http.limits import HttpLimits
 from gorilla.wire.problems import ProblemCode
 from tests.support.api.cases.caller import expect_problem
 from tests.support.api.server import (

@@ -14,12 +14,12 @@ from collections.abc import Sized
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from gorilla.api.delayed_refusals import DelayedRefusals
-from gorilla.api.porch import Doorkeeper, Porch
+from gorilla.api.http.delayed_refusals import DelayedRefusals
+from gorilla.api.http.porch import Doorkeeper, Porch
 from gorilla.service.background import Recurring
 
 if TYPE_CHECKING:
-    from gorilla.api.entrance import Entrance
+    from gorilla.api.http.tls import Entrance
 
 log = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ from typing_extensions import override
 from gorilla.service.errors import OverloadedError
 
 if TYPE_CHECKING:
-    from gorilla.api.connection import HttpServer
+    from gorilla.api.http.connection import HttpServer
 
 _PROBE: Final = b"GET /_health "
 

@@ -11,8 +11,8 @@ from aiohttp import web
 from typing_extensions import override
 from yarl import URL
 
-from gorilla.api.answers import Answer, wait_for_reader
-from gorilla.api.plain import BODY_S_MAX, PlainRequest
+from gorilla.api.http.answers import Answer, wait_for_reader
+from gorilla.api.http.plain import BODY_S_MAX, PlainRequest
 
 if TYPE_CHECKING:
     from aiohttp.http_parser import RawRequestMessage

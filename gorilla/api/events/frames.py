@@ -7,7 +7,7 @@ import msgspec
 from msgspec import UNSET
 
 from gorilla.api.access.visibility import visible
-from gorilla.api.answers import encode_json
+from gorilla.api.http.answers import encode_json
 from gorilla.api.presentation import link_body, requester
 from gorilla.domain.events import (
     Acquired,

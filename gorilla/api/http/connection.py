@@ -11,22 +11,22 @@ from aiohttp import web
 from aiohttp.http_exceptions import LineTooLong
 from typing_extensions import override
 
-from gorilla.api.answers import Answer, Stamp, answer_json
-from gorilla.api.delayed_refusals import DelayedRefusals
-from gorilla.api.excess import Excess
-from gorilla.api.limits import (
+from gorilla.api.http.answers import Answer, Stamp, answer_json
+from gorilla.api.http.delayed_refusals import DelayedRefusals
+from gorilla.api.http.excess import Excess
+from gorilla.api.http.limits import (
     HEADER_BYTES_MAX,
     HEADERS_MAX,
     LINE_BYTES_MAX,
     REFUSALS_MAX,
     HttpLimits,
 )
-from gorilla.api.plain import BODY_S_MAX, BodyMissingError, read_plain
-from gorilla.api.plain_connection import PlainServing
+from gorilla.api.http.plain import BODY_S_MAX, BodyMissingError, read_plain
+from gorilla.api.http.plain_connection import PlainServing
+from gorilla.api.http.request_ids import RequestIds
+from gorilla.api.http.shedding import Shedding
 from gorilla.api.problem_answers import problem_answer, problem_of
-from gorilla.api.request_ids import RequestIds
 from gorilla.api.requests import BrokenBodyError
-from gorilla.api.shedding import Shedding
 from gorilla.service.background import Recurring
 from gorilla.wire.cluster import HealthBody
 from gorilla.wire.problems import ProblemCode

@@ -6,7 +6,7 @@ from prometheus_client import CollectorRegistry
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from gorilla.api.metrics import UNKNOWN_ROUTE, RequestMetrics
+from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
 from gorilla.api.routes.machines import MachineCalls
 
 

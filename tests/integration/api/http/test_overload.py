@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import uvloop
 
-from gorilla.api import delayed_refusals
+from gorilla.api.http import delayed_refusals
 from gorilla.service.replication.admission import CROWDED_LIMIT
 from tests.support.api.server import (
     RawAnswer,

@@ -19,15 +19,15 @@ from typing import TYPE_CHECKING, Final, cast
 import msgspec
 from typing_extensions import override
 
-from gorilla.api.excess import Excess
-from gorilla.api.listener import is_gone
+from gorilla.api.http.excess import Excess
+from gorilla.api.http.listener import is_gone
 from gorilla.api.requests import BrokenBodyError
 from gorilla.service.background import Recurring
 from gorilla.tls.files import CertificateFiles
 from gorilla.wire.problems import ProblemCode
 
 if TYPE_CHECKING:
-    from gorilla.api.connection import HttpServer
+    from gorilla.api.http.connection import HttpServer
 
 log = logging.getLogger(__name__)
 
