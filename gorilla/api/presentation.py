@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from gorilla.api.http.answers import Answer, answer_json, encode_json
 from gorilla.domain.commands import SHARED, Policy
+from gorilla.domain.events import Link
 from gorilla.domain.explanations import Explanation
 from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
-from gorilla.domain.links import Link
 from gorilla.domain.outcomes import Lease, Session
-from gorilla.domain.waiters import EXCLUSIVE
+from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.service.locks.reads import LeaseView, WaiterView
 from gorilla.service.locks.sessions import ListedSession, SessionView
 from gorilla.wire.bodies import (

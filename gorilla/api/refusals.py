@@ -6,8 +6,7 @@ from typing import Final
 from gorilla.api.presentation import link_body
 from gorilla.api.router import SLASH
 from gorilla.domain.commands import SHARED
-from gorilla.domain.events import WaitEndReason
-from gorilla.domain.links import Link
+from gorilla.domain.events import Link, WaitEndReason
 from gorilla.domain.outcomes import (
     Clash,
     Cooling,
@@ -26,7 +25,7 @@ from gorilla.domain.outcomes import (
     TimedOut,
     TtlTooShort,
 )
-from gorilla.domain.waiters import EXCLUSIVE
+from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.service.locks.waiting_calls import WaitEnded
 from gorilla.service.replication.submission import SECRET_CHARS
 from gorilla.wire.bodies import HolderBody

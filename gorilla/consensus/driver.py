@@ -7,10 +7,10 @@ from typing import Final
 
 import msgspec
 
-from gorilla.consensus.engine import Engine
 from gorilla.consensus.peers.handshake import PeerInfo, Reason
 from gorilla.consensus.ports import Message
-from gorilla.consensus.roster import RemovedError
+from gorilla.consensus.raft.engine import Engine
+from gorilla.consensus.raft.roster import RemovedError
 from gorilla.service.errors import NoLeaderError
 from gorilla.service.ports import ConsensusView, ReadPoint, Role
 

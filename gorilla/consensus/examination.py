@@ -37,10 +37,10 @@ from gorilla.consensus.journal.losses import (
 from gorilla.consensus.journal.recovery import Recovered, read_back
 from gorilla.consensus.journal.segments import segment_numbers
 from gorilla.consensus.ports import Readable
+from gorilla.consensus.raft.roster import decode_roster
 from gorilla.consensus.remedies import LOOK_AT_DISK, MAKE_ANEW, SET_ASIDE, remedy_for
-from gorilla.consensus.roster import decode_roster
-from gorilla.consensus.snapshot_format import CorruptSnapshotError, Reader, SnapshotMeta
-from gorilla.consensus.snapshots import chunks_in, meaningless
+from gorilla.consensus.snapshots.format import CorruptSnapshotError, Reader, SnapshotMeta
+from gorilla.consensus.snapshots.store import chunks_in, meaningless
 from gorilla.domain.codec import FormatError
 
 _SNAPSHOT: Final = re.compile(r"snapshot-\d{16}\.snap")

@@ -22,8 +22,9 @@ from gorilla.consensus.identity import (
     load_or_create,
 )
 from gorilla.consensus.ports import Disk
-from gorilla.consensus.roster import encode_members
-from gorilla.consensus.snapshots import SnapshotMeta, SnapshotStore
+from gorilla.consensus.raft.roster import encode_members
+from gorilla.consensus.snapshots.format import SnapshotMeta
+from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.snapshots.archive_bytes import (
     FORMAT_VERSION,
     PackingError,

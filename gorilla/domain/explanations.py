@@ -5,12 +5,12 @@ from typing import Final
 
 import msgspec
 
-from gorilla.domain.chains import chain
+from gorilla.domain.events import Link
 from gorilla.domain.holders import identity_of, instance_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
-from gorilla.domain.links import Link
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.reads import TableReader
+from gorilla.domain.state.deadlocks import chain
+from gorilla.domain.table import TableReader
 
 HOLDERS_SHOWN: Final = 10
 

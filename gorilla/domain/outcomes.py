@@ -4,8 +4,7 @@ from enum import StrEnum
 
 import msgspec
 
-from gorilla.domain.events import WaitEndReason
-from gorilla.domain.links import Link
+from gorilla.domain.events import Link, WaitEndReason
 
 
 class Clash(StrEnum):

@@ -7,9 +7,9 @@ import msgspec
 
 from gorilla.domain import limits
 from gorilla.domain.lease_clock import deadline_ms
-from gorilla.domain.lock_records import LockRecord
 from gorilla.domain.outcomes import Lease, Queued, Session
-from gorilla.domain.snapshot_format import FrozenTable, Marks
+from gorilla.domain.state.leases import LockRecord
+from gorilla.domain.state.snapshot_format import FrozenTable, Marks
 from gorilla.domain.table import LockTable
 
 _CHAIN_BYTES: Final = 16

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from gorilla.consensus.engine import Engine
+from gorilla.consensus.raft.engine import Engine
 from tests.support.costs import allowed, planted
 from tests.support.costs.counting import count
 from tests.support.costs.loads import LOADS

@@ -51,7 +51,7 @@ from gorilla.domain.outcomes import (
     Renewed,
     Reserved,
 )
-from gorilla.domain.usage import Used
+from gorilla.domain.state.working_state import Used
 from gorilla.service.access.callers import ANYBODY, Caller
 from gorilla.service.audit.incidents import Incidents
 from gorilla.service.errors import GorillaError

@@ -15,7 +15,9 @@ started twice, or configured differently. The price: if the coordinator's direct
 the first promise and the first adoption, the others wait for it, and say so.
 """
 
+import hashlib
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 import msgspec
@@ -40,7 +42,6 @@ from gorilla.consensus.formation.actions import (
     too_big,
 )
 from gorilla.consensus.formation.joining import joined, waiting_to_be_added, why_not_join
-from gorilla.consensus.formation.links import Fetching, PeerLink
 from gorilla.consensus.formation.messages import (
     Accepted,
     Ask,
@@ -60,6 +61,37 @@ from gorilla.consensus.peers.handshake import PeerInfo, Reason
 from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.ports import Member
+
+
+@dataclass
+class PeerLink:
+    """A peer of which either side belongs to no cluster, and what was heard over this link."""
+
+    info: PeerInfo
+    state: State | None = None
+    asked: bool = False
+    promised: bool = False
+    objection: str | None = None
+    offer: Formed | None = None
+    """The cluster of the peer, if this node may adopt it."""
+    formed: bool = False
+    elsewhere: Formed | None = None
+    """The cluster of the peer, if this node is no member of it."""
+
+
+@dataclass
+class Fetching:
+    """The genesis that is being fetched, and its source."""
+
+    source: str
+    offer: Formed
+    genesis: GenesisRef
+    offset: int = 0
+
+    def __post_init__(self) -> None:
+        """Begin a digest of what has come."""
+        self.digest = hashlib.sha256()
+
 
 GENESIS_BYTES_MAX: Final = 16 * 1024**3
 

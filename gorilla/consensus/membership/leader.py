@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 
 from gorilla.consensus.driver import Driver
-from gorilla.consensus.engine import Engine
 from gorilla.consensus.membership.draining import Draining
 from gorilla.consensus.membership.messages import (
     Answer,
@@ -36,7 +35,8 @@ from gorilla.consensus.membership.plan import (
     plan,
 )
 from gorilla.consensus.peers.network import InviteError, PeerAccess
-from gorilla.consensus.roster import RosterRefusedError
+from gorilla.consensus.raft.engine import Engine
+from gorilla.consensus.raft.roster import RosterRefusedError
 from gorilla.service.errors import ChangeRefusal as Why, ChangeRefusedError, MemberNotFoundError
 from gorilla.service.ports import AddMember, Change, Member, TransferLeadership
 

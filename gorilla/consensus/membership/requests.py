@@ -9,7 +9,6 @@ from typing import Final
 import msgspec
 
 from gorilla.consensus.driver import Driver
-from gorilla.consensus.engine import Engine
 from gorilla.consensus.membership.draining import Draining
 from gorilla.consensus.membership.leader import LeaderChanges, with_done
 from gorilla.consensus.membership.messages import (
@@ -31,6 +30,7 @@ from gorilla.consensus.membership.messages import (
 from gorilla.consensus.membership.plan import pinned
 from gorilla.consensus.peers.network import PeerAccess
 from gorilla.consensus.ports import Message
+from gorilla.consensus.raft.engine import Engine
 from gorilla.service.errors import (
     ChangeRefusal as Why,
     ChangeRefusedError,

@@ -20,7 +20,6 @@ from gorilla.api.http.server import ApiServer, ListenError, serve
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
 from gorilla.consensus.driver import Driver
-from gorilla.consensus.engine import Engine
 from gorilla.consensus.formation.actions import public_reason
 from gorilla.consensus.formation.node import FormationError, FormationOptions, form, roster
 from gorilla.consensus.gate import ConsensusGate, MembershipGate
@@ -30,15 +29,13 @@ from gorilla.consensus.membership.requests import ClusterChanges
 from gorilla.consensus.peers.handshake import require_protection
 from gorilla.consensus.peers.network import PeerNetwork, PortInUseError
 from gorilla.consensus.ports import Disk
-from gorilla.consensus.raft_core import FailStopError, LibraryMismatchError, check_library
+from gorilla.consensus.raft.engine import Engine
+from gorilla.consensus.raft.library import FailStopError, LibraryMismatchError, check_library
+from gorilla.consensus.raft.roster import RemovedError
+from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.remedies import error_text, is_full
-from gorilla.consensus.roster import RemovedError
-from gorilla.consensus.settings import EngineSettings
-from gorilla.consensus.snapshots import (
-    CorruptSnapshotError,
-    SnapshotError,
-    SnapshotFailedError,
-)
+from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotError
+from gorilla.consensus.snapshots.store import SnapshotFailedError
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.node.access import AccessNotice
 from gorilla.daemon.node.local_operator import LocalOperator, find_key, make_key

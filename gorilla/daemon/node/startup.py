@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from gorilla.config import ClusterConfig
-from gorilla.consensus.compaction import LocalState, read_local
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.formation.actions import AwaitedMember
 from gorilla.consensus.identity import Identity
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.raft.compaction import LocalState, read_local
 from gorilla.consensus.restored_state import keep_genesis, seed_snapshot
-from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.background import Recurring
 from gorilla.service.ports import Clock, Replica
 from gorilla.service.snapshots.keeper import ArchiveError, SnapshotArchive

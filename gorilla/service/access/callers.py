@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.domain.holders import identity_of
 from gorilla.domain.limits import OWNER_CHARS_MAX
-from gorilla.domain.policies import matches
-from gorilla.domain.usage import Used
+from gorilla.domain.state.policies import matches
+from gorilla.domain.state.working_state import Used
 from gorilla.service.access.limits import Quotas
 from gorilla.service.access.permissions import EVERYTHING, NOTHING, Permissions
 from gorilla.service.errors import GorillaError

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
-from gorilla.domain.usage import Usage, Used
+from gorilla.domain.state.working_state import Usage, Used
 from gorilla.service.errors import GorillaError
 from gorilla.service.time import EventLoop
 

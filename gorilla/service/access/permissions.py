@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.access import AccessGrant, Right
-from gorilla.domain.policies import matches
+from gorilla.domain.state.policies import matches
 from gorilla.wire.names import composed
 
 ALL_RIGHTS: Final = Right.LOOK | Right.LOCK | Right.BREAK | Right.OPERATE

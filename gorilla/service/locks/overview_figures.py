@@ -20,10 +20,10 @@ from gorilla.domain.events import (
     QueuedEvent,
     ReleasedEvent,
 )
-from gorilla.domain.lock_records import PARTS
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.reads import TableReader
-from gorilla.domain.waiters import EXCLUSIVE
+from gorilla.domain.state.leases import PARTS
+from gorilla.domain.state.waiters import EXCLUSIVE
+from gorilla.domain.table import TableReader
 from gorilla.service.locks.rankings import Ranking
 from gorilla.service.long_reads import STEP_LEASES
 from gorilla.service.ports import EventSource

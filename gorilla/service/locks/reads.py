@@ -8,7 +8,7 @@ from gorilla.domain.explanations import Explanation, explain, restricted
 from gorilla.domain.holders import holder_of, owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import Lease, NotFound
-from gorilla.domain.waiters import Waiter
+from gorilla.domain.state.waiters import Waiter
 from gorilla.service.access.callers import Sight
 from gorilla.service.access.permissions import within
 from gorilla.service.locks import naming, spellings

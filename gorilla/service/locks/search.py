@@ -2,7 +2,7 @@
 
 from gorilla.domain.holders import SEPARATOR, owner_of
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.waiters import Waiter
+from gorilla.domain.state.waiters import Waiter
 from gorilla.service.long_reads import STEP_LEASES
 from gorilla.service.replication.replica import LockReplica
 from gorilla.wire.names import composed

@@ -16,7 +16,7 @@ from gorilla.domain.outcomes import (
     SessionEnded,
     SessionNotFound,
 )
-from gorilla.domain.waiters import Waiter
+from gorilla.domain.state.waiters import Waiter
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.repairs import KeyRefusal
 from gorilla.service.replication.keys import Key

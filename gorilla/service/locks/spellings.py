@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from gorilla.domain.commands import Acquire, AcquireAll, Release, ReleaseAll
 from gorilla.domain.limits import LOCK_NAME_CHARS_MAX
 from gorilla.domain.outcomes import Granted, GrantedAll, Lease
-from gorilla.domain.reads import TableReader
+from gorilla.domain.table import TableReader
 from gorilla.wire.names import composed, spellings
 
 PASSING: Final = "passing."

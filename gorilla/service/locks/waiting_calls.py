@@ -8,7 +8,7 @@ import msgspec
 from gorilla.domain.commands import Acquire, AcquireAll
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Outcome
-from gorilla.domain.waiters import Waiter
+from gorilla.domain.state.waiters import Waiter
 
 if TYPE_CHECKING:
     import asyncio

@@ -10,7 +10,7 @@ import msgspec
 
 from gorilla.domain.outcomes import Session
 from gorilla.domain.restore import restored_state
-from gorilla.domain.snapshot_format import FrozenTable
+from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
 from gorilla.service.history.records import Found, HeldOnce, Question
 from gorilla.service.snapshots.keeper import StoredSnapshot

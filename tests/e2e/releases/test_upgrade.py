@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.domain.snapshot_format import SNAPSHOT_VERSION
+from gorilla.domain.state.snapshot_format import SNAPSHOT_VERSION
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster import forking

@@ -7,7 +7,7 @@ import pytest
 
 from gorilla.consensus.driver import Driver
 from gorilla.consensus.gate import ConsensusGate
-from gorilla.consensus.settings import EngineSettings
+from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.cluster import ClusterService
 from gorilla.wire.problems import ProblemCode
 from tests.support.api.server import RunningApi, running_api

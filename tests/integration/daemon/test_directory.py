@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.consensus.identity import IDENTITY_FILE, Identity, save
-from gorilla.consensus.settings import EngineSettings
+from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.ports import Member
 from tests.support.cluster import forking
 from tests.support.cluster.nodes import START_S_MAX, Nodes

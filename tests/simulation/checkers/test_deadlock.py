@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from gorilla.domain.commands import Policy, SetPolicy
-from gorilla.domain.links import Link
+from gorilla.domain.events import Link
 from gorilla.domain.outcomes import Deadlock, Done, Queued
 from tests.support.sim.checkers import deadlocks
 from tests.support.sim.lock_log import SHARED

@@ -6,11 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.commands import AskRelease, Renew
-from gorilla.domain.events import Extended, ReleaseAsked
+from gorilla.domain.events import Extended, Link, ReleaseAsked
 from gorilla.domain.explanations import ExplainedHolder, Explanation
-from gorilla.domain.links import Link
 from gorilla.domain.outcomes import ReleaseRequest, ReleaseRequested, Renewed
-from gorilla.domain.waiters import Waiter
+from gorilla.domain.state.waiters import Waiter
 from gorilla.service.locks.reads import LeasePage, LeaseView, LockView, WaiterView
 from gorilla.service.locks.repairs import NumberCheck
 from tests.support.sim.checkers import views

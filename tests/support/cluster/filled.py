@@ -5,7 +5,7 @@ from typing import Final
 
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.identity import Identity, save
-from gorilla.consensus.settings import EngineSettings
+from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.ports import Member
 from tests.support.cluster.nodes import Nodes
 from tests.support.consensus.engines import Node, TestClock, acquires

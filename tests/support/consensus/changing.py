@@ -7,13 +7,13 @@ import time
 import msgspec
 
 from gorilla.consensus.driver import Driver
-from gorilla.consensus.engine import Engine
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.membership.requests import ClusterChanges
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.peers.network import InviteError
-from gorilla.consensus.settings import EngineSettings
-from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.consensus.raft.engine import Engine
+from gorilla.consensus.raft.settings import EngineSettings
+from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.ports import Member, Role
 from gorilla.service.replication.replica import LockReplica
 from tests.support.consensus.engines import batch

@@ -4,12 +4,12 @@ import random
 
 import msgspec
 
-from gorilla.consensus.engine import Engine
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import SyncedFrames
-from gorilla.consensus.notes import LATE_S
-from gorilla.consensus.settings import EngineSettings
-from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.consensus.raft.engine import Engine
+from gorilla.consensus.raft.leader import LATE_S
+from gorilla.consensus.raft.settings import EngineSettings
+from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.domain import codec
 from gorilla.domain.commands import Acquire, Batch
 from gorilla.service.ports import Member, Role

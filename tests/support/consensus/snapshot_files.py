@@ -3,7 +3,8 @@
 import random
 
 from gorilla.consensus.ports import Disk
-from gorilla.consensus.snapshots import Snapshot, SnapshotMeta, SnapshotStore
+from gorilla.consensus.snapshots.format import SnapshotMeta
+from gorilla.consensus.snapshots.store import Snapshot, SnapshotStore
 from tests.support.consensus.simdisk import SimDisk
 
 STATE = [b"one" * 50, b"", bytes(3000), random.Random(7).randbytes(500)]

@@ -12,9 +12,9 @@ from types import CodeType
 import msgspec
 
 import gorilla
-from gorilla.consensus.engine import Engine
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.peers.link import FRAME_BYTES_MAX, FrameDecoder
+from gorilla.consensus.raft.engine import Engine
 from tests.support.costs.loads import Crowd, Load
 from tests.support.sim.patching import without_collector
 from tests.support.virtual.nodes import VirtualCluster

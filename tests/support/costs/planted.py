@@ -5,8 +5,8 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from gorilla.api.events.frames import Frames
-from gorilla.consensus.outbox import Outbox
-from gorilla.consensus.raft_core import RaftCore
+from gorilla.consensus.raft.library import RaftCore
+from gorilla.consensus.raft.outbox import Outbox
 from gorilla.domain.events import Event
 from gorilla.service.event_log import EventLog
 from tests.support.sim.patching import replaced

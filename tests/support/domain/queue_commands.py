@@ -7,7 +7,7 @@ from msgspec.structs import astuple, replace
 
 from gorilla.domain import commands as c
 from gorilla.domain.holders import holder_of
-from gorilla.domain.key_memory import REQUEST_BYTES
+from gorilla.domain.state.idempotency_keys import REQUEST_BYTES
 from gorilla.domain.versions import REUSE_LEVEL
 from tests.support.domain.builders import entry
 from tests.support.domain.queue_state import State, Wait

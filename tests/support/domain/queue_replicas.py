@@ -14,12 +14,10 @@ from gorilla.domain.events import (
     GapLifted,
     ReleasedEvent,
 )
-from gorilla.domain.expiry_index import ExpiryIndex
-from gorilla.domain.lock_names import LockNames
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.running_gaps import RunningGaps
+from gorilla.domain.state.leases import ExpiryIndex, LockNames
+from gorilla.domain.state.timers import RunningGaps, Timers
 from gorilla.domain.table import LockTable
-from gorilla.domain.timers import Timers
 from tests.support.domain.builders import over_the_wire, reloaded
 from tests.support.domain.queue_model import Model, gist, told
 from tests.support.domain.queue_state import BOUNDS

@@ -12,9 +12,10 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
-from gorilla.domain import access, commands as c, expiry
+from gorilla.domain import access, commands as c
 from gorilla.domain.holders import holder_of, instance_of, owner_of
 from gorilla.domain.limits import Bounds
+from gorilla.domain.rules import expiry
 from gorilla.domain.table import LockTable
 from tests.support.domain.queue_commands import ORIGINS, PREFIXES, Draw
 from tests.support.domain.queue_state import BOUNDS

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
 from gorilla.consensus.peers.handshake import Reason
-from gorilla.consensus.roster import RosterRefusedError
+from gorilla.consensus.raft.roster import RosterRefusedError
 from tests.support.sim.disk import KilledError
 from tests.support.sim.history import Changed, Led, Loaded, Opened
 from tests.support.sim.loop import NodeLoop

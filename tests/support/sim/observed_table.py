@@ -7,7 +7,7 @@ from gorilla.domain import limits
 from gorilla.domain.commands import Command, Entry
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Outcome
-from gorilla.domain.snapshot_format import FrozenTable
+from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import _EMPTY, Applied, LockTable
 from tests.support.sim.history import Effects, History, Step
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from gorilla.consensus.roster import RosterRefusedError
+from gorilla.consensus.raft.roster import RosterRefusedError
 from gorilla.service.ports import Member
 
 if TYPE_CHECKING:

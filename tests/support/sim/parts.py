@@ -10,13 +10,13 @@ from typing_extensions import override
 
 from gorilla.consensus.codec import RosterChange
 from gorilla.consensus.driver import Driver
-from gorilla.consensus.engine import Engine
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.ports import Message, Wire
-from gorilla.consensus.roster import Roster
-from gorilla.consensus.settings import EngineSettings
-from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.consensus.raft.engine import Engine
+from gorilla.consensus.raft.roster import Roster
+from gorilla.consensus.raft.settings import EngineSettings
+from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.domain import codec
 from gorilla.domain.commands import Acquire, AcquireAll, Command, Once, Release, Renew
 from gorilla.domain.outcomes import Outcome

@@ -4,8 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from gorilla.consensus import offers, raft_core, snapshot_shipping as shipping
-from gorilla.consensus.roster import RemovedError
+from gorilla.consensus.raft import leader, library
+from gorilla.consensus.raft.roster import RemovedError
+from gorilla.consensus.snapshots import shipping
 from gorilla.domain.versions import FIRST_LEVEL, ClusterVersionError
 from gorilla.service.ports import Member
 from gorilla.service.replication import proposals, replica
@@ -116,8 +117,8 @@ class World(Counter):
         size, append = self.profile.chunk_bytes, self.profile.append_bytes
         with (
             replaced(shipping, CHUNK_BYTES=size, WINDOW_BYTES=4 * size),
-            replaced(raft_core, APPEND_BYTES_MAX=append),
-            replaced(offers, ENTRY_BATCH_BYTES=append // 2),
+            replaced(library, APPEND_BYTES_MAX=append),
+            replaced(leader, ENTRY_BATCH_BYTES=append // 2),
             replaced(proposals, BATCH_BYTES_MAX=append // 2 - 50),
             replaced(replica, LockTable=ObservedTable),
             upgrades.commands_of(is_upgraded=self.profile.is_upgraded),

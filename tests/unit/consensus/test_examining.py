@@ -16,7 +16,7 @@ from gorilla.consensus.identity import (
 )
 from gorilla.consensus.journal.losses import LOSSES_FILE, SyncedFrames
 from gorilla.consensus.journal.segments import segment_name
-from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.domain.table import LockTable
 from gorilla.service.ports import Member
 from tests.support.consensus.journals import (

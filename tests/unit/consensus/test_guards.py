@@ -5,7 +5,7 @@ import random
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.consensus.guards import (
+from gorilla.consensus.raft.guards import (
     AckLedger,
     Append,
     Conflict,

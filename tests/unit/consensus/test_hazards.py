@@ -8,6 +8,7 @@ from tests.support.sim.mutants import MUTANTS
 from tests.support.tree import ROOT
 
 ROOM = ROOT / "gorilla" / "consensus"
+PLACES = (ROOM / "raft", ROOM, ROOM.parent, ROOM / "journal", ROOM / "snapshots")
 TEXT = (ROOM / "HAZARDS.md").read_text(encoding="utf-8")
 TEST = r"`((?:unit|integration|e2e)/[\w/]+\.py)(?: -k (\"[^\"]+\"|\w+))?`"
 NAMED = sorted(set(re.findall(TEST, TEXT)))
@@ -27,7 +28,7 @@ def test_every_test_that_the_table_names_exists(file, words):
 @pytest.mark.parametrize("name", MODULES)
 def test_every_module_that_it_names_exists_with_what_is_named_in_it(name):
     module, _, inside = name.partition(".")
-    places = [place / module for place in (ROOM, ROOM.parent, ROOM / "journal")]
+    places = [place / module for place in PLACES]
     [path, *_] = [
         path for place in places for path in (place.with_suffix(".py"), place) if path.exists()
     ]

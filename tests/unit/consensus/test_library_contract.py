@@ -11,7 +11,6 @@ import pytest
 from pysyncobj import SyncObj, syncobj
 from pysyncobj.transport import Transport
 
-from gorilla.consensus import raft_core
 from gorilla.consensus.codec import (
     LogCodec,
     MemberNode,
@@ -20,27 +19,29 @@ from gorilla.consensus.codec import (
     check_command,
     roster_change,
 )
+from gorilla.consensus.raft import library
 from gorilla.service.ports import Member
 from tests.support.consensus.engines import Cluster
+from tests.support.tree import ROOT
 
-SOURCE = Path(raft_core.__file__).read_text()
+SOURCE = Path(library.__file__).read_text()
 
 
 def test_the_installed_library_is_the_audited_one():
-    raft_core.check_library()
-    assert metadata.version("pysyncobj") == raft_core.AUDITED_VERSION
+    library.check_library()
+    assert metadata.version("pysyncobj") == library.AUDITED_VERSION
 
 
 def test_another_version_of_the_library_is_refused(monkeypatch):
-    monkeypatch.setattr(raft_core, "AUDITED_VERSION", "0.3.18")
-    with pytest.raises(raft_core.LibraryMismatchError, match=re.escape("pip install pysyncobj==")):
-        raft_core.check_library()
+    monkeypatch.setattr(library, "AUDITED_VERSION", "0.3.18")
+    with pytest.raises(library.LibraryMismatchError, match=re.escape("pip install pysyncobj==")):
+        library.check_library()
 
 
 def test_a_changed_file_of_the_library_is_refused(monkeypatch):
-    monkeypatch.setitem(raft_core.AUDITED_SHA256, "syncobj.py", hashlib.sha256(b"").hexdigest())
-    with pytest.raises(raft_core.LibraryMismatchError, match=re.escape("syncobj.py")):
-        raft_core.check_library()
+    monkeypatch.setitem(library.AUDITED_SHA256, "syncobj.py", hashlib.sha256(b"").hexdigest())
+    with pytest.raises(library.LibraryMismatchError, match=re.escape("syncobj.py")):
+        library.check_library()
 
 
 @pytest.mark.parametrize("name", sorted(set(re.findall(r"_SyncObj(__\w+)", SOURCE))))
@@ -61,7 +62,7 @@ def test_every_seam_of_the_module_is_replaced_by_ours(name):
 def test_there_is_exactly_one_replicated_method():  # H20
     replicated = {
         attribute.origName
-        for _, attribute in inspect.getmembers(raft_core.RaftCore)
+        for _, attribute in inspect.getmembers(library.RaftCore)
         if getattr(attribute, "replicated", False)
     }
     assert replicated == {"commit"}
@@ -82,7 +83,7 @@ def test_the_library_is_set_to_do_nothing_by_itself():  # H22, H29, H38, H45
 
 @pytest.mark.parametrize("name", ["batteries", "setCodeVersion", "TCPTransport", "replicated(ver"])
 def test_what_is_unsafe_in_the_library_is_used_nowhere(name):  # H19, H20, H25, H31
-    rooms = Path(raft_core.__file__).parents[1]
+    rooms = ROOT / "gorilla"
     users = [path for path in rooms.rglob("*.py") if name in path.read_text()]
     assert users == []
 
@@ -91,7 +92,7 @@ PAIRS = pytest.mark.parametrize(
     ("ours", "theirs", "expected"),
     [
         (
-            raft_core.RaftCore,
+            library.RaftCore,
             SyncObj,
             {
                 "_SyncObj__generateRaftTimeout",
@@ -101,7 +102,7 @@ PAIRS = pytest.mark.parametrize(
                 "_applyCommand",
             },
         ),
-        (raft_core.GuardedTransport, Transport, {"ready", "send", "addNode", "dropNode"}),
+        (library.GuardedTransport, Transport, {"ready", "send", "addNode", "dropNode"}),
     ],
 )
 
@@ -153,8 +154,8 @@ def test_no_other_module_reaches_into_the_library():
         r"_SyncObj__|\._(?:isLeader|getLeader|onTick|applyCommand|onNode\w*|onMessage\w*)\b"
         r"|\b(?:core|transport)\._"
     )
-    rooms = Path(raft_core.__file__).parents[1]
-    others = [path for path in rooms.rglob("*.py") if path != Path(raft_core.__file__)]
+    rooms = ROOT / "gorilla"
+    others = [path for path in rooms.rglob("*.py") if path != Path(library.__file__)]
     assert [path.name for path in others if reach.search(path.read_text())] == []
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.consensus.notes import LATE_S, CommitNotes
+from gorilla.consensus.raft.leader import LATE_S, CommitNotes
 
 HEARTBEAT_S = 0.1
 

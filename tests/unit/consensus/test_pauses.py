@@ -2,7 +2,7 @@
 
 from hypothesis import given, strategies as st
 
-from gorilla.consensus.pauses import STOOD_STILL_S, TURN_S_MAX, RunningClock
+from gorilla.consensus.raft.clock import STOOD_STILL_S, TURN_S_MAX, RunningClock
 
 
 class Hand:

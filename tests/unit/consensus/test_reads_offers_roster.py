@@ -3,9 +3,9 @@
 import msgspec
 
 from gorilla.consensus.codec import LogCodec, MemberNode
-from gorilla.consensus.offers import ENTRY_BATCH_BYTES, QUEUE_BYTES_MAX, Offer, OfferQueue
-from gorilla.consensus.reads import RESEND_S, WAITING_MAX, LeaderRounds, PendingReads
-from gorilla.consensus.roster import (
+from gorilla.consensus.raft.leader import ENTRY_BATCH_BYTES, QUEUE_BYTES_MAX, Offer, OfferQueue
+from gorilla.consensus.raft.reads import RESEND_S, WAITING_MAX, LeaderRounds, PendingReads
+from gorilla.consensus.raft.roster import (
     REMOVED_MAX,
     Roster,
     change_in_flight,

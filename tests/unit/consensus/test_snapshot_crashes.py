@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from gorilla.consensus.ports import Disk
-from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.consensus.snapshots.store import SnapshotStore
 from tests.support.consensus.journals import Killed, disk_with, kill_at
 from tests.support.consensus.simdisk import SimDisk
 from tests.support.consensus.snapshot_files import STATE, file_of, meta_of, name_of, ship, write

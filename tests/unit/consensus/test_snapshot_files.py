@@ -9,11 +9,15 @@ import pytest
 from hypothesis import given, strategies as st
 
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.consensus.snapshot_format import CHUNK_BYTES_MAX, Encoder, Reader
-from gorilla.consensus.snapshots import (
+from gorilla.consensus.snapshots.format import (
+    CHUNK_BYTES_MAX,
     CorruptSnapshotError,
-    SnapshotGoneError,
+    Encoder,
+    Reader,
     SnapshotMeta,
+)
+from gorilla.consensus.snapshots.store import (
+    SnapshotGoneError,
     SnapshotStore,
     SnapshotTooLargeError,
     StaleSnapshotError,

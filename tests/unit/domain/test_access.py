@@ -13,7 +13,7 @@ from gorilla.domain.holders import holder_of, identity_of, owner_of
 from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS, Bounds
 from gorilla.domain.outcomes import Done, Full, NotFound
 from gorilla.domain.restore import restored
-from gorilla.domain.snapshot_format import read
+from gorilla.domain.state.snapshot_format import read
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import batch, entry, raised
 

@@ -3,9 +3,8 @@
 import pytest
 
 from gorilla.domain.commands import SHARED, Acquire, AcquireAll
-from gorilla.domain.events import QueuedEvent
+from gorilla.domain.events import Link, QueuedEvent
 from gorilla.domain.limits import Bounds
-from gorilla.domain.links import Link
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import Caller
 

@@ -22,13 +22,13 @@ from gorilla.domain.commands import (
     Release,
     SetPolicy,
 )
-from gorilla.domain.deadlocks import Steps
+from gorilla.domain.events import Link
 from gorilla.domain.limits import Bounds
-from gorilla.domain.links import Link
 from gorilla.domain.outcomes import Deadlock, Full, Outcome, Queued
+from gorilla.domain.state.deadlocks import Steps
+from gorilla.domain.state.waiters import Waiter, Waiters
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL
-from gorilla.domain.waiters import Waiter, Waiters
 from tests.support.domain.builders import Caller, outcomes, raised
 from tests.support.domain.wait_graphs import played, steps
 from tests.support.selection import sized

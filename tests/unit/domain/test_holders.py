@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from gorilla.domain.commands import Once
 from gorilla.domain.holders import SEPARATOR, holder_of, instance_of, owner_of
+from gorilla.domain.state.working_state import Used
 from gorilla.domain.table import LockTable
-from gorilla.domain.usage import Used
 from tests.support.domain.queue_commands import Draw
 from tests.support.domain.queue_replicas import Replicas
 from tests.support.domain.queue_state import BOUNDS

@@ -5,12 +5,10 @@ import sys
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.domain import lock_names
-from gorilla.domain.expiry_index import ExpiryIndex
 from gorilla.domain.limits import Bounds
-from gorilla.domain.lock_names import LockNames
-from gorilla.domain.lock_records import LockRecord, LockRecords
 from gorilla.domain.outcomes import Lease
+from gorilla.domain.state import leases as lock_names
+from gorilla.domain.state.leases import ExpiryIndex, LockNames, LockRecord, LockRecords
 
 
 def lease(token: int, expires_at_ms: int) -> Lease:

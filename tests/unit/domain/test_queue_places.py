@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from hypothesis import given, strategies as st
 from typing_extensions import override
 
-from gorilla.domain.waiters import COUNTED_MAX, Waiter, Waiters
+from gorilla.domain.state.waiters import COUNTED_MAX, Waiter, Waiters
 
 LONG = 2_000
 ASKED = 500

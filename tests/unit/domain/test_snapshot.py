@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings, strategies as st
 
 from gorilla.domain.codec import UnknownVersionError
-from gorilla.domain.snapshot_format import MalformedSnapshotError
+from gorilla.domain.state.snapshot_format import MalformedSnapshotError
 from gorilla.domain.table import LockTable
 from tests.support.domain.builders import (
     Caller,

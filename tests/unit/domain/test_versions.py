@@ -15,7 +15,7 @@ from gorilla.domain.commands import (
     ReleaseFailed,
     SetPolicy,
 )
-from gorilla.domain.snapshot_format import read
+from gorilla.domain.state.snapshot_format import read
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError, batch_level
 from gorilla.service.ports import MemberProgress

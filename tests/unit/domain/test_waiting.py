@@ -13,9 +13,8 @@ from gorilla.domain.commands import (
     Renew,
     TakeBack,
 )
-from gorilla.domain.events import Acquired, LeftEvent, QueuedEvent, WaitEndReason
+from gorilla.domain.events import Acquired, LeftEvent, Link, QueuedEvent, WaitEndReason
 from gorilla.domain.limits import CLAIM_MS_MAX, WAITER_ORIGIN_IDLE_MS_MAX
-from gorilla.domain.links import Link
 from gorilla.domain.outcomes import (
     Clash,
     Deadlock,

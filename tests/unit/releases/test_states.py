@@ -12,7 +12,7 @@ import zlib
 import msgspec
 import pytest
 
-from gorilla.domain import codec, snapshot_format
+from gorilla.domain import codec
 from gorilla.domain.commands import Command, DropPolicy, ForceOne, LiftGap, Policy, SetPolicy
 from gorilla.domain.events import (
     Acquired,
@@ -28,6 +28,7 @@ from gorilla.domain.events import (
 )
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Done, Held
+from gorilla.domain.state import snapshot_format
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import COMMAND_LEVELS, FIRST_LEVEL, ClusterVersionError
 from tests.support.domain.builders import Caller, acquire, raising, release, reloaded

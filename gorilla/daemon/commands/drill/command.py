@@ -39,7 +39,7 @@ from gorilla.daemon.commands.local_client import LocalClient
 from gorilla.daemon.commands.settings import Settings
 from gorilla.daemon.commands.snapshots import chosen
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.domain.snapshot_format import FrozenTable
+from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.snapshots.drill import GrantedSince, changed_part, granted_since, scratch_state

@@ -27,12 +27,12 @@ import msgspec
 from gorilla.config import ClusterConfig, load_config
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.restored_state import write_genesis
-from gorilla.consensus.snapshots import SnapshotStore
+from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.daemon.commands.children import describe_end, gorillad
 from gorilla.daemon.commands.drill import scratch_removal
 from gorilla.daemon.commands.local_client import LocalClient, UnreachableError
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.domain.snapshot_format import FrozenTable, read
+from gorilla.domain.state.snapshot_format import FrozenTable, read
 from gorilla.wire.bodies import HeldLockBody, LockListBody
 
 PREFIX: Final = "gorilla-drill-"

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 
 from gorilla.domain.commands import Acquire, AcquireAll, Claim, Once
 from gorilla.domain.events import LeftEvent, WaitEndReason
-from gorilla.domain.key_memory import NOT_KEPT
 from gorilla.domain.outcomes import (
     Granted,
     GrantedAll,
@@ -21,6 +20,7 @@ from gorilla.domain.outcomes import (
     SessionAlive,
     TimedOut,
 )
+from gorilla.domain.state.idempotency_keys import NOT_KEPT
 from tests.support.sim.history import History, Result
 from tests.support.sim.lock_log import Scene, plain, scenes
 

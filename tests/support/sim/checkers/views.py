@@ -13,9 +13,8 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 
 from gorilla.domain.commands import AskRelease
-from gorilla.domain.events import Acquired, ReleaseAsked
+from gorilla.domain.events import Acquired, Link, ReleaseAsked
 from gorilla.domain.explanations import HOLDERS_SHOWN, Explanation
-from gorilla.domain.links import Link
 from gorilla.domain.outcomes import Lease, ReleaseRequested, Renewed, RenewedAll
 from gorilla.service.locks.reads import LeasePage, LockView
 from gorilla.service.locks.repairs import NumberCheck

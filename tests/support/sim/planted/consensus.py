@@ -3,16 +3,16 @@
 from contextlib import AbstractContextManager
 from typing import Any
 
-from gorilla.consensus import follower, guards, inbox
 from gorilla.consensus.driver import Driver
-from gorilla.consensus.guards import AckLedger, Append, Conflict, rewrite_append
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.log import Log
 from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.journal.records import Checkpoint
-from gorilla.consensus.outbox import Outbox
-from gorilla.consensus.reads import LeaderRounds
-from gorilla.consensus.snapshots import SnapshotWriter
+from gorilla.consensus.raft import follower, guards, inbox
+from gorilla.consensus.raft.guards import AckLedger, Append, Conflict, rewrite_append
+from gorilla.consensus.raft.outbox import Outbox
+from gorilla.consensus.raft.reads import LeaderRounds
+from gorilla.consensus.snapshots.store import SnapshotWriter
 from gorilla.service.ports import ReadPoint
 from tests.support.sim.patching import both, replaced
 

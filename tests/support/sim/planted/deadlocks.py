@@ -3,10 +3,10 @@
 from contextlib import AbstractContextManager
 from typing import Any
 
-from gorilla.domain.deadlocks import WaitGraph
-from gorilla.domain.links import Link
-from gorilla.domain.wait_for import WaitForGraph
-from gorilla.domain.working_state import WorkingState
+from gorilla.domain.events import Link
+from gorilla.domain.state.deadlocks import WaitGraph
+from gorilla.domain.state.wait_for import WaitForGraph
+from gorilla.domain.state.working_state import WorkingState
 from tests.support.sim.patching import both, replaced
 
 

@@ -5,10 +5,11 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from gorilla.client.core.clock import LeaseClock
-from gorilla.domain import grants, held_locks, limits, session_rules
+from gorilla.domain import limits
 from gorilla.domain.commands import Batch
-from gorilla.domain.lock_records import LockRecord
 from gorilla.domain.outcomes import Outcome
+from gorilla.domain.rules import acquire, held_locks, sessions
+from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import NoLeaderError
 from gorilla.service.replication import proposals
@@ -82,9 +83,10 @@ def early_expiry() -> AbstractContextManager[None]:
 
     return both(
         both(
-            replaced(grants, deadline_ms=deadline_ms), replaced(held_locks, deadline_ms=deadline_ms)
+            replaced(acquire, deadline_ms=deadline_ms),
+            replaced(held_locks, deadline_ms=deadline_ms),
         ),
-        replaced(session_rules, deadline_ms=deadline_ms),
+        replaced(sessions, deadline_ms=deadline_ms),
     )
 
 

@@ -3,13 +3,12 @@
 from contextlib import AbstractContextManager
 from typing import Any
 
-from gorilla.consensus import compaction, roster_side
 from gorilla.consensus.journal import records, recovery
-from gorilla.consensus.leader import LeaderSide
-from gorilla.consensus.reads import PendingReads
-from gorilla.consensus.roster import Roster, RosterLog, encode_members, roster_after
-from gorilla.consensus.roster_side import RosterSide
-from gorilla.consensus.voters import Voters
+from gorilla.consensus.raft import compaction, roster_changes
+from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.reads import PendingReads
+from gorilla.consensus.raft.roster import Roster, RosterLog, Voters, encode_members, roster_after
+from gorilla.consensus.raft.roster_changes import RosterSide
 from gorilla.service.replication import upgrade
 from gorilla.service.replication.replica import LockReplica
 from tests.support.sim.patching import replaced
@@ -21,8 +20,8 @@ def changes_at_once() -> AbstractContextManager[None]:
     def check(kind: str, member: Any, roster: Any, me: str, entries: Any, _: int) -> None:
         original(kind, member, roster, me, entries, 1 << 60)
 
-    original = roster_side.check_change
-    return replaced(roster_side, check_change=check, change_in_flight=lambda *_: False)
+    original = roster_changes.check_change
+    return replaced(roster_changes, check_change=check, change_in_flight=lambda *_: False)
 
 
 def old_roster_after_restart() -> AbstractContextManager[None]:

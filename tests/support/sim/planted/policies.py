@@ -3,10 +3,10 @@
 from contextlib import AbstractContextManager
 from typing import Any
 
-from gorilla.domain import gaps, grants as granting, held_locks as holding
 from gorilla.domain.commands import Force, ForceOne
 from gorilla.domain.outcomes import Lease
-from gorilla.domain.working_state import WorkingState
+from gorilla.domain.rules import acquire, gaps, held_locks as holding
+from gorilla.domain.state.working_state import WorkingState
 from tests.support.sim.patching import replaced
 from tests.support.sim.planted.queues import frozen_without
 
@@ -32,7 +32,7 @@ def extended_past_its_lifetime() -> AbstractContextManager[None]:
 
 def policy_not_asked_at_claim() -> AbstractContextManager[None]:
     """Grant what is claimed by the policy of the time when it began to queue."""
-    return replaced(granting, policy_refusal=lambda *_args: None)
+    return replaced(acquire, policy_refusal=lambda *_args: None)
 
 
 def gap_outlives_its_policy() -> AbstractContextManager[None]:

@@ -5,14 +5,15 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from gorilla.domain import acquisition, grants, waiters
 from gorilla.domain.commands import SHARED, Release, ReleaseAll
-from gorilla.domain.key_memory import KeyMemory
 from gorilla.domain.outcomes import Done, Granted, GrantedAll, Reserved, TimedOut, Turn
-from gorilla.domain.snapshot_format import FrozenTable
+from gorilla.domain.rules import acquire
+from gorilla.domain.state import waiters
+from gorilla.domain.state.idempotency_keys import KeyMemory
+from gorilla.domain.state.snapshot_format import FrozenTable
+from gorilla.domain.state.waiters import Waiters
+from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.table import LockTable
-from gorilla.domain.waiters import Waiters
-from gorilla.domain.working_state import WorkingState
 from gorilla.service.locks import service as locks, sessions
 from gorilla.service.locks.waits import Waits
 from tests.support.sim.patching import both, replaced
@@ -25,8 +26,8 @@ def overtaking_in_the_queue() -> AbstractContextManager[None]:
         found = original(*args)
         return None if isinstance(found, Reserved) else found
 
-    original = acquisition._blocked
-    return replaced(acquisition, _blocked=blocked)
+    original = acquire._blocked
+    return replaced(acquire, _blocked=blocked)
 
 
 def sharer_beside_exclusive() -> AbstractContextManager[None]:
@@ -37,9 +38,7 @@ def sharer_beside_exclusive() -> AbstractContextManager[None]:
         return original(slots, before, most, before_alone=before_alone)
 
     original = waiters.is_blocked
-    return both(
-        replaced(waiters, is_blocked=is_blocked), replaced(acquisition, is_blocked=is_blocked)
-    )
+    return both(replaced(waiters, is_blocked=is_blocked), replaced(acquire, is_blocked=is_blocked))
 
 
 def claim_not_checked() -> AbstractContextManager[None]:
@@ -86,8 +85,8 @@ def several_in_part() -> AbstractContextManager[None]:
             asked = replace(asked, locks=asked.locks[:-1])
         return original(book, asked)
 
-    original = grants.grant
-    return both(replaced(grants, grant=grant), replaced(acquisition, grant=grant))
+    original = acquire.grant
+    return replaced(acquire, grant=grant)
 
 
 def hang_up_forgotten() -> AbstractContextManager[None]:
@@ -96,26 +95,26 @@ def hang_up_forgotten() -> AbstractContextManager[None]:
     def on_turns(self: Any, turns: Any) -> None:
         for turn in turns:
             if turn.secret not in self._calls and turn.left is None:
-                self._propose_quietly(grants.Claim(turn.ticket, turn.secret))
+                self._propose_quietly(acquire.Claim(turn.ticket, turn.secret))
         original(self, turns)
 
     original = Waits._on_turns
     return both(
-        replaced(grants, leave=lambda _book, _command: Done()),
+        replaced(acquire, leave=lambda _book, _command: Done()),
         replaced(Waits, _on_turns=on_turns),
     )
 
 
 def place_lost_at_renewal() -> AbstractContextManager[None]:
     """Let whoever asks again for what it queues for stand at the end."""
-    return replaced(acquisition, _is_same=lambda _wait, _asked: False)
+    return replaced(acquire, _is_same=lambda _wait, _asked: False)
 
 
 def place_given_up_at_once() -> AbstractContextManager[None]:
     """Tell a caller that its place is kept, and leave the queue."""
 
     def keep_place(self: Any, call: Any, _kept_ms: int) -> None:
-        self._propose_quietly(grants.Leave(call.ticket, call.secret))
+        self._propose_quietly(acquire.Leave(call.ticket, call.secret))
 
     return replaced(Waits, _keep_place=keep_place)
 
@@ -135,8 +134,8 @@ def key_forgotten_at_take_over() -> AbstractContextManager[None]:
         with replaced(KeyMemory, finish_wait=finish_wait):
             return taken(*args, **more)
 
-    settled, taken = KeyMemory.finish_wait, acquisition._take_place
-    return replaced(acquisition, _take_place=take_place)
+    settled, taken = KeyMemory.finish_wait, acquire._take_place
+    return replaced(acquire, _take_place=take_place)
 
 
 def place_kept_for_nobody() -> AbstractContextManager[None]:

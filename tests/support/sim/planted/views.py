@@ -5,7 +5,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from gorilla.domain import chains, explanations as explaining, held_locks as holding
+from gorilla.domain import explanations as explaining
+from gorilla.domain.rules import held_locks as holding
+from gorilla.domain.state import deadlocks
 from gorilla.service.locks.reads import LockReader, LockView
 from tests.support.sim.patching import replaced
 
@@ -39,8 +41,8 @@ def everybody_before_is_in_the_way() -> AbstractContextManager[None]:
             yield (lease.holder, lease.session), True
         yield from original(graph, waiter, lock)
 
-    original = chains.in_the_way
-    return replaced(chains, in_the_way=in_the_way)
+    original = deadlocks.in_the_way
+    return replaced(deadlocks, in_the_way=in_the_way)
 
 
 def chain_not_followed() -> AbstractContextManager[None]:

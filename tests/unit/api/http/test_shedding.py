@@ -9,7 +9,7 @@ from gorilla.api.problem_answers import problem_answer, problem_of
 from gorilla.api.refusals import refusal, refused
 from gorilla.domain import limits
 from gorilla.domain.access import Right
-from gorilla.domain.links import Link
+from gorilla.domain.events import Link
 from gorilla.domain.outcomes import (
     Clash,
     Cooling,

@@ -7,7 +7,7 @@ import pytest
 
 from gorilla.consensus.driver import LEADERLESS_S
 from gorilla.consensus.membership.messages import decode_answer
-from gorilla.consensus.roster import RemovedError
+from gorilla.consensus.raft.roster import RemovedError
 from gorilla.service.errors import (
     ChangeRefusedError,
     MemberNotFoundError,

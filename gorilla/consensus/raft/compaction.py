@@ -1,0 +1,301 @@
+"""Compaction of the log: local snapshots, made between turns and without a fork.
+
+The state is frozen by shallow copies, encoded in small steps between turns, written and synced
+before the log forgets anything. :class:`Compactor` replaces the library's serializer, which loses
+entries when it is killed (H2, H10, H21, H38).
+"""
+
+import logging
+from collections.abc import Callable
+from typing import Any, Final
+
+import msgspec
+from pysyncobj.config import SERIALIZER_STATE
+from pysyncobj.node import Node
+
+from gorilla.consensus.codec import LogEntry, MemberNode
+from gorilla.consensus.journal import Journal
+from gorilla.consensus.ports import Offload
+from gorilla.consensus.raft.library import FailStopError
+from gorilla.consensus.raft.roster import Roster, RosterLog, decode_roster, encode_roster
+from gorilla.consensus.raft.settings import EngineSettings
+from gorilla.consensus.remedies import error_text, is_full
+from gorilla.consensus.snapshots.format import SnapshotMeta
+from gorilla.consensus.snapshots.store import (
+    SnapshotFailedError,
+    SnapshotStore,
+    SnapshotWriter,
+    meaningless,
+)
+from gorilla.domain.codec import FormatError
+from gorilla.domain.versions import ClusterVersionError
+from gorilla.service.ports import FrozenState, Member, Replica
+
+log = logging.getLogger(__name__)
+
+SYNC_BYTES: Final = 1024 * 1024
+"""Bytes of a snapshot that are synced at once. The journal is on the same disk: behind a whole
+snapshot of many locks, its own syncs, and so all requests, would wait for tenths of a second."""
+
+RETRY_AFTER_S: Final = 10.0
+"""Pause after a snapshot for which there was no room (seconds)."""
+
+
+class Position(msgspec.Struct, frozen=True):
+    """The position of the library's log at a snapshot."""
+
+    last: LogEntry
+    previous: LogEntry
+    members: tuple[Member, ...]
+
+
+class LocalState(msgspec.Struct, frozen=True):
+    """The contents of the local snapshot, as read when a node starts."""
+
+    meta: SnapshotMeta
+    roster: Roster
+    state: object
+    """For ``Replica.adopt``."""
+
+
+def read_local(store: SnapshotStore, cluster_id: str, replica: Replica) -> LocalState | None:
+    """Read the local snapshot, if there is one. A big one takes long: beside a loop, use a thread.
+
+    Raises:
+        CorruptSnapshotError: The snapshot is damaged, or nothing that this program can read.
+        FailStopError: The snapshot is of another cluster than ``cluster_id`` (H16).
+
+    """
+    snapshot = store.latest()
+    if snapshot is None:
+        return None
+    meta = snapshot.meta
+    if meta.cluster_id != cluster_id:
+        raise FailStopError(
+            f"the local snapshot belongs to cluster {meta.cluster_id}, not to this one"
+        )
+    try:
+        return LocalState(meta, decode_roster(meta.members), replica.decode(snapshot.chunks()))
+    except ClusterVersionError:
+        raise
+    except (FormatError, msgspec.MsgspecError) as error:
+        raise meaningless(snapshot.name, error) from error
+
+
+def load_local(
+    found: LocalState | None, replica: Replica, journal: Journal, roster: RosterLog
+) -> Position | None:
+    """Load the result of :func:`read_local`: then replica, journal and roster agree.
+
+    Raises:
+        CorruptJournalError: The journal doesn't go with the snapshot, or wants one (H2, H22).
+
+    """
+    if found is None:
+        journal.expect_no_snapshot()
+        return None
+    meta = found.meta
+    replica.adopt(meta.index, found.state)
+    journal.align(meta.previous, meta.last)
+    roster.replace(found.roster, meta.index)
+    return Position(meta.last, meta.previous, found.roster.members)
+
+
+class _Job:
+    def __init__(self, writer: SnapshotWriter, state: FrozenState, index: int) -> None:
+        self.writer = writer
+        self.state: FrozenState | None = state
+        self.steps = state.steps()
+        self.index = index
+        self.commands = 0
+        """Commands applied between the snapshot before and the start of this one."""
+        self.is_syncing = False
+        self.is_cancelled = False
+        self.outcome: int | None = None
+
+    def finish(self) -> None:
+        """Make the file durable, and free the state. Both take time, so this runs in a thread."""
+        self.state = None
+        self.writer.commit_file()
+
+
+class Compactor:
+    """Makes local snapshots, in place of the serializer of the library."""
+
+    def __init__(
+        self,
+        store: SnapshotStore,
+        offload: Offload,
+        *,
+        cluster_id: str,
+        freeze: Callable[[], FrozenState],
+        roster: RosterLog,
+        monotonic: Callable[[], float],
+    ) -> None:
+        """Write to ``store``; ``freeze`` and ``roster`` give what a snapshot holds."""
+        self._store = store
+        self._offload = offload
+        self._cluster_id = cluster_id
+        self._freeze = freeze
+        self._roster = roster
+        self._monotonic = monotonic
+        self._job: _Job | None = None
+        self._position: int | None = None
+        self._not_before = float("-inf")
+        self._prepared: Position | None = None
+        self.snapshot_index = 0
+        self.commands = 0
+        """Commands applied since the newest snapshot: a restart applies them again."""
+        self.failures = 0
+
+    def is_due(self, applied: int, fresh_bytes: int, settings: EngineSettings) -> bool:
+        """Return whether to make a new snapshot now.
+
+        Args:
+            applied: Index of the last entry applied.
+            fresh_bytes: Bytes of the log, without those retained behind a snapshot.
+            settings: The limits.
+
+        """
+        since = applied - self.snapshot_index
+        is_long = since >= settings.compact_entries or (
+            since > 1
+            and (
+                self.commands >= settings.compact_commands or fresh_bytes >= settings.compact_bytes
+            )
+        )
+        return is_long and self.may_start()
+
+    def may_start(self) -> bool:
+        """Return whether a snapshot may begin: none is running, and no pause after a failure."""
+        return self._job is None and self._monotonic() >= self._not_before
+
+    def step(self) -> bool:
+        """Encode the next piece; returns whether there is more to do at once."""
+        job = self._job
+        if job is None or job.is_syncing or job.outcome is not None:
+            return False
+        chunk = next(job.steps, b"")
+        if chunk is None:
+            return True
+        work, done = job.finish, self._synced
+        try:
+            if chunk:
+                job.writer.write(chunk)
+                if job.writer.unsynced < SYNC_BYTES:
+                    return True
+                work, done = job.writer.sync, self._synced_some
+        except OSError as error:
+            self._fail(job, error)
+            return False
+        job.is_syncing = True
+        self._offload(work, lambda error: done(job, error))
+        return not job.is_syncing
+
+    def cancel(self) -> None:
+        """Give up the running snapshot: a newer one was installed from the leader."""
+        job, self._job = self._job, None
+        if job is not None:
+            job.is_cancelled = True
+            if not job.is_syncing:
+                job.writer.abort()
+
+    def _synced_some(self, job: _Job, error: BaseException | None) -> None:
+        job.is_syncing = False
+        if job.is_cancelled:
+            job.writer.abort()
+        elif isinstance(error, OSError):
+            self._fail(job, error)
+        elif error is not None:
+            raise error
+
+    def _synced(self, job: _Job, error: BaseException | None) -> None:
+        if job.is_cancelled:
+            job.writer.abort()
+            return
+        if isinstance(error, OSError):
+            self._fail(job, error)
+            return
+        if error is not None:
+            raise error
+        try:
+            job.writer.publish()
+        except OSError as failure:  # nobody knows whether the rename is durable
+            raise _failed(job.index, failure) from failure
+        self.snapshot_index = job.index
+        self.commands -= job.commands
+        job.outcome = SERIALIZER_STATE.SUCCESS
+
+    def _fail(self, job: _Job, error: OSError) -> None:
+        self._postpone(job.index, error)
+        job.writer.abort()
+        job.outcome = SERIALIZER_STATE.FAILED
+
+    def _postpone(self, index: int, error: OSError) -> None:
+        """Retry later if the disk is full; any other error of the disk is raised.
+
+        The journal holds everything, and stops the node when there is no room for it either.
+        """
+        if not is_full(error):
+            raise _failed(index, error) from error
+        log.warning("no snapshot could be taken of entry %d: %s", index, error_text(error))
+        self.failures += 1
+        self._not_before = self._monotonic() + RETRY_AFTER_S
+
+    # -- called by the library
+
+    def prepare(self, position: Position) -> None:
+        """Set the result of the next :meth:`deserialize`; the replica already holds that state."""
+        self._prepared = position
+        self.snapshot_index = position.last[1]
+        self.commands = 0
+
+    def checkSerializing(self) -> tuple[int, int | None]:
+        """Return the state of the job, and the log position that it covers."""
+        if self._job is None:
+            return SERIALIZER_STATE.NOT_SERIALIZING, None
+        outcome = self._job.outcome
+        if outcome is None:
+            return SERIALIZER_STATE.SERIALIZING, self._position
+        self._job = None
+        return outcome, self._position
+
+    def serialize(self, data: tuple[Any, LogEntry, LogEntry, set[Node]], position: int) -> None:
+        """Start a snapshot as of the last applied entry."""
+        _, last, previous, _ = data
+        meta = SnapshotMeta(
+            index=last[1],
+            term=last[2],
+            last=last,
+            previous=previous,
+            members=encode_roster(self._roster.rebase(last[1])),
+            cluster_id=self._cluster_id,
+        )
+        self._position = position
+        try:
+            writer = self._store.begin(meta)
+        except OSError as error:
+            self._postpone(last[1], error)
+            return
+        self._job = _Job(writer, self._freeze(), last[1])
+        self._job.commands = self.commands
+
+    def deserialize(self) -> tuple[None, LogEntry, LogEntry, list[Node]]:
+        """Return the position that was prepared."""
+        prepared = self._prepared
+        assert prepared is not None, "a snapshot is prepared before the library loads it"
+        members: list[Node] = [MemberNode(member) for member in prepared.members]
+        return None, prepared.last, prepared.previous, members
+
+    def getTransmissionData(self, peer: Node) -> None:  # noqa: ARG002  the library's signature
+        """Return None: ``shipping`` sends snapshots."""
+        return
+
+    def cancelTransmisstion(self, peer: Node) -> None:
+        """Do nothing: ``shipping`` knows who is connected."""
+
+
+def _failed(index: int, error: OSError) -> SnapshotFailedError:
+    return SnapshotFailedError(
+        f"the snapshot of entry {index} can't be written: {error_text(error)}"
+    )

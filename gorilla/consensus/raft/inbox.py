@@ -1,0 +1,246 @@
+"""The dispatch of peer messages by type: the guards decide, the library or a side acts."""
+
+import logging
+from collections.abc import Callable, Mapping
+
+from gorilla.consensus.codec import MemberNode
+from gorilla.consensus.journal.losses import is_lossy
+from gorilla.consensus.ports import Message
+from gorilla.consensus.raft.election import Election
+from gorilla.consensus.raft.follower import FollowerSide
+from gorilla.consensus.raft.guards import VoteBox, learn_term
+from gorilla.consensus.raft.leader import LeaderSide, Offer
+from gorilla.consensus.raft.library import FailStopError, RaftCore
+from gorilla.consensus.raft.reads import PendingReads
+from gorilla.consensus.raft.relearning import Relearning
+from gorilla.consensus.raft.roster import RemovedError, Voters
+from gorilla.service.ports import Member, ReadPoint
+
+log = logging.getLogger(__name__)
+
+Tell = Callable[[str, Message], None]
+ToLibrary = Callable[[MemberNode, Message], None]
+Handler = Callable[[MemberNode, Message], None]
+
+
+class Inbox:
+    """Dispatches the messages of authenticated peers."""
+
+    def __init__(
+        self,
+        core: RaftCore,
+        election: Election,
+        leading: LeaderSide,
+        following: FollowerSide,
+        reads: PendingReads,
+        *,
+        now: Callable[[], float],
+        voters: Voters,
+        learners: Mapping[str, Member],
+        others: Mapping[str, Callable[[str, Message], None]],
+        tell: Tell,
+        to_library: ToLibrary,
+        on_refused: Callable[[int], None],
+    ) -> None:
+        """Answer through ``tell``, hand what passes the guards to ``to_library``."""
+        self._core = core
+        self._election = election
+        self._leading = leading
+        self._following = following
+        self._reads = reads
+        self._now = now
+        self._voters = voters
+        self._learners = learners
+        self._others = others
+        self._tell = tell
+        self._to_library = to_library
+        self._on_refused = on_refused
+        self._votes = VoteBox()
+        self._frames = voters.frames
+        self._relearning = Relearning(core, leading, voters.frames, tell)
+        self._handlers: dict[str, Handler] = {
+            "append_entries": self._append,
+            "install": self._install,
+            "next_node_idx": self._ack,
+            "installing": self._installing,
+            "request_vote": self._vote_request,
+            "response_vote": self._vote,
+            "prevote": self._prevote,
+            "prevoted": self._prevoted,
+            "stale": self._stale,
+            "timeout_now": self._timeout_now,
+            "relearned": self._relearned,
+            "removed": self._removed,
+            "offer": self._offer,
+            "refused": self._refused,
+            "read": self._read,
+            "read_reply": self._read_reply,
+        }
+
+    def handle(self, peer: MemberNode, message: Message) -> None:
+        """Act on one message."""
+        if "stamps" in message:
+            self._hear_stamps(message)
+        handler = self._handlers.get(message["type"])
+        if handler is not None:
+            handler(peer, message)
+        elif (other := self._others.get(message["type"])) is not None:
+            other(peer.id, message)
+        else:
+            log.warning("%s sent a message of unknown type %r", peer.id, message["type"])
+
+    def _hear_stamps(self, message: Message) -> None:
+        """Compare what others remember of this node's disk with what is there."""
+        self._frames.hear(message["stamps"], self._voters.members)
+        if self._frames.is_lossy and self._core.leads:
+            raise FailStopError("a leader whose disk lost confirmed data can't continue")
+
+    # -- from a leader
+
+    def _is_behind(self, peer: MemberNode, message: Message) -> bool:
+        """Return whether a message is of an earlier term, and tell its sender so (H33)."""
+        term = self._core.raftCurrentTerm
+        if message["term"] >= term:
+            return False
+        self._tell(peer.id, {"type": "stale", "term": term})
+        return True
+
+    def _from_leader(self, peer: MemberNode, message: Message) -> bool:
+        if self._is_behind(peer, message):
+            return False
+        same_term = message["term"] == self._core.raftCurrentTerm
+        if same_term and self._core.leads:
+            raise FailStopError(
+                f"{peer.id} also leads term {message['term']}: there are two leaders in one term"
+            )
+        self._election.heard_leader(self._now())
+        return True
+
+    def _append(self, peer: MemberNode, message: Message) -> None:
+        if self._from_leader(peer, message):
+            self._following.append(peer, message)
+
+    def _install(self, peer: MemberNode, message: Message) -> None:
+        if self._from_leader(peer, message):
+            self._following.install(peer, message)
+
+    def _timeout_now(self, peer: MemberNode, message: Message) -> None:
+        is_leaders = (
+            message["term"] == self._core.raftCurrentTerm and peer.id == self._core.leader_id
+        )
+        if is_leaders and self._voters.counts_me and not self._core.is_behind:
+            self._election.forced = True
+            self._to_library(peer, message)
+
+    def _relearned(self, _peer: MemberNode, message: Message) -> None:
+        is_now = message["term"] == self._core.raftCurrentTerm
+        if is_now and self._frames.is_lossy and message["life"] == self._frames.losses.life:
+            self._frames.relearned()
+            log.info("this node has recovered everything that its disk had lost: it votes again")
+
+    def _removed(self, peer: MemberNode, message: Message) -> None:
+        raise RemovedError(
+            f"this node was removed from the cluster (log index {message['index']}, according to "
+            f"{peer.id})"
+        )
+
+    # -- to a leader
+
+    def _is_served(self, peer: str) -> bool:
+        """Return whether ``peer`` gets the log from this node: a voter or a learner."""
+        if not self._core.leads:
+            return False
+        return peer in self._voters.members or peer in self._learners
+
+    def _ack(self, peer: MemberNode, message: Message) -> None:
+        if message["term"] > self._core.raftCurrentTerm:
+            self._stale(peer, message)
+        elif self._is_served(peer.id):
+            self._take_ack(peer, message)
+
+    def _take_ack(self, peer: MemberNode, message: Message) -> None:
+        life = self._relearning.life(peer, message)
+        if life is None:
+            return
+        lacks = is_lossy(life)
+        if lacks:
+            self._relearning.begin(peer, life)
+        counts = peer.id in self._voters.members and not lacks
+        ack = self._leading.judge_ack(peer, message, self._now(), counts=counts, lacks=lacks)
+        if ack is not None and lacks:
+            ack = self._relearning.weakened(peer, ack)
+        if ack is not None:
+            self._to_library(peer, ack)
+
+    def _installing(self, peer: MemberNode, message: Message) -> None:
+        life = self._relearning.life(peer, message)
+        if life is not None and self._is_served(peer.id):
+            counts = not is_lossy(life)
+            sign = self._leading.installing(peer.id, message, self._now(), counts=counts)
+            if sign is not None:
+                self._to_library(peer, sign)
+
+    def _offer(self, peer: MemberNode, message: Message) -> None:
+        offer = Offer(peer.id, message["id"], message["batch"])
+        self._leading.answer_offer(offer, self._now(), self._voters.ids)
+
+    def _read(self, peer: MemberNode, message: Message) -> None:
+        number = message["id"]
+
+        def confirm(point: ReadPoint | None) -> None:
+            answer = None if point is None else [point.index, point.now_ms]
+            self._tell(peer.id, {"type": "read_reply", "id": number, "point": answer})
+
+        if self._leading.is_open:
+            self._leading.rounds.ask(confirm)
+        else:
+            confirm(None)
+
+    # -- answers to what this node asked
+
+    def _refused(self, _peer: MemberNode, message: Message) -> None:
+        self._on_refused(message["id"])
+
+    def _read_reply(self, _peer: MemberNode, message: Message) -> None:
+        point = message["point"]
+        self._reads.answered(message["id"], None if point is None else ReadPoint(*point))
+
+    # -- elections
+
+    # A node that is no member by its own log votes all the same: the candidate's log, which may be
+    # ahead, decides whether the vote counts. Otherwise a cluster of one could not grow.
+
+    def _vote_request(self, peer: MemberNode, message: Message) -> None:
+        if self._is_behind(peer, message):
+            return
+        alive = self._election.leader_alive(self._now(), self._voters.ids)
+        if alive and not message["forced"]:
+            return
+        if self._frames.is_lossy:
+            self._stale(peer, message)  # it may have voted in this term, and not know it
+        else:
+            self._to_library(peer, message)
+
+    def _vote(self, peer: MemberNode, message: Message) -> None:
+        if self._frames.is_lossy:
+            return  # this candidate learned only with the votes what its disk has lost
+        is_for_now = message["term"] == self._core.raftCurrentTerm and peer.id in self._voters.ids
+        if is_for_now and self._votes.take(peer.id, message["term"]):
+            self._to_library(peer, message)
+
+    def _prevote(self, peer: MemberNode, message: Message) -> None:
+        may_vote = not self._frames.is_lossy
+        self._election.answer_pre_vote(
+            peer.id, message, self._now(), self._voters.ids, may_vote=may_vote
+        )
+
+    def _prevoted(self, peer: MemberNode, message: Message) -> None:
+        if message["term"] > self._core.raftCurrentTerm:
+            self._stale(peer, message)
+        elif peer.id in self._voters.ids:
+            self._election.answered(peer.id, message)
+
+    def _stale(self, peer: MemberNode, message: Message) -> None:
+        """Adopt a later term, voting for nobody (H33)."""
+        if message["term"] > self._core.raftCurrentTerm:
+            self._to_library(peer, learn_term(message["term"]))

@@ -1,0 +1,283 @@
+"""Rosters: the configuration of the cluster as of any index of the log.
+
+A node always uses the newest configuration that its log holds, committed or not (Ongaro, Raft
+dissertation 4.1), also right after a restart (H13); a snapshot carries the one as of its last
+index (H14).
+"""
+
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+import msgspec
+
+from gorilla.consensus.codec import LogEntry, MemberNode, roster_change
+from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.raft.library import FailStopError
+from gorilla.service.ports import Member
+
+REMOVED_MAX: Final = 256
+"""Maximum number of removed ids that are remembered, the newest: none of them can join again."""
+
+
+class Roster(msgspec.Struct, frozen=True):
+    """The members, in order of member id, and the ids of removed members."""
+
+    members: tuple[Member, ...]
+    removed: tuple[str, ...] = ()
+    """Ids of removed members, the oldest removal first."""
+
+    @staticmethod
+    def of(members: Iterable[Member]) -> "Roster":
+        """Return the roster of these members, without removed ids."""
+        return Roster(_sorted(members))
+
+    def after(self, kind: str, member: Member) -> "Roster":
+        """Return the roster after one change."""
+        rest = tuple(one for one in self.members if one.id != member.id)
+        if kind == "rem":
+            earlier = tuple(one for one in self.removed if one != member.id)
+            return Roster(rest, (*earlier, member.id)[-REMOVED_MAX:])
+        if kind == "set" and len(rest) == len(self.members):
+            return self
+        return Roster(_sorted((*rest, member)), self.removed)
+
+
+_encoder = msgspec.msgpack.Encoder()
+_decoder = msgspec.msgpack.Decoder(tuple[Member, ...] | Roster)
+
+
+def encode_members(members: Sequence[Member]) -> bytes:
+    """Encode a roster without removed ids for a snapshot, in order of member id."""
+    return _encoder.encode(_sorted(members))
+
+
+def encode_roster(roster: Roster) -> bytes:
+    """Encode a roster for a snapshot; without removed ids, the same as :func:`encode_members`."""
+    return _encoder.encode(roster) if roster.removed else encode_members(roster.members)
+
+
+def decode_roster(data: bytes) -> Roster:
+    """Decode the output of :func:`encode_roster` or :func:`encode_members`.
+
+    Raises:
+        msgspec.MsgspecError: ``data`` is something else.
+
+    """
+    decoded = _decoder.decode(data)
+    return decoded if isinstance(decoded, Roster) else Roster(decoded)
+
+
+def _sorted(members: Iterable[Member]) -> tuple[Member, ...]:
+    return tuple(sorted(members, key=lambda member: member.id))
+
+
+def roster_after(
+    roster: Roster, entries: Iterable[LogEntry], *, since: int, until: int | None = None
+) -> Roster:
+    """Return the roster after the membership changes of ``entries``.
+
+    Args:
+        roster: The one as of index ``since``.
+        entries: Log entries, in order.
+        since: Changes up to this index are in ``roster`` already.
+        until: Changes after this index don't count; None for all there are, committed or not.
+
+    """
+    for command, index, _ in entries:
+        if index <= since or (until is not None and index > until):
+            continue
+        change = roster_change(command)
+        if change is not None:
+            roster = roster.after(change.kind, change.member)
+    return roster
+
+
+class RosterLog:
+    """The rosters of one node: a base roster at some index, and the log's changes after it.
+
+    The base moves forward with each snapshot, because the log drops the entries that it holds.
+    """
+
+    def __init__(
+        self, roster: Roster, index: int, entries: Callable[[], Sequence[LogEntry]]
+    ) -> None:
+        """Begin with ``roster`` as of ``index``; ``entries`` returns the log."""
+        self._roster = roster
+        self._entries = entries
+        self.index = index
+        self.version = 0
+        """Incremented whenever the newest roster may have changed."""
+
+    def at(self, until: int | None = None) -> Roster:
+        """Return the roster as of an index, the newest one when it is None."""
+        return roster_after(self._roster, self._entries(), since=self.index, until=until)
+
+    def touch(self) -> None:
+        """Note that the log gained or lost a membership change."""
+        self.version += 1
+
+    def rebase(self, index: int) -> Roster:
+        """Move the base to the index of a snapshot that is being made, and return its roster."""
+        self._roster, self.index = self.at(index), index
+        return self._roster
+
+    def replace(self, roster: Roster, index: int) -> None:
+        """Take over the roster of an installed snapshot."""
+        self._roster, self.index = roster, index
+        self.touch()
+
+
+UNDER_WAY: Final = "another membership change is in progress: wait until it is finished"
+
+
+class RosterRefusedError(Exception):
+    """A membership change must not be made now; the message says why and what to do."""
+
+
+class RemovedError(FailStopError):
+    """This node is no longer a member of the cluster."""
+
+
+def check_change(
+    kind: str,
+    member: Member,
+    roster: Roster,
+    me: str,
+    entries: Iterable[LogEntry],
+    committed: int,
+) -> None:
+    """Refuse a membership change that Raft's one-at-a-time rule does not allow (H12).
+
+    Args:
+        kind: ``add``, ``rem`` or ``set``.
+        member: The member to change; a removed id is never used again.
+        roster: The newest one.
+        me: Id of this node, which leads and has applied an entry of its own term.
+        entries: The log.
+        committed: Commit index.
+
+    Raises:
+        RosterRefusedError: The change must wait, or be made in another way.
+
+    """
+    if change_in_flight(entries, committed):
+        raise RosterRefusedError(UNDER_WAY)
+    if kind == "add":
+        check_newcomer(member, roster)
+    elif member.id not in {one.id for one in roster.members}:
+        raise RosterRefusedError(f"{member.name} is not a member")
+    if kind == "rem" and member.id == me:
+        raise RosterRefusedError("the leader can't remove itself: hand leadership over first")
+
+
+def check_newcomer(member: Member, roster: Roster, *, is_name_free: bool = False) -> None:
+    """Refuse a new member whose id or name is taken, or whose id was removed.
+
+    Args:
+        member: The new member.
+        roster: The newest one.
+        is_name_free: Whether the present member of the same name, if any, leaves first.
+
+    Raises:
+        RosterRefusedError: The id belongs or belonged to a member, or the name belongs to one.
+
+    """
+    if member.id in roster.removed:
+        raise RosterRefusedError(
+            f"{member.id} was removed for good: give the node an empty data directory"
+        )
+    taken = (one for one in roster.members if member.name == one.name and not is_name_free)
+    if any(member.id == one.id for one in roster.members) or any(taken):
+        raise RosterRefusedError(f"{member.name} is already a member")
+
+
+def change_in_flight(entries: Iterable[LogEntry], committed: int) -> bool:
+    """Return whether a membership change is uncommitted: no other may be proposed then (H12)."""
+    return any(
+        index > committed and roster_change(command) is not None for command, index, _ in entries
+    )
+
+
+log = logging.getLogger(__name__)
+
+_TOO_FEW: Final = 2
+"""Largest number of members of which one that lost data leaves no majority without it."""
+
+
+class Voters:
+    """The members besides this node, as of the newest roster."""
+
+    def __init__(
+        self,
+        roster: RosterLog,
+        me: str,
+        joining: Member | None,
+        committed: int,
+        frames: SyncedFrames | None = None,
+    ) -> None:
+        """Read them from ``roster``.
+
+        Args:
+            roster: The rosters of this node.
+            me: Its member id.
+            joining: Itself as it was invited, when the log need not name it yet.
+            committed: Commit index.
+            frames: Tell whether this node's disk has lost something.
+
+        Raises:
+            RemovedError: This node was removed, or never was a member.
+
+        """
+        self._id = me
+        self.frames = frames or SyncedFrames(node=me)
+        self._roster = roster
+        self._is_lossy = False
+        self._me = _in(roster.at(), me) or _in(roster.at(committed), me) or joining
+        self.refresh()
+        if self._me is None or me in roster.at(committed).removed:
+            raise RemovedError(f"member {me} is not in the cluster's roster: it was removed")
+
+    def refresh(self) -> None:
+        """Read the newest roster again."""
+        newest = self._roster.at()
+        mine = _in(newest, self._id)
+        was_lossy, self._is_lossy = self._is_lossy, self.frames.is_lossy
+        if self._is_lossy and not was_lossy and mine and len(newest.members) <= _TOO_FEW:
+            # Judged by what is left of the log: members that joined later will be heard of.
+            log.error(
+                "too few other members are left to recover what this disk lost: if the cluster "
+                "stays without a leader, restore a snapshot (docs/operations/disk-trouble.md)"
+            )
+        self.counts_me = mine is not None and not self._is_lossy
+        """Whether this node is a member by its own log, and has all that it ever made durable.
+        Otherwise it asks for no votes, and waits: it is joining, its removal is under way, or it
+        learns again what its disk lost."""
+        self._me = mine or self._me
+        others = [member for member in newest.members if member.id != self._id]
+        self.members = {member.id: member for member in others}
+        self.ids = sorted(self.members)
+        self.removed = frozenset(newest.removed)
+        self._nodes = {member.id: MemberNode(member) for member in others}
+        self.frames.keep(self.ids)
+        self._version = self._roster.version
+
+    @property
+    def me(self) -> Member:
+        """This node, as in the newest roster that names it."""
+        assert self._me is not None
+        return self._me
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether a refresh is due: the roster may have changed, or whether this node counts."""
+        return self._version != self._roster.version or self._is_lossy is not self.frames.is_lossy
+
+    def node_of(self, peer: str) -> MemberNode:
+        """Return the library's node for a peer; for one that is no voter, one without addresses."""
+        node = self._nodes.get(peer)
+        return node or MemberNode(Member(id=peer, name=peer, peer="", http=""))
+
+
+def _in(roster: Roster, me: str) -> Member | None:
+    return next((member for member in roster.members if member.id == me), None)

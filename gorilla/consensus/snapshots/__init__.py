@@ -1,0 +1,1 @@
+"""Local snapshots: their format, their files, and their transfer to followers."""

@@ -1,0 +1,539 @@
+"""The rules for acquiring locks: at once, through the queue, or several together."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from gorilla.domain import limits
+from gorilla.domain.commands import SHARED, Acquire, AcquireAll, Claim, Leave
+from gorilla.domain.events import Acquired, HoldRecord, Link, QueuedEvent, WaitEndReason
+from gorilla.domain.holders import SEPARATOR, instance_of, owner_of, with_instance
+from gorilla.domain.lease_clock import deadline_ms, remaining_ms
+from gorilla.domain.outcomes import (
+    Clash,
+    Cooling,
+    Deadlock,
+    Done,
+    Fresh,
+    Full,
+    Gone,
+    Granted,
+    GrantedAll,
+    Held,
+    Lease,
+    Mismatch,
+    NotHolder,
+    PolicyRefused,
+    Queued,
+    Recovering,
+    Reserved,
+    Rule,
+    SessionNotFound,
+    TimedOut,
+    Turn,
+)
+from gorilla.domain.rules.held_locks import extended, held_refusal, is_over, with_its_session
+from gorilla.domain.state.deadlocks import SearchTooLargeError, Steps, chain, in_the_way
+from gorilla.domain.state.policies import NO_POLICY, lowered, matches
+from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter, is_blocked
+from gorilla.domain.state.working_state import WorkingState
+from gorilla.domain.versions import BOUNDED_GAPS_LEVEL, BOUNDED_LEVEL
+
+Retry = tuple[str, bytes]
+"""Idempotency key and fingerprint of a request; empty: none."""
+
+NO_RETRY: Final[Retry] = ("", b"")
+
+_BLOCKERS_SHOWN: Final = 10
+
+
+def acquire(book: WorkingState, command: Acquire, origin: str, retry: Retry = NO_RETRY) -> Fresh:
+    """Grant a lock, queue for it, or return the refusal."""
+    lock = command.lock
+    plain = not (command.session or book.policies or book.gaps.current.due_ms)
+    if plain and book.records.get(lock) is None and not book.waiters.queue(lock):
+        return book.refusal() or grant_plain(book, command)
+    return _ask(book, command, (lock,), origin, retry)
+
+
+def acquire_all(
+    book: WorkingState, command: AcquireAll, origin: str, retry: Retry = NO_RETRY
+) -> Fresh:
+    """Grant several locks together, queue for them, or return the refusal."""
+    return _ask(book, command, command.locks, origin, retry)
+
+
+def _ask(
+    book: WorkingState,
+    command: Acquire | AcquireAll,
+    locks: tuple[str, ...],
+    origin: str,
+    retry: Retry,
+) -> Fresh:
+    session = 0
+    if command.session:
+        known = book.sessions.get(command.session)
+        if known is None:
+            return SessionNotFound()
+        if known.holder != command.holder and known.holder != with_instance(command.holder, ""):
+            return NotHolder(known.holder)
+        session = known.number
+    wait_ms = max(0, min(command.wait_ms, limits.WAIT_MS_MAX))
+    for lock in locks:
+        wait_ms = lowered(wait_ms, book.policies.of(lock).wait_ms_max)
+    asked = Waiter(
+        0,
+        origin,
+        locks,
+        command.holder,
+        session,
+        command.secret,
+        command.slots,
+        command.ttl_ms,
+        command.metadata,
+        command.reason,
+        isinstance(command, AcquireAll),
+        book.now_ms,
+        book.wall_ms,
+        book.now_ms + wait_ms,
+        0,
+        *retry,
+    )
+    return (
+        policy_refusal(book, asked)
+        or _renew_own(book, asked)
+        or _clash(book, asked)
+        or _serve(book, asked, may_wait=wait_ms > 0)
+    )
+
+
+def _renew_own(book: WorkingState, asked: Waiter) -> Fresh | None:
+    """Return the leases that the caller already holds as a new answer; None when it holds none."""
+    own = []
+    for lock in asked.locks:
+        record = book.records.get(lock)
+        lease = None if record is None else record.lease_of(*asked.party)
+        if lease is not None:
+            own.append(lease)
+    if not own:
+        return None
+    refusal = _reuse_refusal(book, asked, own) or _differs(book, asked, own)
+    if refusal is not None:
+        return refusal
+    leases = tuple(_marked_known(book, _longer(book, lease, asked.ttl_ms)) for lease in own)
+    left_ms = min(map(book.remaining_ms, leases))
+    if asked.is_group:
+        return GrantedAll(leases, left_ms, is_new=False)
+    return Granted(leases[0], left_ms, is_new=False)
+
+
+def _reuse_refusal(book: WorkingState, asked: Waiter, own: list[Lease]) -> Held | None:
+    """Refuse a request that has no instance because its node did not know the policy yet."""
+    if book.policies.forbid_reuse and not instance_of(asked.holder):
+        for lease in own:
+            if not book.policies.of(lease.lock).reuse:
+                return held_refusal(book, lease, lease.lock if asked.is_group else "")
+    return None
+
+
+def _differs(book: WorkingState, asked: Waiter, own: list[Lease]) -> Mismatch | None:
+    """Return the difference between the caller's own leases and its request, or None."""
+    for lease in own:
+        if lease.slots != asked.slots:
+            return Mismatch(lease.lock, _clash_of(lease.slots, asked.slots), lease.slots)
+    if len(own) < len(asked.locks):
+        return Mismatch(own[0].lock, Clash.PARTLY_HELD, own[0].slots)
+    if asked.is_group and not _is_one_group(book, own):
+        return Mismatch(own[0].lock, Clash.HELD_APART, own[0].slots)
+    return None
+
+
+def _is_one_group(book: WorkingState, own: list[Lease]) -> bool:
+    """Return whether these leases are exactly one group, so that they end together."""
+    group = own[0].group
+    return bool(group) and {lease.lock for lease in own} == {
+        lease.lock for lease in book.grouped(group)
+    }
+
+
+def _clash_of(held: int, asked: int) -> Clash:
+    if held == SHARED and asked == EXCLUSIVE:
+        return Clash.UPGRADE
+    if held == EXCLUSIVE and asked == SHARED:
+        return Clash.DOWNGRADE
+    return Clash.SLOTS
+
+
+def _longer(book: WorkingState, own: Lease, ttl_ms: int) -> Lease:
+    """Return the holder's own lease, extended to ``ttl_ms`` from now if it would end earlier.
+
+    0 means as long as its session, unless a policy limits the lifetime.
+    """
+    if not ttl_ms and own.session and not book.policies.of(own.lock).lifetime_ms_max:
+        return with_its_session(book, own)
+    if not ttl_ms or deadline_ms(book.now_ms, clamped_ttl(ttl_ms)) <= own.expires_at_ms:
+        return own
+    if is_over(book, own, ttl_ms):
+        return own
+    return extended(book, own, own.secret, ttl_ms, restored=own.restored, group=own.group)
+
+
+def _marked_known(book: WorkingState, own: Lease) -> Lease:
+    """Mark a lease as known to its owner, so that :class:`TakeBack` no longer ends it."""
+    if own.is_known:
+        return own
+    lease = replace(own, is_known=True)
+    book.replace(own, lease)
+    return lease
+
+
+def _clash(book: WorkingState, asked: Waiter) -> Mismatch | None:
+    """Return the mismatch with the slots of other holders or waiters, or None."""
+    for lock in asked.locks:
+        holders = book.records.holders(lock)
+        slots = holders[0].slots if holders else None
+        if slots is None:
+            queued = book.waiters.queue(lock).values()
+            others = (each.slots for each in queued if each.party != asked.party)
+            slots = next(others, asked.slots)
+        if max(slots, EXCLUSIVE) != max(asked.slots, EXCLUSIVE):
+            return Mismatch(lock, Clash.SLOTS, slots)
+    return None
+
+
+def _serve(book: WorkingState, asked: Waiter, *, may_wait: bool) -> Fresh:
+    """Grant the request if nothing blocks it, or else queue or refuse it."""
+    earlier = book.waiters.of_party_at(asked.party, asked.locks) if book.waiters else []
+    same = next((wait for wait in earlier if _is_same(wait, asked)), None)
+    if same is not None:
+        return _take_place(book, same, asked, may_wait=may_wait)
+    if may_wait:
+        # The newer request counts; the owner's earlier waits must not block it.
+        _leave_all(book, earlier)
+        earlier = []
+    blocked = _first_block(book, asked)
+    if blocked is not None:
+        return _queue(book, asked) if may_wait else blocked
+    refusal = no_room(book, asked)
+    if refusal is not None:
+        return refusal
+    _leave_all(book, earlier)
+    return grant(book, asked)
+
+
+def _is_same(wait: Waiter, asked: Waiter) -> bool:
+    wanted = (wait.locks, wait.slots, wait.is_group)
+    return wanted == (asked.locks, asked.slots, asked.is_group)
+
+
+def _leave_all(book: WorkingState, waits: Iterable[Waiter]) -> None:
+    for wait in waits:
+        book.leave(wait, WaitEndReason.REPLACED)
+
+
+def _first_block(book: WorkingState, asked: Waiter) -> Fresh | None:
+    for lock in asked.locks:
+        blocked = _blocked(book, asked, lock)
+        if blocked is not None:
+            return blocked
+    return None
+
+
+def _take_place(book: WorkingState, wait: Waiter, asked: Waiter, *, may_wait: bool) -> Fresh:
+    """Give a repeated request the place of its owner's earlier wait, even at another node."""
+    has_turn = bool(wait.claim_by_ms) and book.is_next(wait)
+    if not (has_turn or may_wait):
+        blocked = _first_block(book, asked)
+        assert blocked is not None
+        return blocked
+    book.turns.append(Turn(wait.origin, wait.ticket, wait.secret, WaitEndReason.REPLACED))
+    if wait.key and wait.key != asked.key:
+        # The place now belongs to the newer request. A late copy of the earlier one must neither
+        # take it back, nor be granted the locks after their owner has released them.
+        outcome = TimedOut(book.now_ms - wait.since_ms)
+        book.keys.finish_wait(wait.key, wait.fingerprint, wait.ticket, outcome, book.now_ms)
+    taken = replace(
+        asked,
+        ticket=wait.ticket,
+        since_ms=wait.since_ms,
+        since_wall_ms=wait.since_wall_ms,
+        claim_by_ms=wait.claim_by_ms,
+    )
+    book.update(taken)
+    if wait.claim_by_ms:
+        return claim(book, Claim(taken.ticket, taken.secret))
+    return Queued(taken.ticket, position(book, taken))
+
+
+def _blocked(book: WorkingState, asked: Waiter, lock: str) -> Held | Reserved | Cooling | None:
+    """Return what blocks a newcomer at ``lock``, or None."""
+    if book.is_cooling(lock):
+        return Cooling(lock, book.gaps.until_ms(lock) - book.now_ms)
+    holders, most = book.records.holders(lock), book.holders_max(lock)
+    before = len(holders)
+    alone = bool(holders) and holders[0].slots == EXCLUSIVE
+    if is_blocked(asked.slots, before, most, before_alone=alone):
+        first = min(holders, key=book.ends_ms)
+        return held_refusal(book, first, lock if asked.is_group else "")
+    queue = book.waiters.queue(lock)
+    if not queue:
+        return None
+    alone = alone or any(waiter.slots == EXCLUSIVE for waiter in queue.values())
+    if is_blocked(asked.slots, before + len(queue), most, before_alone=alone):
+        return Reserved(lock, owner_of(next(iter(queue.values())).holder))
+    return None
+
+
+def _queue(book: WorkingState, asked: Waiter) -> Fresh:
+    """Queue a request, or return the refusal."""
+    refusal = book.refusal()
+    if refusal is not None:
+        return refusal
+    if book.is_full(lambda: len(book.waiters) >= book.bounds.waiters):
+        return Full("waiters_max")
+    if any(len(book.waiters.queue(lock)) >= book.bounds.waiters_per_lock for lock in asked.locks):
+        return Full("waiters_per_lock_max")
+    waiter = replace(asked, ticket=book.event_counter + 1)
+    try:
+        cycle = _line_up(book, waiter)
+    except SearchTooLargeError:
+        cycle = ()
+    if cycle is not None:
+        if book.waiters.get(waiter.ticket) is not None:
+            book.dequeue(waiter)
+        return Deadlock(cycle) if cycle else Full("deadlock_steps_max")
+    for lock in waiter.locks:
+        _record_queued(book, waiter, lock)
+    # It is the last in the queue.
+    return Queued(waiter.ticket, max(len(book.waiters.queue(lock)) for lock in waiter.locks))
+
+
+def _line_up(book: WorkingState, waiter: Waiter) -> tuple[Link, ...] | None:
+    """Add ``waiter`` at the end of its queues, or return the cycle that it would close.
+
+    Raises:
+        SearchTooLargeError: The search for a cycle exceeds its bound.
+
+    """
+    is_waited_for = book.is_waited_for(waiter.party)
+    if book.cluster_version < BOUNDED_LEVEL:
+        book.enqueue(waiter)
+        if not is_waited_for:
+            return None
+        return book.graph.cycle(waiter.party, Steps(book.bounds.deadlock_steps))
+    wait_for = book.wait_for
+    before = wait_for.in_the_way(waiter)
+    cycle = wait_for.way_round(waiter, before) if is_waited_for else None
+    if cycle is not None and book.overdue is not None:
+        if not cycle:
+            # The search does not see which waits and leases are overdue, so it can't decide.
+            raise SearchTooLargeError
+        if book.overdue.end_at(link.lock for link in cycle):
+            return _line_up(book, waiter)
+    if cycle:
+        return cycle
+    book.enqueue(waiter)
+    if cycle is not None and (cycle := wait_for.searched(waiter.party)) is not None:
+        return cycle
+    wait_for.queued(waiter, before)
+    return None
+
+
+def _record_queued(book: WorkingState, waiter: Waiter, lock: str) -> None:
+    blockers: dict[str, Party] = {}
+    for party, _ in in_the_way(book.graph, waiter, lock):
+        owner = party[0]
+        blockers.setdefault(owner_of(owner) if SEPARATOR in owner else owner, party)
+        if len(blockers) >= _BLOCKERS_SHOWN:
+            break
+    first = next(iter(blockers.values()), None)
+    book.record(
+        QueuedEvent(
+            *book.number(lock, waiter.holder),
+            waiter.ticket,
+            waiter.slots,
+            # It is the last in the queue.
+            len(book.waiters.queue(lock)),
+            waiter.until_ms - waiter.since_ms,
+            tuple(blockers),
+            waiter.reason,
+            _hold_of(book, book.records.holders(lock)),
+            () if first is None else chain(book.graph, first),
+        )
+    )
+
+
+def _hold_of(book: WorkingState, holders: Sequence[Lease]) -> HoldRecord | None:
+    if not holders:
+        return None
+    lease = min(holders, key=book.ends_ms)
+    until_wall_ms = book.wall_ms + book.remaining_ms(lease)
+    return HoldRecord(owner_of(lease.holder), lease.created_wall_ms, until_wall_ms, lease.reason)
+
+
+def claim(book: WorkingState, command: Claim) -> Fresh:
+    """Grant the locks of a waiter whose turn has come, unless the turn has passed."""
+    waiter = book.waiters.get(command.ticket)
+    if waiter is None or waiter.secret != command.secret:
+        return Gone()
+    if any(map(book.is_cooling, waiter.locks)) or not book.is_next(waiter):
+        # Only a new policy can block it after its turn came.
+        book.update(replace(waiter, claim_by_ms=0))
+        return Queued(waiter.ticket, position(book, waiter))
+    refusal = policy_refusal(book, waiter) or no_room(book, waiter)
+    if refusal is not None:
+        book.leave(waiter, WaitEndReason.REFUSED)
+        return refusal
+    book.dequeue(waiter)
+    outcome = grant(book, waiter)
+    if waiter.key:
+        book.keys.finish_wait(waiter.key, waiter.fingerprint, waiter.ticket, outcome, book.now_ms)
+    return outcome
+
+
+def leave(book: WorkingState, command: Leave) -> Fresh:
+    """End a wait whose caller hung up."""
+    waiter = book.waiters.get(command.ticket)
+    if waiter is None or waiter.secret != command.secret:
+        return Gone()
+    book.leave(waiter, WaitEndReason.HUNG_UP)
+    return Done()
+
+
+def policy_refusal(book: WorkingState, asked: Waiter) -> PolicyRefused | None:
+    """Return the refusal of a request by a policy, or None."""
+    if not book.policies:
+        return None
+    for lock in asked.locks:
+        policy = book.policies.of(lock)
+        if not matches(policy.owners, owner_of(asked.holder)):
+            return PolicyRefused(policy.prefix, Rule.OWNERS)
+        if policy.holders_max and asked.slots > policy.holders_max:
+            return PolicyRefused(policy.prefix, Rule.HOLDERS, policy.holders_max)
+    return None
+
+
+def no_room(book: WorkingState, asked: Waiter) -> Recovering | Full | None:
+    """Return the refusal of a request by a bound, or None."""
+    refusal = book.refusal(len(asked.locks))
+    if refusal is None and asked.session:
+        most = book.bounds.session_leases - len(asked.locks)
+        if book.overdue is not None and book.sessions.lease_count(asked.session) > most:
+            book.overdue.end_at(lock for _, lock in book.sessions.leases(asked.session))
+        if book.sessions.lease_count(asked.session) > most:
+            return Full("session_leases_max")
+    if refusal is None and book.policies and book.cluster_version >= BOUNDED_GAPS_LEVEL:
+        begun = sum(bool(book.policies.of(lock).gap_ms) for lock in asked.locks)
+        if begun and book.is_full(lambda: len(book.gaps) + begun > book.bounds.gaps):
+            return Full("gaps_max")
+    return refusal
+
+
+def grant_plain(book: WorkingState, command: Acquire) -> Granted:
+    """Grant a free lock that no policy or session concerns: the path of almost every request."""
+    book.fencing_counter += 1
+    ttl_ms, now_ms, wall_ms = clamped_ttl(command.ttl_ms), book.now_ms, book.wall_ms
+    lease = Lease(
+        command.lock,
+        command.holder,
+        command.secret,
+        book.fencing_counter,
+        ttl_ms,
+        deadline_ms(now_ms, ttl_ms),
+        command.metadata,
+        wall_ms,
+        wall_ms,
+        wall_ms + ttl_ms,
+        False,  # noqa: FBT003  not restored
+        command.slots,
+        0,
+        "",
+        now_ms,
+        0,
+        command.reason,
+    )
+    book.begin(lease)
+    fields = book.number(command.lock, command.holder)
+    book.record(Acquired(*fields, lease.fencing_token, ttl_ms, command.slots, 0, 0, command.reason))
+    return Granted(lease, ttl_ms, is_new=True)
+
+
+def grant(book: WorkingState, asked: Waiter) -> Granted | GrantedAll:
+    """Grant a request that nothing blocks or refuses."""
+    group = asked.secret if asked.is_group else ""
+    secrets = (
+        [f"{group}.{n}" for n in range(len(asked.locks))] if asked.is_group else [asked.secret]
+    )
+    leases = tuple(
+        _grant_one(book, asked, lock, secret, group)
+        for lock, secret in zip(asked.locks, secrets, strict=True)
+    )
+    left_ms = min(map(book.remaining_ms, leases))
+    if asked.is_group:
+        return GrantedAll(leases, left_ms, is_new=True)
+    return Granted(leases[0], left_ms, is_new=True)
+
+
+def _grant_one(book: WorkingState, asked: Waiter, lock: str, secret: str, group: str) -> Lease:
+    policy = book.policies.of(lock) if book.policies else NO_POLICY
+    now_ms, wall_ms = book.now_ms, book.wall_ms
+    ttl_ms = policy.lifetime_ms_max
+    if asked.ttl_ms or not asked.session:
+        ttl_ms = lowered(lowered(clamped_ttl(asked.ttl_ms), policy.ttl_ms_max), ttl_ms)
+    if ttl_ms:
+        expires_at_ms, expires_wall_ms = deadline_ms(now_ms, ttl_ms), wall_ms + ttl_ms
+    else:
+        session = book.sessions.numbered(asked.session)
+        expires_at_ms = limits.NEVER_MS
+        expires_wall_ms = wall_ms + remaining_ms(now_ms, session.expires_at_ms)
+    book.fencing_counter += 1
+    token = book.fencing_counter
+    # A request that queued has waited, however short that was.
+    waited_ms = max(1, now_ms - asked.since_ms) if asked.ticket else 0
+    lease = Lease(
+        lock,
+        asked.holder,
+        secret,
+        token,
+        ttl_ms,
+        expires_at_ms,
+        asked.metadata,
+        wall_ms,
+        wall_ms,
+        expires_wall_ms,
+        False,  # noqa: FBT003  not restored
+        asked.slots,
+        asked.session,
+        group,
+        now_ms,
+        waited_ms,
+        asked.reason,
+    )
+    book.begin(lease)
+    fields = book.number(lock, asked.holder)
+    book.record(
+        Acquired(
+            *fields,
+            token,
+            ttl_ms,
+            asked.slots,
+            asked.session,
+            waited_ms,
+            asked.reason,
+            asked.ticket,
+        )
+    )
+    if policy.gap_ms:
+        book.cool(lock, now_ms + policy.least_gap_ms)
+    return lease
+
+
+def clamped_ttl(ttl_ms: int) -> int:
+    """Clamp a ttl to its limits; the leader has already refused commands beyond them."""
+    return max(1, min(ttl_ms, limits.TTL_MS_MAX))
+
+
+def position(book: WorkingState, waiter: Waiter) -> int:
+    """Return the place of a waiter in its queue, from 1; with several queues the largest."""
+    return max(book.waiters.position(lock, waiter.ticket) for lock in waiter.locks)

@@ -1,0 +1,174 @@
+"""The rules for what operators change: policies, members and access tokens.
+
+The times of access tokens are wall times, which people understand.
+"""
+
+from msgspec.structs import replace
+
+from gorilla.domain.access import (
+    AccessToken,
+    CreateAccessToken,
+    NoteAccessTokens,
+    RevokeAccessToken,
+    RotateAccessToken,
+)
+from gorilla.domain.commands import (
+    DropPolicy,
+    NoteMembers,
+    SetPolicy,
+)
+from gorilla.domain.events import MembersChanged
+from gorilla.domain.limits import FORMER_SECRETS_MAX, TOKEN_GRACE_MS
+from gorilla.domain.outcomes import (
+    Done,
+    Fresh,
+    Full,
+    NotFound,
+)
+from gorilla.domain.rules import gaps
+from gorilla.domain.state.working_state import WorkingState
+from gorilla.domain.versions import FORMER_SECRETS_LEVEL
+
+
+def set_policy(book: WorkingState, command: SetPolicy) -> Fresh:
+    """Set the policy of a prefix; present leases stay as they were granted."""
+    policy = command.policy
+    known = book.policies.get(policy.prefix)
+    if known == policy:
+        return Done(changed=False)
+    if known is None and len(book.policies) >= book.bounds.policies:
+        return Full("policies_max")
+    if (refusal := gaps.no_room_for_change(book)) is not None:
+        return refusal
+    before_ms = gaps.least_ms(book, policy.prefix)
+    book.rule(policy, policy.prefix)
+    gaps.follow(book, policy.prefix, before_ms)
+    return Done()
+
+
+def drop_policy(book: WorkingState, command: DropPolicy) -> Fresh:
+    """Remove a policy."""
+    if book.policies.get(command.prefix) is None:
+        return NotFound()
+    if (refusal := gaps.no_room_for_change(book)) is not None:
+        return refusal
+    before_ms = gaps.least_ms(book, command.prefix)
+    book.rule(None, command.prefix)
+    gaps.follow(book, command.prefix, before_ms)
+    return Done()
+
+
+def note_members(book: WorkingState, command: NoteMembers) -> Fresh:
+    """Record the new members of the cluster."""
+    if command.index <= book.members_index or command.members == book.members:
+        return Done(changed=False)
+    is_first = not book.members
+    book.members_index = command.index
+    book.members = command.members
+    if is_first:
+        # The cluster has just been formed, or restored: nothing changed.
+        return Done()
+    book.event_counter += 1
+    fields = (book.event_counter, book.now_ms, book.wall_ms)
+    book.record(MembersChanged(*fields, command.members))
+    return Done()
+
+
+def create_token(book: WorkingState, command: CreateAccessToken) -> Fresh:
+    """Add a token.
+
+    Returns:
+        ``Done(changed=False)`` if the name or the digest belongs to another token. A repeated
+        command succeeds again, so it is safe to ask once more after a lost answer.
+
+    """
+    tokens, known = book.access, book.access.get(command.name)
+    same = tokens.find(command.digest)
+    if same is not None and same is not known:
+        return Done(changed=False)
+    if known is not None and not known.is_over(book.wall_ms):
+        return Done(changed=known.digest == command.digest and known.grants == command.grants)
+    if known is None and len(tokens) >= book.bounds.access_tokens:
+        over = tokens.first_over(book.wall_ms)
+        if over is None:
+            return Full("access_tokens_max")
+        tokens.drop(over.name)
+    tokens.set(
+        AccessToken(
+            command.name,
+            command.digest,
+            command.grants,
+            command.by,
+            book.wall_ms,
+            command.ttl_ms,
+            _end_of(book.wall_ms, command.ttl_ms),
+            former=() if known is None else _former(book, known, but=command.digest),
+        )
+    )
+    return Done()
+
+
+def rotate_token(book: WorkingState, command: RotateAccessToken) -> Fresh:
+    """Replace a token. A repeated command changes nothing, so the overlap does not grow."""
+    known = book.access.get(command.name)
+    if known is None or (
+        known.is_over(book.wall_ms) and book.cluster_version < FORMER_SECRETS_LEVEL
+    ):
+        return NotFound()
+    if book.access.find(command.digest) is not None:
+        return Done(changed=False)
+    old_ends_ms = book.wall_ms + command.overlap_ms
+    if known.ends_wall_ms:
+        old_ends_ms = min(old_ends_ms, known.ends_wall_ms)
+    old_digest = known.digest if command.overlap_ms else b""
+    book.access.set(
+        replace(
+            known,
+            digest=command.digest,
+            ends_wall_ms=_end_of(book.wall_ms, known.ttl_ms),
+            old_digest=old_digest,
+            old_ends_wall_ms=old_ends_ms if command.overlap_ms else 0,
+            former=_former(book, known, but=old_digest),
+        )
+    )
+    return Done()
+
+
+def revoke_token(book: WorkingState, command: RevokeAccessToken) -> Fresh:
+    """End a token."""
+    if book.access.get(command.name) is None:
+        return NotFound()
+    book.access.drop(command.name)
+    return Done()
+
+
+def note_tokens(book: WorkingState, command: NoteAccessTokens) -> Fresh:
+    """Record that tokens were used."""
+    for name in command.names:
+        known = book.access.get(name)
+        if known is not None and known.used_wall_ms < book.wall_ms:
+            book.access.note(replace(known, used_wall_ms=book.wall_ms))
+    return Done()
+
+
+def _former(
+    book: WorkingState, replaced: AccessToken, *, but: bytes
+) -> tuple[tuple[bytes, int], ...]:
+    """Return the secrets of a replaced record that are in their grace period, all ``but`` one."""
+    if book.cluster_version < FORMER_SECRETS_LEVEL:
+        return ()
+    now_ms = book.wall_ms
+    secrets = (
+        *replaced.former,
+        (replaced.old_digest, min(now_ms, replaced.old_ends_wall_ms)),
+        (replaced.digest, min(now_ms, replaced.ends_wall_ms or now_ms)),
+    )
+    return tuple(
+        (digest, ended_ms)
+        for digest, ended_ms in secrets
+        if digest not in {b"", but} and now_ms < ended_ms + TOKEN_GRACE_MS
+    )[-FORMER_SECRETS_MAX:]
+
+
+def _end_of(wall_ms: int, ttl_ms: int) -> int:
+    return wall_ms + ttl_ms if ttl_ms else 0

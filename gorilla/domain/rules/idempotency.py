@@ -1,0 +1,104 @@
+"""The rule that a command with an idempotency key is done once."""
+
+from collections.abc import Callable
+
+import msgspec
+
+from gorilla.domain.commands import (
+    AcquireAll,
+    Once,
+    Plain,
+)
+from gorilla.domain.events import WaitEndReason
+from gorilla.domain.holders import SEPARATOR
+from gorilla.domain.lease_clock import remaining_ms
+from gorilla.domain.outcomes import (
+    Fresh,
+    Granted,
+    GrantedAll,
+    KeyConflict,
+    Outcome,
+    Queued,
+    Renewed,
+    RenewedAll,
+    Replayed,
+    SessionAlive,
+)
+from gorilla.domain.rules.acquire import Retry
+from gorilla.domain.rules.held_locks import find
+from gorilla.domain.state.idempotency_keys import (
+    REQUEST_BYTES,
+    KeyRecord,
+    granted_bytes,
+    is_same_request,
+)
+from gorilla.domain.state.working_state import WorkingState
+from gorilla.domain.versions import OWN_KEYS_LEVEL
+
+
+def once(book: WorkingState, command: Once, execute: Callable[[Plain, Retry], Fresh]) -> Outcome:
+    """Do a command once for its idempotency key; if the key was used before, repeat the outcome."""
+    key = command.key
+    if command.fingerprint[REQUEST_BYTES:] and book.cluster_version >= OWN_KEYS_LEVEL:
+        key = _key_of_identity(book, command)
+    known = book.keys.find(key, book.now_ms)
+    if known is not None and not is_same_request(known.fingerprint, command.fingerprint):
+        return KeyConflict()
+    if known is not None and not isinstance(known.outcome, Queued):
+        return Replayed(_as_of_now(book, known.outcome))
+    full = book.keys.full() if known is None else None
+    if full is not None:
+        return full
+    # A request that waits, or waited in vain, is done again; if it still has its place, it keeps
+    # it.
+    outcome = execute(command.command, (key, command.fingerprint))
+    size = 0
+    if isinstance(outcome, Queued):
+        asked = command.command
+        size = granted_bytes(asked, len(asked.locks) if isinstance(asked, AcquireAll) else 1)
+    elif known is not None:
+        _end_wait(book, known)
+    book.keys.keep(key, command.fingerprint, outcome, book.now_ms, granted_bytes=size)
+    return outcome
+
+
+def _key_of_identity(book: WorkingState, command: Once) -> str:
+    """Return the key under which the request of an identity is remembered.
+
+    It is the plain key unless another identity has that. So a retry still finds its first attempt
+    if that was made before cluster version 3, or if one of the two went to a node that does not
+    enforce access.
+    """
+    identity = command.fingerprint[REQUEST_BYTES:]
+    own = f"{command.key}{SEPARATOR}{identity.hex()}"
+    if book.keys.find(own, book.now_ms) is not None:
+        return own
+    plain = book.keys.find(command.key, book.now_ms)
+    is_taken = plain is not None and plain.fingerprint[REQUEST_BYTES:] not in {b"", identity}
+    return own if is_taken else command.key
+
+
+def _end_wait(book: WorkingState, known: KeyRecord) -> None:
+    """End the wait of a request that was refused when repeated: a key has only one answer."""
+    assert isinstance(known.outcome, Queued)
+    wait = book.waiters.get(known.outcome.ticket)
+    if wait is not None and wait.key == known.key:
+        book.leave(wait, WaitEndReason.REPLACED)
+
+
+def _as_of_now(book: WorkingState, outcome: Fresh) -> Fresh:
+    """Return an earlier outcome with the time that is left of it now."""
+    match outcome:
+        case Granted(lease) | Renewed(lease):
+            leases = [lease]
+        case GrantedAll(several) | RenewedAll(several):
+            leases = list(several)
+        case SessionAlive(session):
+            kept = book.sessions.get(session.id)
+            left_ms = 0 if kept is None else remaining_ms(book.now_ms, kept.expires_at_ms)
+            return msgspec.structs.replace(outcome, remaining_ms=left_ms)
+        case _:
+            return outcome
+    alive = [find(book, lease.lock, lease.secret) for lease in leases]
+    left = [0 if lease is None else book.remaining_ms(lease) for lease in alive]
+    return msgspec.structs.replace(outcome, remaining_ms=min(left))

@@ -1,0 +1,75 @@
+"""The rules for sessions: open, keep alive, end."""
+
+from gorilla.domain.commands import (
+    EndSession,
+    KeepSession,
+    OpenSession,
+)
+from gorilla.domain.events import WaitEndReason
+from gorilla.domain.holders import SEPARATOR
+from gorilla.domain.lease_clock import deadline_ms, remaining_ms
+from gorilla.domain.outcomes import (
+    Fresh,
+    Full,
+    Session,
+    SessionAlive,
+    SessionEnded,
+    SessionNotFound,
+)
+from gorilla.domain.state import timers
+from gorilla.domain.state.working_state import Used, WorkingState
+
+
+def open_session(book: WorkingState, command: OpenSession) -> Fresh:
+    """Open a session."""
+    known = book.sessions.get(command.session)
+    if known is not None:
+        return SessionAlive(known, remaining_ms(book.now_ms, known.expires_at_ms))
+    if book.is_full(lambda: len(book.sessions) >= book.bounds.sessions):
+        return Full("sessions_max")
+    book.session_counter += 1
+    session = Session(
+        command.session,
+        book.session_counter,
+        command.holder,
+        command.ttl_ms,
+        deadline_ms(book.now_ms, command.ttl_ms),
+        command.metadata,
+        book.wall_ms,
+        book.wall_ms,
+        book.wall_ms + command.ttl_ms,
+    )
+    book.sessions.add(session)
+    if SEPARATOR in session.holder:
+        book.usage.count(Used.SESSIONS, session.holder, 1)
+    book.timers.set((timers.SESSION, session.number), session.expires_at_ms)
+    return SessionAlive(session, session.ttl_ms)
+
+
+def keep_session(book: WorkingState, command: KeepSession) -> Fresh:
+    """Extend a session, and with it everything in it: no lease is touched."""
+    old = book.sessions.get(command.session)
+    if old is None:
+        return SessionNotFound()
+    session = Session(
+        old.id,
+        old.number,
+        old.holder,
+        old.ttl_ms,
+        deadline_ms(book.now_ms, old.ttl_ms),
+        old.metadata,
+        old.created_wall_ms,
+        book.wall_ms,
+        book.wall_ms + old.ttl_ms,
+    )
+    book.sessions.replace(session)
+    book.timers.set((timers.SESSION, session.number), session.expires_at_ms)
+    return SessionAlive(session, session.ttl_ms)
+
+
+def end_session(book: WorkingState, command: EndSession) -> Fresh:
+    """End a session, and everything in it."""
+    session = book.sessions.get(command.session)
+    if session is None:
+        return SessionNotFound()
+    return SessionEnded(book.end_session(session, WaitEndReason.SESSION_ENDED, expired=False))

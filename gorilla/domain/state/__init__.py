@@ -1,0 +1,1 @@
+"""The replicated state, its indexes and its snapshots. The rules change it."""

@@ -1,0 +1,423 @@
+"""The leases of all locks, indexed by lock, by name in order, and by deadline."""
+
+import sys
+from bisect import bisect_left, bisect_right, insort
+from collections import OrderedDict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from heapq import heapify, heappop, heappush
+from typing import Final
+
+import msgspec
+
+from gorilla.domain.limits import Bounds
+from gorilla.domain.outcomes import Lease
+
+BLOCK_NAMES_MAX: Final = 1_024
+_PENDING_MAX: Final = 4_096
+"""Most changes that are put off; applying them takes about ten milliseconds at a million names."""
+
+_LAST_CHARACTER: Final = chr(sys.maxunicode)
+
+
+class LockNames:
+    """A sorted set of names. Adding a name again before the next read costs next to nothing.
+
+    It is updated lazily, as most locks come and go between two reads. The names are in blocks,
+    which a frozen copy shares until they change.
+    """
+
+    def __init__(self, names: Sequence[str]) -> None:
+        """Take names that are already in order."""
+        self._begin(names)
+        self._added: dict[str, None] = {}
+        self._removed: dict[str, None] = {}
+
+    def _begin(self, names: Sequence[str]) -> None:
+        size = BLOCK_NAMES_MAX // 2
+        self._blocks = [list(names[at : at + size]) for at in range(0, len(names), size)]
+        self._lasts = [block[-1] for block in self._blocks]
+        self._is_shared = [False] * len(self._blocks)
+
+    def add(self, name: str) -> None:
+        """Add a name that is not in the set."""
+        if name in self._removed:
+            del self._removed[name]
+            return
+        self._added[name] = None
+        if len(self._added) >= _PENDING_MAX:
+            self._merge()
+
+    def remove(self, name: str) -> None:
+        """Remove a name that is in the set."""
+        if name in self._added:
+            del self._added[name]
+            return
+        self._removed[name] = None
+        if len(self._removed) >= _PENDING_MAX:
+            self._merge()
+
+    def freeze(self) -> tuple[Sequence[str], ...]:
+        """Return all names, in order of their code points; later changes don't reach them."""
+        self._merge()
+        self._is_shared = [True] * len(self._blocks)
+        return tuple(self._blocks)
+
+    def starting_with(self, prefix: str, after: str) -> Iterator[str]:
+        """Yield the names that start with ``prefix`` and come after ``after``, in order."""
+        self._merge()
+        first = max(prefix, after)
+        at = bisect_left(self._lasts, first)
+        start = bisect_left(self._blocks[at], first) if at < len(self._blocks) else 0
+        while at < len(self._blocks):
+            for name in self._blocks[at][start:]:
+                if not name.startswith(prefix):
+                    return
+                if name > after:
+                    yield name
+            at, start = at + 1, 0
+
+    def count(self, prefix: str) -> int:
+        """Return how many names start with ``prefix``, without going through them."""
+        self._merge()
+        (first, start), (last, end) = self._place(prefix), self._place_behind(prefix)
+        return sum(map(len, self._blocks[first:last])) - start + end
+
+    def _place(self, name: str) -> tuple[int, int]:
+        """Return the block of the first name from ``name`` on, and its place there."""
+        at = bisect_left(self._lasts, name)
+        return at, bisect_left(self._blocks[at], name) if at < len(self._blocks) else 0
+
+    def _place_behind(self, prefix: str) -> tuple[int, int]:
+        """Return the same for the first name behind those that start with ``prefix``."""
+        rest = prefix.rstrip(_LAST_CHARACTER)
+        if not rest:
+            return len(self._blocks), 0
+        return self._place(rest[:-1] + chr(ord(rest[-1]) + 1))
+
+    def _merge(self) -> None:
+        for name in self._removed:
+            self._take_out(name)
+        self._removed = {}
+        added, self._added = sorted(self._added), {}
+        if self._blocks:
+            for name in added:
+                self._put_in(name)
+        else:
+            self._begin(added)
+
+    def _take_out(self, name: str) -> None:
+        at = bisect_left(self._lasts, name)
+        block = self._own(at)
+        del block[bisect_left(block, name)]
+        if block:
+            self._lasts[at] = block[-1]
+        else:
+            del self._blocks[at], self._lasts[at], self._is_shared[at]
+
+    def _put_in(self, name: str) -> None:
+        at = bisect_right(self._lasts, name)
+        if at == len(self._lasts):
+            at -= 1
+            self._lasts[at] = name
+        block = self._own(at)
+        insort(block, name)
+        if len(block) > BLOCK_NAMES_MAX:
+            half = len(block) // 2
+            self._blocks[at : at + 1] = block[:half], block[half:]
+            self._lasts.insert(at, block[half - 1])
+            self._is_shared.insert(at, False)
+
+    def _own(self, at: int) -> list[str]:
+        """Return a block that may be changed: a copy if the block is frozen."""
+        if self._is_shared[at]:
+            self._is_shared[at] = False
+            self._blocks[at] = self._blocks[at].copy()
+        return self._blocks[at]
+
+
+class LockRecord(
+    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False
+):
+    """A lock that is held. Replaced, never changed, so a copy of the table copies references."""
+
+    lock: str
+    largest_fencing_token: int
+    holders: tuple[Lease, ...]
+    """In order of their grants, at most ``limits.SLOTS_MAX``."""
+
+    def lease_of(self, holder: str, session: int) -> Lease | None:
+        """Return the lease of ``holder`` in its session (0: none), or None."""
+        for lease in self.holders:
+            if lease.holder == holder and lease.session == session:
+                return lease
+        return None
+
+    def lease_with(self, secret: str) -> Lease | None:
+        """Return the lease that ``secret`` proves, or None."""
+        for lease in self.holders:
+            if lease.secret == secret:
+                return lease
+        return None
+
+
+PARTS: Final = 4_096
+"""Number of parts of the records. A change after a freeze copies one, of some hundred records at a
+million."""
+_MASK: Final = PARTS - 1
+
+
+_Part = dict[str, LockRecord]
+"""Records whose names have the same last bits of their hash; nothing else depends on the hash."""
+
+
+class FrozenRecords(Collection[LockRecord]):
+    """The records at one moment, in order of their locks. Any thread may read them."""
+
+    def __init__(self, names: Sequence[Sequence[str]], parts: Iterable[_Part]) -> None:
+        """Take parts that no longer change."""
+        self._names = list(names)
+        self._parts = list(parts)
+
+    def __len__(self) -> int:
+        """Return the number of locks that were in use."""
+        return sum(map(len, self._names))
+
+    def __iter__(self) -> Iterator[LockRecord]:
+        """Yield the records."""
+        parts = self._parts
+        for block in self._names:
+            for name in block:
+                yield parts[hash(name) & _MASK][name]
+
+    def __contains__(self, record: object) -> bool:
+        """Return whether an equal record was there."""
+        return isinstance(record, LockRecord) and (
+            self._parts[hash(record.lock) & _MASK].get(record.lock) == record
+        )
+
+    def __del__(self) -> None:
+        """Free the records part by part, so that other threads can run in between."""
+        for parts in (self._parts, self._names):
+            while parts:
+                parts.pop()
+
+
+class LockRecords:
+    """Records by lock name; those of free locks shrink to their largest fencing token."""
+
+    def __init__(
+        self,
+        bounds: Bounds,
+        records: Collection[LockRecord] = (),
+        fencing_tokens: Iterable[tuple[str, int]] = (),
+    ) -> None:
+        """Take records in order of lock names, and tokens of free locks, oldest first."""
+        self._bounds = bounds
+        self._parts: list[_Part] = [{}] * PARTS
+        self._is_own = bytearray(PARTS)
+        """Whether a part is not shared with a frozen copy, so that it may be changed."""
+        self._names = LockNames([record.lock for record in records])
+        self._fencing_tokens = OrderedDict(fencing_tokens)
+        self.held = 0
+        for record in records:
+            self._part(record.lock)[record.lock] = record
+            self.held += len(record.holders)
+
+    def _part(self, lock: str) -> _Part:
+        """Return the part of ``lock`` to change: a copy if the part is frozen."""
+        at = hash(lock) & _MASK
+        if not self._is_own[at]:
+            self._is_own[at] = True
+            self._parts[at] = self._parts[at].copy()
+        return self._parts[at]
+
+    def get(self, lock: str) -> LockRecord | None:
+        """Return the record of a lock in use, or None when it is free."""
+        return self._parts[hash(lock) & _MASK].get(lock)
+
+    def holders(self, lock: str) -> tuple[Lease, ...]:
+        """Return the leases of ``lock``, none when it is free."""
+        record = self._parts[hash(lock) & _MASK].get(lock)
+        return () if record is None else record.holders
+
+    def is_full(self) -> bool:
+        """Return whether the bound of held locks is reached."""
+        return self.held >= self._bounds.locks
+
+    def grant(self, lease: Lease) -> None:
+        """Add a lease to those of its lock."""
+        lock, part = lease.lock, self._part(lease.lock)
+        record = part.get(lock)
+        if record is None:
+            self._fencing_tokens.pop(lock, None)
+            self._names.add(lock)
+            holders: tuple[Lease, ...] = (lease,)
+        else:
+            holders = (*record.holders, lease)
+        part[lock] = LockRecord(lock, lease.fencing_token, holders)
+        self.held += 1
+
+    def replace(self, lease: Lease) -> None:
+        """Replace the lease that has the same fencing token."""
+        part = self._part(lease.lock)
+        record = part[lease.lock]
+        token = lease.fencing_token
+        holders = tuple(lease if old.fencing_token == token else old for old in record.holders)
+        part[lease.lock] = LockRecord(lease.lock, record.largest_fencing_token, holders)
+
+    def end(self, lease: Lease) -> None:
+        """Remove ``lease``; the largest token of a free lock is remembered within a bound."""
+        lock, part = lease.lock, self._part(lease.lock)
+        record = part[lock]
+        self.held -= 1
+        if len(record.holders) > 1:
+            rest = tuple(
+                each for each in record.holders if each.fencing_token != lease.fencing_token
+            )
+            part[lock] = LockRecord(lock, record.largest_fencing_token, rest)
+            return
+        del part[lock]
+        self._names.remove(lock)
+        self._fencing_tokens[lock] = record.largest_fencing_token
+        if len(self._fencing_tokens) > self._bounds.remembered_fencing_tokens:
+            self._fencing_tokens.popitem(last=False)
+
+    def largest_fencing_token(self, lock: str) -> int | None:
+        """Return the largest number ever granted for ``lock``; None when not remembered."""
+        record = self.get(lock)
+        return self._fencing_tokens.get(lock) if record is None else record.largest_fencing_token
+
+    def leases(self, prefix: str, after: str) -> Iterator[Lease]:
+        """Yield leases whose lock starts with ``prefix`` and comes after ``after``, in order."""
+        for name in self._names.starting_with(prefix, after):
+            yield from self.holders(name)
+
+    def names(self, prefix: str, after: str) -> Iterator[str]:
+        """Yield the names of the locks in use, as :meth:`leases` does their leases."""
+        return self._names.starting_with(prefix, after)
+
+    def part(self, number: int) -> list[Lease]:
+        """Return the leases in a part, 0 to :data:`PARTS` - 1, in no particular order."""
+        return [lease for record in self._parts[number].values() for lease in record.holders]
+
+    def count(self, prefix: str) -> int:
+        """Return how many locks in use start with ``prefix``."""
+        return self._names.count(prefix)
+
+    def freeze(self) -> FrozenRecords:
+        """Return a frozen copy of the records, at a cost that does not depend on their number."""
+        self._is_own = bytearray(PARTS)
+        return FrozenRecords(self._names.freeze(), self._parts)
+
+    def copy_fencing_tokens(self) -> list[tuple[str, int]]:
+        """Return the remembered tokens of free locks, oldest first."""
+        return list(self._fencing_tokens.items())
+
+
+_BUCKET_BITS: Final = 10
+"""A bucket covers 2**10 ms: some thousand leases at full load, which take a few ms to sort."""
+
+_UNORDERED_MAX: Final = 8_192
+"""A bucket with more leases is kept sorted as it grows: after a restore, a million leases can have
+the same deadline, and sorting them at once would be a long pause."""
+
+_SLACK: Final = 64
+"""Stale entries that a heap may always have without a rebuild."""
+
+
+class _Bucket:
+    """The leases of one span of time, by fencing token; sorted only once that is needed."""
+
+    __slots__ = ("heap", "leases")
+
+    def __init__(self) -> None:
+        self.leases: dict[int, Lease] = {}
+        self.heap: list[tuple[int, int]] | None = None
+        """(deadline, fencing token); stale entries are dropped when they surface. None: not sorted
+        yet."""
+
+    def add(self, lease: Lease) -> None:
+        self.leases[lease.fencing_token] = lease
+        if self.heap is None:
+            if len(self.leases) == _UNORDERED_MAX:
+                self.heap = self._ordered()
+            return
+        heappush(self.heap, (lease.expires_at_ms, lease.fencing_token))
+        if len(self.heap) > 2 * len(self.leases) + _SLACK:
+            self.heap = None
+
+    def first(self) -> Lease:
+        """Return the lease that ends first; with equal deadlines, the one granted first."""
+        if self.heap is None:
+            self.heap = self._ordered()
+        while True:
+            expires_at_ms, token = self.heap[0]
+            lease = self.leases.get(token)
+            if lease is not None and lease.expires_at_ms == expires_at_ms:
+                return lease
+            if len(self.heap) > 2 * len(self.leases) + _SLACK:
+                # Most of a large bucket was extended: dropping entries one by one would be a long
+                # pause.
+                self.heap = self._ordered()
+            else:
+                heappop(self.heap)
+
+    def _ordered(self) -> list[tuple[int, int]]:
+        heap = [(lease.expires_at_ms, token) for token, lease in self.leases.items()]
+        heapify(heap)
+        return heap
+
+
+class ExpiryIndex:
+    """Every live lease, ordered by (deadline, fencing token).
+
+    It is a calendar queue: leases are in buckets by deadline, and only the first bucket is ever
+    sorted. The index is no state of its own; it is rebuilt from the leases.
+    """
+
+    def __init__(self) -> None:
+        self._buckets: dict[int, _Bucket] = {}
+        self._order: list[int] = []
+        """Heap of bucket numbers; numbers of former buckets are dropped when they surface."""
+
+    def add(self, lease: Lease) -> None:
+        """Add a lease that is not in the index."""
+        number = lease.expires_at_ms >> _BUCKET_BITS
+        bucket = self._buckets.get(number)
+        if bucket is None:
+            bucket = self._buckets[number] = _Bucket()
+            heappush(self._order, number)
+            if len(self._order) > 2 * len(self._buckets) + _SLACK:
+                self._order = sorted(self._buckets)
+        bucket.add(lease)
+
+    def remove(self, lease: Lease) -> None:
+        """Remove a lease, given exactly as it was added."""
+        number = lease.expires_at_ms >> _BUCKET_BITS
+        bucket = self._buckets[number]
+        del bucket.leases[lease.fencing_token]
+        if not bucket.leases:
+            del self._buckets[number]
+
+    def next_ms(self) -> int | None:
+        """Return the earliest deadline (cluster time), or None when there is no lease."""
+        first = self._first()
+        return None if first is None else first.expires_at_ms
+
+    def pop_due(self, now_ms: int) -> Lease | None:
+        """Remove and return the first lease whose deadline has come, or None."""
+        if not self._order or self._order[0] << _BUCKET_BITS > now_ms:
+            return None
+        first = self._first()
+        if first is None or first.expires_at_ms > now_ms:
+            return None
+        self.remove(first)
+        return first
+
+    def _first(self) -> Lease | None:
+        while self._order:
+            bucket = self._buckets.get(self._order[0])
+            if bucket is not None:
+                return bucket.first()
+            heappop(self._order)
+        return None

@@ -1,0 +1,410 @@
+"""The encoding of snapshots. It is canonical: equal states give equal bytes on every node.
+
+A snapshot is a sequence of frames, each a 4-byte big-endian length and a msgpack value:
+
+1. the header: ``[magic, version, marks, counts]``, with the number of items in each section last;
+2. sections of items, as many frames as needed, each item of a frame of the same kind: records by
+   lock name, fencing tokens of free locks (oldest first), origins (longest idle first), their
+   outcomes (by origin, in the order given), waiters (by ticket), sessions (by number), idempotency
+   keys (oldest first), policies (by prefix), pauses between grants (by lock), the latest events,
+   access tokens (by name), pending changes of gaps (oldest first), their gaps (by change and lock),
+   policies that forbid reuse (by prefix);
+3. the trailer: a hash over everything before it.
+
+A reader accepts the bytes however they are cut.
+
+A release that does not support the cluster version refuses a snapshot only after it has read all of
+it. So data of later levels is written in shapes that every release of this format version can read.
+Access tokens have no such shape: a state that has any is written in the second version of the
+format, which releases without them refuse at once, and name the remedy. Likewise, every state of
+cluster version 3 is written in the third version, and only that has the sections and fields of
+level 3.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Iterator
+from hashlib import blake2b, sha256
+from heapq import merge
+from itertools import chain, islice, pairwise, repeat
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec.structs import astuple, force_setattr
+
+from gorilla.domain.access import AccessToken
+from gorilla.domain.codec import FormatError, UnknownVersionError
+from gorilla.domain.commands import NoReusePolicy, Policy
+from gorilla.domain.events import Event, GapLifted, ReleaseAsked
+from gorilla.domain.outcomes import Outcome, Session
+from gorilla.domain.state.idempotency_keys import KeyRecord
+from gorilla.domain.state.leases import LockRecord
+from gorilla.domain.state.origins import Origin
+from gorilla.domain.state.timers import GapChange, GapEnds
+from gorilla.domain.state.waiters import Waiter
+
+SNAPSHOT_VERSION: Final = 3
+"""The latest version of the format; see :attr:`FrozenTable.format_version`."""
+
+_THIRD_FORMAT_LEVEL: Final = 3
+_MAGIC: Final = "gorilla-table"
+_CHUNK_BYTES: Final = 256 * 1024
+_STEP_ITEMS: Final = 1_000
+_FRAME_BYTES_MAX: Final = 1024 * 1024
+_LENGTH_BYTES: Final = 4
+_FAULTS: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+
+_Item = TypeVar("_Item")
+
+
+class MalformedSnapshotError(FormatError):
+    """The bytes are not a snapshot: damaged, cut, or of another origin. No part may be used."""
+
+
+class Marks(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The scalars of the state; `LockTable` describes each."""
+
+    term: int
+    now_ms: int
+    wall_offset_ms: int
+    fencing_counter: int
+    event_counter: int
+    hold_until_ms: int
+    chain: bytes
+    cluster_version: int = 1
+    members_index: int = 0
+    session_counter: int = 0
+    members: tuple[str, ...] = ()
+
+
+class _Preamble(msgspec.Struct, frozen=True, array_like=True):
+    """The first fields of the header in every version."""
+
+    magic: str
+    version: int
+
+
+class _Header(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    magic: str
+    version: int
+    marks: Marks
+    counts: tuple[int, ...]
+    """Item counts of the sections. Later sections are missing in a snapshot of an earlier build."""
+
+
+class _OriginItem(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    origin: str
+    confirmed: int
+    used_ms: int
+    outcomes: int
+
+
+_FencingTokenItem = tuple[str, int]
+_OutcomeItem = tuple[int, Outcome]
+_CoolingItem = tuple[str, int]
+
+_encoder: Final = msgspec.msgpack.Encoder()
+_preamble_decoder: Final = msgspec.msgpack.Decoder(_Preamble)
+_header_decoder: Final = msgspec.msgpack.Decoder(_Header)
+_records_decoder: Final = msgspec.msgpack.Decoder(list[LockRecord])
+_fencing_tokens_decoder: Final = msgspec.msgpack.Decoder(list[_FencingTokenItem])
+_origins_decoder: Final = msgspec.msgpack.Decoder(list[_OriginItem])
+_outcomes_decoder: Final = msgspec.msgpack.Decoder(list[_OutcomeItem])
+_waiters_decoder: Final = msgspec.msgpack.Decoder(list[Waiter])
+_sessions_decoder: Final = msgspec.msgpack.Decoder(list[Session])
+_keys_decoder: Final = msgspec.msgpack.Decoder(list[KeyRecord])
+_policies_decoder: Final = msgspec.msgpack.Decoder(list[Policy])
+_no_reuse_decoder: Final = msgspec.msgpack.Decoder(list[NoReusePolicy])
+_cooling_decoder: Final = msgspec.msgpack.Decoder(list[_CoolingItem])
+_events_decoder: Final = msgspec.msgpack.Decoder(list[Event])
+_access_decoder: Final = msgspec.msgpack.Decoder(list[AccessToken])
+_gap_changes_decoder: Final = msgspec.msgpack.Decoder(list[tuple[GapChange, int]])
+_trailer_decoder: Final = msgspec.msgpack.Decoder(bytes)
+
+
+class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
+    """The whole state at one moment, independent of later changes to its table."""
+
+    marks: Marks
+    records: Collection[LockRecord]
+    """The records of locks in use, in order."""
+    fencing_tokens: list[tuple[str, int]]
+    origins: list[tuple[str, Origin]]
+    waiters: list[Waiter] = []
+    sessions: list[Session] = []
+    keys: list[KeyRecord] = []
+    policies: list[Policy] = []
+    cooling: GapEnds = ()
+    """For each lock in a gap: the cluster time until which it is not granted again."""
+    events: list[Event] = []
+    """The latest events, the oldest first."""
+    access: list[AccessToken] = []
+    """The access tokens in order of their names."""
+    gap_changes: list[tuple[GapChange, GapEnds]] = []
+    """Changes of policies, each with further gaps that have yet to follow it and all later ones."""
+
+    @property
+    def format_version(self) -> int:
+        """The version of the format that this state is written in."""
+        if self.marks.cluster_version >= _THIRD_FORMAT_LEVEL:
+            return 3
+        return 2 if self.access else 1
+
+    def chunks(self) -> Iterator[bytes]:
+        """Yield the canonical encoding in pieces of at most about 256 KiB."""
+        return (chunk for chunk in self.steps() if chunk is not None)
+
+    def steps(self) -> Iterator[bytes | None]:
+        """Do as :meth:`chunks`, but yield None after each millisecond or two of work."""
+        running = blake2b(digest_size=32)
+        for chunk in chain([self._header()], *self._sections()):
+            if chunk is None:
+                yield None
+                continue
+            framed = _framed(chunk)
+            running.update(framed)
+            yield framed
+        yield _framed(_encoder.encode(running.digest()))
+
+    def digest(self) -> str:
+        """Return the SHA-256 of the encoding, in hex: equal for equal states."""
+        running = sha256()
+        for chunk in self.chunks():
+            running.update(chunk)
+        return running.hexdigest()
+
+    def _header(self) -> bytes:
+        no_reuse = sum(not policy.reuse for policy in self.policies)
+        counts: tuple[int, ...] = (
+            len(self.records),
+            len(self.fencing_tokens),
+            len(self.origins),
+            sum(len(origin.outcomes) for _, origin in self.origins),
+            len(self.waiters),
+            len(self.sessions),
+            len(self.keys),
+            len(self.policies) - no_reuse,
+            len(self.cooling),
+            len(self.events),
+        )
+        added: dict[int, tuple[int, ...]] = {
+            1: (),
+            2: (len(self.access),),
+            3: (len(self.access), len(self.gap_changes), no_reuse),
+        }
+        version = self.format_version
+        return _encoder.encode((_MAGIC, version, self.marks, counts + added[version]))
+
+    def _sections(self) -> Iterator[Iterator[bytes | None]]:
+        yield _packed(self.records)
+        yield _packed(self.fencing_tokens)
+        yield _packed(
+            _OriginItem(name, origin.confirmed, origin.used_ms, len(origin.outcomes))
+            for name, origin in self.origins
+        )
+        yield _packed(item for _, origin in self.origins for item in origin.outcomes.items())
+        yield _packed(self.waiters)
+        yield _packed(self.sessions)
+        yield _packed(self.keys)
+        yield _packed(policy for policy in self.policies if policy.reuse)
+        yield _packed_in_order(self.cooling)
+        yield _packed(map(_readable, self.events))
+        has_former = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
+        yield _packed(self.access if has_former else (astuple(one)[:-1] for one in self.access))
+        yield _packed((change, len(gaps)) for change, gaps in self.gap_changes)
+        yield from (_packed_in_order(gaps) for _, gaps in self.gap_changes)
+        yield _packed(policy for policy in self.policies if not policy.reuse)
+
+
+def read(chunks: Iterable[bytes]) -> FrozenTable:
+    """Decode a whole state from ``chunks``.
+
+    Raises:
+        UnknownVersionError: A later version wrote it.
+        MalformedSnapshotError: The bytes are cut, damaged, or not a snapshot.
+
+    """
+    try:
+        return _Reader(chunks).table()
+    except _FAULTS as error:
+        raise MalformedSnapshotError(f"not a snapshot: {error}") from error
+
+
+def _framed(payload: bytes) -> bytes:
+    return len(payload).to_bytes(_LENGTH_BYTES, "big") + payload
+
+
+def _packed(items: Iterable[object]) -> Iterator[bytes | None]:
+    """Yield arrays of encoded items, each below the size of a chunk, and None in between."""
+    room: list[bytes] = []
+    size = 0
+    for number, item in enumerate(items, 1):
+        encoded = _encoder.encode(item)
+        if room and size + len(encoded) > _CHUNK_BYTES:
+            yield _array(room)
+            room, size = [], 0
+        room.append(encoded)
+        size += len(encoded)
+        if number % _STEP_ITEMS == 0:
+            yield None
+    if room:
+        yield _array(room)
+
+
+def _packed_in_order(gaps: GapEnds) -> Iterator[bytes | None]:
+    """Do as :func:`_packed` with the gaps sorted by lock; sorting them at once would be a pause."""
+    rest, runs = iter(gaps), []
+    while run := sorted(islice(rest, _STEP_ITEMS)):
+        runs.append(run)
+        yield None
+    yield from _packed(merge(*runs))
+
+
+def _array(encoded: list[bytes]) -> bytes:
+    """Return the msgpack array of encoded items."""
+    count = len(encoded)
+    if count < 1 << 4:
+        head = bytes((0x90 | count,))
+    elif count < 1 << 16:
+        head = b"\xdc" + count.to_bytes(2, "big")
+    else:
+        head = b"\xdd" + count.to_bytes(4, "big")
+    return head + b"".join(encoded)
+
+
+class _Reader:
+    """A decoder of snapshots, which accepts bytes that are cut anywhere."""
+
+    def __init__(self, chunks: Iterable[bytes]) -> None:
+        self._chunks = iter(chunks)
+        self._buffer = bytearray()
+        self._running = blake2b(digest_size=32)
+
+    def table(self) -> FrozenTable:
+        header = self._header()
+        counts = chain(header.counts, repeat(0))
+        records = self._section(_records_decoder, next(counts), _share_values)
+        fencing_tokens = self._section(_fencing_tokens_decoder, next(counts))
+        origins = self._section(_origins_decoder, next(counts))
+        outcomes = self._section(_outcomes_decoder, next(counts))
+        waiters = self._section(_waiters_decoder, next(counts))
+        sessions = self._section(_sessions_decoder, next(counts))
+        keys = self._section(_keys_decoder, next(counts))
+        policies = self._section(_policies_decoder, next(counts))
+        cooling = self._section(_cooling_decoder, next(counts))
+        events = self._section(_events_decoder, next(counts))
+        access = self._section(_access_decoder, next(counts))
+        gap_changes: list[tuple[GapChange, GapEnds]] = [
+            (change, self._section(_cooling_decoder, count))
+            for change, count in self._section(_gap_changes_decoder, next(counts))
+        ]
+        no_reuse = self._section(_no_reuse_decoder, next(counts))
+        self._trailer()
+        if not all(one.lock < following.lock for one, following in pairwise(records)):
+            raise MalformedSnapshotError("the locks are not in order")
+        if not all(record.holders for record in records):
+            raise MalformedSnapshotError("a lock in use has no holder")
+        return FrozenTable(
+            marks=header.marks,
+            records=records,
+            fencing_tokens=fencing_tokens,
+            origins=_joined(origins, outcomes),
+            waiters=waiters,
+            sessions=sessions,
+            keys=keys,
+            policies=sorted([*policies, *no_reuse], key=lambda policy: policy.prefix),
+            cooling=cooling,
+            events=[_as_it_was(event) for event in events],
+            access=access,
+            gap_changes=gap_changes,
+        )
+
+    def _header(self) -> _Header:
+        frame = self._frame()
+        preamble = _preamble_decoder.decode(frame)
+        if preamble.magic != _MAGIC:
+            raise MalformedSnapshotError("not a snapshot of a lock table")
+        if not 1 <= preamble.version <= SNAPSHOT_VERSION:
+            raise UnknownVersionError("snapshot", preamble.version, SNAPSHOT_VERSION)
+        return _header_decoder.decode(frame)
+
+    def _section(
+        self,
+        decoder: "msgspec.msgpack.Decoder[list[_Item]]",
+        count: int,
+        look: Callable[[list[_Item]], None] = lambda _items: None,
+    ) -> list[_Item]:
+        items: list[_Item] = []
+        while len(items) < count:
+            decoded = decoder.decode(self._frame())
+            look(decoded)
+            items += decoded
+        if len(items) != count:
+            raise MalformedSnapshotError("a section is longer than the header says")
+        return items
+
+    def _trailer(self) -> None:
+        expected = self._running.digest()
+        if _trailer_decoder.decode(self._frame()) != expected:
+            raise MalformedSnapshotError("the snapshot is damaged: its hash does not match")
+        if self._buffer or any(self._chunks):
+            raise MalformedSnapshotError("bytes after the end of the snapshot")
+
+    def _frame(self) -> bytes:
+        length = int.from_bytes(self._take(_LENGTH_BYTES), "big")
+        if length > _FRAME_BYTES_MAX:
+            raise MalformedSnapshotError("a frame is longer than any that is ever written")
+        payload = self._take(length)
+        self._running.update(_framed(payload))
+        return payload
+
+    def _take(self, size: int) -> bytes:
+        while len(self._buffer) < size:
+            chunk = next(self._chunks, None)
+            if chunk is None:
+                raise MalformedSnapshotError("the snapshot is cut short")
+            self._buffer += chunk
+        taken = bytes(self._buffer[:size])
+        del self._buffer[:size]
+        return taken
+
+
+def _share_values(records: list[LockRecord]) -> None:
+    """Make equal values of some records the same object, as in a table that granted the leases.
+
+    The memory that this frees serves the records that are decoded next.
+    """
+    moments: dict[int, int] = {}
+    for record in records:
+        for lease in record.holders:
+            force_setattr(lease, "lock", record.lock)
+            if lease.fencing_token == record.largest_fencing_token:
+                force_setattr(lease, "fencing_token", record.largest_fencing_token)
+            for name in ("ttl_ms", "granted_ms", "created_wall_ms", "updated_wall_ms"):
+                value = getattr(lease, name)
+                force_setattr(lease, name, moments.setdefault(value, value))
+
+
+def _readable(event: Event) -> Event:
+    """Return an event in a shape of the first level: a lifted gap as a request to nobody."""
+    if not isinstance(event, GapLifted):
+        return event
+    fields = (event.number, event.now_ms, event.wall_ms, event.lock)
+    return ReleaseAsked(*fields, "", event.fencing_token, event.holder, event.reason)
+
+
+def _as_it_was(event: Event) -> Event:
+    """Return the event that :func:`_readable` converted."""
+    if not isinstance(event, ReleaseAsked) or event.holder:
+        return event
+    fields = (event.number, event.now_ms, event.wall_ms, event.lock)
+    return GapLifted(*fields, event.by, event.fencing_token, event.reason)
+
+
+def _joined(origins: list[_OriginItem], outcomes: list[_OutcomeItem]) -> list[tuple[str, Origin]]:
+    """Return the origins with their outcomes, which are stored in the order of the origins."""
+    if sum(origin.outcomes for origin in origins) != len(outcomes):
+        raise MalformedSnapshotError("the outcomes are not those that the origins have")
+    remaining = iter(outcomes)
+    return [
+        (item.origin, Origin(item.confirmed, item.used_ms, dict(islice(remaining, item.outcomes))))
+        for item in origins
+    ]

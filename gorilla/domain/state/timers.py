@@ -1,0 +1,159 @@
+"""The deadlines of everything but leases: waits, claims, sessions, gaps between grants."""
+
+from collections.abc import Collection, Iterable
+from heapq import heapify, heappop, heappush
+from typing import Final, Generic, TypeVar
+
+import msgspec
+
+WAIT: Final = 0
+SESSION: Final = 1
+
+Key = TypeVar("Key", tuple[int, int], str)
+"""One of the kinds above with the number of the item; for a gap, its lock."""
+
+_SLACK: Final = 64
+"""Stale entries that the heap may always have without a rebuild."""
+
+
+class Timers(Generic[Key]):
+    """One deadline for each key, in order of (deadline, key).
+
+    Attributes:
+        due_ms: The deadlines (cluster time); for reading only.
+
+    """
+
+    def __init__(self, deadlines: Iterable[tuple[Key, int]] = ()) -> None:
+        """Start with these keys and their deadlines."""
+        self.due_ms: dict[Key, int] = dict(deadlines)
+        self._heap: list[tuple[int, Key]] = []
+        """Entries with a former deadline are dropped when they surface."""
+        self._rebuild()
+
+    def set(self, key: Key, due_ms: int) -> None:
+        """Set the deadline of ``key`` to ``due_ms`` (cluster time), in place of a former one."""
+        self.due_ms[key] = due_ms
+        heappush(self._heap, (due_ms, key))
+        if len(self._heap) > 2 * len(self.due_ms) + _SLACK:
+            self._rebuild()
+
+    def discard(self, key: Key) -> bool:
+        """Remove ``key``; return whether it had a deadline."""
+        return self.due_ms.pop(key, None) is not None
+
+    def next_ms(self) -> int | None:
+        """Return the earliest deadline, or None when there is none."""
+        while self._heap:
+            due_ms, key = self._heap[0]
+            if self.due_ms.get(key) == due_ms:
+                return due_ms
+            heappop(self._heap)
+        return None
+
+    def next_key(self) -> Key | None:
+        """Return the key of the earliest deadline, or None when there is none."""
+        return None if self.next_ms() is None else self._heap[0][1]
+
+    def pop_due(self, now_ms: int) -> Key | None:
+        """Remove and return the first key whose deadline has come, or None."""
+        first_ms = self.next_ms()
+        if first_ms is None or first_ms > now_ms:
+            return None
+        _, key = heappop(self._heap)
+        del self.due_ms[key]
+        return key
+
+    def _rebuild(self) -> None:
+        self._heap = [(due_ms, key) for key, due_ms in self.due_ms.items()]
+        heapify(self._heap)
+
+
+GapEnds = Collection[tuple[str, int]]
+"""Locks, each with the cluster time at which its gap ends; in no order."""
+
+
+class GapChange(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """What a change of a policy does to the gaps that run at its time."""
+
+    at_ms: int
+    prefix: str
+    exempt: tuple[str, ...]
+    """Longer prefixes, which have policies of their own."""
+    longer_ms: int
+    """Negative if the gaps get shorter."""
+
+    def moves(self, lock: str, until_ms: int) -> bool:
+        """Return whether a gap follows this change; one that is over stays over."""
+        return (
+            until_ms > self.at_ms
+            and lock.startswith(self.prefix)
+            and not lock.startswith(self.exempt)
+        )
+
+
+class RunningGaps:
+    """The gaps by lock. Each is either current or aside.
+
+    A change must not visit a million gaps in one entry. So it puts all of them aside as they are,
+    and later entries move them back, adjusted, a portion at a time. Meanwhile the end of a gap that
+    is aside is computed whenever it is asked for, so every change is in force at once.
+
+    Attributes:
+        current: The gaps that have followed every change; only their ends are noticed in time.
+        aside: Each pending change, the oldest first, with the gaps that were current until then.
+            These have yet to follow it and all later ones.
+
+    """
+
+    def __init__(self, current: GapEnds, aside: Iterable[tuple[GapChange, GapEnds]]) -> None:
+        """Take what :meth:`copy_current` and :meth:`copy_aside` returned."""
+        self.current = Timers(current)
+        self.aside = [(change, Timers(gaps)) for change, gaps in aside]
+
+    def __len__(self) -> int:
+        """Return the number of gaps, including those that are over but not removed yet."""
+        return len(self.current.due_ms) + sum(len(gaps.due_ms) for _, gaps in self.aside)
+
+    def until_ms(self, lock: str) -> int:
+        """Return the cluster time at which the gap of ``lock`` ends, or has ended; 0: none."""
+        until_ms = self.current.due_ms.get(lock)
+        if until_ms is not None:
+            return until_ms
+        for change, gaps in self.aside:
+            if until_ms is None:
+                until_ms = gaps.due_ms.get(lock)
+            if until_ms is not None and change.moves(lock, until_ms):
+                until_ms += change.longer_ms
+        return until_ms or 0
+
+    def set(self, lock: str, until_ms: int) -> None:
+        """Let the gap of ``lock`` end at ``until_ms``, in place of a former one."""
+        self.discard(lock)
+        self.current.set(lock, until_ms)
+
+    def discard(self, lock: str) -> bool:
+        """Remove the gap of ``lock``; return whether it had one."""
+        return self.current.discard(lock) or any(gaps.discard(lock) for _, gaps in self.aside)
+
+    def put_aside(self, change: GapChange) -> None:
+        """Note a change that all present gaps have yet to follow."""
+        self.aside.append((change, self.current))
+        self.current = Timers()
+
+    def next_aside(self) -> str | None:
+        """Return the lock whose gap is to be moved back next; drop changes that are done."""
+        while self.aside:
+            lock = self.aside[0][1].next_key()
+            if lock is not None:
+                return lock
+            del self.aside[0]
+        return None
+
+    def copy_current(self) -> GapEnds:
+        """Return the current gaps as they are now."""
+        return self.current.due_ms.copy().items()
+
+    def copy_aside(self) -> list[tuple[GapChange, GapEnds]]:
+        """Return the pending changes with their gaps, as they are now."""
+        return [(change, gaps.due_ms.copy().items()) for change, gaps in self.aside]

@@ -1,0 +1,272 @@
+"""The wait-for graph, which finds the cycles that the waits of one entry would close.
+
+Its nodes are owners. There is an edge from each waiter to the one right before it in a queue, and
+from the first waiter to each holder. So there is a path from every waiter to everybody that it
+waits for. If no path leads back to it, there is no deadlock. If one does on which nobody can share,
+there is one. Only the cases in between, among sharers and counted holders, need the search of
+``deadlocks``. Owners are few even when waits are many, and each queue is walked once for an entry,
+not once for a wait.
+
+An edge stays when somebody leaves a queue, as others may be connected only by it. So some paths may
+be outdated, but none is missing. The graph does not outlive its entry: it costs the same on every
+node, whatever that node has applied before.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+from gorilla.domain.events import Link, link_of
+from gorilla.domain.outcomes import Lease
+from gorilla.domain.state.deadlocks import SearchTooLargeError, Steps, WaitGraph
+from gorilla.domain.state.waiters import EXCLUSIVE, Party, Waiter
+
+WAITS: Final = 16
+"""Most waits of an owner that are examined, the latest first."""
+
+PLACES: Final = 200
+"""Most places that are examined, in all lines of these waits together."""
+
+
+def _near_link(graph: WaitGraph, party: Party, other: Party) -> Link | None:
+    """Return a link by which ``party`` waits until ``other`` releases a lock; None: none seen.
+
+    This cheap check looks only at the latest waits of the two. Owners that queue for many of the
+    same locks soon stand behind each other somewhere. If an owner already waits for another one, a
+    further wait for it closes no cycle that was not there before. If the other one waits for it, a
+    wait closes a cycle of two. Most new waits are one of these.
+    """
+    for before, is_alone, lock, holds in islice(_places(graph, party), PLACES):
+        if before == other and is_alone:
+            return link_of(party[0], lock, other[0], holds)
+    return None
+
+
+def _places(graph: WaitGraph, party: Party) -> Iterator[tuple[Party, bool, str, bool]]:
+    """Yield each party before ``party``, whether they can't share, the lock, and if it is held."""
+    for waiter in islice(graph.waiters.latest_of_party(party), WAITS):
+        for lock in waiter.locks:
+            for lease in graph.holders(lock):
+                yield (
+                    (lease.holder, lease.session),
+                    EXCLUSIVE in {waiter.slots, lease.slots},
+                    lock,
+                    True,
+                )
+            for ahead in graph.waiters.queue(lock).values():
+                if ahead.ticket == waiter.ticket:
+                    break
+                yield ahead.party, EXCLUSIVE in {waiter.slots, ahead.slots}, lock, False
+
+
+Edge = tuple[Party, str]
+"""A party of an edge, and the lock at which one waits for the other."""
+
+
+class WaitForGraph:
+    """The wait-for graph of one entry, built as far as its waits need it."""
+
+    def __init__(
+        self,
+        graph: WaitGraph,
+        steps_max: int,
+        wait_steps_max: int,
+        is_free: Callable[[], bool] = lambda: False,
+    ) -> None:
+        """Build the graph from ``graph``.
+
+        Args:
+            graph: The present holders and waiters.
+            steps_max: Most places to examine for all waits together.
+            wait_steps_max: Most of these steps that the search of ``deadlocks`` may take for one
+                wait.
+            is_free: Tells whether there is certainly no cycle yet. Only a policy can close one
+                among present waits.
+
+        """
+        self._steps = Steps(steps_max)
+        self._graph = graph
+        self._wait_steps_max = wait_steps_max
+        self._is_free = is_free
+        self._forget()
+
+    def _forget(self) -> None:
+        self._edges: dict[Party, dict[Party, str]] = {}
+        self._walked: set[str] = set()
+        """Locks whose queues are in the graph."""
+        self._known: set[Party] = set()
+        """Parties whose queues are all in the graph."""
+        self._closed: set[Party] = set()
+        """Parties from which no edge leads out of this set."""
+
+    def in_the_way(self, waiter: Waiter) -> list[Edge]:
+        """Return the parties right before ``waiter``, which comes last and does not queue yet."""
+        return [(party, lock) for lock in waiter.locks for party in self._before_newcomer(lock)]
+
+    def _before_newcomer(self, lock: str) -> Iterator[Party]:
+        if self._graph.waiters.queue(lock):
+            yield self._graph.waiters.last(lock).party
+        else:
+            for lease in self._graph.holders(lock):
+                yield (lease.holder, lease.session)
+
+    def way_round(self, waiter: Waiter, before: Sequence[Edge]) -> tuple[Link, ...] | None:
+        """Return a cycle that ``waiter`` would close, or None.
+
+        An empty one means that only the search of ``deadlocks`` can tell.
+
+        Raises:
+            SearchTooLargeError: The entry has no steps left.
+
+        """
+        if len(before) == 1 and before[0][0] != waiter.party:
+            if self._changes_nothing(waiter, *before[0]):
+                return None
+            circle = self._circle_of_two(waiter, *before[0])
+            if circle is not None:
+                return circle
+        # If the steps ran out before, the graph may be incomplete.
+        self._steps.take(0)
+        for _ in range(2):
+            way = self._way(waiter.party, before)
+            if way is None:
+                return None
+            links = self._links(waiter, way)
+            if links is not None:
+                return links
+            # The path contains a party that has left since.
+            self._forget()
+        return ()
+
+    def _changes_nothing(self, waiter: Waiter, other: Party, lock: str) -> bool:
+        """Whether ``waiter`` already waits for ``other``, who is right before it.
+
+        If ``other`` wants the lock exclusively, it waits for everybody else in the queue, as
+        ``waiter`` would.
+        """
+        return (
+            self._is_free()
+            and self._wants_alone(lock)
+            and _near_link(self._graph, waiter.party, other) is not None
+        )
+
+    def _circle_of_two(self, waiter: Waiter, other: Party, lock: str) -> tuple[Link, ...] | None:
+        """Return the cycle with ``other``, who is right before, if its latest waits show one."""
+        if waiter.slots != EXCLUSIVE and not self._wants_alone(lock):
+            return None
+        back = _near_link(self._graph, other, waiter.party)
+        if back is None:
+            return None
+        holds = not self._graph.waiters.queue(lock)
+        return (link_of(waiter.holder, lock, other[0], holds), back)
+
+    def _wants_alone(self, lock: str) -> bool:
+        """Whether the last party at ``lock`` has it, or wants it, exclusively."""
+        if self._graph.waiters.queue(lock):
+            return self._graph.waiters.last(lock).slots == EXCLUSIVE
+        return any(lease.slots == EXCLUSIVE for lease in self._graph.holders(lock))
+
+    def searched(self, party: Party) -> tuple[Link, ...] | None:
+        """Do as :meth:`WaitGraph.cycle` with the steps that the entry has left."""
+        granted = min(self._wait_steps_max, self._steps.left)
+        steps = Steps(granted)
+        try:
+            return self._graph.cycle(party, steps)
+        finally:
+            self._steps.left -= granted - max(0, steps.left)
+
+    def queued(self, waiter: Waiter, before: Sequence[Edge]) -> None:
+        """Add ``waiter``, which now queues behind the parties ``before`` it."""
+        party = waiter.party
+        if party in self._known:
+            with suppress(SearchTooLargeError):
+                for lock in waiter.locks:
+                    self._walk(lock)
+        for other, lock in before:
+            if lock in self._walked:
+                self._add(party, other, lock)
+
+    def granted(self, lease: Lease) -> None:
+        """Add a new holder of a lock that has waiters."""
+        if lease.lock in self._walked:
+            first = next(iter(self._graph.waiters.queue(lease.lock).values()))
+            self._add(first.party, (lease.holder, lease.session), lease.lock)
+
+    def _add(self, party: Party, other: Party, lock: str) -> None:
+        self._edges.setdefault(party, {}).setdefault(other, lock)
+        if party in self._closed and other not in self._closed:
+            self._closed.clear()
+
+    def _walk(self, lock: str) -> None:
+        if lock in self._walked:
+            return
+        queue = self._graph.waiters.queue(lock).values()
+        before = [(lease.holder, lease.session) for lease in self._graph.holders(lock)]
+        self._steps.take(len(before) + len(queue))
+        self._walked.add(lock)
+        for waiter in queue:
+            party = waiter.party
+            for other in before:
+                self._add(party, other, lock)
+            before = [party]
+
+    def _before(self, party: Party) -> dict[Party, str]:
+        """Return the parties that ``party`` has edges to, with their locks."""
+        if party not in self._known:
+            for waiter in self._graph.waiters.each_of_party(party):
+                for lock in waiter.locks:
+                    self._steps.take()
+                    self._walk(lock)
+            self._known.add(party)
+        return self._edges.get(party, {})
+
+    def _way(self, start: Party, before: Sequence[Edge]) -> list[Edge] | None:
+        """Return the shortest path from ``start`` past those ``before`` it and back, or None.
+
+        Each edge names the party that waits, and the lock.
+        """
+        came_by: dict[Party, Edge] = {}
+        for party, lock in before:
+            came_by.setdefault(party, (start, lock))
+        unseen = deque(came_by)
+        # A party outside the closed set can't be reached from within it.
+        passed = set() if start in self._closed else self._closed
+        while unseen and start not in came_by:
+            party = unseen.popleft()
+            others = {} if party in passed else self._before(party)
+            self._steps.take(len(others))
+            for other, lock in others.items():
+                if other not in came_by:
+                    came_by[other] = (party, lock)
+                    unseen.append(other)
+        if start not in came_by:
+            self._closed.update(came_by)
+            return None
+        way = [came_by[start]]
+        while way[-1][0] != start:
+            way.append(came_by[way[-1][0]])
+        return way[::-1]
+
+    def _links(self, waiter: Waiter, way: Sequence[Edge]) -> tuple[Link, ...] | None:
+        """Return the links of a path: empty if somebody on it may share, None if it is outdated."""
+        # A party behind another one at a lock is also behind all that are before that one there.
+        way = [edge for n, edge in enumerate(way) if not n or edge[1] != way[n - 1][1]]
+        links = []
+        for n, (party, lock) in enumerate(way):
+            other = way[(n + 1) % len(way)][0]
+            holders, queue = self._graph.holders(lock), self._graph.waiters.queue(lock)
+            self._steps.take(len(holders) + len(queue))
+            there = {each.party: each for each in queue.values()}
+            waits = there.get(party) if n else waiter
+            lease = next((x for x in holders if (x.holder, x.session) == other), None)
+            ahead = lease or there.get(other)
+            if waits is None or ahead is None:
+                return None
+            if isinstance(ahead, Waiter) and ahead.ticket > waits.ticket:
+                return None
+            if EXCLUSIVE not in {waits.slots, ahead.slots}:
+                return ()
+            links.append(link_of(party[0], lock, other[0], lease is not None))
+        return tuple(links)

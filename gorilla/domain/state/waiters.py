@@ -1,0 +1,313 @@
+"""The queues of the locks: strictly first come, first served on every lock.
+
+A wait for several locks is in each of their queues under one ticket, and all queues are in order of
+tickets. So the oldest wait is first in each of its queues, and waits for several locks never block
+each other for good.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Mapping
+from types import MappingProxyType
+from typing import Final, TypeVar
+
+import msgspec
+
+from gorilla.domain.commands import SHARED
+from gorilla.domain.outcomes import Lease
+
+
+class QueuePlaces:
+    """The tickets of a queue in order, in total and for each owner.
+
+    It is created for the first question, kept up to date from then on, and not part of the state.
+    """
+
+    __slots__ = ("_of_holder", "_tickets")
+
+    def __init__(self, queue: Iterable[tuple[int, str]]) -> None:
+        """Take tickets and their owners, the first one first."""
+        self._tickets: list[int] = []
+        self._of_holder: dict[str, dict[int, None]] = {}
+        for ticket, holder in queue:
+            self.add(ticket, holder)
+
+    def add(self, ticket: int, holder: str) -> None:
+        """Add a ticket at the end."""
+        self._tickets.append(ticket)
+        self._of_holder.setdefault(holder, {})[ticket] = None
+
+    def remove(self, ticket: int, holder: str) -> None:
+        """Remove a ticket."""
+        del self._tickets[bisect_left(self._tickets, ticket)]
+        own = self._of_holder[holder]
+        del own[ticket]
+        if not own:
+            del self._of_holder[holder]
+
+    def ahead(self, ticket: int) -> int:
+        """Return the number of tickets before a ticket, which may have left already."""
+        return bisect_left(self._tickets, ticket)
+
+    def first_of(self, holder: str) -> int | None:
+        """Return the first ticket of an owner; None when it does not queue."""
+        own = self._of_holder.get(holder)
+        return None if own is None else next(iter(own))
+
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+EXCLUSIVE: Final = 1
+"""Slots of an exclusive lock."""
+
+COUNTED_MAX: Final = 64
+"""Longest queue that is counted to find a place; longer ones have an index."""
+
+Party = tuple[str, int]
+"""An owner and its session (0: none), as a holder or waiter. Two sessions of one owner are two
+parties."""
+
+
+class Waiter(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+    """A request that waits. Replaced, never changed."""
+
+    ticket: int
+    """Number of the wait; smaller ones come first."""
+    origin: str
+    """The node process of its caller."""
+    locks: tuple[str, ...]
+    holder: str
+    session: int
+    """Number of its session; 0: none."""
+    secret: str
+    slots: int
+    ttl_ms: int
+    metadata: bytes
+    reason: str
+    is_group: bool
+    """Whether it came from :class:`AcquireAll` (which may name just one lock)."""
+    since_ms: int
+    since_wall_ms: int
+    until_ms: int
+    """Cluster time at which it ends without a grant."""
+    claim_by_ms: int = 0
+    """Cluster time until which its turn must be claimed; 0: it is not its turn."""
+    key: str = ""
+    """The idempotency key of the request; empty: none."""
+    fingerprint: bytes = b""
+
+    @property
+    def party(self) -> Party:
+        """The owner and session that wait."""
+        return (self.holder, self.session)
+
+    @property
+    def due_ms(self) -> int:
+        """Cluster time at which the wait, or its turn, expires."""
+        return self.claim_by_ms or self.until_ms
+
+
+_NO_QUEUE: Final[Mapping[int, Waiter]] = MappingProxyType({})
+
+
+class Waiters:
+    """All waiters by ticket, with indexes by lock, party, session and origin."""
+
+    def __init__(self, waiters: Iterable[Waiter] = ()) -> None:
+        """Take waiters in order of their tickets."""
+        self._waiters: dict[int, Waiter] = {}
+        self._queues: dict[str, dict[int, Waiter]] = {}
+        self._of_party: dict[Party, dict[int, None]] = {}
+        self._of_session: dict[int, dict[int, None]] = {}
+        self._of_origin: dict[str, dict[int, None]] = {}
+        self._places: dict[str, QueuePlaces] = {}
+        """Indexes of long queues in which a place was asked for."""
+        self._ahead: dict[Party, int] = {}
+        """For each party: the number of its places in queues that have somebody behind them."""
+        for waiter in waiters:
+            self.add(waiter)
+
+    def __len__(self) -> int:
+        """Return the number of waits."""
+        return len(self._waiters)
+
+    def get(self, ticket: int) -> Waiter | None:
+        """Return the waiter of ``ticket``, or None."""
+        return self._waiters.get(ticket)
+
+    def queue(self, lock: str) -> Mapping[int, Waiter]:
+        """Return the waiters of ``lock`` by ticket, the first one first."""
+        return self._queues.get(lock, _NO_QUEUE)
+
+    def queued_locks(self, prefix: str = "") -> list[str]:
+        """Return the locks with waiters whose names start with ``prefix``, in order."""
+        return sorted(lock for lock in self._queues if lock.startswith(prefix))
+
+    def of_party(self, party: Party) -> list[Waiter]:
+        """Return the waits of ``party``, in order of tickets."""
+        return list(self.each_of_party(party))
+
+    def each_of_party(self, party: Party) -> Iterator[Waiter]:
+        """Yield the waits of ``party``, the oldest first."""
+        return (self._waiters[ticket] for ticket in self._of_party.get(party, ()))
+
+    def latest_of_party(self, party: Party) -> Iterator[Waiter]:
+        """Yield the waits of ``party``, the latest first."""
+        return (self._waiters[ticket] for ticket in reversed(self._of_party.get(party, {})))
+
+    def of_party_at(self, party: Party, locks: Iterable[str]) -> list[Waiter]:
+        """Return the waits of ``party`` for any of ``locks``, in order of tickets."""
+        tickets, wanted = self._of_party.get(party), set(locks)
+        if tickets is None:
+            return []
+        if len(tickets) <= sum(len(self.queue(lock)) for lock in wanted):
+            waits = self.each_of_party(party)
+            return [waiter for waiter in waits if not wanted.isdisjoint(waiter.locks)]
+        found = {ticket for lock in wanted for ticket in self.queue(lock) if ticket in tickets}
+        return [self._waiters[ticket] for ticket in sorted(found)]
+
+    def of_session(self, number: int) -> list[Waiter]:
+        """Return the waits in a session, of whatever instance, in order of tickets."""
+        return [self._waiters[ticket] for ticket in self._of_session.get(number, ())]
+
+    def of_origin(self, origin: str, most: int | None = None) -> list[Waiter]:
+        """Return the waiters of a node process in order of tickets, or the first ``most``."""
+        tickets = sorted(self._of_origin.get(origin, ()))[:most]
+        return [self._waiters[ticket] for ticket in tickets]
+
+    def origins(self) -> list[str]:
+        """Return the node processes with waiting callers, in order of their names.
+
+        The index itself is in order of arrival, which a reloaded state does not know.
+        """
+        return sorted(self._of_origin)
+
+    def add(self, waiter: Waiter) -> None:
+        """Add ``waiter`` at the end of its queues."""
+        ticket = waiter.ticket
+        self._waiters[ticket] = waiter
+        for lock in waiter.locks:
+            queue = self._queues.setdefault(lock, {})
+            if queue:
+                self._count_ahead(self.last(lock), 1)
+            queue[ticket] = waiter
+            if lock in self._places:
+                self._places[lock].add(ticket, waiter.holder)
+        self._of_party.setdefault(waiter.party, {})[ticket] = None
+        if waiter.session:
+            self._of_session.setdefault(waiter.session, {})[ticket] = None
+        self._of_origin.setdefault(waiter.origin, {})[ticket] = None
+
+    def replace(self, waiter: Waiter) -> None:
+        """Replace the waiter that has the same ticket, party and locks."""
+        ticket = waiter.ticket
+        old = self._waiters[ticket]
+        self._waiters[ticket] = waiter
+        for lock in waiter.locks:
+            self._queues[lock][ticket] = waiter
+        if waiter.origin != old.origin:
+            _take_out(self._of_origin, old.origin, ticket)
+            self._of_origin.setdefault(waiter.origin, {})[ticket] = None
+
+    def remove(self, waiter: Waiter) -> None:
+        """Remove ``waiter`` from all of its queues."""
+        ticket = waiter.ticket
+        del self._waiters[ticket]
+        for lock in waiter.locks:
+            was_last = self.last(lock).ticket == ticket
+            _take_out(self._queues, lock, ticket)
+            if lock in self._places:
+                self._places[lock].remove(ticket, waiter.holder)
+                if lock not in self._queues:
+                    del self._places[lock]
+            if not was_last:
+                self._count_ahead(waiter, -1)
+            elif lock in self._queues:
+                self._count_ahead(self.last(lock), -1)
+        _take_out(self._of_party, waiter.party, ticket)
+        if waiter.session:
+            _take_out(self._of_session, waiter.session, ticket)
+        _take_out(self._of_origin, waiter.origin, ticket)
+
+    def is_ahead(self, party: Party) -> bool:
+        """Return whether anybody is behind ``party`` in any queue."""
+        return party in self._ahead
+
+    def last(self, lock: str) -> Waiter:
+        """Return the last waiter of ``lock``, which must have one."""
+        queue = self._queues[lock]
+        return queue[next(reversed(queue))]
+
+    def _count_ahead(self, waiter: Waiter, by: int) -> None:
+        party = waiter.party
+        count = self._ahead.get(party, 0) + by
+        if count:
+            self._ahead[party] = count
+        else:
+            del self._ahead[party]
+
+    def position(self, lock: str, ticket: int) -> int:
+        """Return the place of ``ticket`` in the queue of ``lock``, from 1."""
+        queue = self.queue(lock)
+        if len(queue) > COUNTED_MAX:
+            return 1 + self._places_in(lock).ahead(ticket)
+        return 1 + sum(1 for each in queue if each < ticket)
+
+    def first_of(self, lock: str, holder: str) -> Waiter | None:
+        """Return the first wait of an owner in the queue of ``lock``, in any session."""
+        queue = self.queue(lock)
+        if len(queue) > COUNTED_MAX:
+            ticket = self._places_in(lock).first_of(holder)
+            return None if ticket is None else queue[ticket]
+        return next((waiter for waiter in queue.values() if waiter.holder == holder), None)
+
+    def _places_in(self, lock: str) -> QueuePlaces:
+        places = self._places.get(lock)
+        if places is None:
+            queue = self._queues[lock].items()
+            places = QueuePlaces((ticket, waiter.holder) for ticket, waiter in queue)
+            self._places[lock] = places
+        return places
+
+    def copy_waiters(self) -> list[Waiter]:
+        """Return the waiters as they are now, in order of their tickets."""
+        return list(self._waiters.values())
+
+
+def _take_out(index: dict[K, dict[int, V]], key: K, ticket: int) -> None:
+    """Remove ``ticket`` from an index, which keeps no empty entries."""
+    entry = index[key]
+    del entry[ticket]
+    if not entry:
+        del index[key]
+
+
+def is_blocked(slots: int, before: int, most: int, *, before_alone: bool) -> bool:
+    """Return whether those that come before a request keep it from a lock.
+
+    Args:
+        slots: The slots that it asks for.
+        before: Number of holders and earlier waiters.
+        most: The most holders that the lock may have, whatever they ask for.
+        before_alone: Whether one of them has it, or wants it, exclusively.
+
+    """
+    if slots == SHARED:
+        return before_alone or before >= most
+    return before >= min(slots, most)
+
+
+def first_in_line(
+    holders: tuple[Lease, ...], queue: Mapping[int, Waiter], most: int
+) -> Iterator[Waiter]:
+    """Yield the waiters of a lock that no holder and no earlier waiter blocks."""
+    before = len(holders)
+    alone = bool(holders) and holders[0].slots == EXCLUSIVE
+    for waiter in queue.values():
+        if not is_blocked(waiter.slots, before, most, before_alone=alone):
+            yield waiter
+        before += 1
+        alone = alone or waiter.slots == EXCLUSIVE
+        # Nobody behind can be next: this one wants the lock exclusively, or every slot is taken.
+        if alone or before >= (min(waiter.slots, most) if waiter.slots != SHARED else most):
+            return

@@ -1,0 +1,423 @@
+"""The working state: the replicated state with its indexes, as the rules change it.
+
+The rules (``gorilla.domain.rules``) make every change through the methods here, which keep all
+indexes up to date and record every event.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from enum import StrEnum
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from gorilla.domain import limits
+from gorilla.domain.access import AccessTokens
+from gorilla.domain.commands import Policy
+from gorilla.domain.events import Event, Expired, Forced, LeftEvent, ReleasedEvent, WaitEndReason
+from gorilla.domain.holders import SEPARATOR, identity_of
+from gorilla.domain.lease_clock import remaining_ms
+from gorilla.domain.limits import Bounds
+from gorilla.domain.outcomes import Full, Lease, Recovering, Session, TimedOut, Turn
+from gorilla.domain.state import timers
+from gorilla.domain.state.deadlocks import WaitGraph
+from gorilla.domain.state.idempotency_keys import KeyMemory
+from gorilla.domain.state.leases import ExpiryIndex, LockRecord, LockRecords
+from gorilla.domain.state.policies import Policies
+from gorilla.domain.state.sessions import Sessions
+from gorilla.domain.state.snapshot_format import FrozenTable
+from gorilla.domain.state.timers import RunningGaps, Timers
+from gorilla.domain.state.wait_for import WaitForGraph
+from gorilla.domain.state.waiters import Party, Waiter, Waiters, first_in_line
+from gorilla.domain.versions import KEY_EXPIRY_LEVEL
+
+if TYPE_CHECKING:
+    from gorilla.domain.rules.expiry import Overdue
+
+
+class Used(StrEnum):
+    """The things that are counted."""
+
+    LOCKS = "locks"
+    WAITS = "waits"
+    SESSIONS = "sessions"
+
+
+class Usage:
+    """The counts by identity; holders without one are not counted."""
+
+    def __init__(self) -> None:
+        """Start from nothing."""
+        self._counts: dict[tuple[Used, str], int] = {}
+
+    def of(self, what: Used, identity: str) -> int:
+        """Return how much of something an identity has."""
+        return self._counts.get((what, identity), 0)
+
+    def count(self, what: Used, holder: str, by: int) -> None:
+        """Add ``by``, which may be negative, to the count of the holder's identity."""
+        key = (what, identity_of(holder))
+        count = self._counts.get(key, 0) + by
+        if count:
+            self._counts[key] = count
+        else:
+            del self._counts[key]
+
+
+class WorkingState:
+    """The state and its indexes. Attributes are as in :class:`~gorilla.domain.table.LockTable`."""
+
+    def __init__(self, frozen: FrozenTable, bounds: Bounds) -> None:
+        """Continue from ``frozen``, which must not be used again."""
+        marks = frozen.marks
+        self.bounds = bounds
+        self.cluster_version = marks.cluster_version
+        self.term = marks.term
+        self.now_ms = marks.now_ms
+        self.wall_ms = 0
+        self.fencing_counter = marks.fencing_counter
+        self.event_counter = marks.event_counter
+        self.hold_until_ms = marks.hold_until_ms
+        self.members_index = marks.members_index
+        self.members = marks.members
+        self.session_counter = marks.session_counter
+        self.records = LockRecords(bounds, frozen.records, frozen.fencing_tokens)
+        self.expiry = ExpiryIndex()
+        self.usage = Usage()
+        self.waiters = Waiters()
+        self.sessions = Sessions(frozen.sessions)
+        self.policies = Policies(frozen.policies)
+        self.access = AccessTokens(frozen.access)
+        self.keys = KeyMemory(bounds, frozen.keys)
+        self.keys.is_portioned = self.cluster_version >= KEY_EXPIRY_LEVEL
+        self.gaps = RunningGaps(frozen.cooling, frozen.gap_changes)
+        self.timers = Timers[tuple[int, int]]()
+        self.groups: dict[str, dict[int, str]] = {}
+        """For each group's secret: its locks by fencing token."""
+        self.events: list[Event] = []
+        self.recent_events: deque[Event] = deque(frozen.events, maxlen=bounds.events)
+        self.turns: list[Turn] = []
+        self.overdue: Overdue | None = None
+        """The rest of what is due, while an entry is applied that could not end all of it."""
+        self._wait_for: WaitForGraph | None = None
+        self._contended: dict[Party, int] = {}
+        """For each party: the number of its locks that have waiters."""
+        self._touched: dict[str, None] = {}
+        self._take_over(frozen.records, frozen.waiters)
+
+    def _take_over(self, records: Iterable[LockRecord], waiters: Iterable[Waiter]) -> None:
+        for record in records:
+            for lease in record.holders:
+                self._index(lease)
+        for waiter in waiters:
+            self.enqueue(waiter)
+        for session in self.sessions.copy_sessions():
+            self.timers.set((timers.SESSION, session.number), session.expires_at_ms)
+            if SEPARATOR in session.holder:
+                self.usage.count(Used.SESSIONS, session.holder, 1)
+
+    # Time
+
+    def ends_ms(self, lease: Lease) -> int:
+        """Return the cluster time at which ``lease`` ends, by itself or with its session."""
+        if not lease.session:
+            return lease.expires_at_ms
+        return min(lease.expires_at_ms, self.sessions.numbered(lease.session).expires_at_ms)
+
+    def remaining_ms(self, lease: Lease) -> int:
+        """Return the time for which the holder may rely on ``lease``."""
+        return remaining_ms(self.now_ms, self.ends_ms(lease))
+
+    def holders_max(self, lock: str) -> int:
+        """Return the most holders that ``lock`` may have, whatever they ask for."""
+        if not self.policies:
+            return self.bounds.slots
+        return self.policies.of(lock).holders_max or self.bounds.slots
+
+    def is_cooling(self, lock: str) -> bool:
+        """Return whether ``lock`` is within the gap before its next grant."""
+        gaps = self.gaps
+        return bool(gaps.current.due_ms or gaps.aside) and gaps.until_ms(lock) > self.now_ms
+
+    def cool(self, lock: str, until_ms: int) -> None:
+        """Block new grants of ``lock`` until ``until_ms``; if that has passed, end its gap."""
+        if until_ms > self.now_ms:
+            self.gaps.set(lock, until_ms)
+        elif self.gaps.discard(lock):
+            self.touch(lock)
+
+    def adjust_gap(self, lock: str) -> None:
+        """Make the gap of ``lock`` current, if it has one, so that its end is noticed in time."""
+        if lock not in self.gaps.current.due_ms:
+            self.cool(lock, self.gaps.until_ms(lock))
+
+    def refusal(self, grants: int = 1) -> Recovering | Full | None:
+        """Return why ``grants`` more leases can't be granted for any lock, or None."""
+        if self.now_ms < self.hold_until_ms:
+            return Recovering(self.hold_until_ms - self.now_ms)
+        records, most = self.records, self.bounds.locks - grants
+        if records.held > most and self.is_full(lambda: records.held > most):
+            return Full("locks_max")
+        if self.fencing_counter + grants > self.bounds.fencing_token:
+            return Full("fencing_token_max")
+        return None
+
+    def is_full(self, is_reached: Callable[[], bool]) -> bool:
+        """Return whether a bound is reached, not counting what is overdue."""
+        if self.overdue is None:
+            return is_reached()
+        return not self.overdue.makes_room(is_reached)
+
+    # Leases
+
+    def begin(self, lease: Lease) -> None:
+        """Add a new lease."""
+        self.records.grant(lease)
+        self._index(lease)
+        if self.waiters and self.waiters.queue(lease.lock):
+            self._contend(lease, 1)
+            if self._wait_for is not None:
+                self._wait_for.granted(lease)
+
+    def replace(self, old: Lease, lease: Lease) -> None:
+        """Replace ``old`` by ``lease``, which has the same grant, lock, holder and session."""
+        if old.expires_at_ms != limits.NEVER_MS:
+            self.expiry.remove(old)
+        if lease.expires_at_ms != limits.NEVER_MS:
+            self.expiry.add(lease)
+        if old.group != lease.group:
+            self._leave_group(old)
+            self._join_group(lease)
+        self.records.replace(lease)
+
+    def end(self, lease: Lease) -> None:
+        """End ``lease``; :meth:`wake` then finds the next waiters of its lock."""
+        if lease.expires_at_ms != limits.NEVER_MS:
+            self.expiry.remove(lease)
+        self.forget(lease)
+
+    def forget(self, lease: Lease) -> None:
+        """Do as :meth:`end` for a lease that is no longer in the expiry index."""
+        self.records.end(lease)
+        if SEPARATOR in lease.holder:
+            self.usage.count(Used.LOCKS, lease.holder, -1)
+        if lease.session:
+            self.sessions.detach(lease)
+        if lease.group:
+            self._leave_group(lease)
+        if self.waiters and self.waiters.queue(lease.lock):
+            self._contend(lease, -1)
+            self._touched[lease.lock] = None
+
+    def grouped(self, secret: str) -> list[Lease]:
+        """Return the leases of the group with this secret, in order of their tokens."""
+        members = self.groups.get(secret, {})
+        found = []
+        for token, lock in sorted(members.items()):
+            found += [lease for lease in self.records.holders(lock) if lease.fencing_token == token]
+        return found
+
+    def _index(self, lease: Lease) -> None:
+        if SEPARATOR in lease.holder:
+            self.usage.count(Used.LOCKS, lease.holder, 1)
+        if lease.expires_at_ms != limits.NEVER_MS:
+            self.expiry.add(lease)
+        if lease.session:
+            self.sessions.attach(lease)
+        if lease.group:
+            self._join_group(lease)
+
+    def _join_group(self, lease: Lease) -> None:
+        self.groups.setdefault(lease.group, {})[lease.fencing_token] = lease.lock
+
+    def _leave_group(self, lease: Lease) -> None:
+        members = self.groups[lease.group]
+        del members[lease.fencing_token]
+        if not members:
+            del self.groups[lease.group]
+
+    # Waiters
+
+    @property
+    def graph(self) -> WaitGraph:
+        """The graph of holders and waiters."""
+        return WaitGraph(self.waiters, self.records.holders, self.holders_max)
+
+    @property
+    def wait_for(self) -> WaitForGraph:
+        """The wait-for graph for the waits of one entry."""
+        if self._wait_for is None:
+            self._wait_for = WaitForGraph(
+                self.graph,
+                self.bounds.entry_deadlock_steps,
+                self.bounds.deadlock_steps,
+                is_free=lambda: not self.policies.count_holders,
+            )
+        return self._wait_for
+
+    def is_waited_for(self, party: Party) -> bool:
+        """Return whether anybody waits for ``party``; only then can its own wait close a cycle."""
+        return party in self._contended or self.waiters.is_ahead(party)
+
+    def enqueue(self, waiter: Waiter) -> None:
+        """Add ``waiter`` at the end of its queues."""
+        for lock in waiter.locks:
+            if not self.waiters.queue(lock):
+                if self.gaps.aside:
+                    self.adjust_gap(lock)
+                for lease in self.records.holders(lock):
+                    self._contend(lease, 1)
+        self.waiters.add(waiter)
+        if SEPARATOR in waiter.holder:
+            self.usage.count(Used.WAITS, waiter.holder, 1)
+        self.timers.set((timers.WAIT, waiter.ticket), waiter.due_ms)
+
+    def update(self, waiter: Waiter) -> None:
+        """Replace the waiter that has the same ticket."""
+        self.waiters.replace(waiter)
+        self.timers.set((timers.WAIT, waiter.ticket), waiter.due_ms)
+
+    def dequeue(self, waiter: Waiter) -> None:
+        """Remove ``waiter`` from its queues; those behind it may be next."""
+        self.waiters.remove(waiter)
+        if SEPARATOR in waiter.holder:
+            self.usage.count(Used.WAITS, waiter.holder, -1)
+        self.timers.discard((timers.WAIT, waiter.ticket))
+        for lock in waiter.locks:
+            if self.waiters.queue(lock):
+                self._touched[lock] = None
+            else:
+                for lease in self.records.holders(lock):
+                    self._contend(lease, -1)
+
+    def leave(self, waiter: Waiter, why: WaitEndReason) -> None:
+        """End a wait without a grant, and tell its node."""
+        self.dequeue(waiter)
+        waited_ms = self.now_ms - waiter.since_ms
+        for lock in waiter.locks:
+            self.record(LeftEvent(*self.number(lock, waiter.holder), waiter.ticket, waited_ms, why))
+        if waiter.key:
+            if why is WaitEndReason.TIMEOUT:
+                outcome = TimedOut(waited_ms)
+                self.keys.finish_wait(
+                    waiter.key, waiter.fingerprint, waiter.ticket, outcome, self.now_ms
+                )
+            else:
+                self.keys.forget_wait(waiter.key, waiter.ticket)
+        self.turns.append(Turn(waiter.origin, waiter.ticket, waiter.secret, why))
+
+    def touch(self, lock: str) -> None:
+        """Have :meth:`wake` look for the next waiters of ``lock``."""
+        if self.waiters.queue(lock):
+            self._touched[lock] = None
+
+    def wake(self) -> None:
+        """Give their turns to the waiters that are next."""
+        while self._touched:
+            locks, self._touched = self._touched, {}
+            for lock in locks:
+                if not self.is_cooling(lock):
+                    self._wake(lock)
+
+    def _wake(self, lock: str) -> None:
+        if self.overdue is not None:
+            self.overdue.end_at((lock,))
+        holders, queue = self.records.holders(lock), self.waiters.queue(lock)
+        ready = [
+            waiter
+            for waiter in first_in_line(holders, queue, self.holders_max(lock))
+            if not waiter.claim_by_ms and self.is_next(waiter, known=lock)
+        ]
+        for waiter in ready:
+            self.give_turn(waiter)
+
+    def is_next(self, waiter: Waiter, known: str | None = None) -> bool:
+        """Return whether ``waiter`` can have all of its locks now; ``known`` is one that it can."""
+        for lock in waiter.locks:
+            if lock == known:
+                continue
+            if self.is_cooling(lock):
+                return False
+            line = first_in_line(
+                self.records.holders(lock), self.waiters.queue(lock), self.holders_max(lock)
+            )
+            if all(first.ticket != waiter.ticket for first in line):
+                return False
+        return True
+
+    def give_turn(self, waiter: Waiter) -> None:
+        """Reserve the locks of ``waiter`` until they are claimed, and tell its node."""
+        self.update(replace(waiter, claim_by_ms=self.now_ms + self.bounds.claim_ms))
+        self.turns.append(Turn(waiter.origin, waiter.ticket, waiter.secret, None))
+
+    def _contend(self, lease: Lease, by: int) -> None:
+        party = (lease.holder, lease.session)
+        count = self._contended.get(party, 0) + by
+        if count:
+            self._contended[party] = count
+        else:
+            del self._contended[party]
+
+    # Sessions, policies
+
+    def end_session(self, session: Session, left: WaitEndReason, *, expired: bool) -> int:
+        """End ``session`` with its leases and waits; return the number of leases."""
+        self.timers.discard((timers.SESSION, session.number))
+        for waiter in self.waiters.of_session(session.number):
+            self.leave(waiter, left)
+        ended = 0
+        for token, lock in self.sessions.leases(session.number):
+            for lease in self.records.holders(lock):
+                if lease.fencing_token == token:
+                    self.end(lease)
+                    self.record_end(lease, expired=expired, session=session.number)
+                    ended += 1
+        self.sessions.remove(session)
+        if SEPARATOR in session.holder:
+            self.usage.count(Used.SESSIONS, session.holder, -1)
+        return ended
+
+    def rule(self, policy: Policy | None, prefix: str) -> None:
+        """Set the policy of ``prefix``, or remove it (None)."""
+        if policy is None:
+            self.policies.drop(prefix)
+        else:
+            self.policies.set(policy)
+        # Waiters of these locks may be next now.
+        for lock in self.waiters.queued_locks(prefix):
+            self.touch(lock)
+
+    # Events
+
+    def number(self, lock: str, holder: str) -> tuple[int, int, int, str, str]:
+        """Number an event, and return the fields that all events of locks begin with."""
+        self.event_counter += 1
+        return (self.event_counter, self.now_ms, self.wall_ms, lock, holder)
+
+    def record(self, event: Event) -> None:
+        """Record an event."""
+        self.events.append(event)
+
+    def record_end(self, lease: Lease, *, expired: bool, session: int = 0) -> None:
+        """Record the end of ``lease``: it expired, or was released."""
+        fields = (*self.number(lease.lock, lease.holder), lease.fencing_token)
+        held_ms = self.now_ms - lease.granted_ms
+        kind = Expired if expired else ReleasedEvent
+        self.record(kind(*fields, held_ms, session))
+
+    def record_forced(self, lease: Lease, reason: str, by: str) -> None:
+        """Record that an operator ended ``lease``."""
+        fields = (*self.number(lease.lock, lease.holder), lease.fencing_token)
+        self.record(Forced(*fields, self.now_ms - lease.granted_ms, reason, by))
+
+    def take_events(self) -> list[Event]:
+        """Return the events of an entry at its end, and drop what was kept for that entry only."""
+        self._wait_for = self.overdue = None
+        events, self.events = self.events, []
+        self.recent_events.extend(events)
+        return events
+
+    def take_turns(self) -> list[Turn]:
+        """Return the turns and ends of waits since the last call."""
+        turns, self.turns = self.turns, []
+        return turns

@@ -1,0 +1,72 @@
+"""A leader whose followers hear of a commit late has nothing else to do until then."""
+
+import pytest
+
+from gorilla.consensus.raft.leader import LATE_S
+from tests.support.consensus.engines import Cluster, fill
+
+
+def turns_in(cluster, leader, seconds):
+    """Let the leader turn when it says that it is due; nobody answers."""
+    turns, end = 0, cluster.clock.now + seconds
+    while cluster.clock.now < end:
+        turns += 1
+        leader.turn()
+        leader.post.sent.clear()
+        cluster.clock.now += leader.engine.next_due() - leader.engine.now()
+    return turns
+
+
+def untold(cluster, leader, follower):
+    """Commit an entry of which nobody heard; ``follower`` has not even got it."""
+    (other,) = [one for one in cluster.followers() if one is not follower]
+    cluster.acquire(leader, 1)
+    for node, to in ((leader, other), (other, leader)):
+        node.turn()
+        box, node.post.sent = node.post.sent, []
+        for peer, message in box:
+            if peer == to.name:
+                to.engine.received(node.name, message)
+    leader.turn()
+    assert leader.engine._leading.notes.due_s < cluster.clock.now + 2 * LATE_S
+
+
+@pytest.mark.parametrize("how", ["parked", "removed"])
+def test_who_gets_no_appends_any_more_is_not_waited_for(how):
+    cluster = Cluster()
+    leader = cluster.elect()
+    cluster.settle()
+    follower = cluster.followers()[0]
+    untold(cluster, leader, follower)
+    leading = leader.engine._leading
+    node = leader.engine._voters.node_of(follower.name)
+
+    if how == "parked":
+        leading.shipper.start_transfer = lambda _: True
+        leading.switch_to_snapshot(node)
+    else:
+        leading.forget(node)
+        leader.engine._transport.unlinked(node)
+
+    assert turns_in(cluster, leader, 0.3) < 20
+
+
+def test_a_read_does_not_wait_while_much_that_is_due_is_ended_in_portions():
+    cluster = Cluster(1)
+    leader = cluster.elect()
+    leader.replica.raise_to(2)
+    cluster.settle()
+    fill(cluster, leader, 3_000, 500)
+    cluster.clock.now += 700
+    began = cluster.clock.now
+    seen = []
+
+    leader.engine.read(lambda _: seen.append(cluster.clock.now - began), leader.engine.now() + 5)
+    for _ in range(200):
+        if not leader.engine.turn():
+            cluster.clock.now += leader.engine.next_due() - leader.engine.now()
+        if seen:
+            break
+
+    assert leader.replica.table.held == 0
+    assert seen[0] < 0.02

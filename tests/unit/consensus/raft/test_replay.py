@@ -1,0 +1,192 @@
+"""What a node does with a long log after a start: a portion of it a turn."""
+
+import gc
+import weakref
+from itertools import pairwise
+
+import pytest
+
+from gorilla.consensus.raft import compaction
+from gorilla.consensus.raft.leader import EXPECTED_S
+from gorilla.consensus.raft.settings import EngineSettings
+from gorilla.consensus.snapshots.format import CHUNK_BYTES_MAX
+from gorilla.consensus.snapshots.store import SnapshotWriter
+from gorilla.domain.state.leases import FrozenRecords
+from gorilla.service.ports import Role
+from tests.support.consensus.engines import Cluster, fill
+
+pytestmark = pytest.mark.in_turn("seed")
+
+PER_ENTRY = 50
+PORTION = 200
+SMALL = EngineSettings(turn_commands=PORTION, compact_entries=10**9)
+
+
+def test_a_long_log_is_applied_a_portion_a_turn():
+    cluster = Cluster(1, settings=SMALL)
+    node = cluster.nodes["a"]
+    fill(cluster, node, 400 * PER_ENTRY, PER_ENTRY)
+    before = node.replica.table.digest()
+
+    node.kill()
+    node.start()
+    held = [node.replica.table.held]
+    while node.engine.turn():
+        held.append(node.replica.table.held)
+        assert node.engine.view().leader is None
+        assert not cluster.acquire(node, 10**6), "a state that is not whole grants nothing"
+
+    assert len(held) == 400 * PER_ENTRY / PORTION
+    assert all(0 < later - one <= PORTION for one, later in pairwise(held))
+    assert node.replica.table.digest() == before
+    assert cluster.acquire(node, 10**6)
+
+
+def test_an_entry_that_is_larger_than_a_portion_is_applied_whole():
+    cluster = Cluster(1, settings=EngineSettings(turn_commands=1))
+    node = cluster.nodes["a"]
+    fill(cluster, node, 3 * PER_ENTRY, PER_ENTRY)
+
+    node.kill()
+    node.start()
+    node.turn()
+
+    assert node.replica.table.held == 3 * PER_ENTRY
+
+
+def test_a_follower_takes_entries_while_it_still_applies_its_own_log():
+    cluster = Cluster(settings=SMALL)
+    leader = cluster.elect()
+    fill(cluster, leader, 60 * PER_ENTRY, PER_ENTRY)
+    cluster.run(1.5)
+    away = cluster.followers()[0]
+    cluster.restart(away.name)
+
+    assert cluster.acquire(leader, 10**6, lock="new")
+    cluster.clock.now += EXPECTED_S
+    leader.turn()
+    cluster.deliver()
+    away.engine.turn()
+
+    assert away.journal.last_index == leader.journal.last_index
+    assert away.sent("next_node_idx")
+    assert away.applied < leader.applied
+    assert not away.engine.view().caught_up
+    cluster.run(0.5)
+    assert away.engine.view().caught_up
+    assert len(cluster.digests()) == 1
+
+
+def replaying_follower(entries, **options):
+    """A cluster with a follower that has entries to apply after a restart, one a turn."""
+    cluster = Cluster(settings=EngineSettings(turn_commands=1, compact_entries=10**9), **options)
+    leader = cluster.elect()
+    fill(cluster, leader, entries * PER_ENTRY, PER_ENTRY)
+    cluster.run(0.5)
+    away = cluster.followers()[0]
+    cluster.restart(away.name)
+    cluster.clock.now += 0.2
+    leader.turn()
+    cluster.deliver()
+    away.engine.turn()
+    assert away.engine.is_behind
+    return cluster, leader, away
+
+
+def test_a_node_does_not_take_over_before_it_has_applied_its_log():
+    _, leader, away = replaying_follower(entries=20)
+    take_over = {"type": "timeout_now", "term": leader.engine.view().term}
+
+    away.engine.received(leader.name, take_over)
+    away.engine.turn()
+    assert not away.sent("request_vote")
+
+    away.turn()
+    away.engine.received(leader.name, take_over)
+    away.engine.turn()
+    assert away.sent("request_vote")
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_who_has_applied_its_log_leads_before_who_has_not(seed):
+    cluster, leader, away = replaying_follower(entries=200, seed=seed)
+    cluster.remove(leader.name)
+    (other,) = (node for node in cluster.nodes.values() if node is not away)
+
+    while all(node.role is not Role.LEADER for node in cluster.nodes.values()):
+        cluster.clock.now += 0.01
+        other.turn()
+        away.engine.turn()
+        cluster.deliver()
+        assert away.engine.is_behind
+
+    assert other.role is Role.LEADER
+
+
+@pytest.mark.parametrize("entries", [40, 100])
+def test_a_log_is_compacted_by_its_commands_however_few_entries_they_are_in(entries):
+    settings = EngineSettings(compact_entries=10**9, compact_commands=1_000)
+    cluster = Cluster(1, settings=settings)
+    node = cluster.nodes["a"]
+
+    fill(cluster, node, entries * PER_ENTRY, PER_ENTRY)
+
+    missing = node.applied - node.engine.view().snapshot_index
+    assert 0 <= missing * PER_ENTRY <= settings.compact_commands
+
+
+def test_no_snapshot_is_made_of_a_state_that_is_still_replayed():
+    cluster = Cluster(1, settings=SMALL)
+    node = cluster.nodes["a"]
+    fill(cluster, node, 100 * PER_ENTRY, PER_ENTRY)
+
+    node.kill()
+    node.settings = EngineSettings(turn_commands=PORTION, compact_commands=1_000)
+    node.start()
+    node.engine.turn()
+    while node.replica.table.held < 99 * PER_ENTRY:
+        assert node.engine.view().snapshot_index == 0
+        node.engine.turn()
+    node.turn()
+
+    assert node.engine.view().snapshot_index == node.applied
+
+
+def test_what_a_snapshot_was_made_of_is_freed_beside_the_loop():
+    def frozen():
+        return {id(one): one for one in gc.get_objects() if isinstance(one, FrozenRecords)}
+
+    before = frozen()
+    cluster = Cluster(1, settings=EngineSettings(compact_commands=1_000))
+    node = cluster.nodes["a"]
+    node.holds_offloads = True
+    fill(cluster, node, 30 * PER_ENTRY, PER_ENTRY)
+    (made_of,) = [weakref.ref(one) for key, one in frozen().items() if key not in before]
+
+    node.turn()
+    assert made_of() is not None
+    node.release_offloads()
+    assert made_of() is None
+
+
+def test_a_large_snapshot_reaches_the_disk_in_portions(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(compaction, "SYNC_BYTES", 1_000)
+    waiting = []
+
+    def noting(work):
+        def noted(writer: SnapshotWriter) -> None:
+            waiting.append(writer.unsynced)
+            work(writer)
+
+        return noted
+
+    for name in ("sync", "commit_file"):
+        monkeypatch.setattr(SnapshotWriter, name, noting(getattr(SnapshotWriter, name)))
+    cluster = Cluster(1, settings=EngineSettings(compact_commands=5_000))
+    node = cluster.nodes["a"]
+    fill(cluster, node, 5_000, 1_000)
+    node.turn()
+
+    assert node.engine.view().snapshot_index == node.applied
+    assert len(waiting) > 3
+    assert max(waiting) <= CHUNK_BYTES_MAX
