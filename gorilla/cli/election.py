@@ -10,7 +10,7 @@ from gorilla.cli.lock.views import given, held_s, state, time_left
 from gorilla.cli.options import Noun
 from gorilla.cli.terminal.durations import duration
 from gorilla.cli.terminal.tables import Column
-from gorilla.client.core.options import ELECTIONS
+from gorilla.client.core.lock import ELECTIONS
 
 _COLUMNS: Final = (
     Column("ELECTION", flexible=True),

@@ -21,7 +21,7 @@ from gorilla.client.calls.cluster import ChangeOptions
 from gorilla.client.calls.history import HistoryQuery
 from gorilla.client.calls.locks import AcquireOptions
 from gorilla.client.calls.policies import Rules
-from gorilla.client.core.options import AsyncLockOptions, LockOptions
+from gorilla.client.core.lock import AsyncLockOptions, LockOptions
 from gorilla.client.errors import (
     AlreadyHeld,
     ChangeRefused,

@@ -20,11 +20,10 @@ from gorilla.client.calls.history import HistoryQuery
 from gorilla.client.calls.locks import AcquireOptions
 from gorilla.client.calls.policies import Rules
 from gorilla.client.core import refusals
-from gorilla.client.core.lock import LockBase
-from gorilla.client.core.options import AsyncLockOptions, LockOptions
+from gorilla.client.core.hold import GroupView, HeldView, LockView
+from gorilla.client.core.lock import AsyncLockOptions, LockBase, LockOptions
+from gorilla.client.core.runtime import ClientBase
 from gorilla.client.core.session import SessionBase
-from gorilla.client.core.setup import ClientBase
-from gorilla.client.core.view import GroupView, HeldView, LockView
 from gorilla.client.fencing import FencingGuard
 from gorilla.client.settings import ClientSettings
 from tools.docs.docstrings import described, fields_of, signature_of, taken_apart, words_of

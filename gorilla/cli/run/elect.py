@@ -13,7 +13,7 @@ from gorilla.cli.run.job import Job, Ran
 from gorilla.cli.run.lock import LockRequest
 from gorilla.cli.run.task import WaitAborted
 from gorilla.client.core.clock import now_s
-from gorilla.client.core.options import ELECTION_S, lock_of_election
+from gorilla.client.core.lock import ELECTION_S, lock_of_election
 from gorilla.client.errors import LockLost, OutcomeUnknown, Unavailable
 from gorilla.wire.lock_requests import EXCLUSIVE
 

@@ -14,7 +14,7 @@ from gorilla.cli.terminal.lowered import is_lowered, rule_of
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.wait_log import WaitNews
 from gorilla.client.core.acquire import Wanted
-from gorilla.client.core.options import LockOptions
+from gorilla.client.core.lock import LockOptions
 from gorilla.client.core.owners import instance_of
 from gorilla.client.errors import (
     CoolingDown,

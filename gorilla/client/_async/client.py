@@ -15,7 +15,7 @@ from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client._async.factory import AsyncHolds
 from gorilla.client.core.cleanup import BackgroundCleanup
 from gorilla.client.core.ports import Io
-from gorilla.client.core.setup import ClientBase
+from gorilla.client.core.runtime import ClientBase
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.aiohttp import AsyncIo
 from gorilla.client.transports.tokens import proving

@@ -5,13 +5,12 @@ from typing import Any
 
 from typing_extensions import Unpack, override
 
-from gorilla.client._async.blocks import AsyncHolder
-from gorilla.client._async.keepalive import KeepaliveTask
-from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncLock
+from gorilla.client._async.keeper import KeepaliveTask
+from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncHolder, AsyncLock
 from gorilla.client.calls import locks
+from gorilla.client.core.extension import Extension
 from gorilla.client.core.hold import Callbacks, OnLost, Registered
-from gorilla.client.core.keepalive import Extension
-from gorilla.client.core.options import (
+from gorilla.client.core.lock import (
     ELECTION_S,
     ELECTIONS,
     AsyncLockOptions,

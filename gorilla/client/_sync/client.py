@@ -10,7 +10,7 @@ from gorilla.client._sync.calls import PlainCalls
 from gorilla.client._sync.factory import Holds
 from gorilla.client.core.cleanup import Cleanup
 from gorilla.client.core.ports import Io
-from gorilla.client.core.setup import ClientBase
+from gorilla.client.core.runtime import ClientBase
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import proving

@@ -6,19 +6,12 @@ from typing import Any
 
 from typing_extensions import Unpack, override
 
-from gorilla.client._sync.blocks import Holder
-from gorilla.client._sync.keepalive import KeepaliveThread
-from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock
+from gorilla.client._sync.keeper import KeepaliveThread
+from gorilla.client._sync.locks import HeldGroup, HeldLock, Holder, Lock
 from gorilla.client.calls import locks
+from gorilla.client.core.extension import Extension
 from gorilla.client.core.hold import Callbacks, OnLost, Registered
-from gorilla.client.core.keepalive import Extension
-from gorilla.client.core.options import (
-    ELECTION_S,
-    ELECTIONS,
-    LockOptions,
-    described,
-    lock_of_election,
-)
+from gorilla.client.core.lock import ELECTION_S, ELECTIONS, LockOptions, described, lock_of_election
 from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runner import run_now

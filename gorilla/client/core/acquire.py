@@ -4,21 +4,18 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from math import inf, isfinite
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from msgspec import UNSET
 
 from gorilla.client.calls import Call, groups, locks
 from gorilla.client.core.batch import with_others
-from gorilla.client.core.cleanup import ERRAND_S, Cleanup, Errand, undo
-from gorilla.client.core.handover import Beginning
-from gorilla.client.core.keepalive import Extension
-from gorilla.client.core.kinds import Group, Kind, OneLock
+from gorilla.client.core.cleanup import ERRAND_S, About, Cleanup, Errand, is_interruption, undo
+from gorilla.client.core.extension import Extension, Group, Kind, OneLock
 from gorilla.client.core.lease import Hold
-from gorilla.client.core.patience import Patience
 from gorilla.client.core.remarks import warn_if_repeated
 from gorilla.client.core.retry import LAST_S, Answered, Requester
-from gorilla.client.core.wait import AT_ONCE, Slice, ask as ask_slice
+from gorilla.client.core.wait import AT_ONCE, Patience, Slice, ask as ask_slice
 from gorilla.client.errors import (
     GorillaError,
     InvalidRequest,
@@ -42,6 +39,57 @@ from gorilla.wire.lock_requests import (
     AcquireBody,
     GroupBody,
 )
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from gorilla.client.core.hold import HoldBase, Registered
+
+# A hold on its way from the cluster to the program, which may be interrupted at any point.
+#
+# An exception from a signal handler (Ctrl-C, the time limit of a job queue) or a cancellation may
+# come after the grant, but before the program has the hold. Nobody would release it then. So the
+# client knows at any moment how to undo what it has asked for so far, and does so when it is
+# interrupted.
+
+H = TypeVar("H", bound="HoldBase")
+
+
+class Beginning(Generic[H]):
+    """One acquisition under way, and how to undo it.
+
+    Attributes:
+        errands: Runs the errand that undoes it.
+        remarks: Warns the program if the grant is short.
+        locks: The locks asked for, each with its owner.
+        undoing: Makes the errand that undoes what was done so far; None: nothing was done.
+        held: The hold that the program is about to get.
+
+    """
+
+    __slots__ = ("_registered", "errands", "held", "locks", "remarks", "undoing")
+
+    def __init__(self, registered: "Registered") -> None:
+        """Begin with nothing asked for."""
+        self._registered = registered
+        self.errands: Cleanup = registered.errands
+        self.remarks = registered.remarks
+        self.locks: About = frozenset()
+        self.undoing: Callable[[], Errand] | None = None
+        self.held: H | None = None
+
+    def failed(self, error: BaseException) -> None:
+        """Give it up; after an interruption, also undo what was done."""
+        held, undoing = self.held, self.undoing
+        if held is not None:
+            held.discard()
+        try:
+            if undoing is not None and is_interruption(error):
+                self.errands.begin(undoing(), self.locks)
+        finally:
+            # Closing the client waits for this, so that a lock it releases is not granted here.
+            self._registered.give_up(self.locks, self)
+
 
 WAITED_SHARE: Final = 0.1
 """If a grant took longer than this share of its lease, the client asks when the lease ends."""
@@ -173,7 +221,7 @@ async def take(
 ) -> Extension:
     """Acquire ``wanted`` for ``owner``, waiting as long as it says.
 
-    An interrupted call leaves nothing behind: see :mod:`gorilla.client.core.handover`.
+    An interrupted call leaves nothing behind: see :mod:`gorilla.client.core.acquire`.
 
     Raises:
         GorillaError: It was not acquired. After :class:`OutcomeUnknown` it may be held until its

@@ -7,7 +7,9 @@ raise. They can neither go on under the parent's owner nor release what the pare
 import os
 import random
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Generic, NoReturn, Protocol, TypeVar
+
+from typing_extensions import override
 
 from gorilla.client.core.cleanup import Cleanup
 from gorilla.client.core.owners import Owners, Registry
@@ -78,3 +80,50 @@ class Runtimes(Generic[T]):
     def _made(self) -> Runtime[T]:
         name = self._settings.name if self._is_named else own_name()
         return Runtime(self._settings, self._connect, name)
+
+
+T = TypeVar("T", bound=Transport)
+
+
+class ClientBase(Generic[T]):
+    """The common part of both faces of a client."""
+
+    def __init__(self, settings: ClientSettings, connect: Connect[T]) -> None:
+        """Ask as ``settings`` say, through what ``connect`` makes in each process and loop."""
+        self._settings = settings
+        self._runtimes = Runtimes(settings, connect)
+
+    @property
+    def _io(self) -> T:
+        return self._runtimes.current().transport
+
+    @property
+    def _requester(self) -> Requester:
+        return self._runtimes.current().requester
+
+    @property
+    def _owners(self) -> Owners:
+        return self._runtimes.current().owners
+
+    @property
+    def _registered(self) -> "Registered":
+        return self._runtimes.current().registered
+
+    @property
+    def settings(self) -> ClientSettings:
+        """The settings of the client."""
+        return self._settings
+
+    @override
+    def __repr__(self) -> str:
+        """Show its endpoints."""
+        return f"<{type(self).__name__} of {', '.join(self._settings.endpoints)}>"
+
+    @override
+    def __reduce__(self) -> NoReturn:
+        """Refuse to be copied: connections and locks belong to one process."""
+        kind = type(self).__name__
+        raise TypeError(
+            f"a {kind} can't be pickled or copied: pass its settings instead, and create "
+            f"{kind}(settings=...) from them"
+        )

@@ -12,16 +12,15 @@ from msgspec import UNSET
 from typing_extensions import override
 
 from gorilla.client.calls import sessions
+from gorilla.client.core.acquire import Beginning
+from gorilla.client.core.blocks import HolderBase
 from gorilla.client.core.cleanup import ERRAND_S, undo
-from gorilla.client.core.handover import Beginning
+from gorilla.client.core.extension import ATTEMPTS, Extension, Keeper, Life
 from gorilla.client.core.hold import Callbacks, HoldBase, OnLost, Registered, log
-from gorilla.client.core.keepalive import ATTEMPTS, Extension, Keeper
-from gorilla.client.core.kinds import Life
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtime, Runtimes
-from gorilla.client.core.with_blocks import HolderBase
 from gorilla.client.errors import GorillaError, LockLost
 from gorilla.wire.sessions import SessionBody
 
@@ -64,7 +63,7 @@ async def open_session(
 ) -> Extension:
     """Open a session.
 
-    An interrupted call leaves none behind: see :mod:`gorilla.client.core.handover`.
+    An interrupted call leaves none behind: see :mod:`gorilla.client.core.acquire`.
 
     Raises:
         GorillaError: It was not opened. After :class:`OutcomeUnknown`, one may live until its ttl

@@ -7,11 +7,10 @@ import pytest
 from msgspec import Raw
 
 from gorilla.client import Client, ClientSettings
-from gorilla.client._async.keepalive import STOPPED_S
+from gorilla.client._async.keeper import STOPPED_S
 from gorilla.client.core.acquire import RELEASE_S, let_go
 from gorilla.client.core.cleanup import ERRAND_S, Cleanup
-from gorilla.client.core.keepalive import Extension
-from gorilla.client.core.kinds import OneLock
+from gorilla.client.core.extension import Extension, OneLock
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.core.runner import run_now

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from gorilla.client import AsyncClient, Client
-from gorilla.client.core.entered_blocks import Entered
+from gorilla.client.core.blocks import Entered
 
 
 def entered(*blocks: tuple[str, str], is_exclusive: bool = False) -> "Entered[str]":

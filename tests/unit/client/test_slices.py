@@ -9,9 +9,8 @@ import pytest
 
 from gorilla.client import errors
 from gorilla.client.calls import groups, locks
-from gorilla.client.core.acquire import Wanted, take
+from gorilla.client.core.acquire import Beginning, Wanted, take
 from gorilla.client.core.cleanup import Cleanup
-from gorilla.client.core.handover import Beginning
 from gorilla.client.core.owners import Registry
 from gorilla.client.core.retry import PLACES_SPARED_S, Endpoints, Requester
 from gorilla.client.core.runner import run_now

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from typing_extensions import override
 
 from gorilla.client.core.clock import pause_s
-from gorilla.client.core.keepalive import Extension, Keeper, keep
+from gorilla.client.core.extension import Extension, Keeper, keep
 from gorilla.client.core.runner import run_now
 from gorilla.client.errors import LockLost, Unavailable
 
