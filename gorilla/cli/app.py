@@ -1,30 +1,20 @@
-"""The root of the command line: finds commands, resolves settings and reports failures."""
+"""The root of the command line: finds commands, reports failures, and ends the process."""
 
-import getpass
 import os
-import secrets
-import socket
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 import click
 from click.shell_completion import shell_complete
 from typing_extensions import override
 
-from gorilla.cli import contexts
 from gorilla.cli.failures import OTHER_NODES, CommandError, Exit, Failure, OutputClosed, explained
+from gorilla.cli.invocation import COMPLETE_VARIABLE, PROGRAM, Cli
 from gorilla.cli.options import Noun
 from gorilla.cli.terminal.output import Output, close_quietly
 from gorilla.cli.terminal.signals import INTERRUPTS
-from gorilla.text import visible
-
-if TYPE_CHECKING:
-    from gorilla.client import Client
-
-PROGRAM: Final = "gorilla"
-COMPLETE_VARIABLE: Final = "_GORILLA_COMPLETE"
 
 
 class _Noun(NamedTuple):
@@ -40,7 +30,7 @@ NOUNS: Final[dict[str, _Noun]] = {
     "run": _Noun(
         "gorilla.cli.run.commands", "Run a command while holding a lock, and never longer."
     ),
-    "elect": _Noun("gorilla.cli.run.elect", "Run a command while elected as the only leader."),
+    "elect": _Noun("gorilla.cli.run.commands", "Run a command while elected as the only leader."),
     "lock": _Noun("gorilla.cli.lock.commands", "Acquire, release, inspect and repair locks."),
     "cluster": _Noun(
         "gorilla.cli.cluster.commands", "Show the cluster; change its members and leader."
@@ -54,132 +44,10 @@ NOUNS: Final[dict[str, _Noun]] = {
     "session": _Noun("gorilla.cli.session", "Keep many locks alive with one session."),
     "history": _Noun("gorilla.cli.history", "Who held what, when, and why it ended."),
     "election": _Noun("gorilla.cli.election", "Who leads, and who is waiting to lead."),
-    "completion": _Noun("gorilla.cli.completion.commands", "Completion for bash, zsh and fish."),
-    "bench": _Noun("gorilla.cli.bench.commands", "Measure how long locks take under load."),
+    "completion": _Noun("gorilla.cli.completion", "Completion for bash, zsh and fish."),
+    "bench": _Noun("gorilla.cli.bench", "Measure how long locks take under load."),
     "context": _Noun("gorilla.cli.context", "The clusters that you work with."),
 }
-
-
-class Cli:
-    """The shared state of a command: settings, client and output."""
-
-    def __init__(self) -> None:
-        """Resolve nothing yet: a command that asks no node reads no file."""
-        self.given = contexts.GlobalOptions()
-        self._settings: contexts.Settings | None = None
-        self._client: Client | None = None
-        self._out: Output | None = None
-
-    @property
-    def settings(self) -> contexts.Settings:
-        """The settings of this command line. Raises CommandError if they are invalid."""
-        if self._settings is None:
-            self._settings = contexts.resolved(self.given, os.environ)
-            talk = Output(color=self._color)
-            for warning in self._settings.warnings:
-                talk.warn(warning)
-        return self._settings
-
-    @property
-    def out(self) -> Output:
-        """The output of this command, for data and messages."""
-        if self._out is None:
-            form = self.given.output or self.settings.text("output") or "table"
-            self._out = Output(form, color=self._color)
-        return self._out
-
-    def client(self, **changes: object) -> "Client":
-        """Return the client of this command line; it is closed when the command ends.
-
-        Args:
-            changes: Settings of the client that differ for this command. With any of them, each
-                call returns a new client.
-
-        Raises:
-            CommandError: A setting is invalid.
-
-        """
-        if self._client is not None and not changes:
-            return self._client
-        made = self._made(changes)
-        self.at_end(made.close)
-        if not changes:
-            self._client = made
-        return made
-
-    @staticmethod
-    def at_end(close: Callable[[], object]) -> None:
-        """Call ``close`` when the command ends."""
-        context = click.get_current_context(silent=True)
-        if context is not None:
-            context.find_root().call_on_close(close)
-
-    def _made(self, changes: dict[str, object]) -> "Client":
-        from gorilla.cli.terminal.first_answer import AnnouncingClient  # noqa: PLC0415 - loads urllib3, help must be fast
-
-        settings = self.settings
-        fields: dict[str, Any] = {
-            # A file is read again later: its token may be replaced while the command runs.
-            "token": None if settings.token_file else settings.text("token"),
-            "token_file": settings.token_file,
-            "ca_file": settings.text("ca_file"),
-            "cert_file": settings.text("cert_file"),
-            "key_file": settings.text("key_file"),
-            "deadline_s": settings.deadline_s,
-            **changes,
-        }
-        endpoints = fields.pop("endpoints", settings.endpoints)
-        try:
-            return AnnouncingClient(*endpoints, say=self.out.say, **fields)
-        except (ValueError, OSError) as error:
-            raise CommandError(f"{str(error).rstrip('.')}.") from error
-
-    @staticmethod
-    def owner() -> str:
-        """Return a unique owner name for this run, readable by people and never used again."""
-        return f"{person()}:{os.getpid()}-{secrets.token_hex(3)}"
-
-    def confirm(self, question: str | Callable[[], str], *, yes: bool) -> None:
-        """Continue if a person at the terminal agrees, or if ``--yes`` was given.
-
-        Args:
-            question: A yes-or-no question; a function if the text requires asking the cluster.
-            yes: Whether ``--yes`` was given.
-
-        Raises:
-            CommandError: The person refuses, or there is nobody to ask.
-
-        """
-        if yes:
-            return
-        if sys.stdin is None or not sys.stdin.isatty():
-            raise CommandError("Confirmation is needed, but there is no terminal: add --yes.")
-        text = question if isinstance(question, str) else question()
-        if not click.confirm(visible(text), err=True):
-            raise CommandError("Nothing was done.", Exit.CONFLICT)
-
-    def advised(self, error: BaseException) -> Failure:
-        """Explain ``error``, with how to name other nodes if the default one gave no answer."""
-        failure = _failure_of(error)
-        is_answered = getattr(error, "refusal", None) is not None
-        is_default = self._settings and self._settings.values["endpoints"].source == "default"
-        if failure.code is Exit.UNAVAILABLE and is_default and not is_answered:
-            return failure._replace(sentence=f"{failure.sentence} {OTHER_NODES}")
-        return failure
-
-    @property
-    def _color(self) -> bool | None:
-        return False if self.given.no_color else None
-
-
-def person() -> str:
-    """Return the current user in a readable form: ``user@host``."""
-    try:
-        user = getpass.getuser()
-    except (OSError, KeyError):
-        # The user id has no name, as in some containers.
-        user = f"uid-{os.getuid()}"
-    return f"{user}@{socket.gethostname()}"
 
 
 class Root(Noun):
@@ -212,7 +80,7 @@ class Root(Noun):
         _prepare_streams()
         name = prog_name or PROGRAM
         if instruction := os.environ.get(COMPLETE_VARIABLE):
-            from gorilla.cli.completion import commands as completion  # noqa: F401, PLC0415 - shells are taught at TAB
+            from gorilla.cli import completion  # noqa: F401, PLC0415 - shells are taught at TAB
 
             sys.exit(shell_complete(self, {}, name, COMPLETE_VARIABLE, instruction))
         sys.exit(self._ended_with(sys.argv[1:] if args is None else list(args), name))
@@ -231,7 +99,7 @@ class Root(Noun):
         except SystemExit:
             raise
         except BaseException as error:  # the last resort: no exception gets past it
-            return _report(cli.advised(error), color=False if "--no-color" in args else None)
+            return _report(_advised(cli, error), color=False if "--no-color" in args else None)
         return int(result) if isinstance(result, int) else Exit.OK
 
 
@@ -243,6 +111,15 @@ def root() -> None:
     Data goes to stdout, messages to stderr. Options override environment variables, which
     override the context in ~/.config/gorilla/config.toml.
     """
+
+
+def _advised(cli: Cli, error: BaseException) -> Failure:
+    """Explain ``error``, with how to name other nodes if the default one gave no answer."""
+    failure = _failure_of(error)
+    is_answered = getattr(error, "refusal", None) is not None
+    if failure.code is Exit.UNAVAILABLE and cli.has_default_endpoint and not is_answered:
+        return failure._replace(sentence=f"{failure.sentence} {OTHER_NODES}")
+    return failure
 
 
 def _failure_of(error: BaseException) -> Failure:

@@ -4,12 +4,12 @@ from typing import Final
 
 import click
 
-from gorilla.cli.app import Cli
-from gorilla.cli.lock.show import LIMIT_DEFAULT, STALE, Limited, page_of
+from gorilla.cli.invocation import Cli
+from gorilla.cli.lock.commands import LIMIT_DEFAULT, STALE, Limited, page_of
 from gorilla.cli.lock.views import given, held_s, state, time_left
-from gorilla.cli.options import Noun
-from gorilla.cli.terminal.durations import duration
+from gorilla.cli.options import Noun, lock_names
 from gorilla.cli.terminal.tables import Column
+from gorilla.cli.terminal.times import duration
 from gorilla.client.core.lock import ELECTIONS
 
 _COLUMNS: Final = (
@@ -65,7 +65,6 @@ def list_(cli: Cli, /, *, limit: int, stale: bool) -> None:
 
 
 def _complete(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    from gorilla.cli.completion.values import lock_names  # noqa: PLC0415 - at TAB only
 
     names = lock_names(context, parameter, ELECTIONS + incomplete)
     return [name.removeprefix(ELECTIONS) for name in names]

@@ -1,21 +1,20 @@
 """``gorilla history``: who held what, when, and why it ended."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Final, TypedDict
+from typing import Any, Final, TypeAlias, TypedDict
 
 import click
 from typing_extensions import Unpack
 
-from gorilla.cli.app import Cli
-from gorilla.cli.completion.values import LOCK
-from gorilla.cli.history_incidents import COLUMNS, IncidentPages, row
-from gorilla.cli.history_views import columns_of, horizon
-from gorilla.cli.lock.views import given
-from gorilla.cli.options import INSTANT, Verb
-from gorilla.cli.terminal.durations import wire_time
-from gorilla.cli.terminal.instants import Moment, format_instant
-from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
+from gorilla.cli.invocation import Cli
+from gorilla.cli.lock.views import WHY, given, party
+from gorilla.cli.options import INSTANT, LOCK, Verb
+from gorilla.cli.terminal.tables import Cell, Column, Styled
+from gorilla.cli.terminal.times import Moment, duration, format_instant, shown, wire_time
+from gorilla.wire.history import HistoryBody, HistoryGapBody, HoldEntryBody, WaitEntryBody
+from gorilla.wire.incidents import IncidentBody, IncidentsBody
+from gorilla.wire.lock_requests import SHARED
 
 LIMIT_DEFAULT: Final = 50
 PAGE_MAX: Final = 1_000
@@ -129,18 +128,6 @@ def history(
         cli.out.say(remark, "warn")
 
 
-def _show_incidents(cli: Cli, pages: IncidentPages) -> None:
-    count = cli.out.show_all(pages.incidents(), COLUMNS, row)
-    if not count:
-        cli.out.say("Nothing is known to have happened.")
-    if pages.is_leaderless:
-        cli.out.say("Nobody led then: this election was not over.", "warn")
-    if pages.has_more:
-        cli.out.say(f"These are the latest {count}; --limit N shows more.")
-    if pages.told is not None and pages.told.source == "node":
-        cli.out.say(f"One node answered with what it saw: {given(pages.told.detail)}.", "warn")
-
-
 def _times(asked: _HistoryQuery) -> dict[str, datetime]:
     """Return the instants of the query; a whole day becomes the time between two."""
     since, until, at = asked["since"], asked["until"], asked["at"]
@@ -183,3 +170,211 @@ class _Pages:
             if cursor is None or left <= 0:
                 self.has_more = cursor is not None
                 return
+
+
+RowOf: TypeAlias = Callable[[HoldEntryBody | WaitEntryBody], Sequence[Cell]]
+
+COLUMNS: Final = (
+    Column("FROM (UTC)"),
+    Column("TO (UTC)"),
+    Column("HELD", right=True),
+    Column("RESOURCE", flexible=True),
+    Column("OWNER", flexible=True),
+    Column("FENCING", right=True),
+    Column("ENDED", flexible=True),
+)
+WAIT_COLUMNS: Final = (
+    Column("FROM (UTC)"),
+    Column("TO (UTC)"),
+    Column("WAITED", right=True),
+    Column("RESOURCE", flexible=True),
+    Column("OWNER", flexible=True),
+    Column("ENDED BY", flexible=True),
+)
+_TO: Final = 1
+"""Index of the column that is left out on a narrow terminal: it follows from its neighbours."""
+
+_WIDE: Final = 100
+_GAPS_SHOWN: Final = 5
+_BEHIND_MUCH: Final = 1_000
+"""Number of missing recent events up to which the history is not reported as behind."""
+
+_ENDED_BY: Final = {
+    "released": Styled("released", ""),
+    "expired": Styled("expired", "warn"),
+    "forced": Styled("forced", "bad"),
+    "session": Styled("session", "warn"),
+    "unknown": Styled("unknown", "bad"),
+}
+
+
+def columns_of(width: int | None, *, waits: bool) -> tuple[Sequence[Column], RowOf]:
+    """Return the columns that fit, and the function that makes a row of an entry.
+
+    Args:
+        width: Cells of a line; None for no limit.
+        waits: Whether the entries are waits.
+
+    """
+    columns, row_of = (WAIT_COLUMNS, wait_row) if waits else (COLUMNS, row)
+    if width is None or width >= _WIDE:
+        return columns, row_of
+
+    def narrow(entry: HoldEntryBody | WaitEntryBody) -> Sequence[Cell]:
+        cells = row_of(entry)
+        return [*cells[:_TO], *cells[_TO + 1 :]]
+
+    return [*columns[:_TO], *columns[_TO + 1 :]], narrow
+
+
+def row(entry: HoldEntryBody | WaitEntryBody) -> Sequence[Cell]:
+    """Return the row of a hold."""
+    assert isinstance(entry, HoldEntryBody)
+    return (
+        shown(entry.granted_at),
+        Styled("still", "good") if entry.ended_at is None else shown(entry.ended_at),
+        Styled("still", "good") if (held := given(entry.held)) is None else duration(held),
+        entry.resource,
+        party(entry),
+        entry.fencing_token,
+        _ended(entry),
+    )
+
+
+def wait_row(entry: HoldEntryBody | WaitEntryBody) -> Sequence[Cell]:
+    """Return the row of a wait that ended without the lock."""
+    assert isinstance(entry, WaitEntryBody)
+    return (
+        shown(entry.began_at),
+        shown(entry.ended_at),
+        duration(entry.waited),
+        entry.resource,
+        entry.owner,
+        WHY[entry.why],
+    )
+
+
+def _ended(entry: HoldEntryBody) -> Cell:
+    style = "" if entry.ended_by is None else _ENDED_BY[entry.ended_by].style
+    by, why, limit = given(entry.forced_by), given(entry.end_reason), given(entry.limit)
+    seen, waited, reason = given(entry.last_seen_at), given(entry.waited), given(entry.reason)
+    parts = [
+        entry.ended_by or "",
+        f"by {by}" if by else "",
+        why or "",
+        f"certainly held until {shown(seen)}" if seen else "",
+        "unknown whether it was held then" if given(entry.uncertain) else "",
+        "its grant is not in the history" if given(entry.grant_missed) else "",
+        "shared" if given(entry.mode) == SHARED else "",
+        f"limit {limit}" if limit else "",
+        f"waited {duration(waited)}" if waited else "",
+        f"for: {reason}" if reason else "",
+    ]
+    return Styled("; ".join(part for part in parts if part), style)
+
+
+def horizon(pages: Sequence[HistoryBody]) -> list[str]:
+    """Return remarks on what the history lacks of the requested time."""
+    if not pages:
+        return []
+    first = pages[0]
+    remarks = []
+    complete = first.complete_up_to
+    if complete is None:
+        remarks.append("Nothing has been written to the history yet.")
+    elif complete.behind > _BEHIND_MUCH:
+        remarks.append(
+            f"The history is behind: events after {shown(complete.at)} UTC are not in it yet."
+        )
+    gaps = list(dict.fromkeys(gap for page in pages for gap in page.gaps))
+    remarks += [_gap(one) for one in gaps[:_GAPS_SHOWN]]
+    if len(gaps) > _GAPS_SHOWN:
+        remarks.append(f"There are {len(gaps) - _GAPS_SHOWN} more gaps.")
+    return remarks
+
+
+def _gap(gap: HistoryGapBody) -> str:
+    return f"Events from {shown(gap.from_)} to {shown(gap.to)} UTC are missing from the history."
+
+
+_INCIDENT_COLUMNS: Final = (
+    Column("TIME (UTC)"),
+    Column("KIND"),
+    Column("NAME", flexible=True),
+    Column("DETAILS", flexible=True),
+)
+
+_STYLES: Final = {"election": "", "member_lost": "bad", "member_back": "good", "deadlock": "warn"}
+
+
+class IncidentPages:
+    """Reads as many pages of incidents as needed."""
+
+    def __init__(
+        self, cli: Cli, times: Mapping[str, datetime], prefix: str | None, limit: int
+    ) -> None:
+        """Ask for what happened at these times; for a moment, that is who led then."""
+        self._client = cli.client()
+        self._query: dict[str, Any] = {
+            name: wire_time(moment) for name, moment in times.items() if name != "at"
+        }
+        if prefix is not None:
+            self._query["prefix"] = prefix
+        if "at" in times:
+            self._query |= {"until": wire_time(times["at"]), "kind": "election"}
+        self._at = times.get("at")
+        self._limit = limit if self._at is None else 1
+        self.has_more = False
+        self.told: IncidentsBody | None = None
+        """The last page."""
+        self.is_leaderless = False
+        """Whether nobody led at the requested moment: its election was not over."""
+
+    def incidents(self) -> Iterator[IncidentBody]:
+        """Yield them, the last one first."""
+        cursor: str | None = None
+        left = self._limit
+        while left > 0:
+            page = self._client.incidents(limit=min(left, PAGE_MAX), cursor=cursor, **self._query)
+            self.told = page
+            yield from page.incidents
+            if self._at is not None:
+                at_ms = self._at.timestamp() * 1_000
+                self.is_leaderless = any(one.last_at_ms > at_ms for one in page.incidents)
+                return
+            left -= len(page.incidents)
+            cursor = page.cursor
+            if cursor is None:
+                return
+        self.has_more = True
+
+
+def _incident_row(incident: IncidentBody) -> Sequence[Cell]:
+    """Return the row of an incident."""
+    name = given(incident.leader) or given(incident.member) or given(incident.resource) or ""
+    before, holder = given(incident.previous_leader), given(incident.holder)
+    leaderless_s = (incident.last_at_ms - incident.first_at_ms) / 1_000
+    parts = [
+        f"after {before}" if before else "",
+        f"nobody led for {duration(leaderless_s)}" if incident.kind == "election" else "",
+        f"{given(incident.owner)} was not allowed to wait for {holder}" if holder else "",
+        f"{incident.count} times" if incident.count > 1 else "",
+    ]
+    return (
+        shown(incident.last_at),
+        Styled(incident.kind.replace("_", " "), _STYLES.get(incident.kind, "")),
+        name,
+        "; ".join(part for part in parts if part),
+    )
+
+
+def _show_incidents(cli: Cli, pages: IncidentPages) -> None:
+    count = cli.out.show_all(pages.incidents(), _INCIDENT_COLUMNS, _incident_row)
+    if not count:
+        cli.out.say("Nothing is known to have happened.")
+    if pages.is_leaderless:
+        cli.out.say("Nobody led then: this election was not over.", "warn")
+    if pages.has_more:
+        cli.out.say(f"These are the latest {count}; --limit N shows more.")
+    if pages.told is not None and pages.told.source == "node":
+        cli.out.say(f"One node answered with what it saw: {given(pages.told.detail)}.", "warn")

@@ -1,17 +1,26 @@
 """The common parts of all commands: global options, types of arguments, nouns and verbs."""
 
+import itertools
+import math
+import os
 import re
+import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import click
+import msgspec
 from typing_extensions import override
 
-from gorilla.cli.contexts import FORMATS, GlobalOptions
-from gorilla.cli.terminal.durations import wall_now
-from gorilla.cli.terminal.instants import Moment, moment_of
+from gorilla.cli import settings as contexts
+from gorilla.cli.failures import CommandError
+from gorilla.cli.invocation import Cli
+from gorilla.cli.settings import FORMATS, GlobalOptions
 from gorilla.cli.terminal.output import terminal_width
+from gorilla.cli.terminal.times import Moment, moment_of, wall_now
 from gorilla.client.lengths import seconds_of
+from gorilla.text import trimmed
+from gorilla.wire.fields import TOKEN_CHARS_MAX
 
 if TYPE_CHECKING:
     _Kind = click.ParamType[float | int]
@@ -112,8 +121,6 @@ SECRET: Final = Secret()
 
 def _keep(context: click.Context, parameter: click.Parameter, value: object) -> None:
     """Store a global option; one after the noun overrides one before it."""
-    from gorilla.cli.app import Cli  # noqa: PLC0415 - app imports this module
-
     cli = context.ensure_object(Cli)
     if value is not None and value != () and value is not False:
         setattr(cli.given, str(parameter.name).removeprefix(_PREFIX), value)
@@ -122,8 +129,6 @@ def _keep(context: click.Context, parameter: click.Parameter, value: object) -> 
 def _complete_context(
     context: click.Context, _parameter: click.Parameter, incomplete: str
 ) -> list[str]:
-    from gorilla.cli.completion.values import context_names  # noqa: PLC0415 - at TAB only
-
     return context_names(context, incomplete)
 
 
@@ -280,3 +285,84 @@ class Noun(_WithGlobals, click.Group):
 
 
 Noun.group_class = Noun
+
+
+TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
+SESSION_VARIABLE: Final = "GORILLA_SESSION"
+
+_AROUND_CHARS: Final = 3
+
+
+def secret(given: str | None, variable: str, what: str) -> str:
+    """Return a secret from the command line, stdin (``-``) or the environment.
+
+    Args:
+        given: The argument on the command line, if there is one.
+        variable: The variable that is used without an argument.
+        what: The name of the secret in messages.
+
+    Raises:
+        CommandError: There is no secret in any of these places.
+
+    """
+    text = given if given is not None else os.environ.get(variable, "")
+    found = _line() if text == "-" else text.strip()
+    if not found:
+        raise CommandError(f"Give {what}: as an argument, on stdin (with `-`), or in {variable}.")
+    return found
+
+
+def _line() -> str:
+    if sys.stdin is None:
+        return ""
+    # PowerShell puts a byte-order mark before piped text.
+    return trimmed(sys.stdin.readline(TOKEN_CHARS_MAX + _AROUND_CHARS))
+
+
+def json_or_text(text: str) -> object:
+    """Return the value of JSON text, with its numbers as typed, and any other text unchanged."""
+    try:
+        return _JSON.decode(text)
+    except (msgspec.DecodeError, OverflowError):
+        return text
+
+
+def _as_typed(number: str) -> msgspec.Raw:
+    """Return the number as typed, so that the version 4.10 does not become 4.1."""
+    if not math.isfinite(float(number)):
+        raise OverflowError(number)  # no reader could represent it
+    return msgspec.Raw(number)
+
+
+_JSON: Final = msgspec.json.Decoder(float_hook=_as_typed)
+
+
+DEADLINE_S: Final = 1.0
+"""The longest time for an answer (seconds)."""
+
+NAMES_MAX: Final = 100
+
+
+def context_names(_context: click.Context, incomplete: str) -> list[str]:
+    """Return the contexts whose names begin with ``incomplete``."""
+    try:
+        file = contexts.read_config(contexts.config_path(os.environ))
+    except CommandError:
+        return []
+    return sorted(name for name in file.contexts if name.startswith(incomplete))
+
+
+def lock_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
+    """Return held locks whose names begin with ``incomplete``."""
+    cli = context.ensure_object(Cli)
+    try:
+        with cli.client(deadline_s=DEADLINE_S, attempt_s=DEADLINE_S) as client:
+            found = client.list_locks(prefix=incomplete, page=NAMES_MAX, stale=True)
+            names = dict.fromkeys(one.resource for one in itertools.islice(found, NAMES_MAX))
+    except Exception:  # errors can't be reported during a completion
+        return []
+    return list(names)
+
+
+LOCK: Final = lock_names
+"""Completes the name of a lock."""

@@ -7,10 +7,11 @@ import click
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from gorilla.cli.app import Cli
 from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.invocation import Cli
 from gorilla.cli.options import TIMEOUT, WAIT, Noun
 from gorilla.cli.terminal.tables import Cell, Column, Styled
+from gorilla.client.errors import NotFound
 from gorilla.wire.bodies import HOLDERS_MAX
 from gorilla.wire.policies import PolicyBody
 
@@ -127,8 +128,6 @@ def drop(cli: Cli, prefix: str) -> None:
 
     A gap that the policy required ends immediately.
     """
-    from gorilla.client.errors import NotFound  # noqa: PLC0415 - loads the client
-
     try:
         cli.client().policies.drop(prefix)
     except NotFound as error:

@@ -5,14 +5,21 @@ from typing import Final
 
 import click
 
-from gorilla.cli.app import Cli
 from gorilla.cli.failures import Exit, explained
-from gorilla.cli.inputs import SESSION_VARIABLE, json_or_text, secret
+from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.views import given, held_s, metadata_text, time_left
-from gorilla.cli.options import SECRET, TIMEOUT, Noun, SecretVerb
-from gorilla.cli.terminal.durations import duration, shown
-from gorilla.cli.terminal.lowered import is_lowered
+from gorilla.cli.options import (
+    SECRET,
+    SESSION_VARIABLE,
+    TIMEOUT,
+    Noun,
+    SecretVerb,
+    json_or_text,
+    secret,
+)
+from gorilla.cli.terminal.notices import is_lowered
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
+from gorilla.cli.terminal.times import duration, shown
 from gorilla.client.errors import SessionNotFound, Unavailable
 from gorilla.wire.sessions import SessionBody, SessionStateBody
 

@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 
-from gorilla.cli.app import Cli
 from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.invocation import Cli
 from gorilla.cli.options import WAIT, Noun
 from gorilla.cli.terminal.tables import Cell, Column, View
+from gorilla.client.errors import Unavailable
 from gorilla.extras import install_command
 from gorilla.wire.problems import ProblemCode
 
@@ -78,8 +79,6 @@ def create(cli: Cli) -> None:
 @contextmanager
 def _database_told() -> Iterator[None]:
     """Report a problem of the database once, instead of once for each node that was asked."""
-    from gorilla.client.errors import Unavailable  # noqa: PLC0415 - loads the client
-
     try:
         yield
     except Unavailable as error:

@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from msgspec import UNSET
 
-from gorilla.cli.app import Cli
 from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.invocation import Cli
 from gorilla.cli.options import TIMEOUT, WAIT, Noun
 from gorilla.cli.terminal.tables import Cell, Column, Styled
 from gorilla.cli.token_audit import audit
+from gorilla.client.errors import GorillaError, NotFound
 from gorilla.wire.access import RIGHTS, GrantBody, TokenBody, TokenListBody
 
 if TYPE_CHECKING:
@@ -185,8 +186,6 @@ def grants_of(
 
 def _listed(cli: Cli) -> TokenListBody | None:
     """Return the list of tokens, or None: a revocation must not fail for want of it."""
-    from gorilla.client.errors import GorillaError  # noqa: PLC0415 - loads the client
-
     try:
         return cli.client().tokens.list()
     except GorillaError:
@@ -224,8 +223,6 @@ def _warn_of_other(cli: Cli, one: TokenBody) -> None:
 
 def _found(ask: Any, *given: object, **options: object) -> Any:  # noqa: ANN401 - any call
     """Return the answer to a call about a token, or say why there is none of that name."""
-    from gorilla.client.errors import NotFound  # noqa: PLC0415 - loads the client
-
     try:
         return ask(*given, **options)
     except NotFound as error:

@@ -5,9 +5,9 @@ import logging
 
 import pytest
 
+from gorilla.cli.cluster.checks import check_access
 from gorilla.cli.cluster.doctor import _code, _summary
-from gorilla.cli.cluster.exposure import check_access
-from gorilla.cli.cluster.tables import alarms, status_of
+from gorilla.cli.cluster.status import alarms, status_of
 from gorilla.cli.failures import Exit
 from gorilla.config.addresses import parse_address
 from gorilla.daemon.node.access import LOOK_EVERY_S, AccessNotice

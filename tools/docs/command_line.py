@@ -5,8 +5,9 @@ from typing import Final
 
 import click
 
-from gorilla.cli.app import PROGRAM, root
+from gorilla.cli.app import root
 from gorilla.cli.failures import Exit
+from gorilla.cli.invocation import PROGRAM
 from gorilla.cli.options import GLOBAL_OPTIONS, Verb
 from tools.docs.commands import commands_of, options_of, paragraphs_of, usage_of
 from tools.docs.markdown import fenced, in_one_line, page_of, table

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 
 import click
 
-from gorilla.cli.app import PROGRAM
+from gorilla.cli.invocation import PROGRAM
 
 
 def commands_of(

@@ -5,9 +5,8 @@ from typing import TYPE_CHECKING, Final, Protocol
 import msgspec
 
 from gorilla.cli.cluster.impact import Kind, Outlook, Stage, Wanted, outlook
-from gorilla.cli.cluster.live import until_healthy
 from gorilla.cli.cluster.probe import ClusterProbe, leaders_view
-from gorilla.cli.cluster.tables import plan_views, report_views
+from gorilla.cli.cluster.status import plan_views, report_views, until_healthy
 from gorilla.cli.terminal.output import terminal_width
 from gorilla.cli.terminal.tables import laid_out
 from gorilla.client.errors import ChangeRefused, OutcomeUnknown, Unavailable
@@ -15,7 +14,7 @@ from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.membership import ChangeReportBody
 
 if TYPE_CHECKING:
-    from gorilla.cli.app import Cli
+    from gorilla.cli.invocation import Cli
 
 _STERN: Final = (
     "--force skips the checks that members are up and have caught up. If this leaves the cluster "

@@ -2,20 +2,25 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
-from gorilla.cli.app import Cli
+from gorilla.cli.cluster.changes import CommonOptions, change
 from gorilla.cli.cluster.impact import Kind, Wanted
+from gorilla.cli.cluster.probe import leaders_view, looker_of, query_members
+from gorilla.cli.cluster.status import (
+    around_views,
+    document_of,
+    member_table,
+    remedy_of,
+    watch as watched,
+)
 from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.invocation import Cli
 from gorilla.cli.options import Noun, Seconds
 from gorilla.cli.policy import policy
-from gorilla.wire.membership import CHANGE_S_DEFAULT, CHANGE_S_MAX, CHANGE_S_MIN
-
-if TYPE_CHECKING:
-    from gorilla.cli.cluster.changes import CommonOptions
-    from gorilla.wire.membership import ChangeReportBody
+from gorilla.wire.membership import CHANGE_S_DEFAULT, CHANGE_S_MAX, CHANGE_S_MIN, ChangeReportBody
 
 _INTERVAL_S_MIN: Final = 0.1
 
@@ -54,10 +59,6 @@ def status(cli: Cli, *, watch: bool, interval: float) -> int:
     All endpoints are asked at the same time, each for its own view; this takes at most four
     seconds. The exit code is 69 if there is no leader or no answer. What is known is still shown.
     """
-    from gorilla.cli.cluster.live import document_of, watch as watched  # noqa: PLC0415
-    from gorilla.cli.cluster.probe import looker_of, query_members  # noqa: PLC0415
-    from gorilla.cli.cluster.tables import around_views  # noqa: PLC0415
-
     looker = looker_of(cli)
     if watch:
         return 128 + watched(looker, cli.out, interval)
@@ -75,10 +76,6 @@ def members(cli: Cli) -> int:
 
     If there is no leader, the list is what one member knows, and the exit code is 69.
     """
-    from gorilla.cli.cluster.answers import remedy_of  # noqa: PLC0415 - loads the client
-    from gorilla.cli.cluster.probe import looker_of, query_members  # noqa: PLC0415
-    from gorilla.cli.cluster.tables import member_table  # noqa: PLC0415
-
     around = query_members(looker_of(cli), cli.out.passing)
     view = around.best
     if view is None:
@@ -153,9 +150,8 @@ def _address(name: str, *, required: bool = False) -> Callable[..., Any]:
 
 
 def _common_options(options: dict[str, Any]) -> "CommonOptions":
-    from gorilla.cli.cluster.changes import CommonOptions as Made  # noqa: PLC0415 - loads the client
 
-    return Made(
+    return CommonOptions(
         dry_run=options["dry_run"],
         yes=options["yes"],
         force=options.get("force", False),
@@ -168,9 +164,6 @@ def _make(
     cli: Cli, wanted: Wanted, options: dict[str, Any], ask: "Callable[..., ChangeReportBody]"
 ) -> None:
     """Make a change; ``ask`` is a method of ``client.cluster`` with its own arguments bound."""
-    from gorilla.cli.cluster.changes import change  # noqa: PLC0415 - loads the client
-    from gorilla.cli.cluster.probe import looker_of  # noqa: PLC0415
-
     how = _common_options(options)
     more = {"force": how.force} if "force" in options else {}
 
@@ -231,8 +224,6 @@ def replace(
     Start the new node first, with an empty data directory. By default, it has the name and the
     addresses of MEMBER. A node that has lost its disk counts as a new one: replace it too.
     """
-    from gorilla.cli.cluster.probe import leaders_view, looker_of  # noqa: PLC0415
-
     seen = leaders_view(looker_of(cli)).members
     old = next((one for one in seen if member in (one.id, one.name)), None)
     if old is None:

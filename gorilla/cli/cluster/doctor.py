@@ -1,24 +1,48 @@
 """``gorilla doctor``: examines the whole cluster and says what to do."""
 
+import secrets
+import socket
 import stat
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
+from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
+from urllib.parse import urlsplit
 
 import click
 import msgspec
 
-from gorilla.cli.app import Cli
+from gorilla.cli.cluster.certificates import certificate_of_file, certificate_of_server
+from gorilla.cli.cluster.checks import (
+    check_access,
+    check_cluster,
+    check_entrance,
+    check_machines,
+    check_tokens,
+)
+from gorilla.cli.cluster.evidence import Address, Around, Evidence, Look, Passed, Settings, Trips
+from gorilla.cli.cluster.probe import OK, ClusterProbe, each, looker_of, wall_s
 from gorilla.cli.failures import Exit
+from gorilla.cli.invocation import Cli
 from gorilla.cli.options import WAIT, Seconds, Verb
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, counted
+from gorilla.client.calls import Call, access, locks
+from gorilla.client.calls.cluster import metrics, ready
+from gorilla.client.core.ports import AttemptFailed, HttpAnswer
+from gorilla.client.core.refusals import raised, refusal_of
+from gorilla.client.errors import GorillaError, OutcomeUnknown, RequestRefused
+from gorilla.client.settings import ClientSettings, own_name
+from gorilla.diagnosis.findings import Diagnosis, Finding, diagnosis
+from gorilla.wire.access import CallerBody, TokenBody
+from gorilla.wire.lock_requests import AcquireBody
+from gorilla.wire.problems import ProblemCode
 
 if TYPE_CHECKING:
-    from gorilla.cli.cluster.evidence import Address, Evidence, Settings, Trips
     from gorilla.client import Client
-    from gorilla.diagnosis.findings import Diagnosis, Finding
 
 WATCHED_S: Final = 3
 """Default time for comparing the nodes' clocks (seconds)."""
@@ -72,8 +96,6 @@ def doctor(
     Exit codes: 0 healthy, maybe with warnings; 3 something is bad (with --strict, also for a
     warning); 69 no node answered; 77 every node that answered refused your token.
     """
-    from gorilla.diagnosis.findings import diagnosis  # noqa: PLC0415 - loads the client
-
     evidence = _gathered(cli, seconds, wait_s, no_lock=no_lock)
     is_reached = any(one.looks or one.is_denied or one.starting for one in evidence.addresses)
     found = diagnosis(list(_findings(evidence)), reached=is_reached)
@@ -88,11 +110,6 @@ def doctor(
 
 
 def _findings(evidence: "Evidence") -> Iterator["Finding"]:
-    from gorilla.cli.cluster.checks_access import check_entrance  # noqa: PLC0415
-    from gorilla.cli.cluster.checks_cluster import check_cluster  # noqa: PLC0415
-    from gorilla.cli.cluster.checks_machines import check_machines  # noqa: PLC0415
-    from gorilla.cli.cluster.checks_tokens import check_tokens  # noqa: PLC0415
-    from gorilla.cli.cluster.exposure import check_access  # noqa: PLC0415
 
     yield from check_entrance(evidence)
     yield from check_cluster(evidence)
@@ -102,9 +119,6 @@ def _findings(evidence: "Evidence") -> Iterator["Finding"]:
 
 
 def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> "Evidence":
-    from gorilla.cli.cluster.evidence import Evidence as Made  # noqa: PLC0415
-    from gorilla.cli.cluster.examination import Examination  # noqa: PLC0415
-    from gorilla.cli.cluster.probe import looker_of, wall_s  # noqa: PLC0415
 
     client = cli.client()
     examination = Examination(looker_of(cli))
@@ -119,7 +133,7 @@ def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> "Evi
     if wait_s:
         addresses = [_waited(cli, one, wait_s) for one in addresses]
     caller, tokens = examination.tokens(addresses)
-    return Made(
+    return Evidence(
         settings=_settings(cli, client),
         addresses=tuple(addresses),
         trips=trips,
@@ -131,8 +145,6 @@ def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> "Evi
 
 def _trips(cli: Cli, answered: Sequence["Address"]) -> "Trips":
     """Take locks through the endpoints that answered; the others have findings of their own."""
-    from gorilla.cli.cluster.latency import single_trip, trips_of  # noqa: PLC0415
-
     # The addresses of members don't say whether they have TLS.
     through = tuple(one.url for one in answered if one.given) or cli.client().settings.endpoints
     if all(one.view is None or one.view.leader is None for one in answered):
@@ -141,7 +153,6 @@ def _trips(cli: Cli, answered: Sequence["Address"]) -> "Trips":
 
 
 def _waited(cli: Cli, address: "Address", wait_s: float) -> "Address":
-    from gorilla.cli.cluster.latency import passed_of  # noqa: PLC0415
 
     if not (address.given and address.looks):
         return address
@@ -151,12 +162,10 @@ def _waited(cli: Cli, address: "Address", wait_s: float) -> "Address":
 
 
 def _settings(cli: Cli, client: "Client") -> "Settings":
-    from gorilla.cli.cluster.certificates import certificate_of_file  # noqa: PLC0415
-    from gorilla.cli.cluster.evidence import Settings as Made  # noqa: PLC0415
 
     told, cert_file = cli.settings, client.settings.cert_file
     context = f" (context {told.context})" if told.context else ""
-    return Made(
+    return Settings(
         source=f"{told.values['endpoints'].source}{context}",
         endpoints=client.settings.endpoints,
         has_token=bool(client.settings.token or client.settings.token_file),
@@ -216,3 +225,288 @@ def _code(found: "Diagnosis", *, strict: bool) -> Exit:
             return Exit.REFUSED
         case _:
             return Exit.OK
+
+
+ANSWER_S_MAX: Final = 3.0
+"""Timeout of one answer (seconds)."""
+
+REQUESTS_OF_BALANCER: Final = 8
+"""Number of requests, each on its own connection, that show which nodes are behind an address."""
+
+_CLOSE: Final = {"Connection": "close"}
+_NODE_HEADER: Final = "x-gorilla-node"
+_OF_A_NODE: Final = (ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN, ProblemCode.STARTING)
+_FAILURES: Final = (AttemptFailed, RequestRefused, ValueError)
+
+T = TypeVar("T")
+
+
+class Examination:
+    """Examines all addresses of a cluster at the same time."""
+
+    def __init__(self, looker: ClusterProbe) -> None:
+        """Send the requests with ``looker``."""
+        self._looker = looker
+
+    def first(self) -> list[Address]:
+        """Ask every endpoint, and then the other members that the answers name."""
+        given = each(self._looker.endpoints, self._first_given)
+        best = Around(addresses=tuple(given)).best
+        if best is None:
+            return given
+        listed = best.members
+        if not best.cluster_id:  # each node knows only itself
+            listed = tuple(member for one in given if one.view for member in one.view.members)
+        urls = [*(one.url for one in given), *(f"http://{one.http}" for one in listed)]
+        places = each(urls, _places)
+        known = dict(zip(places, given, strict=False))
+        members = dict(zip(places[len(given) :], listed, strict=True))
+        named = [
+            msgspec.structs.replace(one, member=None if member is None else member.name)
+            for place, one in known.items()
+            for member in [_matching(place, members)]
+        ]
+        missing = [
+            (member.name, f"http://{member.http}")
+            for member in best.members
+            if member.name not in {one.member for one in named}
+        ]
+        return [*named, *each(missing, lambda pair: self._first(pair[1], member=pair[0]))]
+
+    def again(self, addresses: list[Address]) -> list[Address]:
+        """Ask the addresses that answered again, and also for readiness, metrics and nodes."""
+        return each(addresses, self._second)
+
+    def tokens(self, addresses: list[Address]) -> tuple[CallerBody | None, tuple[TokenBody, ...]]:
+        """Return who this client is, and the tokens that it may list, as far as a node tells."""
+        url = next((one.url for one in addresses if one.given and one.looks), None)
+        caller = None if url is None else self._read(url, access.whoami())
+        if url is None or caller is None or caller.identity is None:
+            return None, ()
+        # Without the right, the request would be recorded as a refusal.
+        may_list = any("operate" in grant.may for grant in caller.grants)
+        listed = self._read(url, access.listed()) if may_list else None
+        settings = self._looker.settings
+        has_token = (settings.token, settings.token_file) != (None, None)
+        return caller if has_token else None, () if listed is None else listed.tokens
+
+    def _read(self, url: str, call: Call[T]) -> T | None:
+        with suppress(AttemptFailed, msgspec.MsgspecError):
+            answer = self._looker.send(url, call, ANSWER_S_MAX)
+            if answer.status == OK:
+                return call.decode(answer.body)
+        return None
+
+    def _first_given(self, url: str) -> Address:
+        return self._first(url, member=None, given=True)
+
+    def _first(self, url: str, *, member: str | None, given: bool = False) -> Address:
+        address = Address(url=url, given=given, member=member)
+        if url.startswith("https:"):
+            certificate = certificate_of_server(url, self._looker.settings, ANSWER_S_MAX)
+            address = msgspec.structs.replace(address, certificate=certificate)
+        try:
+            # The first request opens the connection, so that the second one is quick.
+            self._look(url)
+            return msgspec.structs.replace(address, looks=(self._look(url),))
+        except _FAILURES as error:
+            return _failed(address, error)
+
+    def _second(self, address: Address) -> Address:
+        if not address.looks:
+            return address
+        try:
+            looks = (*address.looks, self._look(address.url))
+        except _FAILURES as error:
+            return _failed(address, error)
+        is_ready, unready = self._ready(address.url)
+        return msgspec.structs.replace(
+            address,
+            looks=looks,
+            ready=is_ready,
+            unready=unready,
+            metrics=self._metrics(address.url),
+            nodes=self._nodes(address.url),
+        )
+
+    def _look(self, url: str) -> Look:
+        found = self._looker.look(url, ANSWER_S_MAX)
+        if isinstance(found, Look):
+            return found
+        if found.status == OK:
+            raise ValueError("its answer is not from Gorilla")
+        refusal = refusal_of(found)
+        if refusal is not None and refusal.code in _OF_A_NODE:
+            raise raised(refusal)
+        raise ValueError(f"it answers {found.status}{_description(found)}")
+
+    def _ready(self, url: str) -> tuple[bool | None, str]:
+        try:
+            answer = self._looker.send(url, ready(verbose=True), ANSWER_S_MAX)
+        except AttemptFailed as error:
+            return None, str(error)
+        return answer.status == OK, _detail(answer).removeprefix("Not ready: ")
+
+    def _metrics(self, url: str) -> Mapping[str, float] | None:
+        try:
+            answer = self._looker.send(url, metrics(), ANSWER_S_MAX)
+        except AttemptFailed:
+            return None
+        return figures_of(answer.body.decode(errors="replace")) if answer.status == OK else None
+
+    def _nodes(self, url: str) -> tuple[str, ...]:
+        """Return the nodes that answer a series of requests, each on its own connection."""
+        call = replace(ready(), headers=_CLOSE)
+        found = []
+        for _ in range(REQUESTS_OF_BALANCER):
+            with suppress(AttemptFailed):
+                answer = self._looker.send(url, call, ANSWER_S_MAX)
+                name = answer.headers.get(_NODE_HEADER)
+                found += [name] if name else []
+        return tuple(found)
+
+
+def figures_of(text: str) -> dict[str, float]:
+    """Return the metrics without labels from Prometheus' text format."""
+    found = {}
+    for line in text.splitlines():
+        name, _, value = line.partition(" ")
+        if name.startswith("#") or "{" in name:
+            continue
+        with suppress(ValueError):
+            found[name] = float(value)
+    return found
+
+
+def _detail(answer: HttpAnswer) -> str:
+    try:
+        body = msgspec.json.decode(answer.body, type=dict[str, object])
+    except msgspec.MsgspecError:
+        return f"it answers {answer.status}"
+    return str(body.get("detail") or f"it answers {answer.status}")
+
+
+def _description(answer: HttpAnswer) -> str:
+    detail = _detail(answer)
+    return "" if detail.startswith("it answers") else f": {detail.rstrip('.')}"
+
+
+def _failed(address: Address, error: Exception) -> Address:
+    if isinstance(error, RequestRefused):
+        why = f"{error.status}: {error.detail.rstrip('.')}"
+        return msgspec.structs.replace(address, looks=(), failure=why, error=error)
+    why = (str(error) or type(error).__name__).rstrip(".")
+    return msgspec.structs.replace(address, looks=(), failure=why)
+
+
+_Place = frozenset[tuple[str, int]]
+
+
+def _places(url: str) -> _Place:
+    """Return every address of a URL's host with its port, so that two names of one host match."""
+    parts = urlsplit(url)
+    port = parts.port or (443 if parts.scheme == "https" else 80)
+    host = parts.hostname or ""
+    try:
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except OSError:
+        return frozenset({(host, port)})
+    return frozenset({(str(one[4][0]), port) for one in found} | {(host, port)})
+
+
+def _matching(place: _Place, members: Mapping[_Place, T]) -> T | None:
+    return next((member for other, member in members.items() if place & other), None)
+
+
+PREFIX: Final = "gorilla-doctor/"
+TRIPS: Final = 5
+TRIP_TIMEOUT_S: Final = 10
+TRIP_ANSWER_S_MAX: Final = 5.0
+_AFTER_WAIT_S: Final = 10.0
+"""Time by which the held lock outlives the wait for it (seconds)."""
+
+
+def trips_of(client: "Client", count: int = TRIPS) -> Trips:
+    """Acquire and release a free lock several times, and return how long each round took."""
+    resource, owner = _throw_away(), own_name()
+    took: list[float] = []
+    try:
+        for _ in range(count):
+            started_s = time.monotonic()
+            lock = client.acquire(resource, owner=owner, timeout=TRIP_TIMEOUT_S)
+            client.release(resource, lock.token)
+            took.append(time.monotonic() - started_s)
+    except GorillaError as error:
+        return Trips(seconds=tuple(took), code=code_of(error), detail=str(error))
+    return Trips(seconds=tuple(took))
+
+
+def single_trip(settings: ClientSettings, url: str) -> Trips:
+    """Do one round without retries, for when nobody leads: a node waits for a leader itself."""
+    looker = ClusterProbe(settings)
+    resource, started_s = _throw_away(), time.monotonic()
+    acquiring = locks.acquire(resource, AcquireBody(owner=own_name(), timeout=TRIP_TIMEOUT_S))
+    try:
+        answer = looker.send(url, acquiring, TRIP_ANSWER_S_MAX)
+        if answer.status != HTTPStatus.OK:
+            refusal = refusal_of(answer)
+            detail = f"it answers {answer.status}" if refusal is None else refusal.detail
+            return Trips(code=_code_in(answer), detail=detail)
+        token = acquiring.decode(answer.body).token
+        looker.send(url, locks.release(resource, token), TRIP_ANSWER_S_MAX)
+    except (AttemptFailed, msgspec.MsgspecError) as error:
+        return Trips(code="unavailable", detail=str(error))
+    finally:
+        looker.close()
+    return Trips(seconds=(time.monotonic() - started_s,))
+
+
+def passed_of(settings: ClientSettings, url: str, wait_s: float) -> Passed:
+    """Wait for a held lock through one endpoint, to see whether anything in between cuts it short.
+
+    Args:
+        settings: The settings of the client.
+        url: The endpoint.
+        wait_s: The length of the wait (seconds).
+
+    """
+    looker = ClusterProbe(settings)
+    resource = _throw_away()
+    try:
+        lasts_s = wait_s + _AFTER_WAIT_S
+        holding = locks.acquire(resource, AcquireBody(owner="doctor-1", timeout=lasts_s))
+        held = looker.send(url, holding, TRIP_ANSWER_S_MAX)
+        if held.status != HTTPStatus.OK:
+            return Passed(asked_s=wait_s, took_s=0.0, code=_code_in(held))
+        started_s = time.monotonic()
+        body = AcquireBody(owner="doctor-2", timeout=TRIP_TIMEOUT_S, wait=wait_s)
+        try:
+            code = _code_in(looker.send(url, locks.acquire(resource, body), lasts_s))
+        except AttemptFailed as error:
+            code = str(error)
+        took_s = time.monotonic() - started_s
+        token = holding.decode(held.body).token
+        looker.send(url, locks.release(resource, token), TRIP_ANSWER_S_MAX)
+        return Passed(asked_s=wait_s, took_s=took_s, code=code)
+    except (AttemptFailed, msgspec.MsgspecError) as error:
+        return Passed(asked_s=wait_s, took_s=0.0, code=str(error))
+    finally:
+        looker.close()
+
+
+def _code_in(answer: HttpAnswer) -> str:
+    refusal = refusal_of(answer)
+    return f"status {answer.status}" if refusal is None else refusal.code
+
+
+def code_of(error: GorillaError) -> str:
+    """Return the problem code of a failure, or else its kind."""
+    if isinstance(error, RequestRefused):
+        return error.code
+    if isinstance(error, OutcomeUnknown):
+        return "outcome_unknown"
+    return getattr(error, "code", None) or "unavailable"
+
+
+def _throw_away() -> str:
+    return f"{PREFIX}{secrets.token_hex(8)}"

@@ -4,30 +4,35 @@ A node answers without asking others, so this also works without a quorum. The l
 best one: only the leader knows how far behind each member is.
 """
 
+import dataclasses
+import queue
+import socket
+import ssl
+import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC
 from email.utils import parsedate_to_datetime
-from typing import TYPE_CHECKING, Any, Final
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 import msgspec
 
 from gorilla.cli.cluster.evidence import Address, Around, Look
-from gorilla.cli.cluster.members import MemberRequests
-from gorilla.cli.cluster.parallel import AtOnce
 from gorilla.client.calls import Call, cluster
 from gorilla.client.core.clock import now_s, steady_s
-from gorilla.client.core.ports import AttemptFailed, HttpAnswer
+from gorilla.client.core.ports import AttemptFailed, HttpAnswer, Io, NotSent
 from gorilla.client.core.refusals import raised, refusal_of, stranger
 from gorilla.client.core.runner import run_now
 from gorilla.client.errors import GorillaError, RequestRefused
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
+from gorilla.client.transports.common import place_of, reason_of
 from gorilla.client.transports.tokens import proving
 from gorilla.wire.cluster import ClusterBody
 
 if TYPE_CHECKING:
-    from gorilla.cli.app import Cli
+    from gorilla.cli.invocation import Cli
 
 ANSWER_S_MAX: Final = 3.0
 """Timeout of an endpoint (seconds). It is short, because the status is only a look at the cluster,
@@ -242,3 +247,160 @@ def _once_each(answers: Sequence[Address]) -> Iterator[Address]:
         if key not in seen:
             seen.add(key)
             yield one
+
+
+# Requests to the members that a cluster names. Their addresses don't say whether they speak TLS.
+#
+# A running cluster moves to TLS node by node, so each member is asked in the way that it
+# understands. A token goes to a member without TLS only if that member has answered a handshake in
+# plain text, and neither an endpoint nor any node is known to have TLS.
+
+_PLAIN: Final = "http://"
+_SECURED: Final = "https://"
+_KEPT_BACK: Final = (
+    "it has no TLS, so your token was not sent there: turn on TLS, or give it as an endpoint"
+)
+
+
+class MemberRequests:
+    """Sends single requests to members. Their URLs begin with ``http:``, whatever they speak.
+
+    Attributes:
+        is_secured: Whether the cluster is known to have TLS, at an endpoint or at any node.
+
+    """
+
+    def __init__(self, settings: ClientSettings, io: Io) -> None:
+        """Ask through ``io``, which has these settings."""
+        self.is_secured = any(url.startswith(_SECURED) for url in settings.endpoints)
+        self._io = io
+        self._without_token: BlockingIo | None = None
+        if (settings.token, settings.token_file) != (None, None):
+            without = dataclasses.replace(settings, token=None, token_file=None)
+            self._without_token = BlockingIo(without)
+        self._has_tls: dict[str, bool] = {}
+
+    def send(self, url: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
+        """Send a request to the member at ``url``.
+
+        Raises:
+            AttemptFailed: It did not answer.
+
+        """
+        if url not in self._has_tls:
+            prefers_tls = self.is_secured or self._without_token is not None
+            self._has_tls[url] = prefers_tls and speaks_tls(url, timeout_s)
+        if not self._has_tls[url]:
+            answer = self._send_plain(url, call, timeout_s)
+            if answer.status != HTTPStatus.BAD_REQUEST or not speaks_tls(url, timeout_s):
+                return answer
+            self._has_tls[url] = True
+        return run_now(self._io.send(url.replace(_PLAIN, _SECURED, 1), call, timeout_s))
+
+    def _send_plain(self, url: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
+        if not self.is_secured or self._without_token is None:
+            return run_now(self._io.send(url, call, timeout_s))
+        answer = run_now(self._without_token.send(url, call, timeout_s))
+        if answer.status == HTTPStatus.UNAUTHORIZED:
+            raise NotSent(_KEPT_BACK)
+        return answer
+
+    def close(self) -> None:
+        """Close all connections that are not those of the given ``io``."""
+        if self._without_token is not None:
+            self._without_token.close()
+
+
+def speaks_tls(url: str, timeout_s: float) -> bool:
+    """Return whether there is TLS at the place of ``url``, whatever its certificate.
+
+    Raises:
+        NotSent: Nobody answers there, or the connection ended before that was clear.
+
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE  # nothing is sent, and nothing believed
+    place = place_of(url)
+    try:
+        with (
+            socket.create_connection((place.host, place.port), timeout_s) as plain,
+            context.wrap_socket(plain, server_hostname=place.host),
+        ):
+            return True
+    except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError) as error:
+        raise NotSent("it hung up when it was asked for TLS") from error
+    except ssl.SSLError as error:
+        return "ALERT" in (error.reason or "")  # it refused the handshake, in the words of TLS
+    except OSError as error:
+        raise NotSent(reason_of(error, is_sent=False)) from error
+
+
+AT_ONCE_MAX: Final = 64
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+
+class AtOnce(Generic[T, R]):
+    """Runs a function on each item in parallel threads.
+
+    The threads are daemons: late ones delay neither the end of the process nor Ctrl-C.
+
+    Attributes:
+        found: The results in the order of the items; None where there is none yet.
+
+    """
+
+    def __init__(self, items: Iterable[T], work: Callable[[T], R]) -> None:
+        """Start the threads."""
+        self._items = list(items)
+        self._work = work
+        self._todo = queue.SimpleQueue[int]()
+        self._came = queue.SimpleQueue[tuple[int, R | None, BaseException | None]]()
+        self.found: list[R | None] = [None] * len(self._items)
+        self._left = len(self._items)
+        for place in range(self._left):
+            self._todo.put(place)
+        for _ in range(min(self._left, AT_ONCE_MAX)):
+            threading.Thread(target=self._run, name="gorilla-at-once", daemon=True).start()
+
+    @property
+    def left(self) -> int:
+        """Return how many items are not finished."""
+        return self._left
+
+    def wait(self, seconds: float | None = None) -> None:
+        """Wait for the next result, at most ``seconds``.
+
+        Raises:
+            Exception: The exception of the function.
+
+        """
+        try:
+            place, found, error = self._came.get(timeout=seconds)
+        except queue.Empty:
+            return
+        self._left -= 1
+        self.found[place] = found
+        if error is not None:
+            raise error
+
+    def _run(self) -> None:
+        while True:
+            try:
+                place = self._todo.get_nowait()
+            except queue.Empty:
+                return
+            try:
+                self._came.put((place, self._work(self._items[place]), None))
+            except BaseException as error:  # raised again by wait()
+                self._came.put((place, None, error))
+
+
+def each(items: Iterable[T], work: Callable[[T], R]) -> list[R]:
+    """Return all results. The function must have its own timeout."""
+    working = AtOnce(items, work)
+    while working.left:
+        working.wait()
+    return [one for one in working.found if one is not None]

@@ -6,8 +6,8 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import UnsetType
 
-from gorilla.cli.terminal.durations import between, duration, shown
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View
+from gorilla.cli.terminal.times import between, duration, shown
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody, WaiterBody
 from gorilla.wire.history import HoldEntryBody
 from gorilla.wire.lock_requests import SHARED, GroupBody
@@ -27,6 +27,17 @@ LIST_COLUMNS: Final = (
     Column("QUEUE", right=True),
     Column("NOTE", flexible=True),
 )
+
+
+WHY: Final = {
+    "timeout": "timed out",
+    "hung_up": "hung up",
+    "node_lost": "its node was lost",
+    "unclaimed": "did not claim it",
+    "replaced": "asked again",
+    "session_ended": "its session ended",
+    "refused": "was refused",
+}
 
 
 def given(value: _T | UnsetType | None) -> _T | None:

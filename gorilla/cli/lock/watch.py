@@ -7,14 +7,13 @@ from typing import Final
 import click
 from msgspec import UNSET, UnsetType
 
-from gorilla.cli.app import Cli
-from gorilla.cli.completion.values import LOCK
 from gorilla.cli.failures import Exit, explained
-from gorilla.cli.history_views import WHY
-from gorilla.cli.options import Verb
-from gorilla.cli.terminal.durations import duration
+from gorilla.cli.invocation import Cli
+from gorilla.cli.lock.views import WHY
+from gorilla.cli.options import LOCK, Verb
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import GAP, Styled, row_lines, shown_safely
+from gorilla.cli.terminal.times import duration
 from gorilla.client._sync.calls import Events
 from gorilla.client.errors import Unavailable
 from gorilla.wire.events import (

@@ -1,22 +1,136 @@
-"""``gorilla run``: a command that runs while a lock is held, and never longer."""
+"""``gorilla run`` and ``gorilla elect``: a command that runs only while a lock is held."""
 
-from typing import Final, TypedDict
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple, TypedDict
 
 import click
-from typing_extensions import Unpack
+from click.shell_completion import CompletionItem
+from typing_extensions import Unpack, override
 
-from gorilla.cli.app import PROGRAM, Cli
-from gorilla.cli.command_words import CommandVerb
-from gorilla.cli.completion.values import LOCK
 from gorilla.cli.failures import CommandError, Exit, explained
-from gorilla.cli.options import TIMEOUT, WAIT
-from gorilla.cli.run.job import Job
+from gorilla.cli.invocation import PROGRAM, Cli
+from gorilla.cli.options import LOCK, TIMEOUT, WAIT, Verb
+from gorilla.cli.run.job import Job, Ran
 from gorilla.cli.run.lock import LockRequest
-from gorilla.cli.run.task import WaitAborted
-from gorilla.cli.run.timing import TIMEOUT_S
-from gorilla.client.errors import GorillaError
+from gorilla.cli.run.plan import TIMEOUT_S
+from gorilla.cli.run.wrapper import WaitAborted
+from gorilla.client.core.clock import now_s
+from gorilla.client.core.lock import ELECTION_S, lock_of_election
+from gorilla.client.errors import GorillaError, LockLost, OutcomeUnknown, Unavailable
 from gorilla.wire.bodies import HOLDERS_MAX
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED
+
+# Finds the end of the options of ``gorilla run``: all words from the command on belong to it.
+#
+# ``flock``, ``timeout``, ``nice`` and ``sudo`` do the same. Release 0.1.0 also took its own options
+# from behind the command, unless ``--`` preceded it. A user who certainly relies on that gets a
+# warning.
+
+END: Final = "--"
+OURS_ALONE: Final = frozenset({"--no-wait", "--pass-token", "--wait-all"})
+"""Options that only ``gorilla`` has. If a command gets one of these and no option unknown to us,
+the options are meant for us."""
+
+_PASSED_ON: Final = f"{__name__}.passed_on"
+
+
+class _Word(NamedTuple):
+    """A word of a command line, read as if options could be anywhere.
+
+    Attributes:
+        at: Its index.
+        name: The name of the option as it is written; empty if the word is no option.
+        option: The option with this name; None if there is none.
+        value: The value of the option; None if it has none.
+
+    """
+
+    at: int
+    name: str = ""
+    option: click.Option | None = None
+    value: str | None = None
+
+
+def _read(args: Sequence[str], options: Mapping[str, click.Option]) -> Iterator[_Word]:
+    """Yield the words up to ``--``, each option together with its value."""
+    at = 0
+    while at < len(args) and args[at] != END:
+        word, begins = args[at], at
+        at += 1
+        if not word.startswith("-") or word == "-":
+            yield _Word(begins)
+            continue
+        name, equals, value = word.partition("=")
+        if name not in options and not name.startswith("--"):
+            name, equals, value = word[:2], word[2:], word[2:]
+        option = options.get(name)
+        if option is None or option.is_flag:
+            yield _Word(begins, name, option)
+        elif equals:
+            yield _Word(begins, name, option, value)
+        else:
+            yield _Word(begins, name, option, args[at] if at < len(args) else None)
+            at += 1
+
+
+class CommandVerb(Verb):
+    """A verb with one argument of its own, followed by a command with its own arguments."""
+
+    def command_at(self, ctx: click.Context, args: Sequence[str]) -> int | None:
+        """Return the index of the command's first word; None after ``--``, or if it is missing."""
+        places = [word.at for word in _read(args, self._named(ctx)) if not word.name]
+        return places[1] if len(places) > 1 else None
+
+    def _named(self, ctx: click.Context) -> dict[str, click.Option]:
+        options = [one for one in self.get_params(ctx) if isinstance(one, click.Option)]
+        return {name: one for one in options for name in one.opts}
+
+    @override
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        at = self.command_at(ctx, args)
+        if at is not None:
+            ctx.meta[_PASSED_ON] = _accepted_before(args[at:], self._named(ctx), ctx)
+            args = [*args[:at], END, *args[at:]]
+        return super().parse_args(ctx, args)
+
+    @override
+    def invoke(self, ctx: click.Context) -> object:
+        if names := ctx.meta.get(_PASSED_ON):
+            program = ctx.params["command"][0]
+            verb = "is" if len(names) == 1 else "are"
+            ctx.ensure_object(Cli).out.warn(
+                f"{', '.join(names)} {verb} passed to {program}, like everything after it. Options "
+                f"of {PROGRAM} go before it. If this is intended, write: {END} {program}"
+            )
+        return super().invoke(ctx)
+
+    @override
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+        # The options of the command are unknown here.
+        return [] if ctx.params.get("command") else super().shell_complete(ctx, incomplete)
+
+
+def _accepted_before(
+    words: Sequence[str], options: Mapping[str, click.Option], ctx: click.Context
+) -> tuple[str, ...]:
+    """Return options behind a command that release 0.1.0 took, if they are certainly ours.
+
+    Return nothing if that release refused the whole line or showed its help: no script contains it.
+    """
+    names: list[str] = []
+    for word in _read(words[1:], options):
+        if not word.name:
+            continue
+        if word.option is None or "--help" in word.option.opts:
+            return ()
+        if not word.option.is_flag:
+            try:
+                word.option.type.convert(word.value or "", word.option, ctx)
+            except click.BadParameter:
+                return ()
+        names.append(word.name)
+    return tuple(dict.fromkeys(names)) if OURS_ALONE.intersection(names) else ()
+
 
 CODE_MAX: Final = 255
 
@@ -172,3 +286,136 @@ def _wish_of(cli: Cli, resource: str, asked: _RunRequest) -> LockRequest:
         kill_after_s=asked["kill_after"],
         is_quiet=asked["quiet"],
     )
+
+
+AGAIN_S_MIN: Final = 1.0
+AGAIN_S_MAX: Final = 30.0
+"""Limits of the pause before the next campaign (seconds). It doubles each time, until a term lasts
+longer than the maximum."""
+
+
+class _ElectRequest(TypedDict):
+    """The options of ``elect``."""
+
+    timeout: float
+    kill_after: float | None
+    owner: str | None
+    reason: str | None
+    once: bool
+    restart: bool
+    wait_all: bool
+    max_runtime: float | None
+    quiet: bool
+
+
+@click.command(
+    "elect",
+    cls=CommandVerb,
+    examples=[
+        "gorilla elect scheduler -- ./scheduler",
+        "gorilla elect billing --restart --timeout 30 -- ./bill --all",
+    ],
+)
+@click.argument("name")
+@click.argument(
+    "command", metavar="[--] COMMAND...", nargs=-1, required=True, type=click.UNPROCESSED
+)
+@click.option(
+    "--timeout",
+    metavar="SECONDS",
+    type=TIMEOUT,
+    default=ELECTION_S,
+    show_default=True,
+    help="How long a term lasts after its leader has last extended it.",
+)
+@click.option(
+    "--kill-after",
+    metavar="SECONDS",
+    type=TIMEOUT,
+    help="Time from SIGTERM to SIGKILL when Gorilla ends the command itself. [a quarter of "
+    "--timeout, up to 10]",
+)
+@click.option(
+    "--max-runtime",
+    metavar="SECONDS",
+    type=TIMEOUT,
+    help="End the command, and everything that it started, after this time.",
+)
+@click.option("--owner", metavar="NAME", help="Name of the candidate, for people and policies.")
+@click.option(
+    "--no-reuse", is_flag=True, expose_value=False, help="Always on: no run gets another's hold."
+)
+@click.option("--reason", metavar="TEXT", help="Why you want to lead; shown to those who wait.")
+@click.option("--once", is_flag=True, help="Exit when leadership is lost; don't campaign again.")
+@click.option("--restart", is_flag=True, help="Campaign again when the command exits by itself.")
+@click.option(
+    "--wait-all",
+    is_flag=True,
+    help="Lead until everything that the command started has ended too.",
+)
+@click.option("-q", "--quiet", is_flag=True, help="Don't report who leads while waiting.")
+@click.pass_obj
+def elect(cli: Cli, /, name: str, command: tuple[str, ...], **asked: Unpack[_ElectRequest]) -> int:
+    """Run a command while this process is the leader of election NAME.
+
+    Each election has one leader at a time. This process campaigns until it leads, even while no
+    node can be reached. If leadership is lost, or might be lost, the command and everything that it
+    started are ended before anybody else can lead, and the process campaigns again. If the command
+    exits by itself, the process exits with the same code. If a signal ends the command, the process
+    leads until everything that the command started has ended.
+    """
+    wish = LockRequest(
+        resource=_lock_of(name),
+        timeout_s=asked["timeout"],
+        wait_s=None,
+        outlives_outages=True,
+        owner=asked["owner"] or cli.owner(),
+        in_session=asked["owner"] is not None,
+        mode=EXCLUSIVE,
+        reason=asked["reason"],
+        kill_after_s=asked["kill_after"],
+        is_quiet=asked["quiet"],
+    )
+    with Job(cli, command, wish) as job:
+        return _campaign(cli, job, asked)
+
+
+def _lock_of(name: str) -> str:
+    try:
+        return lock_of_election(name)
+    except ValueError as error:
+        raise CommandError(f"{error}.") from error
+
+
+def _campaign(cli: Cli, job: Job, asked: _ElectRequest) -> int:
+    """Campaign and lead until the run is over; return the exit code."""
+    pause_s = AGAIN_S_MIN
+    try:
+        while True:
+            began_s = now_s()
+            ran = _term(cli, job, asked)
+            if ran is not None and _is_over(job, ran, asked):
+                return ran.code
+            pause_s = AGAIN_S_MIN if now_s() - began_s > AGAIN_S_MAX else pause_s
+            job.wrapper.pause(pause_s)
+            pause_s = min(AGAIN_S_MAX, 2 * pause_s)
+    except WaitAborted as signalled:
+        return 128 + signalled.number
+
+
+def _term(cli: Cli, job: Job, asked: _ElectRequest) -> Ran | None:
+    """Campaign and lead once; return None if this failed for a reason that may pass."""
+    cli.out.remark("Campaigning.")
+    try:
+        grip = job.take()
+    except (Unavailable, OutcomeUnknown, LockLost) as error:
+        cli.out.warn(explained(error).sentence)
+        return None
+    cli.out.remark(f"Leading, term {grip.fencing_token}.")
+    return job.run(grip, waits_for_all=asked["wait_all"], max_runtime_s=asked["max_runtime"])
+
+
+def _is_over(job: Job, ran: Ran, asked: _ElectRequest) -> bool:
+    if job.wrapper.asked_to_end is not None or job.wrapper.is_unguarded:
+        return True
+    return asked["once"] if ran.was_lost else not asked["restart"]

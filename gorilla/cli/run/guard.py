@@ -20,11 +20,17 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final, NoReturn
 
-from gorilla.cli.run.aftermath import ENDS, Aftermath
-from gorilla.cli.run.child import Command, CommandNotStarted, start
-from gorilla.cli.run.deadlines import Plan, Step, Why
 from gorilla.cli.run.kernel import Watch, adopt_orphans, hurry, name_process
-from gorilla.cli.run.process_tree import Process, ProcessTree, named, some_below
+from gorilla.cli.run.plan import ENDS, Aftermath, Plan, Step, Timing, Why
+from gorilla.cli.run.processes import (
+    Command,
+    CommandNotStarted,
+    Process,
+    ProcessTree,
+    named,
+    some_below,
+    start,
+)
 from gorilla.cli.run.protocol import (
     End,
     Ended,
@@ -40,7 +46,6 @@ from gorilla.cli.run.protocol import (
     Stuck,
     ToGuard,
 )
-from gorilla.cli.run.timing import Timing
 from gorilla.client.core.clock import now_s, own
 
 NAME: Final = "gorilla-guard"

@@ -9,19 +9,15 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self
 
-from gorilla.cli.app import PROGRAM, Cli
 from gorilla.cli.failures import CommandError, Exit, explained
-from gorilla.cli.run.aftermath import deadly_signal, signal_name
-from gorilla.cli.run.child import Command
-from gorilla.cli.run.deadlines import Why
+from gorilla.cli.invocation import PROGRAM, Cli
 from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.lock import AcquiredLock, Acquirer, LockRequest
-from gorilla.cli.run.process_tree import named
+from gorilla.cli.run.plan import Why, deadly_signal, signal_name
+from gorilla.cli.run.processes import Command, named
 from gorilla.cli.run.protocol import Ended, NotStarted
-from gorilla.cli.run.revocation import TIMEOUT_S_MIN, RevocationWatcher
-from gorilla.cli.run.task import Task, WaitAborted
-from gorilla.cli.run.token_end import FIRST_S, TokenWatcher
-from gorilla.cli.run.wrapper import Wrapper, belongs_to_terminal
+from gorilla.cli.run.watchers import FIRST_S, TIMEOUT_S_MIN, RevocationWatcher, TokenWatcher
+from gorilla.cli.run.wrapper import Task, WaitAborted, Wrapper, belongs_to_terminal
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
 

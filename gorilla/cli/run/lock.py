@@ -7,12 +7,11 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from gorilla.cli.failures import CommandError, Exit, explained
-from gorilla.cli.run.task import Lease
-from gorilla.cli.run.timing import timing_of
-from gorilla.cli.terminal.durations import duration
-from gorilla.cli.terminal.lowered import is_lowered, rule_of
+from gorilla.cli.run.plan import timing_of
+from gorilla.cli.run.wrapper import Lease
+from gorilla.cli.terminal.notices import WaitNews, is_lowered, rule_of
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.wait_log import WaitNews
+from gorilla.cli.terminal.times import duration
 from gorilla.client.core.acquire import Wanted
 from gorilla.client.core.lock import LockOptions
 from gorilla.client.core.owners import instance_of

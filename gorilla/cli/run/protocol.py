@@ -7,8 +7,8 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
-from gorilla.cli.run.deadlines import Why
-from gorilla.cli.run.process_tree import Process
+from gorilla.cli.run.plan import Why
+from gorilla.cli.run.processes import Process
 from gorilla.client.core.clock import Moment
 
 LINE_BYTES_MAX: Final = 256 * 1024

@@ -9,7 +9,7 @@ import urllib.request
 
 import pytest
 
-from gorilla.cli.bench import runner
+from gorilla.cli import bench as runner
 from tests.support.cli.invoking import DEAD, at_terminal, gorilla, started
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import acquire, call, until

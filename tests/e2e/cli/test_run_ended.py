@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from gorilla.cli.run.process_tree import below
+from gorilla.cli.run.processes import below
 from tests.support.cli.guarded import beating, beats, is_alive, until
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cli.terminals import Terminal

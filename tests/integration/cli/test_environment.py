@@ -96,11 +96,11 @@ def test_a_program_that_is_found_by_the_environment_alone_works(url, tmp_path):
 @pytest.mark.parametrize("how", ["import", "raise", "memory", "stderr", "reader"])
 def test_a_failure_of_its_own_is_never_taken_for_a_lock_that_is_held(url, how):
     spoiled = {
-        "import": "import sys; sys.modules['gorilla.cli.contexts'] = None",
+        "import": "import sys; sys.modules['gorilla.cli.settings'] = None",
         "raise": "import gorilla.cli.app as app; app._report = lambda *_, **__: 1 / 0",
         "memory": "import resource; resource.setrlimit(resource.RLIMIT_AS, (28 << 20, 28 << 20))",
-        "stderr": "import os, sys; sys.modules['gorilla.cli.contexts'] = None; os.close(2)",
-        "reader": "import os, sys; sys.modules['gorilla.cli.contexts'] = None; r, w = os.pipe();"
+        "stderr": "import os, sys; sys.modules['gorilla.cli.settings'] = None; os.close(2)",
+        "reader": "import os, sys; sys.modules['gorilla.cli.settings'] = None; r, w = os.pipe();"
         "os.dup2(w, 2); os.close(w); os.close(r)",
     }[how]
     program = [sys.executable, "-c", f"{spoiled}\nfrom gorilla.cli.__main__ import main\nmain()"]

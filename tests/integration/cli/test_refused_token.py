@@ -9,11 +9,11 @@ import pytest
 from click.testing import CliRunner
 
 from gorilla.api.access.slowdown import DELAY_S_MAX
-from gorilla.cli.app import Cli
-from gorilla.cli.cluster import examination, probe
-from gorilla.cli.cluster.checks_tokens import check_tokens
+from gorilla.cli.cluster import doctor as examination, probe
+from gorilla.cli.cluster.checks import check_tokens
 from gorilla.cli.cluster.doctor import doctor
 from gorilla.cli.failures import Exit
+from gorilla.cli.invocation import Cli
 from gorilla.domain.access import Right
 from gorilla.wire.access import TokenBody
 from tests.support.api.access import grant, guarded_api

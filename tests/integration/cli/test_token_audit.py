@@ -8,7 +8,7 @@ import os
 import pytest
 from click.testing import CliRunner
 
-from gorilla.cli.app import Cli
+from gorilla.cli.invocation import Cli
 from gorilla.cli.token_audit import audit
 from gorilla.domain.access import Right
 from gorilla.service.access.control import AccessMode

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from gorilla.cli.run.token_end import TokenWatcher
+from gorilla.cli.run.watchers import TokenWatcher
 from gorilla.client.settings import ClientSettings
 from gorilla.domain.access import Right
 from tests.support.api.access import grant, guarded_api

@@ -8,9 +8,9 @@ import time
 import pytest
 
 from gorilla.cli.failures import Exit
-from gorilla.cli.terminal import wait_log
+from gorilla.cli.terminal import notices as wait_log
+from gorilla.cli.terminal.notices import WaitNews
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.wait_log import WaitNews
 from gorilla.client import Client
 from gorilla.client.outer_holds import VARIABLE
 from tests.support.cli.invoking import DEAD, Terminal, gorilla, process

@@ -6,7 +6,8 @@ from pathlib import Path
 import click
 import pytest
 
-from gorilla.cli.app import PROGRAM, root
+from gorilla.cli.app import root
+from gorilla.cli.invocation import PROGRAM
 from gorilla.cli.options import Seconds
 
 

@@ -2,9 +2,7 @@
 
 from datetime import UTC, datetime
 
-from gorilla.cli.cluster.checks_access import check_entrance
-from gorilla.cli.cluster.checks_cluster import check_cluster
-from gorilla.cli.cluster.checks_machines import check_machines
+from gorilla.cli.cluster.checks import check_cluster, check_entrance, check_machines
 from gorilla.cli.cluster.evidence import Address, Evidence, Look, Settings
 from gorilla.diagnosis.findings import Grade
 from tests.support.cli.cluster_views import address as address_of, view

@@ -18,12 +18,11 @@ from typing import Any
 
 from typing_extensions import override
 
-from gorilla.cli.run.child import Command, Inherited
 from gorilla.cli.run.guard import start_guard
+from gorilla.cli.run.plan import Timing
+from gorilla.cli.run.processes import Command, Inherited
 from gorilla.cli.run.protocol import Ended, NotStarted
-from gorilla.cli.run.task import Lease, Task
-from gorilla.cli.run.timing import Timing
-from gorilla.cli.run.wrapper import Wrapper
+from gorilla.cli.run.wrapper import Lease, Task, Wrapper
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import LockLost, LossReason
 from tests.support.tree import ROOT

@@ -1,8 +1,7 @@
 """``gorilla`` with a bug: it ends a command a moment too late, to see that it is found out."""
 
 from gorilla.cli.__main__ import main
-from gorilla.cli.run.deadlines import Plan
-from gorilla.cli.run.timing import Timing
+from gorilla.cli.run.plan import Plan, Timing
 
 LATE_S = 1.0
 

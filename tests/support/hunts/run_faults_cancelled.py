@@ -6,7 +6,7 @@ import signal
 import time
 from typing import TYPE_CHECKING
 
-from gorilla.cli.run.process_tree import children_of
+from gorilla.cli.run.processes import children_of
 from tests.support.hunts.run_faults import fault
 from tests.support.network.tunnel import State
 

@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from gorilla.cli.run.process_tree import children_of
+from gorilla.cli.run.processes import children_of
 from gorilla.client import Client, ClosedError, Unavailable
 from gorilla.wire.events import ExpiredEventBody, ReleasedEventBody
 from tests.support.cli.guarded import beating, beats, is_alive, until

@@ -5,7 +5,7 @@ import math
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.cli.bench.figures import QUANTILES, Latencies, Tally
+from gorilla.cli.bench import QUANTILES, Latencies, Tally
 
 LENGTHS = st.lists(st.floats(1e-6, 900.0), min_size=1, max_size=200)
 

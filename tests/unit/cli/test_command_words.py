@@ -5,8 +5,7 @@ import pytest
 from click.shell_completion import ShellComplete
 
 from gorilla.cli.app import root
-from gorilla.cli.run.commands import run
-from gorilla.cli.run.elect import elect
+from gorilla.cli.run.commands import elect, run
 from tests.support.cli.invoking import gorilla
 
 

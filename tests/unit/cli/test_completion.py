@@ -7,8 +7,7 @@ from click.shell_completion import CompletionItem
 from hypothesis import given, strategies as st
 
 from gorilla.cli.app import root
-from gorilla.cli.completion.bash import open_quote, split
-from gorilla.cli.completion.fish import WORDS_VARIABLE, Fish, unquoted
+from gorilla.cli.completion import WORDS_VARIABLE, Fish, open_quote, split, unquoted
 
 
 @pytest.mark.parametrize(

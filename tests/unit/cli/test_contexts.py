@@ -9,8 +9,9 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.cli import contexts_file
-from gorilla.cli.contexts import (
+from gorilla.cli import context as contexts_file
+from gorilla.cli.failures import CommandError
+from gorilla.cli.settings import (
     ConfigFile,
     Context,
     GlobalOptions,
@@ -18,7 +19,6 @@ from gorilla.cli.contexts import (
     parsed_config,
     resolved,
 )
-from gorilla.cli.failures import CommandError
 from tests.support.cli.invoking import gorilla, process
 
 CONFIG = """\

@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.cli.contexts import GlobalOptions, resolved
+from gorilla.cli.settings import GlobalOptions, resolved
 
 
 def test_values_of_a_context_may_be_written_as_text(tmp_path):

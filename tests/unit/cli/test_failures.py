@@ -5,8 +5,9 @@ import os
 import msgspec
 import pytest
 
-from gorilla.cli.app import Cli
+from gorilla.cli.app import _advised
 from gorilla.cli.failures import CommandError, Exit, OutputClosed, explained
+from gorilla.cli.invocation import Cli
 from gorilla.client import errors
 from gorilla.client.core.refusals import KINDS, raised
 from gorilla.wire.bodies import HolderBody
@@ -189,7 +190,7 @@ def test_a_holder_in_the_answer_is_no_trouble():
 def test_where_only_the_default_address_was_asked_it_is_said_how_to_name_others(
     monkeypatch, is_named
 ):
-    monkeypatch.setattr("gorilla.cli.contexts.ENDPOINT_DEFAULT", DEAD)
+    monkeypatch.setattr("gorilla.cli.settings.ENDPOINT_DEFAULT", DEAD)
     named = {"GORILLA_ENDPOINTS": DEAD} if is_named else {}
 
     listed = gorilla("lock", "list", "--deadline", "0.1", **named)
@@ -206,5 +207,5 @@ def test_no_other_node_is_suggested_if_the_default_one_has_answered(monkeypatch)
     assert cli.settings.values["endpoints"].source == "default"
     refusal = errors.Refusal(status=503, code="archive_unavailable", detail="no database")
 
-    assert "GORILLA_ENDPOINTS" in cli.advised(errors.Unavailable("no node")).sentence
-    assert "GORILLA_ENDPOINTS" not in cli.advised(errors.Unavailable("none", refusal)).sentence
+    assert "GORILLA_ENDPOINTS" in _advised(cli, errors.Unavailable("no node")).sentence
+    assert "GORILLA_ENDPOINTS" not in _advised(cli, errors.Unavailable("none", refusal)).sentence

@@ -4,7 +4,7 @@ import shlex
 
 from msgspec import UNSET
 
-from gorilla.cli.token_audit_views import PREFIXES_MAX, merged, refused
+from gorilla.cli.token_audit import PREFIXES_MAX, merged, refused
 from gorilla.service.audit.records import plain
 from gorilla.wire.audit import AuditRecordBody
 

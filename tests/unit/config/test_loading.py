@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.cli.contexts import GlobalOptions
+from gorilla.cli.settings import GlobalOptions
 from gorilla.client.settings import VARIABLES
 from gorilla.config import ClusterConfig, ConfigError, Secret, load_config, understood
 from tests.support.tree import ROOT

@@ -8,9 +8,10 @@ from pathlib import Path
 import click
 import pytest
 
-from gorilla.cli.app import PROGRAM, root
-from gorilla.cli.command_words import CommandVerb
+from gorilla.cli.app import root
+from gorilla.cli.invocation import PROGRAM
 from gorilla.cli.options import GLOBAL_OPTIONS
+from gorilla.cli.run.commands import CommandVerb
 from tests.support.tree import ROOT
 
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.cli.cluster.certificates import certificate_of_server
-from gorilla.cli.cluster.checks_access import check_entrance
+from gorilla.cli.cluster.checks import check_entrance
 from gorilla.client.settings import ClientSettings
 from gorilla.config.sections import TlsSection
 from gorilla.daemon.command_line import main

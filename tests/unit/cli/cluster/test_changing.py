@@ -9,7 +9,7 @@ import pytest
 
 from gorilla.cli.cluster.changes import CommonOptions, change
 from gorilla.cli.cluster.impact import Kind, Wanted
-from gorilla.cli.cluster.live import until_healthy, watch
+from gorilla.cli.cluster.status import until_healthy, watch
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.terminal.output import Output
 from gorilla.client.core.ports import NotSent

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from gorilla.cli.cluster.checks_cluster import check_cluster
+from gorilla.cli.cluster.checks import check_cluster
 from gorilla.cli.cluster.evidence import Address, Certificate, Trips
 from gorilla.diagnosis.findings import Check, Grade, Verdict, diagnosis
 from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody

@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from gorilla.cli.cluster.checks_access import check_entrance
+from gorilla.cli.cluster.checks import check_entrance
 from gorilla.cli.cluster.evidence import Address, Certificate, Passed, Trips
 from gorilla.diagnosis.findings import Check, Grade
 from tests.support.cli.cluster_views import certificate

@@ -4,9 +4,15 @@ import msgspec
 import pytest
 from prometheus_client import generate_latest
 
-from gorilla.cli.cluster.doctor import _merged
-from gorilla.cli.cluster.examination import _description, _detail, _matching, _places, figures_of
-from gorilla.cli.cluster.latency import code_of
+from gorilla.cli.cluster.doctor import (
+    _description,
+    _detail,
+    _matching,
+    _merged,
+    _places,
+    code_of,
+    figures_of,
+)
 from gorilla.cli.cluster.probe import _date_s
 from gorilla.client.core.ports import HttpAnswer
 from gorilla.client.errors import OutcomeUnknown, Refusal, RequestRefused, Unavailable

@@ -2,8 +2,8 @@
 
 import pytest
 
-from gorilla.cli.cluster import checks_machines
-from gorilla.cli.cluster.checks_machines import check_machines, rate_of, wall_offset_of
+from gorilla.cli.cluster import checks
+from gorilla.cli.cluster.checks import check_machines, rate_of, wall_offset_of
 from gorilla.cli.cluster.evidence import Address
 from gorilla.daemon.commands import doctor as examining
 from gorilla.diagnosis.findings import Check, Grade
@@ -49,7 +49,7 @@ def test_a_slow_network_never_makes_a_clock_look_wrong():
 
 
 def test_rates_are_judged_by_what_a_lease_bears():
-    assert checks_machines.RATE_ERROR_MAX == limits.CLOCK_RATE_PPM / 1e6
+    assert checks.RATE_ERROR_MAX == limits.CLOCK_RATE_PPM / 1e6
 
 
 @pytest.mark.parametrize(("ahead_s", "count"), [(0, 0), (2, 0), (-2, 0), (9, 1), (-9, 1)])

@@ -5,11 +5,8 @@ import io
 import msgspec
 import pytest
 
-from gorilla.cli.cluster.answers import remedy_of
-from gorilla.cli.cluster.live import document_of
-from gorilla.cli.cluster.parallel import AtOnce, each
-from gorilla.cli.cluster.probe import MORE_S_MAX, leaders_view, query_members
-from gorilla.cli.cluster.tables import Unanswered, around_views
+from gorilla.cli.cluster.probe import MORE_S_MAX, AtOnce, each, leaders_view, query_members
+from gorilla.cli.cluster.status import Unanswered, around_views, document_of, remedy_of
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import laid_out
 from gorilla.client.core.clock import now_s

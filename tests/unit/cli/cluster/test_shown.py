@@ -4,7 +4,7 @@ import pytest
 
 from gorilla.cli.cluster.evidence import Address, Around
 from gorilla.cli.cluster.impact import Kind, Wanted, outlook
-from gorilla.cli.cluster.tables import (
+from gorilla.cli.cluster.status import (
     alarms,
     around_views,
     member_table,

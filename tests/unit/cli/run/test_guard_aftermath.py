@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from gorilla.cli.run.aftermath import PATIENCE_S, SETTLE_S, Aftermath, deadly_signal
+from gorilla.cli.run.plan import PATIENCE_S, SETTLE_S, Aftermath, deadly_signal
 
 
 def aftermath(*, waits_for_all=False):

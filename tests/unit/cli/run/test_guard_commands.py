@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.cli.run.process_tree import children_of
+from gorilla.cli.run.processes import children_of
 from tests.support.cli.guarded import NOT_STARTED, beating, beats, is_alive, running, until
 
 SIGNALS = [

@@ -8,9 +8,9 @@ from math import inf
 
 import pytest
 
-from gorilla.cli.run import kernel, process_tree
+from gorilla.cli.run import kernel, processes as process_tree
 from gorilla.cli.run.kernel import Signals, Watch
-from gorilla.cli.run.process_tree import below, children_of, parent_of
+from gorilla.cli.run.processes import below, children_of, parent_of
 from gorilla.client.core.clock import now_s
 from tests.support.cli.guarded import beating, beats, until
 

@@ -5,8 +5,7 @@ from math import inf
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.cli.run.deadlines import Plan, Step, Why
-from gorilla.cli.run.timing import EXTENDING_S_MIN, Timing, timing_of
+from gorilla.cli.run.plan import EXTENDING_S_MIN, Plan, Step, Timing, Why, timing_of
 from gorilla.client.core.lease import EXTEND_AFTER
 
 TIMING = Timing(kill_after_s=10, margin_s=1)

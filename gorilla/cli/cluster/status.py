@@ -1,15 +1,20 @@
-"""Formats the state of a cluster and the plan of a change for people. No I/O."""
+"""``gorilla cluster status``: the state of a cluster, for people and for programs."""
 
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import chain
 from typing import Final
 
 import msgspec
 
-from gorilla.cli.cluster.answers import QueriedAddress, answers_table, queried_addresses, remedy_of
+from gorilla.cli.cluster.checks import access_alarms
 from gorilla.cli.cluster.evidence import Address, Around
-from gorilla.cli.cluster.exposure import access_alarms
 from gorilla.cli.cluster.impact import Outlook, Stage, stage_of
+from gorilla.cli.cluster.probe import ClusterProbe, query_members
+from gorilla.cli.failures import CommandError, Exit, explained
+from gorilla.cli.terminal.live import Renewing
+from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, counted
 from gorilla.diagnosis.members import has_state, is_up, knows_little
 from gorilla.diagnosis.node import CERTIFICATE_DAYS_LOW
@@ -21,6 +26,19 @@ LAG_HEALTHY_MAX: Final = 1_000
 
 _ID_CHARS: Final = 8
 _DAY_S: Final = 24 * 3_600
+
+
+class QueriedAddress(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """An address that was asked, as in ``-o json``."""
+
+    url: str
+    node: str | None = None
+    """The node that answered; null if none did."""
+    role: str | None = None
+    term: int | None = None
+    leader: str | None = None
+    """The leader according to this node."""
+    failure: str | None = None
 
 
 class Unanswered(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -324,3 +342,205 @@ def report_views(
         Table(columns, rows),
         f"{count} members, {report.quorum} needed: {may}.",
     ]
+
+
+def queried_addresses(answers: Sequence[Address]) -> tuple[QueriedAddress, ...]:
+    """Return the answers in the form for programs."""
+    return tuple(map(_queried_address, answers))
+
+
+def _queried_address(one: Address) -> QueriedAddress:
+    view = one.view
+    if view is None:
+        return QueriedAddress(url=one.url, failure=one.failure)
+    leader = None if view.leader is None else view.leader.name
+    return QueriedAddress(
+        url=one.url, node=view.node, role=view.role, term=view.term, leader=leader
+    )
+
+
+_REFUSED: Final = (
+    "The nodes refuse this client; gorilla context show says where its token comes from."
+)
+_STARTING: Final = "No node has started yet; their logs have the details."
+_SILENT: Final = (
+    "No node answers. Check that the nodes are running and that the endpoints are right; "
+    "gorilla context show says where they come from."
+)
+
+
+def remedy_of(around: Around) -> str:
+    """Return what to do if nobody leads, or an empty text if somebody does."""
+    best = around.best
+    if best is None:
+        is_starting = any(one.starting for one in around.addresses)
+        return _REFUSED if around.denied else _STARTING if is_starting else _SILENT
+    if around.has_leader:
+        return ""
+    if not best.cluster_id:
+        return f"{best.node} is not in a cluster yet; its log has the details."
+    starting = [one.view.node for one in around.addresses if one.view and one.view.starting]
+    if starting:
+        return (
+            f"Still starting: {', '.join(starting)}. This takes a while if there are many locks; "
+            "try again in a moment."
+        )
+    answering = {one.view.node for one in around.addresses if one.view is not None}
+    # What a node says of the others is some seconds old, so our own answers count too.
+    down = [one.name for one in best.members if one.name not in answering or not is_up(one)]
+    missing = stage_of(best).quorum - (len(best.members) - len(down))
+    if missing <= 0:
+        return (
+            "Enough members are up to elect a leader, which takes a few seconds. If there is "
+            "still none, check their logs and run gorilla doctor."
+        )
+    more = counted(missing, "more member")
+    return (
+        f"Without a quorum, all requests fail, but nothing is lost. Start {_either(down)}, or "
+        f"repair the network to it: {more} must be up. Only if their disks are lost for good: "
+        "gorilla snapshot restore."
+    )
+
+
+def _either(names: Sequence[str]) -> str:
+    return " or ".join([", ".join(names[:-1]), names[-1]] if len(names) > 1 else names)
+
+
+def answers_table(answers: Sequence[Address]) -> Table:
+    """Return a table of the addresses and what each answer says about the leader."""
+    columns = [
+        Column("ASKED", flexible=True),
+        Column("NODE"),
+        Column("SAYS", flexible=True),
+    ]
+    return Table(columns, [_answer_row(one) for one in answers])
+
+
+def _answer_row(one: Address) -> list[Cell]:
+    view = one.view
+    if one.starting is not None:
+        node = None if view is None else view.node
+        return [one.url, node, Styled(f"it is starting: {one.starting}", "warn")]
+    if view is None:
+        what = "refused" if one.is_denied else "no answer"
+        return [one.url, None, Styled(f"{what}: {one.failure.rstrip('.')}", "bad")]
+    if view.leader is None:
+        says = Styled(f"no leader in term {view.term}, {_up_in_words(view)}", "bad")
+    elif view.role == "leader":
+        says = Styled(f"it leads term {view.term}, {_up_in_words(view)}", "good")
+    else:
+        says = Styled(f"{view.leader.name} leads term {view.term}", "")
+    return [one.url, view.node, says]
+
+
+def _up_in_words(view: ClusterBody) -> str:
+    stage = stage_of(view)
+    return f"{stage.up} of {len(stage.members)} members up"
+
+
+INTERVAL_S: Final = 1.0
+HEALTHY_S_MAX: Final = 300.0
+"""Time for which ``--watch`` waits until the cluster is healthy after a change (seconds)."""
+
+_OTHER_SCREEN: Final = "\x1b[?1049h\x1b[?25l"
+_FIRST_SCREEN: Final = "\x1b[?25h\x1b[?1049l"
+_FROM_THE_TOP: Final = "\x1b[H"
+_REST_OF_LINE: Final = "\x1b[K"
+_REST_OF_SCREEN: Final = "\x1b[J"
+
+
+class Pages:
+    """Shows one page after the other; on a terminal, each replaces the one before it."""
+
+    def __init__(self, out: Output) -> None:
+        """Write the pages to ``out``."""
+        self._out = out
+        self._in_place = out.form == "table" and out.on_terminal
+        self._last = ""
+        self._count = 0
+
+    @contextmanager
+    def open(self) -> Iterator[None]:
+        """Use the terminal's alternate screen, and leave the last page on the normal one."""
+        if not self._in_place:
+            yield
+            return
+        self._out.write(_OTHER_SCREEN)
+        try:
+            yield
+        finally:
+            self._out.write(_FIRST_SCREEN + self._last)
+            self._out.flush()
+
+    def show(self, data: Status | Unanswered, text: str) -> None:
+        """Show the next page."""
+        self._count += 1
+        if self._out.form != "table":
+            self._out.show_next(data, "")
+            return
+        if self._in_place:
+            self._last = text
+            lines = text.replace("\n", f"{_REST_OF_LINE}\n")
+            self._out.write(f"{_FROM_THE_TOP}{lines}{_REST_OF_SCREEN}")
+        else:
+            self._out.write(text if self._count == 1 else f"\n{text}")
+        self._out.flush()
+
+
+def watch(looker: ClusterProbe, out: Output, interval_s: float) -> int:
+    """Show the status of the cluster until Ctrl-C, also while nothing answers.
+
+    Returns:
+        The signal that ended it.
+
+    """
+    pages = Pages(out)
+    with Renewing(lambda: query_members(looker), interval_s) as renewing, pages.open():
+        for around in renewing:
+            blocks = ["\n".join(out.laid_out(one)) for one in around_views(around)]
+            pages.show(document_of(around), "\n\n".join(blocks) + "\n")
+    return renewing.ended_by
+
+
+def document_of(around: Around) -> Status | Unanswered:
+    """Return the status in the form for programs."""
+    if around.best is None:
+        sentence = explained(around.no_answer()).sentence
+        return Unanswered(unavailable=sentence, asked=queried_addresses(around.addresses))
+    return status_of(around.best, around.addresses)
+
+
+def until_healthy(
+    looker: ClusterProbe,
+    out: Output,
+    *,
+    limit_s: float = HEALTHY_S_MAX,
+    pause: Callable[[float], None] = time.sleep,
+) -> ClusterBody:
+    """Wait until all members are up and close to the leader; report what is missing meanwhile.
+
+    Raises:
+        CommandError: The cluster was not healthy in time.
+
+    """
+    told, waited_s = "", 0.0
+    while True:
+        view, lacks = _lacks(looker)
+        if view is not None and not lacks:
+            out.say("The cluster is healthy.", "good")
+            return view
+        if waited_s >= limit_s:
+            text = f"Not healthy after {limit_s:.0f} s: {lacks}. The change itself was made."
+            raise CommandError(text, Exit.CONFLICT)
+        if lacks != told:
+            out.say(f"Waiting: {lacks}.")
+        told = lacks
+        pause(INTERVAL_S)
+        waited_s += INTERVAL_S
+
+
+def _lacks(looker: ClusterProbe) -> tuple[ClusterBody | None, str]:
+    around = query_members(looker)
+    if around.best is None:
+        return None, explained(around.no_answer()).sentence.rstrip(".")
+    return around.best, "; ".join(missing(around.best))

@@ -1,0 +1,688 @@
+"""``gorilla bench``: loads a cluster with its own locks, and measures the latencies."""
+
+import asyncio
+import ipaddress
+import math
+import os
+import queue
+import random
+import secrets
+import signal
+import sys
+import threading
+import time
+from abc import ABC, abstractmethod
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from importlib.util import find_spec
+from itertools import accumulate
+from typing import TYPE_CHECKING, Final, TypeVar
+from urllib.parse import urlsplit
+
+import click
+import msgspec
+from typing_extensions import override
+
+from gorilla.cli.cluster.doctor import code_of
+from gorilla.cli.failures import CommandError
+from gorilla.cli.invocation import Cli
+from gorilla.cli.options import Seconds, Verb
+from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, counted
+from gorilla.client.calls import Call, locks, sessions
+from gorilla.client.core.ports import Io
+from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.runner import run_now
+from gorilla.client.errors import GorillaError
+from gorilla.client.settings import ClientSettings
+from gorilla.client.transports.blocking import BlockingIo
+from gorilla.client.transports.tokens import proving
+from gorilla.wire.lock_requests import AcquireBody
+
+if TYPE_CHECKING:
+    from gorilla.wire.bodies import LockBody
+
+_SMALLEST_S: Final = 1e-6
+_GROWTH: Final = 1.01
+"""Each bucket is 1 % wider than the one before it, which limits the error of quantiles to 1 %."""
+
+_LARGEST_S: Final = 1_000.0
+_BUCKETS: Final = math.ceil(math.log(_LARGEST_S / _SMALLEST_S, _GROWTH)) + 1
+_PER_LOG: Final = 1 / math.log(_GROWTH)
+
+QUANTILES: Final = (0.5, 0.9, 0.99, 0.999)
+
+
+class Latencies:
+    """A histogram of durations (seconds), precise to 1 %. The maximum is exact."""
+
+    def __init__(self) -> None:
+        """Begin without any."""
+        self.buckets = [0] * _BUCKETS
+        """The number of durations in each bucket."""
+        self.count = 0
+        self.total_s = 0.0
+        self.max_s = 0.0
+
+    def record(self, seconds: float) -> None:
+        """Add a duration; a negative one counts as 0."""
+        self.buckets[_bucket_of(seconds)] += 1
+        self.count += 1
+        self.total_s += max(0.0, seconds)
+        self.max_s = max(self.max_s, seconds)
+
+    def add(self, other: "Latencies") -> None:
+        """Add all durations of another histogram."""
+        self.buckets = [a + b for a, b in zip(self.buckets, other.buckets, strict=True)]
+        self.count += other.count
+        self.total_s += other.total_s
+        self.max_s = max(self.max_s, other.max_s)
+
+    def quantile(self, part: float) -> float:
+        """Return the duration that ``part`` (0 to 1) of all do not exceed; 0 if there are none."""
+        if not self.count:
+            return 0.0
+        wanted = max(1, math.ceil(part * self.count))
+        for index, so_far in enumerate(accumulate(self.buckets)):
+            if so_far >= wanted:
+                return min(_upper_s(index), self.max_s)
+        raise AssertionError("fewer were counted than there are")
+
+
+def _bucket_of(seconds: float) -> int:
+    if seconds <= _SMALLEST_S:
+        return 0
+    return min(_BUCKETS - 1, math.ceil(math.log(seconds / _SMALLEST_S) * _PER_LOG))
+
+
+def _upper_s(index: int) -> float:
+    # The last bucket has no upper limit.
+    return math.inf if index == _BUCKETS - 1 else _SMALLEST_S * _GROWTH**index
+
+
+class Figures(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """The result of a run: a row of the table, or an object of the JSON document."""
+
+    workload: str
+    connections: int
+    seconds: float
+    operations: int
+    per_second: float
+    p50_ms: float
+    p90_ms: float
+    p99_ms: float
+    p999_ms: float
+    max_ms: float
+    errors: dict[str, int]
+    complete: bool
+    """False if the run was ended early."""
+
+
+class Tally:
+    """Counts the results of the clients in one run, from the end of the warm-up."""
+
+    def __init__(self) -> None:
+        """Begin without results."""
+        self.latencies = Latencies()
+        self.errors: Counter[str] = Counter()
+        self.counting = False
+
+    def succeeded(self, seconds: float) -> None:
+        """Count a successful operation, except during the warm-up."""
+        if self.counting:
+            self.latencies.record(seconds)
+
+    def failed(self, kind: str) -> None:
+        """Count a failure, also during the warm-up, so that none is overlooked."""
+        self.errors[kind] += 1
+
+    def figures(
+        self, workload: str, connections: int, seconds: float, *, complete: bool = True
+    ) -> Figures:
+        """Return the result of a run that took ``seconds``."""
+        found = [self.latencies.quantile(part) * 1e3 for part in QUANTILES]
+        p50, p90, p99, p999 = (round(value, 3) for value in found)
+        return Figures(
+            workload=workload,
+            connections=connections,
+            seconds=round(seconds, 3),
+            operations=self.latencies.count,
+            per_second=round(self.latencies.count / seconds, 1) if seconds > 0 else 0.0,
+            p50_ms=p50,
+            p90_ms=p90,
+            p99_ms=p99,
+            p999_ms=p999,
+            max_ms=round(self.latencies.max_s * 1e3, 3),
+            errors=dict(sorted(self.errors.items())),
+            complete=complete,
+        )
+
+
+# The operations that the clients of a load repeat. Their caller measures the time.
+#
+# The requests have no idempotency keys. A cluster keeps these for eleven minutes, and those of a
+# load would leave no room for the keys of other clients.
+
+PREFIX: Final = "bench/"
+TIMEOUT_S: Final = 10
+"""Timeout of the locks (seconds), after which everything ends that a killed load leaves behind."""
+
+WAIT_S: Final = 5
+
+T = TypeVar("T")
+
+
+class Workload(ABC):
+    """The operation of one client, and what it holds."""
+
+    def __init__(self, run: str, number: int) -> None:
+        """Create one client of a run.
+
+        Args:
+            run: The unique name of the run.
+            number: The number of the client.
+
+        """
+        self.resource = f"{PREFIX}{run}/{number}"
+        self.owner = f"bench-{run}-{number}"
+        self._token = ""
+
+    @abstractmethod
+    async def once(self, asker: "Requester") -> None:
+        """Perform one operation."""
+
+    async def finish(self, asker: "Requester") -> None:
+        """Release what is held."""
+        token, self._token = self._token, ""
+        if token:
+            await _value(asker, locks.release(self.resource, token))
+
+    async def _acquire(self, asker: "Requester", body: AcquireBody) -> "LockBody":
+        lock = await _value(asker, locks.acquire(self.resource, body))
+        self._token = lock.token
+        return lock
+
+
+class AcquireRelease(Workload):
+    """Acquires and releases a lock that no other client uses."""
+
+    @override
+    async def once(self, asker: "Requester") -> None:
+        await self._acquire(asker, AcquireBody(owner=self.owner, timeout=TIMEOUT_S))
+        await self.finish(asker)
+
+
+class Contended(Workload):
+    """Waits for a lock that all clients use, acquires it and releases it."""
+
+    def __init__(self, run: str, number: int) -> None:
+        """Create one client; all of them use the same lock."""
+        super().__init__(run, number)
+        self.resource = f"{PREFIX}{run}/wanted"
+
+    @override
+    async def once(self, asker: "Requester") -> None:
+        body = AcquireBody(owner=self.owner, timeout=TIMEOUT_S, wait=WAIT_S)
+        await self._acquire(asker, body)
+        await self.finish(asker)
+
+
+class Extend(Workload):
+    """Holds a lock and extends it."""
+
+    @override
+    async def once(self, asker: "Requester") -> None:
+        if not self._token:
+            await self._acquire(asker, AcquireBody(owner=self.owner, timeout=TIMEOUT_S))
+        try:
+            lock = await _value(asker, locks.extend(self.resource, self._token, TIMEOUT_S))
+        except GorillaError:
+            self._token = ""  # the lock may have been extended, and its new token is unknown
+            raise
+        self._token = lock.token
+
+
+class Sessions(Workload):
+    """Opens a session, acquires a lock in it, and ends the session."""
+
+    def __init__(self, run: str, number: int) -> None:
+        """Create one client."""
+        super().__init__(run, number)
+        self._session = ""
+
+    @override
+    async def once(self, asker: "Requester") -> None:
+        session = await _value(asker, sessions.open(self.owner, TIMEOUT_S))
+        self._session = session.id
+        body = AcquireBody(owner=self.owner, session=session.id)
+        await _value(asker, locks.acquire(self.resource, body))
+        await self.finish(asker)
+
+    @override
+    async def finish(self, asker: "Requester") -> None:
+        session, self._session = self._session, ""
+        if session:
+            await _value(asker, sessions.end(session))
+
+
+WORKLOADS: Final[dict[str, type[Workload]]] = {
+    "acquire-release": AcquireRelease,
+    "contended": Contended,
+    "extend": Extend,
+    "sessions": Sessions,
+}
+
+
+async def _value(asker: "Requester", call: "Call[T]") -> T:
+    return await asker.value(replace(call, key=None))
+
+
+# Runs a load of many concurrent clients: with asyncio if aiohttp is installed, else with threads.
+#
+# Both run the same coroutines (see ``gorilla.client.core.runner``).
+
+WARM_UP_S: Final = 0.5
+PROGRESS_S: Final = 0.5
+DEADLINE_S_MAX: Final = 5.0
+"""Time after which an operation counts as failed (seconds)."""
+
+LATE_S_MAX: Final = 7.0
+"""Time for pending operations after the end of a run (seconds)."""
+
+AFTER_FAILURE_S: Final = 0.05
+"""Pause of a client after a failure, so that it does not flood a dead cluster (seconds)."""
+
+_ENDING: Final = (signal.SIGINT, signal.SIGTERM)
+
+
+class Load(msgspec.Struct, frozen=True, kw_only=True):
+    """The parameters of a run."""
+
+    workload: str
+    connections: int
+    seconds: float
+
+
+Progress = Callable[[Load, Figures], None]
+"""Receives the figures of a run from time to time."""
+
+
+class Ended(Exception):  # noqa: N818 - nobody did anything wrong
+    """A signal ended the load; ``number`` is the signal."""
+
+    def __init__(self, number: int, figures: Figures) -> None:
+        """Store the signal and the figures so far."""
+        super().__init__(number, figures)
+        self.number = number
+        self.figures = figures
+
+
+class _Run:
+    """The clients of one run and their results."""
+
+    def __init__(self, settings: ClientSettings, load: Load, progress: Progress) -> None:
+        self._settings = settings
+        self._load = load
+        self._progress = progress
+        self._tally = Tally()
+        self._begins_s = self._ends_s = 0.0
+        self._guard = threading.Lock()
+        self.ended_by = 0
+        self.is_over = False
+        name = secrets.token_hex(4)
+        kind = WORKLOADS[load.workload]
+        self.clients = [kind(name, number) for number in range(load.connections)]
+
+    def asker(self, io: Io) -> Requester:
+        """Return the requester of a client. It begins at a random endpoint to spread the load."""
+        rng = random.Random(os.urandom(16))  # noqa: S311 - no secret
+        return Requester(io, Endpoints(self._settings.endpoints, rng), self._settings)
+
+    async def client(self, client: Workload, io: Io) -> None:
+        """Repeat the operation until the run is over, then release everything."""
+        asker = self.asker(io)
+        try:
+            while not self.is_over:
+                started_s = time.perf_counter()
+                try:
+                    await client.once(asker)
+                except GorillaError as error:
+                    self._failed(code_of(error))
+                    await asker.pause(AFTER_FAILURE_S)
+                else:
+                    self._succeeded(time.perf_counter() - started_s)
+        finally:
+            await self._finish(client, asker)
+
+    async def _finish(self, client: Workload, asker: Requester) -> None:
+        try:
+            await client.finish(asker)
+        except GorillaError as error:
+            self._failed(code_of(error))
+
+    def _succeeded(self, seconds: float) -> None:
+        with self._guard:
+            if not self.is_over:
+                self._tally.succeeded(seconds)
+
+    def _failed(self, kind: str) -> None:
+        # This includes operations after the end, so that no failure is overlooked.
+        with self._guard:
+            self._tally.failed(kind)
+
+    def steps(self) -> Iterator[float]:
+        """Yield the pauses between the steps of a run, from the warm-up to the end."""
+        yield WARM_UP_S
+        self._begins_s = time.perf_counter()
+        self._tally.counting = True
+        while (left_s := self._begins_s + self._load.seconds - time.perf_counter()) > 0:
+            if self.ended_by:
+                break
+            yield min(PROGRESS_S, left_s)
+            with self._guard:
+                figures = self.figures()
+            self._progress(self._load, figures)
+
+    def end(self) -> None:
+        """Start no more operations, and do not count those that are still pending."""
+        with self._guard:
+            self._ends_s = time.perf_counter()
+            self.is_over = True
+
+    def unanswered(self, count: int) -> None:
+        """Count operations that were abandoned after the end as failures."""
+        for _ in range(count):
+            self._failed("unanswered")
+
+    def figures(self) -> Figures:
+        """Return the figures so far."""
+        until_s = self._ends_s or time.perf_counter()
+        seconds = until_s - self._begins_s if self._begins_s else 0.0
+        complete = seconds >= self._load.seconds
+        return self._tally.figures(
+            self._load.workload, self._load.connections, seconds, complete=complete
+        )
+
+
+def run(settings: ClientSettings, load: Load, progress: Progress) -> Figures:
+    """Run a load to its end.
+
+    Raises:
+        Ended: Ctrl-C or SIGTERM ended the run.
+
+    """
+    settings = replace(settings, deadline_s=min(settings.deadline_s, DEADLINE_S_MAX))
+    running = _Run(settings, load, progress)
+    if is_asynchronous():
+        asyncio.run(_by_tasks(running, settings))
+    else:
+        _by_threads(running, settings)
+    if running.ended_by:
+        raise Ended(running.ended_by, running.figures())
+    return running.figures()
+
+
+def is_asynchronous() -> bool:
+    """Return whether asyncio is used; threads produce less load."""
+    return find_spec("aiohttp") is not None
+
+
+async def _by_tasks(running: _Run, settings: ClientSettings) -> None:
+
+    from gorilla.client.transports.aiohttp import AsyncIo  # noqa: PLC0415 - may not be installed
+
+    io = AsyncIo(settings)
+    wakeup = asyncio.Event()
+    loop = asyncio.get_running_loop()
+
+    def end(number: int) -> None:
+        running.ended_by = number
+        wakeup.set()
+
+    for number in _ENDING:
+        loop.add_signal_handler(number, end, number)
+    asked = proving(io, settings)
+    tasks = [asyncio.create_task(running.client(client, asked)) for client in running.clients]
+    try:
+        for pause_s in running.steps():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await wakeup.wait()
+        running.end()
+        _, late = await asyncio.wait(tasks, timeout=LATE_S_MAX)
+        running.unanswered(len(late))
+        for task in late:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        for task in set(tasks) - late:
+            task.result()
+    finally:
+        for number in _ENDING:
+            loop.remove_signal_handler(number)
+        await io.close()
+
+
+def _by_threads(running: _Run, settings: ClientSettings) -> None:
+    io = BlockingIo(settings)
+    asked = proving(io, settings)
+    threads = [
+        threading.Thread(
+            target=lambda client=client: run_now(running.client(client, asked)), daemon=True
+        )
+        for client in running.clients
+    ]
+    # A signal may come while the main thread waits, within the lock of a threading.Event.
+    wakeup = queue.SimpleQueue[None]()
+    with _signals(running, wakeup):
+        for thread in threads:
+            thread.start()
+        for pause_s in running.steps():
+            with suppress(queue.Empty):
+                wakeup.get(timeout=pause_s)
+        running.end()
+        until_s = time.monotonic() + LATE_S_MAX
+        for thread in threads:
+            thread.join(max(0.0, until_s - time.monotonic()))
+        running.unanswered(sum(thread.is_alive() for thread in threads))
+    io.close()
+
+
+@contextmanager
+def _signals(running: _Run, wakeup: queue.SimpleQueue[None]) -> Iterator[None]:
+    def end(number: int, _frame: object) -> None:
+        running.ended_by = number
+        wakeup.put(None)
+
+    before = {number: signal.signal(number, end) for number in _ENDING}
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+CONNECTIONS_MAX: Final = 1_000
+SECONDS_DEFAULT: Final = 5
+SECONDS_MAX: Final = 3_600
+
+# The names of ``workloads.WORKLOADS``, repeated so that the help need not load the client.
+_WORKLOADS: Final = ("acquire-release", "contended", "extend", "sessions")
+
+
+def _counts(_ctx: click.Context, _param: click.Parameter, value: str) -> tuple[int, ...]:
+    try:
+        found = tuple(int(part) for part in value.split(","))
+    except ValueError:
+        raise click.BadParameter(f"{value!r} must be numbers, like 1,8,64") from None
+    if not all(1 <= count <= CONNECTIONS_MAX for count in found):
+        raise click.BadParameter(f"each must be 1 to {CONNECTIONS_MAX}")
+    return found
+
+
+def _seconds(_ctx: click.Context, _param: click.Parameter, value: float) -> float:
+    if value > SECONDS_MAX:
+        raise click.BadParameter(f"must be {SECONDS_MAX} seconds at most")
+    return value
+
+
+@click.command(
+    "bench",
+    cls=Verb,
+    examples=[
+        "gorilla bench",
+        "gorilla bench --connections 1,8,64 --seconds 10 --workload contended",
+        "gorilla bench --workload extend --workload sessions -o json",
+    ],
+)
+@click.option(
+    "--connections",
+    default="1,8,64",
+    callback=_counts,
+    metavar="N,N…",
+    show_default=True,
+    help=f"Numbers of concurrent clients, up to {CONNECTIONS_MAX}; each number gets its own run.",
+)
+@click.option(
+    "--seconds",
+    type=Seconds(least=0.5),
+    default=SECONDS_DEFAULT,
+    callback=_seconds,
+    show_default=True,
+    metavar="SECONDS",
+    help="Length of each run.",
+)
+@click.option(
+    "--workload",
+    "workloads",
+    type=click.Choice(_WORKLOADS),
+    multiple=True,
+    default=("acquire-release",),
+    show_default=True,
+    help="What each client does; repeat for several.",
+)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.pass_obj
+def bench(
+    cli: Cli, connections: tuple[int, ...], seconds: float, workloads: tuple[str, ...], *, yes: bool
+) -> int:
+    """Put load on the cluster, and measure how long operations take.
+
+    Each client sends one request at a time, for locks under bench/ that nobody else uses. The
+    workload decides what an operation is: acquire and release a lock (acquire-release); the same
+    with one lock that all clients queue for (contended); extend a lock (extend); or open a session,
+    acquire a lock in it, and end the session (sessions). Every change is on the disks of a majority
+    before it is answered.
+
+    All locks and sessions of the load are released at the end, also after Ctrl-C; otherwise, they
+    expire within 10 s. If the cluster is in use, or on other machines, you are asked first.
+    """
+    _ask(cli, yes=yes)
+    loads = [
+        Load(workload=workload, connections=count, seconds=seconds)
+        for workload in dict.fromkeys(workloads)
+        for count in connections
+    ]
+    figures, ended_by = _run(cli, loads)
+    cli.out.show(figures, Table(_COLUMNS, [_row(one) for one in figures]))
+    return 128 + ended_by if ended_by else 0
+
+
+def _ask(cli: Cli, *, yes: bool) -> None:
+    """Continue if the load can't disturb anybody, or if the user agrees."""
+    client = cli.client()
+    view = client.cluster.status()
+    if view.leader is None:
+        raise CommandError(f"{view.node} knows no leader, so there is nothing to measure.")
+    strangers = [url for url in client.settings.endpoints if not _is_loopback(url)]
+    why = []
+    if strangers:
+        why.append(f"{', '.join(strangers)} is not this machine")
+    if view.held or view.waiting:
+        why.append(f"it is in use ({counted(view.held, 'lock')} held, {view.waiting} waited for)")
+    if why:
+        cli.out.say(f"This puts load on the cluster {view.name}, but {' and '.join(why)}.", "warn")
+        cli.confirm("Continue?", yes=yes)
+
+
+def _is_loopback(url: str) -> bool:
+    host = urlsplit(url).hostname or ""
+    if host == "localhost":
+        return True
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return False
+
+
+def _run(cli: Cli, loads: Sequence["Load"]) -> tuple[list["Figures"], int]:
+    """Return the figures of every run, and the signal that ended them, or 0."""
+    if not is_asynchronous():
+        cli.out.warn("aiohttp is not installed, so threads generate the load")
+    shown = _Progress(cli)
+    found = []
+    for load in loads:
+        shown.begin(load)
+        try:
+            found.append(run(cli.client().settings, load, shown))
+        except Ended as ended:
+            shown.clear()
+            cli.out.say("Stopped early: the last run is incomplete.", "warn")
+            return [*found, ended.figures], ended.number
+        shown.clear()
+    return found, 0
+
+
+class _Progress:
+    """Shows the progress of a run: on one line of a terminal, elsewhere only its beginning."""
+
+    def __init__(self, cli: Cli) -> None:
+        self._out = cli.out
+        self._live = sys.stderr is not None and sys.stderr.isatty()
+
+    def begin(self, load: "Load") -> None:
+        if not self._live:
+            self._out.say(f"{load.workload}, {_clients(load)}, {load.seconds:g} s")
+
+    def __call__(self, load: "Load", figures: "Figures") -> None:
+        failed = sum(figures.errors.values())
+        self._out.passing(
+            f"{load.workload}, {_clients(load)}: {figures.seconds:.0f} of {load.seconds:g} s, "
+            f"{figures.per_second:,.0f}/s, p99 {figures.p99_ms:.1f} ms"
+            + (f", {failed} failed" if failed else "")
+        )
+
+    def clear(self) -> None:
+        self._out.passing("")
+
+
+def _clients(load: "Load") -> str:
+    return f"{load.connections} client{'s' if load.connections > 1 else ''}"
+
+
+_COLUMNS: Final = (
+    Column("WORKLOAD"),
+    Column("CLIENTS", right=True),
+    Column("OPS/S", right=True),
+    Column("P50", right=True),
+    Column("P90", right=True),
+    Column("P99", right=True),
+    Column("P99.9", right=True),
+    Column("MAX MS", right=True),
+    Column("FAILED", flexible=True),
+)
+
+
+def _row(one: "Figures") -> list[Cell]:
+    failed = ", ".join(f"{kind} {count}" for kind, count in one.errors.items())
+    return [
+        one.workload if one.complete else f"{one.workload} (part)",
+        one.connections,
+        f"{one.per_second:,.0f}",
+        f"{one.p50_ms:.1f}",
+        f"{one.p90_ms:.1f}",
+        f"{one.p99_ms:.1f}",
+        f"{one.p999_ms:.1f}",
+        f"{one.max_ms:.1f}",
+        Styled(failed, "bad") if failed else Styled("none", "dim"),
+    ]

@@ -1,1 +1,0 @@
-"""``gorilla completion``: completion in bash, zsh and fish."""

@@ -1,0 +1,140 @@
+"""What every command is given: the settings of this invocation, its client and its output."""
+
+import getpass
+import os
+import secrets
+import socket
+import sys
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from gorilla.cli import settings as contexts
+from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.terminal.output import Output
+from gorilla.text import visible
+
+if TYPE_CHECKING:
+    from gorilla.client import Client
+
+PROGRAM: Final = "gorilla"
+COMPLETE_VARIABLE: Final = "_GORILLA_COMPLETE"
+
+
+class Cli:
+    """The shared state of a command: settings, client and output."""
+
+    def __init__(self) -> None:
+        """Resolve nothing yet: a command that asks no node reads no file."""
+        self.given = contexts.GlobalOptions()
+        self._settings: contexts.Settings | None = None
+        self._client: Client | None = None
+        self._out: Output | None = None
+
+    @property
+    def settings(self) -> contexts.Settings:
+        """The settings of this command line. Raises CommandError if they are invalid."""
+        if self._settings is None:
+            self._settings = contexts.resolved(self.given, os.environ)
+            talk = Output(color=self._color)
+            for warning in self._settings.warnings:
+                talk.warn(warning)
+        return self._settings
+
+    @property
+    def out(self) -> Output:
+        """The output of this command, for data and messages."""
+        if self._out is None:
+            form = self.given.output or self.settings.text("output") or "table"
+            self._out = Output(form, color=self._color)
+        return self._out
+
+    def client(self, **changes: object) -> "Client":
+        """Return the client of this command line; it is closed when the command ends.
+
+        Args:
+            changes: Settings of the client that differ for this command. With any of them, each
+                call returns a new client.
+
+        Raises:
+            CommandError: A setting is invalid.
+
+        """
+        if self._client is not None and not changes:
+            return self._client
+        made = self._made(changes)
+        self.at_end(made.close)
+        if not changes:
+            self._client = made
+        return made
+
+    @staticmethod
+    def at_end(close: Callable[[], object]) -> None:
+        """Call ``close`` when the command ends."""
+        context = click.get_current_context(silent=True)
+        if context is not None:
+            context.find_root().call_on_close(close)
+
+    def _made(self, changes: dict[str, object]) -> "Client":
+        from gorilla.cli.terminal.notices import AnnouncingClient  # noqa: PLC0415 - loads urllib3, help must be fast
+
+        settings = self.settings
+        fields: dict[str, Any] = {
+            # A file is read again later: its token may be replaced while the command runs.
+            "token": None if settings.token_file else settings.text("token"),
+            "token_file": settings.token_file,
+            "ca_file": settings.text("ca_file"),
+            "cert_file": settings.text("cert_file"),
+            "key_file": settings.text("key_file"),
+            "deadline_s": settings.deadline_s,
+            **changes,
+        }
+        endpoints = fields.pop("endpoints", settings.endpoints)
+        try:
+            return AnnouncingClient(*endpoints, say=self.out.say, **fields)
+        except (ValueError, OSError) as error:
+            raise CommandError(f"{str(error).rstrip('.')}.") from error
+
+    @staticmethod
+    def owner() -> str:
+        """Return a unique owner name for this run, readable by people and never used again."""
+        return f"{person()}:{os.getpid()}-{secrets.token_hex(3)}"
+
+    def confirm(self, question: str | Callable[[], str], *, yes: bool) -> None:
+        """Continue if a person at the terminal agrees, or if ``--yes`` was given.
+
+        Args:
+            question: A yes-or-no question; a function if the text requires asking the cluster.
+            yes: Whether ``--yes`` was given.
+
+        Raises:
+            CommandError: The person refuses, or there is nobody to ask.
+
+        """
+        if yes:
+            return
+        if sys.stdin is None or not sys.stdin.isatty():
+            raise CommandError("Confirmation is needed, but there is no terminal: add --yes.")
+        text = question if isinstance(question, str) else question()
+        if not click.confirm(visible(text), err=True):
+            raise CommandError("Nothing was done.", Exit.CONFLICT)
+
+    @property
+    def has_default_endpoint(self) -> bool:
+        """Whether the settings were resolved, and name no node."""
+        return self._settings is not None and self._settings.values["endpoints"].source == "default"
+
+    @property
+    def _color(self) -> bool | None:
+        return False if self.given.no_color else None
+
+
+def person() -> str:
+    """Return the current user in a readable form: ``user@host``."""
+    try:
+        user = getpass.getuser()
+    except (OSError, KeyError):
+        # The user id has no name, as in some containers.
+        user = f"uid-{os.getuid()}"
+    return f"{user}@{socket.gethostname()}"

@@ -1,0 +1,258 @@
+"""Decides when the guard ends its command, and for which processes it waits.
+
+This is pure code, which is given the time and the events. All times are on the client's own clock.
+A lease ends at ``deadline_s`` at the earliest, counted from when the request was sent.
+"""
+
+import enum
+import signal
+from dataclasses import dataclass
+from math import inf
+from typing import Final
+
+from gorilla.client.core.lease import EXTEND_AFTER
+
+TIMEOUT_S: Final = 60.0
+"""Default length of a lease (seconds)."""
+
+MARGIN_S_MIN: Final = 0.5
+MARGIN_SHARE: Final = 0.02
+"""The margin covers the different rates of two clocks, and the delay until a process wakes up."""
+
+KILL_AFTER_S_MAX: Final = 10.0
+KILL_AFTER_SHARE: Final = 1 / 4
+"""Default time between SIGTERM and SIGKILL: a share of the lease, with a maximum."""
+
+EXTENDING_S_MIN: Final = 0.5
+"""Minimum time for an extension, from its start until the command would be ended (seconds)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """The times before the end of a lease at which its command is ended.
+
+    Attributes:
+        kill_after_s: Time between SIGTERM and SIGKILL.
+        margin_s: Time between the latest SIGKILL and the end of the lease.
+
+    """
+
+    kill_after_s: float
+    margin_s: float
+
+    def term_s(self, deadline_s: float) -> float:
+        """Return when the command gets SIGTERM, unless the lease is extended before."""
+        return deadline_s - self.margin_s - self.kill_after_s
+
+    def kill_s(self, deadline_s: float) -> float:
+        """Return when the command is killed at the latest."""
+        return deadline_s - self.margin_s
+
+
+def timing_of(timeout_s: float, kill_after_s: float | None = None) -> Timing:
+    """Return the timing for leases of this length.
+
+    Args:
+        timeout_s: The length of the lease.
+        kill_after_s: The requested time between SIGTERM and SIGKILL; None for the default.
+
+    Raises:
+        ValueError: The lease is too short; the message says which length is sufficient.
+
+    """
+    margin_s = max(MARGIN_S_MIN, MARGIN_SHARE * timeout_s)
+    grace_s = (
+        min(KILL_AFTER_S_MAX, KILL_AFTER_SHARE * timeout_s)
+        if kill_after_s is None
+        else kill_after_s
+    )
+    spare_s = timeout_s * (1 - EXTEND_AFTER) - grace_s - margin_s
+    if spare_s < EXTENDING_S_MIN:
+        share = 1 - EXTEND_AFTER - MARGIN_SHARE
+        fixed_s = EXTENDING_S_MIN + (0.0 if kill_after_s is None else kill_after_s)
+        if kill_after_s is None:
+            share -= KILL_AFTER_SHARE
+        least_s = max(fixed_s / share, (fixed_s + MARGIN_S_MIN) / (share + MARGIN_SHARE))
+        raise ValueError(
+            f"{timeout_s:g} s is too short to extend the lock before the command must be ended "
+            f"({grace_s:g} s from SIGTERM to SIGKILL, {margin_s:g} s for differing clocks): "
+            f"use {least_s + 0.05:.1f} s or more"
+            + ("" if kill_after_s is None else ", or a shorter --kill-after")
+        )
+    return Timing(kill_after_s=grace_s, margin_s=margin_s)
+
+
+class Why(enum.StrEnum):
+    """The reason why a command is ended."""
+
+    DEADLINE = "deadline"
+    """The lease was not extended in time, for whatever reason."""
+    LOST = "lost"
+    """The lock is known to be lost."""
+    WRAPPER_GONE = "wrapper gone"
+    """The process that extends the lease has ended."""
+    GUARD_GONE = "guard gone"
+    """The process that watches over the command has ended."""
+    OVERDUE = "overdue"
+    """The command has reached its maximum runtime."""
+    INTERRUPTED = "interrupted"
+    """Ctrl-C was pressed several times."""
+
+
+class Step(enum.Enum):
+    """A signal that is due for the command and all that it started."""
+
+    TERM = "SIGTERM"
+    KILL = "SIGKILL"
+
+
+class Plan:
+    """The schedule of one run of a command.
+
+    Attributes:
+        deadline_s: The time until which the lock is certainly held.
+        why: The reason why the command is ended; None while it may run.
+
+    """
+
+    def __init__(self, timing: Timing, deadline_s: float, overdue_s: float = inf) -> None:
+        """Begin with a lease until ``deadline_s``; the command may run until ``overdue_s``."""
+        self._timing = timing
+        self._overdue_s = overdue_s
+        self._told_s = inf
+        self._is_told = False
+        self.deadline_s = deadline_s
+        self.why: Why | None = None
+
+    def extend(self, deadline_s: float) -> None:
+        """Extend the lease. A command that was told to end must still end."""
+        self.deadline_s = max(self.deadline_s, deadline_s)
+
+    def end(self, now_s: float, why: Why) -> None:
+        """Decide that the command must end."""
+        if self.why is None:
+            self.why = why
+            self._told_s = now_s
+
+    def kill(self, now_s: float, why: Why) -> None:
+        """Decide that the command must be killed at once."""
+        self.end(now_s, why)
+        self._is_told = True
+        self._told_s = now_s - self._timing.kill_after_s
+
+    def wake_s(self) -> float:
+        """Return when to ask for the next step if nothing happens before."""
+        if self.why is None:
+            return min(self._timing.term_s(self.deadline_s), self._overdue_s)
+        return self._kill_s() if self._is_told else self._told_s
+
+    def due(self, now_s: float) -> Step | None:
+        """Return the signal that is due: SIGTERM once, and SIGKILL at every call after its time."""
+        if self.why is None and now_s >= self._timing.term_s(self.deadline_s):
+            self.end(now_s, Why.DEADLINE)
+        if now_s >= self._overdue_s:
+            self.end(now_s, Why.OVERDUE)
+        if self.why is None:
+            return None
+        if now_s >= self._kill_s():
+            self._is_told = True
+            return Step.KILL
+        if not self._is_told:
+            self._is_told = True
+            return Step.TERM
+        return None
+
+    def _kill_s(self) -> float:
+        grace_ends_s = self._told_s + self._timing.kill_after_s
+        return min(grace_ends_s, self._timing.kill_s(self.deadline_s))
+
+
+# Decides whether a run ends with its command, or with the last process that the command started.
+#
+# This is pure code, which is given the time and the events. If a command ends by itself, it may
+# leave a daemon, and nobody waits for that. If a command was ended, the processes that it started
+# may still work on what the lock protects, so the lock is held until they have ended too.
+
+ENDS: Final = frozenset({signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM})
+"""Signals that tell a command to end."""
+
+SETTLE_S: Final = 0.5
+"""Time to wait after the command's end before its other processes are ignored (seconds). A signal
+to all processes (``systemctl stop``) may reach this one last."""
+
+PATIENCE_S: Final = 2.0
+"""Time for which the wait is not reported (seconds)."""
+
+_HARMLESS: Final = frozenset(
+    {
+        signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH,
+        signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
+    }
+)  # fmt: skip
+_DEADLY: Final = frozenset(signal.valid_signals()) - _HARMLESS
+
+
+def deadly_signal(code: int) -> int | None:
+    """Return the signal that an exit code stands for, also if a shell reports it of its command."""
+    return code - 128 if code - 128 in _DEADLY else None
+
+
+def signal_name(number: int) -> str:
+    """Return the name of a signal; most real-time signals have only a number."""
+    return {one.value: one.name for one in signal.Signals}.get(number, f"signal {number}")
+
+
+class Aftermath:
+    """The processes that are left of one run, and what to do about them."""
+
+    def __init__(self, *, waits_for_all: bool) -> None:
+        """Begin.
+
+        Args:
+            waits_for_all: Whether to wait for all processes, however the command ends.
+
+        """
+        self._waits_for_all = waits_for_all
+        self._is_told = False
+        self._code: int | None = None
+        self._ended_s = inf
+        self._speaks_s = inf
+        self._has_spoken = False
+
+    @property
+    def _waits(self) -> bool:
+        """Whether to wait for the processes that the command leaves."""
+        was_ended = self._code is not None and deadly_signal(self._code) is not None
+        return self._waits_for_all or self._is_told or was_ended
+
+    def tell(self, now_s: float, number: int) -> None:
+        """Record that one of ``ENDS`` was sent to the command, or to what is left of it."""
+        is_again, self._is_told = self._is_told, True
+        if self._has_spoken or (number == signal.SIGHUP and self._code is None):
+            return  # many programs read their files again at SIGHUP
+        # A second signal comes from somebody who wants an answer now.
+        self._speaks_s = min(self._speaks_s, now_s if is_again else now_s + PATIENCE_S)
+
+    def end(self, now_s: float, code: int) -> None:
+        """Record the exit code of the command; only the first call counts."""
+        if self._code is not None:
+            return
+        self._code, self._ended_s = code, now_s
+        self._has_spoken = False
+        if self._is_told or deadly_signal(code) is not None:
+            self._speaks_s = min(self._speaks_s, now_s + PATIENCE_S)
+
+    def lets_go(self, now_s: float) -> bool:
+        """Return whether to stop watching the processes that the command left."""
+        return not self._waits and now_s >= self._ended_s + SETTLE_S
+
+    def speaks(self, now_s: float) -> bool:
+        """Return whether to report the wait now: once while the command runs, and once after it."""
+        if now_s < self._speaks_s:
+            return False
+        self._speaks_s, self._has_spoken = inf, True
+        return True
+
+    def wake_s(self) -> float:
+        """Return when to ask again if nothing happens before."""
+        return min(self._speaks_s, inf if self._waits else self._ended_s + SETTLE_S)

@@ -1,0 +1,186 @@
+"""Watches beside a run: for a revocation of its lock, and for the end of its access token.
+
+No promise of ``gorilla run`` depends on either. If a stream breaks, or if no node has room for it
+or says when the token ends, the hold continues.
+"""
+
+import threading
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+from msgspec import UNSET
+
+from gorilla.cli.terminal.times import duration, shown
+from gorilla.client import Client
+from gorilla.client.errors import GorillaError, Unauthenticated, Unavailable
+from gorilla.client.settings import ClientSettings
+from gorilla.wire.access import NOTICE_S, CallerBody
+from gorilla.wire.events import ForcedEventBody, ReleasedEventBody, StreamBody
+from gorilla.wire.problems import ProblemCode
+
+if TYPE_CHECKING:
+    from gorilla.client._sync.calls import Events
+
+TIMEOUT_S_MIN: Final = 6.0
+"""Length of the shortest leases for which this is used (seconds). Shorter ones are extended so
+often that a stream would not be faster."""
+
+AGAIN_S: Final = 5.0
+"""Pause before another attempt if no node could serve a stream (seconds)."""
+
+_TYPES: Final = ("forced", "released")
+"""Types of events by which others end a hold; ending its session releases it."""
+
+
+class RevocationWatcher:
+    """Watches one hold in its own thread.
+
+    Attributes:
+        told: A message about the revocation; None if there was none.
+
+    """
+
+    def __init__(self, client: "Client", resource: str, owner: str, fencing_token: int) -> None:
+        """Prepare; nothing is watched yet.
+
+        Args:
+            client: A client that is not used for extensions, so that neither delays the other.
+            resource: The name of the lock.
+            owner: The owner of the hold.
+            fencing_token: The fencing token of the grant.
+
+        """
+        self._client = client
+        self._what = (resource, owner, fencing_token)
+        self._guard = threading.Lock()
+        self._over = threading.Event()
+        self._stream: Events | None = None
+        self.told: str | None = None
+
+    def follow(self, on_lost: Callable[[], object]) -> None:
+        """Start watching, and call ``on_lost`` once if the cluster has ended the hold."""
+        threading.Thread(
+            target=self._follow, args=(on_lost,), name="gorilla-news", daemon=True
+        ).start()
+
+    def end(self) -> None:
+        """Stop watching; ``on_lost`` is not called after this."""
+        with self._guard:
+            self._over.set()
+            stream = self._stream
+        if stream is not None:
+            stream.close()
+
+    def _follow(self, on_lost: Callable[[], object]) -> None:
+        resource, owner, _ = self._what
+        with self._guard:
+            if self._over.is_set():
+                return
+            stream = self._stream = self._client.events(resource, owner, _TYPES)
+        while not self._over.is_set():
+            try:
+                for event in stream:
+                    if self._is_end(event):
+                        self._tell(event, on_lost)
+                        return
+            except Unavailable as error:
+                if error.code == ProblemCode.OVERLOADED:
+                    return  # the nodes have as many watchers as they allow
+                self._over.wait(AGAIN_S)
+            except GorillaError:
+                return  # the request was refused, or the client was closed
+
+    def _is_end(self, event: StreamBody) -> bool:
+        resource, _, fencing_token = self._what
+        return (
+            isinstance(event, ForcedEventBody | ReleasedEventBody)
+            and event.resource == resource
+            and event.fencing_token == fencing_token
+        )
+
+    def _tell(self, event: StreamBody, on_lost: Callable[[], object]) -> None:
+        with self._guard:
+            if self._over.is_set():
+                return
+            if isinstance(event, ForcedEventBody):
+                by = f" by {event.by}" if isinstance(event.by, str) else ""
+                reason = event.reason.rstrip(".")
+                self.told = f"{event.resource!r} was force-released{by}: {reason}"
+            on_lost()
+
+
+# Announces the end of the access token of ``gorilla run`` and ``gorilla elect``.
+#
+# No promise depends on it: if no node says when the token ends, nothing is said.
+
+EVERY_S: Final = 300.0
+"""Interval of the checks (seconds): a rotation gives an end to a token that had none."""
+
+FIRST_S: Final = 2.0
+"""How long a short command waits for the first answer before it exits (seconds)."""
+
+
+class TokenWatcher:
+    """Asks when the token ends, in a thread and with a client of its own."""
+
+    def __init__(
+        self, settings: ClientSettings, warn: Callable[[str], object], every_s: float = EVERY_S
+    ) -> None:
+        """Start watching, if the settings have a token; ``warn`` gets each announcement once."""
+        self._settings = settings
+        self._warn = warn
+        self._every_s = every_s
+        self._looked = threading.Event()
+        self._over = threading.Event()
+        self._was_accepted = False
+        self._told_ms = 0
+        if (settings.token, settings.token_file) == (None, None):
+            self._looked.set()
+        else:
+            threading.Thread(target=self._watch, name="gorilla-token-end", daemon=True).start()
+
+    def end(self, patience_s: float) -> None:
+        """Stop watching, after waiting up to ``patience_s`` for the first answer."""
+        self._looked.wait(patience_s)
+        self._over.set()
+
+    def _watch(self) -> None:
+        while self._look():
+            self._looked.set()
+            if self._over.wait(self._every_s):
+                return
+        self._looked.set()
+
+    def _look(self) -> bool:
+        """Ask once, and announce what is new; return whether to ask again."""
+        try:
+            with Client(settings=self._settings) as client:
+                caller = client.tokens.whoami()
+        except (Unavailable, ValueError):  # no node answers, or a certificate is being replaced
+            return True
+        except Unauthenticated as error:
+            if self._was_accepted:  # otherwise the request for the lock says so
+                self._say(f"the access token is no longer accepted. {error}")
+            return False
+        except GorillaError:
+            return False  # a node of 0.1.0
+        self._was_accepted = True
+        self._announce(caller)
+        return True
+
+    def _announce(self, caller: CallerBody) -> None:
+        left_s, ends_ms, grace = caller.expires_in, caller.expire_at_ms, caller.grace_until
+        if left_s is UNSET or ends_ms is UNSET or left_s > NOTICE_S or ends_ms == self._told_ms:
+            return
+        if self._settings.token is None and ":" in (caller.identity or ""):
+            return  # an issuer's token in a file: whoever put it there renews it
+        self._told_ms = ends_ms
+        kept = "" if grace is UNSET else f"; one that is held can be kept until {shown(grace)} UTC"
+        self._say(
+            f"the access token of {caller.identity!r} expires in {duration(left_s)}: replace it. "
+            f"After that it acquires no lock{kept}."
+        )
+
+    def _say(self, text: str) -> None:
+        if not self._over.is_set():
+            self._warn(text)
