@@ -1,14 +1,21 @@
-"""The entry point of ``gorillad``: runs one command and reports a failure in one line."""
+"""The command line of ``gorillad``: finds a command, runs it, and reports a failure in one line.
+
+The arguments of a command stand beside its code, and only the command that is called is loaded.
+"""
 
 import argparse
 import contextlib
+import importlib.util
 import logging
+import pkgutil
 import sys
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import Final
 
+from typing_extensions import override
+
 from gorilla.config import ConfigError
-from gorilla.daemon.commands.arguments import parser
+from gorilla.daemon.commands.version import print_version
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.extras import install_command
 from gorilla.service.errors import GorillaError
@@ -16,26 +23,80 @@ from gorilla.text import NOT_A_NAME, is_content, visible
 
 _log = logging.getLogger(__name__)
 
+DESCRIPTION: Final = "gorillad runs the nodes of Gorilla, a distributed lock service."
+EPILOG: Final = """\
+Environment variables (GORILLA_...) override the --env-file, which overrides the --config file,
+which overrides the defaults. gorillad example-config prints a configuration that explains all
+settings.
+
+exit codes: 0 success, 1 the command failed, 2 the command line or the configuration is wrong,
+70 (run) the node stopped itself to avoid breaking a guarantee, 71 (run) the node was removed from
+its cluster
+"""
+
+COMMANDS: Final = {
+    "run": ("run:declare", "run one node until SIGTERM or Ctrl-C"),
+    "up": ("up:declare", "run all nodes on this machine, with a PostgreSQL if none is configured"),
+    "init": (
+        "init:declare_init",
+        "write all files for a new cluster: configuration, certificates, secret, first token",
+    ),
+    "certificate": (
+        "init:declare_certificate",
+        "issue a certificate for a node or a client with a private authority",
+    ),
+    "example-config": ("examples:declare", "print an example configuration"),
+    "check-config": (
+        "check_config:declare",
+        "check the configuration without starting a node, and show non-default settings",
+    ),
+    "doctor": ("doctor:declare", "examine a data directory without changing it"),
+    "migrate": ("database:declare_migrate", "bring the tables of the database up to date"),
+    "version": ("version:declare", "print the version"),
+    "snapshots": (None, "list, take, verify and try snapshots in PostgreSQL"),
+    "snapshots list": ("snapshots:declare_list", "list the snapshots, newest first"),
+    "snapshots take": ("snapshots:declare_take", "ask a running node to store a snapshot now"),
+    "snapshots verify": ("snapshots:declare_verify", "read a snapshot and verify its digest"),
+    "snapshots drill": (
+        "drill.command:declare",
+        "restore a snapshot into a scratch cluster on this machine, and compare it",
+    ),
+    "restore": (
+        "restore:declare_restore",
+        "prepare an empty node to form a new cluster from a snapshot",
+    ),
+    "begin-anew": (
+        "restore:declare_begin_anew",
+        "let empty nodes form a cluster without the locks of the one that was lost",
+    ),
+    "token": (None, "create the first access token of a cluster"),
+    "token bootstrap": (
+        "token:declare",
+        "create a token that may do everything, on the machine of a running member",
+    ),
+}
+"""For each command, the function in ``commands/`` that declares its arguments and what it runs
+(None for a group of commands), and its summary."""
+
+_SERVER_PACKAGES: Final = ("aiohttp", "cryptography")
+"""Without these, the extra ``server`` is not installed."""
+
 _FILE_OPTIONS: Final = ("config", "env_file", "ca_cert", "ca_key")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return the exit code."""
-    try:
-        from gorilla.daemon.commands.run import COMMANDS  # noqa: PLC0415 - needs packages of an extra
-    except ModuleNotFoundError as error:
-        if error.name in sys.stdlib_module_names or (error.name or "").startswith("gorilla"):
-            raise
-        needed = f"{error.name} is not installed: {install_command('server')}"
-        return _fail(needed, Exit.USAGE)
-    arguments = parser().parse_args(argv)
+    for package in _SERVER_PACKAGES:
+        if importlib.util.find_spec(package) is None:
+            return _fail(f"{package} is not installed: {install_command('server')}", Exit.USAGE)
+    arguments = parse_arguments(sys.argv[1:] if argv is None else argv)
     if arguments.incomplete is not None:
         arguments.incomplete.print_help(sys.stderr)
         sys.exit(Exit.USAGE)
     _prepare_output()
     try:
         _check_file_names(arguments)
-        return int(COMMANDS[arguments.command](arguments))
+        return int(arguments.run(arguments))
     except ConfigError as error:
         return _fail(error, Exit.USAGE)
     except CommandError as error:
@@ -44,6 +105,58 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _fail(error, Exit.FAILED)
     except KeyboardInterrupt:
         return _fail("interrupted", Exit.FAILED)
+
+
+def parse_arguments(argv: Sequence[str]) -> argparse.Namespace:
+    """Parse a command line; only the command that it names is loaded."""
+    # No option before a command takes a value, so its name comes first among the other words.
+    words = [word for word in argv if not word.startswith("-")]
+    return _parser({" ".join(words[:1]), " ".join(words[:2])}).parse_args(argv)
+
+
+def parser() -> argparse.ArgumentParser:
+    """Return the parser of the whole command line; this loads all commands."""
+    return _parser(COMMANDS)
+
+
+def _parser(loaded: Container[str]) -> argparse.ArgumentParser:
+    """Return a parser that lists all commands, and knows the arguments of the ``loaded`` ones.
+
+    Among the parsed arguments, ``incomplete`` is the parser that still expects a command, or None.
+    """
+    top = argparse.ArgumentParser(
+        prog="gorillad", description=DESCRIPTION, epilog=EPILOG, formatter_class=_Help
+    )
+    top.add_argument("--version", nargs=0, action=_Version, help="print the version")
+    top.set_defaults(incomplete=top)
+    groups = {"": top.add_subparsers(title="commands", dest="command", metavar="COMMAND")}
+    for path, (declare, summary) in COMMANDS.items():
+        group, _, name = path.rpartition(" ")
+        description = f"{summary[0].upper()}{summary[1:]}."
+        command = groups[group].add_parser(name, help=summary, description=description)
+        command.set_defaults(incomplete=None if declare else command)
+        if declare is None:
+            groups[path] = command.add_subparsers(title="actions", dest="action", metavar="ACTION")
+        elif path in loaded:
+            pkgutil.resolve_name(f"gorilla.daemon.commands.{declare}")(command)
+    return top
+
+
+class _Help(argparse.RawDescriptionHelpFormatter):
+    """Keeps each command and its description on one line."""
+
+    def __init__(self, prog: str) -> None:
+        super().__init__(prog)
+        self._action_max_length = 20  # argparse ignores the indentation of commands
+
+
+class _Version(argparse.Action):
+    """Prints the version, which is looked up only when needed."""
+
+    @override
+    def __call__(self, parser: argparse.ArgumentParser, *_: object) -> None:
+        print_version()
+        parser.exit()
 
 
 def _check_file_names(arguments: argparse.Namespace) -> None:
@@ -61,7 +174,7 @@ def _prepare_output() -> None:
 
 def _fail(error: Exception | str, code: Exit) -> int:
     lines = str(error).splitlines() or [type(error).__name__]
-    if _log_is_for_programs():
+    if _is_logging_json():
         for line in lines:
             _log.critical("%s", line)
         return int(code)
@@ -71,7 +184,7 @@ def _fail(error: Exception | str, code: Exit) -> int:
     return int(code)
 
 
-def _log_is_for_programs() -> bool:
+def _is_logging_json() -> bool:
     """Return whether this is a node whose log lines are JSON."""
     if not logging.getLogger().handlers:
         return False  # No node has set up its log.

@@ -9,7 +9,7 @@ from gorilla.cli.app import root
 from gorilla.cli.failures import Exit
 from gorilla.cli.invocation import PROGRAM
 from gorilla.cli.options import GLOBAL_OPTIONS, Verb
-from gorilla.daemon.commands.arguments import parser
+from gorilla.daemon.command_line import parser
 from tools.docs.commands import commands_of, options_of, paragraphs_of, usage_of
 from tools.docs.roff import Page
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.config import ConfigError
-from gorilla.daemon.commands.arguments import parser
+from gorilla.daemon.command_line import parse_arguments
 from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.settings import Settings
 from gorilla.storage.server_account import EmbeddedPostgresError, first_closed, server_account
@@ -42,7 +42,7 @@ def main(arguments: Sequence[str]) -> None:
 
 def embedded_data(arguments: Sequence[str]) -> Path | None:
     """Return the data directory of ``gorillad up ARGUMENTS``; None if a database is configured."""
-    config = Settings(parser().parse_args(["up", *arguments])).config
+    config = Settings(parse_arguments(["up", *arguments])).config
     return None if config.database.url else embedded_directory(config) / "data"
 
 

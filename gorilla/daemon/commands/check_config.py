@@ -11,7 +11,8 @@ import msgspec
 from gorilla.config import Choice, ClusterConfig, ConfigError, Problem, Secret
 from gorilla.config.relations import is_url
 from gorilla.config.values import plain
-from gorilla.daemon.commands.settings import Settings
+from gorilla.daemon.commands.arguments import add_output_option
+from gorilla.daemon.commands.settings import Settings, add_config_options
 from gorilla.daemon.failures import Exit
 from gorilla.daemon.node.tls import peer_tls
 from gorilla.service.snapshots.keeper import StorageUnavailableError
@@ -19,6 +20,12 @@ from gorilla.service.time import SystemClock, wall_time
 from gorilla.text import visible_json
 from gorilla.tls.files import CertificateError, CertificateFiles, read_certificates, untimely
 from gorilla.tls.strict import warnings_of_node
+
+
+def declare(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    add_output_option(command)
+    command.set_defaults(run=check_config)
 
 
 def check_config(arguments: argparse.Namespace) -> int:

@@ -1,4 +1,4 @@
-"""Runs a node as a child process of the supervisor and forwards its output under its name."""
+"""Nodes as child processes: their command line, their output, and how they ended."""
 
 import asyncio
 import contextlib
@@ -11,7 +11,7 @@ LINE_BYTES_MAX: Final = 64 * 1024
 DRAIN_S: Final = 2.0
 """Time to read on after the process has ended: another process may hold its pipe open (seconds)."""
 
-Tell = Callable[[str, str], None]
+OnLine = Callable[[str, str], None]
 """Takes the name of a process and one line of its output."""
 
 
@@ -26,17 +26,16 @@ class Child:
 
     """
 
-    def __init__(self, name: str, process: asyncio.subprocess.Process, tell: Tell) -> None:
-        """Follow ``process``, which :meth:`start` has created."""
+    def __init__(self, name: str, process: asyncio.subprocess.Process, on_line: OnLine) -> None:
         self.name = name
         self._process = process
-        self._tell = tell
+        self._on_line = on_line
         assert process.stdout is not None
         self._copying = asyncio.create_task(self._copy(process.stdout))
 
     @classmethod
     async def start(
-        cls, name: str, command: Sequence[str], environment: Mapping[str, str], tell: Tell
+        cls, name: str, command: Sequence[str], environment: Mapping[str, str], on_line: OnLine
     ) -> "Child":
         """Start ``command`` in its own session, so that Ctrl-C reaches only the supervisor."""
         process = await asyncio.create_subprocess_exec(
@@ -48,16 +47,14 @@ class Child:
             env=dict(environment),
             start_new_session=True,
         )
-        return cls(name, process, tell)
+        return cls(name, process, on_line)
 
     @property
     def pid(self) -> int:
-        """The process id."""
         return self._process.pid
 
     @property
     def is_running(self) -> bool:
-        """Whether the process is still running."""
         return self._process.returncode is None
 
     async def wait(self) -> int:
@@ -68,11 +65,9 @@ class Child:
         return code
 
     def terminate(self) -> None:
-        """Ask the process to stop."""
         self._signal(signal.SIGTERM)
 
     def kill(self) -> None:
-        """Kill the process."""
         self._signal(signal.SIGKILL)
 
     def _signal(self, number: signal.Signals) -> None:
@@ -85,11 +80,11 @@ class Child:
                 line = await output.readuntil(b"\n")
             except asyncio.IncompleteReadError as end:
                 if end.partial:
-                    self._tell(self.name, _text(end.partial))
+                    self._on_line(self.name, _text(end.partial))
                 return
             except asyncio.LimitOverrunError:
                 line = await output.read(LINE_BYTES_MAX)
-            self._tell(self.name, _text(line))
+            self._on_line(self.name, _text(line))
 
 
 def _text(line: bytes) -> str:
@@ -97,7 +92,6 @@ def _text(line: bytes) -> str:
 
 
 def describe_end(code: int) -> str:
-    """Describe how a process ended."""
     if code >= 0:
         return f"ended with exit code {code}"
     try:

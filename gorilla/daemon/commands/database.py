@@ -1,12 +1,15 @@
-"""Selects the database of a command: the configured one, or the embedded one."""
+"""The database of a command (the configured or the embedded one), and ``gorillad migrate``."""
 
+import argparse
 import contextlib
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from gorilla.config import ClusterConfig
-from gorilla.daemon.failures import CommandError
+from gorilla.daemon.commands.settings import Local, Settings, add_config_options
+from gorilla.daemon.failures import CommandError, Exit
 
 EMBEDDED_DIRECTORY: Final = "postgresql"
 
@@ -50,7 +53,7 @@ def database_url(config: ClusterConfig, *, make: bool = False) -> Iterator[str]:
     if config.database.url:
         yield config.database.url.reveal()
         return
-    # Imported only here: a node should not spend time on these imports.
+    # Imported only here: they are slow to load, and a configured database needs neither.
     from gorilla.storage.embedded import EmbeddedPostgres, running_url  # noqa: PLC0415
     from gorilla.storage.server_account import EmbeddedPostgresInUseError  # noqa: PLC0415
 
@@ -70,3 +73,23 @@ def database_url(config: ClusterConfig, *, make: bool = False) -> Iterator[str]:
         yield url
     finally:
         server.stop()
+
+
+def declare_migrate(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    command.set_defaults(run=migrate)
+
+
+def migrate(arguments: argparse.Namespace) -> int:
+    settings = Settings(arguments, local=Local.IF_CREATED)
+    settings.print_altered()
+    with database_url(settings.config, make=True) as url:
+        upgrade_tables(url)
+    sys.stdout.write("the tables are up to date\n")
+    return Exit.DONE
+
+
+def upgrade_tables(url: str) -> None:
+    from gorilla.storage.migrating import upgrade  # noqa: PLC0415 - Alembic is slow to load
+
+    upgrade(url)

@@ -1,4 +1,4 @@
-"""``gorillad doctor``: examines the history and a data directory, in which it changes nothing."""
+"""``gorillad doctor``: examines a data directory and the history. It changes and starts nothing."""
 
 import argparse
 import asyncio
@@ -24,7 +24,7 @@ from gorilla.consensus.ports import Readable
 from gorilla.consensus.remedies import remedy_for
 from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.local_client import LocalClient
-from gorilla.daemon.commands.settings import Local, Settings
+from gorilla.daemon.commands.settings import Local, Settings, add_config_options, add_node_option
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.table import LockTable
 from gorilla.service.event_log import EVENTS_KEPT_MAX
@@ -36,18 +36,15 @@ from gorilla.shell import quoted
 FREE_BYTES_MIN: Final = 4 * FRAME_BYTES_MAX
 """With less free space than this, a segment and a snapshot may not fit."""
 
-LOOKS: Final = 4
+ATTEMPTS: Final = 4
 """Attempts before trouble in a directory is believed: one in use changes while it is examined."""
-LOOK_AGAIN_S: Final = 0.25
-
-_READ_BYTES: Final = 1024 * 1024
+RETRY_S: Final = 0.25
 
 
 class ReadOnlyDirectory:
     """Read-only access to a data directory (a ``consensus.ports.Readable``)."""
 
     def __init__(self, directory: Path) -> None:
-        """Read from ``directory``."""
         self._directory = directory
 
     def names(self) -> list[str]:
@@ -66,6 +63,19 @@ class ReadOnlyDirectory:
             return file.read(size)
 
 
+def declare(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    add_node_option(command, "member whose data directory is examined")
+    command.add_argument(
+        "directory",
+        type=Path,
+        nargs="?",
+        metavar="DIRECTORY",
+        help="data directory to examine, instead of that of a member",
+    )
+    command.set_defaults(run=doctor)
+
+
 def doctor(arguments: argparse.Namespace) -> int:
     """Examine a directory and print the findings; the exit code says whether anything is wrong."""
     settings, directory, name = _target(arguments)
@@ -74,10 +84,10 @@ def doctor(arguments: argparse.Namespace) -> int:
     findings = examine(directory, name)
     if settings is not None:
         member = settings.member(name)
-        findings += examine_history(settings.config, member, ReadOnlyDirectory(directory))
+        findings += _examine_history(settings.config, member, ReadOnlyDirectory(directory))
     sys.stdout.write(f"{directory}\n")
     for finding in findings:
-        _tell(finding)
+        _print(finding)
     trouble = sum(finding.grade is Grade.TROUBLE for finding in findings)
     sys.stdout.write(f"{trouble} to be fixed\n" if trouble else "healthy\n")
     return Exit.FAILED if trouble else Exit.DONE
@@ -92,7 +102,7 @@ def _target(arguments: argparse.Namespace) -> tuple[Settings | None, Path, str |
     return settings, settings.config.data_dir(name), name
 
 
-def _tell(finding: Finding) -> None:
+def _print(finding: Finding) -> None:
     sys.stdout.write(f"{finding.grade:<8} {finding.place}: {finding.text}\n")
     if finding.remedy:
         sys.stdout.write(f"{'':<8} -> {finding.remedy}\n")
@@ -106,8 +116,8 @@ def examine(directory: Path, name: str | None = None) -> list[Finding]:
         name: The node to which it should belong; None if unknown.
 
     """
-    in_use, found = _use(directory)
-    found += _room(directory)
+    in_use, found = _lock_state(directory)
+    found += _free_space(directory)
     found += _permissions(directory)
     try:
         return found + _contents(directory, name, in_use=in_use)
@@ -119,24 +129,24 @@ def examine(directory: Path, name: str | None = None) -> list[Finding]:
 
 def _contents(directory: Path, name: str | None, *, in_use: bool) -> list[Finding]:
     """Examine the files, and repeat this if a running node may have changed them meanwhile."""
-    for _ in range(LOOKS - 1):
+    for _ in range(ATTEMPTS - 1):
         try:
-            found = _look(directory, name, in_use=in_use)
+            found = _examine_files(directory, name, in_use=in_use)
             if not in_use or all(one.grade is not Grade.TROUBLE for one in found):
                 return found
         except FileNotFoundError:
             if not in_use:
                 raise
-        time.sleep(LOOK_AGAIN_S)
-    return _look(directory, name, in_use=in_use)
+        time.sleep(RETRY_S)
+    return _examine_files(directory, name, in_use=in_use)
 
 
-def _look(directory: Path, name: str | None, *, in_use: bool) -> list[Finding]:
+def _examine_files(directory: Path, name: str | None, *, in_use: bool) -> list[Finding]:
     disk = ReadOnlyDirectory(directory)
     return Examination(disk, name=name, in_use=in_use, decode=LockTable.load).run()
 
 
-def _use(directory: Path) -> tuple[bool, list[Finding]]:
+def _lock_state(directory: Path) -> tuple[bool, list[Finding]]:
     """Return whether a node is running on the directory, with a finding that says so.
 
     If no node is running, the check takes a shared lock for an instant. Nothing is written.
@@ -160,7 +170,7 @@ def _use(directory: Path) -> tuple[bool, list[Finding]]:
     return False, [Finding(Grade.OK, LOCK_NAME, "the node is not running")]
 
 
-def _room(directory: Path) -> Iterator[Finding]:
+def _free_space(directory: Path) -> Iterator[Finding]:
     place, space = "disk", os.statvfs(directory)
     if space.f_flag & os.ST_RDONLY:
         yield Finding(
@@ -229,13 +239,11 @@ def _faults(path: Path, owner: int) -> Iterator[tuple[str, str]]:
         yield f"other users can access it (mode {mode:o})", fitting
 
 
-# Examines a member's history for ``gorillad doctor``: its database and how far behind it is.
-#
-# It reads one row of the database and asks the node if it runs. It changes and starts nothing.
+# -- the history: one row of the database, and what the node says if it runs
 
-PLACE: Final = "history"
+HISTORY: Final = "history"
 
-LOOK_S_MAX: Final = 15.0
+DATABASE_S_MAX: Final = 15.0
 """Time that the database may take: about as much as a node allows itself (seconds)."""
 
 NODE_S_MAX: Final = 7.0
@@ -268,41 +276,29 @@ class _HistoryAnswer(msgspec.Struct, frozen=True):
     completeUpTo: _CompleteUpTo | None = None  # noqa: N815 - as it is spelled in the answer
 
 
-def examine_history(
+def _examine_history(
     config: ClusterConfig, member: MemberConfig, directory: Readable
-) -> list[Finding]:
-    """Return the findings about the history of a member's cluster.
-
-    Args:
-        config: Names the database.
-        member: The node to ask, if it is running.
-        directory: The node's data directory, which contains the cluster's id.
-
-    """
-    return list(_examine(config, member, directory))
-
-
-def _examine(config: ClusterConfig, member: MemberConfig, directory: Readable) -> Iterator[Finding]:
+) -> Iterator[Finding]:
     if not config.history.enabled:
-        yield Finding(Grade.NOTE, PLACE, SWITCHED_OFF)
+        yield Finding(Grade.NOTE, HISTORY, SWITCHED_OFF)
         return
     url, why_none = _url(config)
     if url is None:
-        yield Finding(Grade.NOTE, PLACE, why_none)
+        yield Finding(Grade.NOTE, HISTORY, why_none)
         return
     try:
         cluster_id = _cluster_id(directory)
         state = asyncio.run(_state(url, cluster_id))
     except SchemaOutdatedError as error:
-        yield Finding(Grade.TROUBLE, PLACE, str(error), _MIGRATE)
+        yield Finding(Grade.TROUBLE, HISTORY, str(error), _MIGRATE)
     except (ArchiveError, TimeoutError) as error:
-        text = str(error) or f"the database did not answer within {LOOK_S_MAX:.0f} s"
-        yield Finding(Grade.TROUBLE, PLACE, text, _REACH)
+        text = str(error) or f"the database did not answer within {DATABASE_S_MAX:.0f} s"
+        yield Finding(Grade.TROUBLE, HISTORY, text, _REACH)
     else:
-        asked = LocalClient(config, member).look(
+        request = LocalClient(config, member).try_get(
             "/api/v1/history?limit=1", _HistoryAnswer, NODE_S_MAX
         )
-        yield from _judged(cluster_id, state, asyncio.run(asked))
+        yield from _history_findings(cluster_id, state, asyncio.run(request))
 
 
 def _url(config: ClusterConfig) -> tuple[str | None, str]:
@@ -330,19 +326,19 @@ async def _state(url: str, cluster_id: str) -> HistoryState | None:
 
     history = PostgresHistory(url)
     try:
-        async with asyncio.timeout(LOOK_S_MAX):
+        async with asyncio.timeout(DATABASE_S_MAX):
             return await history.state(cluster_id)
     finally:
         await history.close()
 
 
-def _judged(
-    cluster_id: str, state: HistoryState | None, told: _HistoryAnswer | None
+def _history_findings(
+    cluster_id: str, state: HistoryState | None, answer: _HistoryAnswer | None
 ) -> Iterator[Finding]:
     if state is None:
         which = f"cluster {cluster_id}" if cluster_id else "this node: it belongs to no cluster yet"
         yield Finding(
-            Grade.NOTE, PLACE, f"the database can be reached, but has no history of {which}"
+            Grade.NOTE, HISTORY, f"the database can be reached, but has no history of {which}"
         )
         return
     at = datetime.fromtimestamp(state.at_ms / 1_000, UTC)
@@ -350,15 +346,17 @@ def _judged(
         f"the database can be reached; event {state.number} of {at:%Y-%m-%d %H:%M:%S} UTC is the "
         "last one in it"
     )
-    behind = told.completeUpTo.behind if told is not None and told.completeUpTo else None
+    behind = answer.completeUpTo.behind if answer is not None and answer.completeUpTo else None
     if behind is None:
-        unsaid = "only a running node can say how many events are missing"
-        yield Finding(Grade.NOTE, PLACE, f"{text}; {unsaid}")
+        unknown = "only a running node can say how many events are missing"
+        yield Finding(Grade.NOTE, HISTORY, f"{text}; {unknown}")
     else:
         much = behind > BEHIND_MAX
         grade = Grade.TROUBLE if much else Grade.OK
-        yield Finding(grade, PLACE, f"{text}; events behind: {behind}", _CATCH_UP if much else "")
+        yield Finding(grade, HISTORY, f"{text}; events behind: {behind}", _CATCH_UP if much else "")
     if state.unsettled_ms is not None:
-        yield Finding(Grade.NOTE, PLACE, "current holds are being checked after a gap")
-    if told is not None and told.gaps:
-        yield Finding(Grade.NOTE, PLACE, f"number of gaps with missing events: {len(told.gaps)}")
+        yield Finding(Grade.NOTE, HISTORY, "current holds are being checked after a gap")
+    if answer is not None and answer.gaps:
+        yield Finding(
+            Grade.NOTE, HISTORY, f"number of gaps with missing events: {len(answer.gaps)}"
+        )

@@ -19,6 +19,20 @@ EXAMPLES: Final = {
 """The paths of the files in the source tree; a wheel has all of them in one directory."""
 
 
+def declare(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "what",
+        nargs="?",
+        choices=EXAMPLES,
+        default="cluster",
+        metavar="WHAT",
+        help="cluster (default): the TOML file of a cluster; env: the same settings as variables; "
+        "service: the systemd unit; haproxy, nginx: the configuration of a load balancer; alerts: "
+        "rules for Prometheus; dashboard: for Grafana",
+    )
+    command.set_defaults(run=example_config)
+
+
 def example_config(arguments: argparse.Namespace) -> int:
     """Print the chosen file unchanged."""
     sys.stdout.flush()

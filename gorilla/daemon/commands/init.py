@@ -1,7 +1,7 @@
-"""``gorillad init``: everything that a new cluster needs, one folder for each machine.
+"""``gorillad init`` and ``certificate``: the files of a new cluster, one folder for each machine.
 
-It makes a private certificate authority, certificates, the cluster secret, configuration files and
-the first operator token, and connects to nothing.
+These are a private certificate authority, certificates, the cluster secret, configuration files,
+the first operator token, and a README that says what to copy where. Nothing is connected to.
 """
 
 import argparse
@@ -19,6 +19,7 @@ import msgspec
 
 from gorilla.config import ConfigError, load_config
 from gorilla.config.addresses import check_written
+from gorilla.daemon.commands.arguments import count
 from gorilla.daemon.commands.examples import EXAMPLES, file_of
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.service.access.tokens import new_token
@@ -27,6 +28,9 @@ from gorilla.shell import command, quoted
 from gorilla.text import bytes_in
 from gorilla.tls.authority import Authority, request, roots
 from gorilla.tls.strict import warnings_of_authorities
+
+INSTALLED: Final = "/etc/gorilla"
+"""The directory on a machine that the files are for."""
 
 DATA: Final = "/var/lib/gorilla"
 HTTP_PORT: Final = 4_000
@@ -100,6 +104,35 @@ class NewCluster(msgspec.Struct, frozen=True, kw_only=True):
     ca_key: Path | None
 
 
+def declare_init(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "member",
+        nargs="+",
+        metavar="NAME=HOST",
+        help="a node and the address of its machine, like n1=10.0.0.1; three or five of them",
+    )
+    command.add_argument("--name", default="gorilla", help="name of the cluster (default gorilla)")
+    command.add_argument(
+        "--directory",
+        type=Path,
+        metavar="DIR",
+        help="a new directory for the files (default gorilla-NAME)",
+    )
+    command.add_argument(
+        "--host",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="another name for the certificates, such as the load balancer's; repeat it",
+    )
+    text = (
+        "certificates of your own authority, up to the root, to use instead of a new one; without "
+        "--ca-key, requests are written for it to sign"
+    )
+    _add_authority(command, text, required=False)
+    command.set_defaults(run=init)
+
+
 def init(arguments: argparse.Namespace) -> int:
     """Write the files, all of them or none."""
     directory: Path = arguments.directory or Path(f"gorilla-{arguments.name}")
@@ -114,7 +147,7 @@ def init(arguments: argparse.Namespace) -> int:
         ca_key=arguments.ca_key,
     )
     now = wall_time(SystemClock())
-    authority, chain = _trust(cluster, now)
+    authority, chain = _authority_for(cluster, now)
     part = directory.with_name(f"{directory.name}.part-{secrets.token_hex(4)}")
     try:
         part.mkdir(mode=_DIRECTORY_MODE, parents=True)
@@ -125,6 +158,23 @@ def init(arguments: argparse.Namespace) -> int:
     sys.stdout.write((directory / "README.md").read_text())
     _warn_of(chain)
     return Exit.DONE
+
+
+def declare_certificate(command: argparse.ArgumentParser) -> None:
+    command.add_argument("name", help="its name; for a node that of the member")
+    command.add_argument("host", nargs="*", help="an address or name at which it is reached")
+    command.add_argument(
+        "--days", type=count, default=825, metavar="N", help="how long it is valid (default 825)"
+    )
+    command.add_argument(
+        "--directory",
+        type=Path,
+        default=Path(),
+        metavar="DIR",
+        help="where to write NAME.pem and NAME.key (default: here)",
+    )
+    _add_authority(command, "certificates of the authority, up to the root", required=True)
+    command.set_defaults(run=certificate)
 
 
 def certificate(arguments: argparse.Namespace) -> int:
@@ -142,6 +192,13 @@ def certificate(arguments: argparse.Namespace) -> int:
     sys.stdout.write(f"{directory / arguments.name}.pem and .key are written\n")
     _warn_of(authority.certificates)
     return Exit.DONE
+
+
+def _add_authority(command: argparse.ArgumentParser, text: str, *, required: bool) -> None:
+    command.add_argument("--ca-cert", type=Path, required=required, metavar="FILE", help=text)
+    command.add_argument(
+        "--ca-key", type=Path, required=required, metavar="FILE", help="its private key"
+    )
 
 
 def _warn_of(authorities: bytes) -> None:
@@ -208,21 +265,21 @@ def _write_all(
     for machine in cluster.machines:
         hosts = (machine.host, *cluster.hosts)
         if authority:
-            proof, key = authority.issue(machine.name, hosts, now)
+            cert, key = authority.issue(machine.name, hosts, now)
         else:
-            proof, key = request(machine.name, hosts)
+            cert, key = request(machine.name, hosts)
         own = {
             "env": _ENV.format(node=machine.name, data=DATA).encode(),
-            "node.pem" if authority else "node.csr": proof,
+            "node.pem" if authority else "node.csr": cert,
             "node.key": key,
         }
         _write(part / machine.name, {**shared, **own})
     _write(part, {"ca.pem": trusted, "operator.token": f"{token}\n".encode()})
-    text = readme(cluster, authority.ends_at(now) if authority else None)
+    text = _readme(cluster, authority.ends_at(now) if authority else None)
     _write(part, {"README.md": text.encode()})
 
 
-def _trust(cluster: NewCluster, now: datetime) -> tuple[Authority | None, bytes]:
+def _authority_for(cluster: NewCluster, now: datetime) -> tuple[Authority | None, bytes]:
     """Return the authority, unless others have its key, and its certificates up to the root."""
     if cluster.ca_cert is None:
         if cluster.ca_key is not None:
@@ -266,8 +323,7 @@ def _write(directory: Path, files: Mapping[str, bytes]) -> None:
             file.write(content)
 
 
-INSTALLED: Final = "/etc/gorilla"
-"""The directory on a machine that the files are for."""
+# -- the README
 
 _README: Final = """\
 # Cluster {name}
@@ -319,49 +375,49 @@ _KEEPING: Final = """
 """
 
 
-def readme(cluster: NewCluster, ends_at: datetime | None) -> str:
+def _readme(cluster: NewCluster, ends_at: datetime | None) -> str:
     """Return the README; ``ends_at`` is when the certificates end, if they are issued already."""
-    folder = _path(cluster.directory)
+    folder = _shell_path(cluster.directory)
     return _README.format(
         name=cluster.name,
         signing="" if ends_at else _SIGNING,
-        copies="".join(_copying(folder, machine) for machine in cluster.machines),
+        copies="".join(_copy_commands(folder, machine) for machine in cluster.machines),
         endpoints=quoted(",".join(f"https://{machine.http}" for machine in cluster.machines)),
         here=quoted(cluster.directory.resolve()),
-        renewing=_renewing(cluster, folder, ends_at) if ends_at else _RENEWING_REQUESTED,
+        renewing=_renewal_text(cluster, folder, ends_at) if ends_at else _RENEWING_REQUESTED,
     )
 
 
-def _copying(folder: str, machine: Machine) -> str:
+def _copy_commands(folder: str, machine: Machine) -> str:
     login = quoted(f"root@{machine.host}")
     return (
-        f"    scp -r {folder}/{machine.name}/. {_place(machine)}/\n"
+        f"    scp -r {folder}/{machine.name}/. {_scp_target(machine)}/\n"
         f"    ssh {login} 'chgrp -R gorilla {INSTALLED} && chmod -R g+rX {INSTALLED} &&"
         f" mv {INSTALLED}/gorillad.service /etc/systemd/system/ && systemctl daemon-reload &&"
         " systemctl enable --now gorillad'\n"
     )
 
 
-def _renewing(cluster: NewCluster, folder: str, ends_at: datetime) -> str:
+def _renewal_text(cluster: NewCluster, folder: str, ends_at: datetime) -> str:
     first = cluster.machines[0]
     cert, key = cluster.ca_cert, cluster.ca_key
     text = _RENEWING.format(
         ends=f"{ends_at:%Y-%m-%d}",
         names=command(first.name, first.host, *cluster.hosts),
-        cert=_path(cert) if cert else f"{folder}/authority/ca.pem",
-        key=_path(key) if key else f"{folder}/authority/ca.key",
+        cert=_shell_path(cert) if cert else f"{folder}/authority/ca.pem",
+        key=_shell_path(key) if key else f"{folder}/authority/ca.key",
         node=first.name,
-        to=_place(first),
+        to=_scp_target(first),
     )
     return text if cert else text + _KEEPING
 
 
-def _place(machine: Machine) -> str:
+def _scp_target(machine: Machine) -> str:
     host = f"[{machine.host}]" if ":" in machine.host else machine.host
     return quoted(f"root@{host}:{INSTALLED}")
 
 
-def _path(path: Path) -> str:
+def _shell_path(path: Path) -> str:
     """Return a path that no program takes for an option, and scp not for another machine."""
     text = str(path)
     is_misread = text.startswith("-") or ":" in text.partition("/")[0]

@@ -21,7 +21,6 @@ class RefusedError(CommandError):
     """The node refused the request; ``code`` of the problem is in ``problem``."""
 
     def __init__(self, message: str, problem: str) -> None:
-        """Take the node's sentence, and the code of its problem."""
         super().__init__(message)
         self.problem = problem
 
@@ -39,7 +38,6 @@ class LocalClient:
     """A client of one member, with the rights of an operator if its data directory is here."""
 
     def __init__(self, config: ClusterConfig, member: MemberConfig) -> None:
-        """Ask ``member``."""
         self._config = config
         self._member = member
 
@@ -50,7 +48,7 @@ class LocalClient:
         except OSError:
             return None  # it belongs to another user, who has the rights
 
-    async def ask(
+    async def request(
         self,
         method: str,
         path: str,
@@ -88,10 +86,10 @@ class LocalClient:
                 f"{name} did not answer: {str(error) or 'no answer in time'}"
             ) from error
 
-    async def look(self, path: str, answer: type[Answer], timeout_s: float) -> Answer | None:
+    async def try_get(self, path: str, answer: type[Answer], timeout_s: float) -> Answer | None:
         """Return the answer to a GET request, or None if there is none that can be used."""
         try:
-            return await self.ask("GET", path, answer, timeout_s=timeout_s)
+            return await self.request("GET", path, answer, timeout_s=timeout_s)
         except (CommandError, UnreachableError, OSError):
             return None
 

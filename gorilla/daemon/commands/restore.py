@@ -4,22 +4,67 @@ import argparse
 import contextlib
 import sys
 import textwrap
-import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from gorilla.config import MemberConfig
+from gorilla.consensus.disk import LOCK_NAME, DirectoryDisk, DiskInUseError
+from gorilla.consensus.identity import GENESIS_FILE, IDENTITY_FILE, PART_SUFFIX, IdentityError, load
+from gorilla.consensus.restored_state import write_genesis
+from gorilla.daemon.commands.arguments import seconds
 from gorilla.daemon.commands.ports import check_addresses_free
-from gorilla.daemon.commands.settings import LOCAL_NODES, Local, Settings
-from gorilla.daemon.commands.snapshots import chosen, with_archive
+from gorilla.daemon.commands.settings import (
+    LOCAL_NODES,
+    Local,
+    Settings,
+    add_config_options,
+    add_node_option,
+)
+from gorilla.daemon.commands.snapshots import (
+    add_cluster_option,
+    select_snapshot,
+    snapshot_id,
+    with_archive,
+)
 from gorilla.daemon.failures import CommandError, Exit
+from gorilla.domain.versions import ACCESS_LEVEL
+from gorilla.service.snapshots.known_clusters import listed, of_name
+from gorilla.service.snapshots.restore import (
+    PreparedAnew,
+    PreparedRestore,
+    hold_anew,
+    prepare_anew,
+    prepare_restore,
+)
+from gorilla.service.time import SystemClock
 
 if TYPE_CHECKING:
-    from gorilla.service.snapshots.restore import PreparedAnew, PreparedRestore
     from gorilla.storage.snapshots import PostgresSnapshots
 
 WIDTH: Final = 98
+
+
+def declare_restore(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    add_node_option(command, "node to prepare: the first member")
+    command.add_argument(
+        "--snapshot",
+        type=snapshot_id,
+        default="latest",
+        metavar="ID",
+        help="number of the snapshot, or latest (default)",
+    )
+    add_cluster_option(command)
+    command.add_argument(
+        "--hold",
+        type=seconds,
+        metavar="SECONDS",
+        help="grant no new locks for this long after the start; default: the longest timeout of a "
+        "lock that may have been granted after the snapshot (locks.max_timeout_s)",
+    )
+    command.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    command.set_defaults(run=restore)
 
 
 def restore(arguments: argparse.Namespace) -> int:
@@ -29,23 +74,28 @@ def restore(arguments: argparse.Namespace) -> int:
         settings = Settings(arguments)  # only a waiting node shows that the local cluster is meant
     member = _first_member(arguments, settings)
     prepared, cluster = _prepare(arguments, settings, member.name)
-    _tell(prepared, cluster)
-    _tell_access(prepared, settings)
-    _finish(arguments, settings, member.name, prepared.genesis)
+    _print_restore(prepared, cluster)
+    _print_access_warning(prepared, settings)
+    _confirm_and_write(arguments, settings, member.name, prepared.genesis)
     return Exit.DONE
+
+
+def declare_begin_anew(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    add_node_option(command, "node to prepare: the first member")
+    command.add_argument(
+        "--hold",
+        type=seconds,
+        metavar="SECONDS",
+        help="grant no locks for this long after the start; 0 if no earlier holder is at work; "
+        "default: the longest timeout of a lock (locks.max_timeout_s)",
+    )
+    command.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    command.set_defaults(run=begin_anew)
 
 
 def begin_anew(arguments: argparse.Namespace) -> int:
     """Let empty nodes form a cluster without the locks of the earlier one."""
-    from gorilla.service.snapshots.known_clusters import (  # noqa: PLC0415
-        listed,
-        of_name,
-    )
-    from gorilla.service.snapshots.restore import (  # noqa: PLC0415
-        hold_anew,
-        prepare_anew,
-    )
-
     settings = Settings(arguments, local=Local.IF_CREATED)
     member = _first_member(arguments, settings)
     try:
@@ -53,18 +103,20 @@ def begin_anew(arguments: argparse.Namespace) -> int:
     except ValueError as error:
         raise CommandError(str(error), Exit.USAGE) from error
 
-    async def work(archive: "PostgresSnapshots") -> "PreparedAnew":
+    async def work(archive: "PostgresSnapshots") -> PreparedAnew:
         name = settings.config.cluster.name
         if earlier := of_name(await archive.clusters(), name):
             sys.stdout.write(f"Nothing is taken over from:{listed(earlier)}\n")
         return await prepare_anew(
-            archive, name, hold_ms=hold.ms, node=member.name, wall_ms=_wall_ms()
+            archive, name, hold_ms=hold.ms, node=member.name, wall_ms=SystemClock().wall_ms()
         )
 
     prepared = with_archive(settings, work)
-    _say(f"The cluster begins without locks, sessions, policies and access tokens. {hold.reason}")
-    _say(f"New fencing tokens are greater than {prepared.fencing_floor}.")
-    _finish(arguments, settings, member.name, prepared.genesis)
+    _print_paragraph(
+        f"The cluster begins without locks, sessions, policies and access tokens. {hold.reason}"
+    )
+    _print_paragraph(f"New fencing tokens are greater than {prepared.fencing_floor}.")
+    _confirm_and_write(arguments, settings, member.name, prepared.genesis)
     return Exit.DONE
 
 
@@ -79,14 +131,14 @@ def _first_member(arguments: argparse.Namespace, settings: Settings) -> MemberCo
     return member
 
 
-def _finish(
+def _confirm_and_write(
     arguments: argparse.Namespace, settings: Settings, node: str, genesis: Sequence[bytes]
 ) -> None:
     data_dir = settings.config.data_dir(node)
     if not arguments.yes:
         _confirm(data_dir)
     _write(data_dir, node, genesis)
-    _tell_next(settings, node)
+    _print_next_steps(settings, node)
 
 
 def _check_first(settings: Settings, member: MemberConfig) -> None:
@@ -104,15 +156,6 @@ def _check_empty(data_dir: Path) -> None:
 
     An interrupted restore may be repeated, and a node that waited for a cluster has no data.
     """
-    from gorilla.consensus.disk import LOCK_NAME, DirectoryDisk, DiskInUseError  # noqa: PLC0415
-    from gorilla.consensus.identity import (  # noqa: PLC0415 - loads the journal
-        GENESIS_FILE,
-        IDENTITY_FILE,
-        PART_SUFFIX,
-        IdentityError,
-        load,
-    )
-
     unfinished = {LOCK_NAME, IDENTITY_FILE, IDENTITY_FILE + PART_SUFFIX, GENESIS_FILE + PART_SUFFIX}
     names = {path.name for path in data_dir.iterdir()} if data_dir.exists() else set()
     if names <= unfinished:
@@ -133,8 +176,6 @@ def _check_empty(data_dir: Path) -> None:
 
 def _is_in_use(data_dir: Path) -> bool:
     """Return whether a node runs with this directory."""
-    from gorilla.consensus.disk import LOCK_NAME, DirectoryDisk, DiskInUseError  # noqa: PLC0415
-
     try:
         if (data_dir / LOCK_NAME).exists():
             DirectoryDisk(data_dir).close()
@@ -145,21 +186,19 @@ def _is_in_use(data_dir: Path) -> bool:
 
 def _prepare(
     arguments: argparse.Namespace, settings: Settings, node: str
-) -> tuple["PreparedRestore", str]:
+) -> tuple[PreparedRestore, str]:
     """Return the restore, and how its cluster is named."""
-    from gorilla.service.snapshots.restore import prepare_restore  # noqa: PLC0415 - the lock table
-
     longest_ms = int(settings.config.locks.max_timeout_s * 1_000)
 
-    async def work(archive: "PostgresSnapshots") -> tuple["PreparedRestore", str]:
-        wanted = await chosen(archive, arguments, settings)
+    async def work(archive: "PostgresSnapshots") -> tuple[PreparedRestore, str]:
+        wanted = await select_snapshot(archive, arguments, settings)
         prepared = await prepare_restore(
             archive,
             wanted.snapshot_id,
             hold_s=arguments.hold,
             max_timeout_ms=longest_ms,
             node=node,
-            wall_ms=_wall_ms(),
+            wall_ms=SystemClock().wall_ms(),
         )
         return prepared, wanted.cluster(prepared.source)
 
@@ -169,32 +208,27 @@ def _prepare(
         raise CommandError(str(error), Exit.USAGE) from error
 
 
-def _wall_ms() -> int:
-    return time.time_ns() // 1_000_000  # for display only
-
-
-def _tell(prepared: "PreparedRestore", cluster: str) -> None:
+def _print_restore(prepared: PreparedRestore, cluster: str) -> None:
     source = prepared.source
     sys.stdout.write(f"snapshot {source.id} of cluster {cluster}, taken by {source.node}: intact\n")
     for paragraph in (prepared.reason, *prepared.tokens):
-        _say(paragraph)
-    _say(f"New fencing tokens are greater than {prepared.fencing_floor}.")
+        _print_paragraph(paragraph)
+    _print_paragraph(f"New fencing tokens are greater than {prepared.fencing_floor}.")
 
 
-def _tell_access(prepared: "PreparedRestore", settings: Settings) -> None:
-    from gorilla.domain.versions import ACCESS_LEVEL  # noqa: PLC0415 - the lock table
+def _print_access_warning(prepared: PreparedRestore, settings: Settings) -> None:
 
     config = settings.config
     version = max(prepared.cluster_version, config.cluster.finalise_level)
     if config.access.mode == "enforce" and version < ACCESS_LEVEL:
-        _say(
+        _print_paragraph(
             f"The snapshot has cluster version {prepared.cluster_version}, at which nodes that"
             f" enforce access grant no locks. Set cluster.finalise_level to {ACCESS_LEVEL} on every"
             " node, and create the first token with `gorillad token bootstrap`."
         )
 
 
-def _say(paragraph: str) -> None:
+def _print_paragraph(paragraph: str) -> None:
     # Names and options stay whole.
     text = textwrap.fill(paragraph, WIDTH, break_on_hyphens=False, break_long_words=False)
     sys.stdout.write(f"{text}\n")
@@ -215,18 +249,13 @@ def _confirm(data_dir: Path) -> None:
 
 
 def _write(data_dir: Path, node: str, genesis: Sequence[bytes]) -> None:
-    # Imported only here: consensus loads all of the replication.
-    from gorilla.consensus.disk import DiskInUseError  # noqa: PLC0415
-    from gorilla.consensus.identity import IdentityError  # noqa: PLC0415
-    from gorilla.consensus.restored_state import write_genesis  # noqa: PLC0415
-
     try:
         write_genesis(data_dir, node, genesis)
     except (IdentityError, DiskInUseError) as error:
         raise CommandError(str(error)) from error
 
 
-def _tell_next(settings: Settings, node: str) -> None:
+def _print_next_steps(settings: Settings, node: str) -> None:
     others = [member.name for member in settings.config.members if member.name != node]
     empty = (
         f" The other nodes ({', '.join(others)}) must have empty data directories."

@@ -1,7 +1,8 @@
-"""Reads the configuration that the command line and the environment select."""
+"""The options that select a configuration and a node, and the settings that they lead to."""
 
 import argparse
 import os
+import sys
 from enum import Enum, auto
 from pathlib import Path
 
@@ -26,6 +27,32 @@ NO_MEMBERS = "nobody=127.0.0.1:1/127.0.0.1:2"
 
 LOCAL_NODES = ("n1", "n2", "n3")
 """The members of the local cluster, which the example configuration describes."""
+
+
+def add_config_options(command: argparse.ArgumentParser) -> None:
+    """Add the options that :class:`Settings` reads."""
+    named = os.environ.get("GORILLA_CONFIG", "").strip()
+    command.add_argument(
+        "--config",
+        type=Path,
+        default=Path(named) if named else None,
+        metavar="FILE",
+        help="TOML configuration file (default $GORILLA_CONFIG, otherwise cluster.toml)",
+    )
+    command.add_argument(
+        "--env-file",
+        type=Path,
+        metavar="FILE",
+        help="file with NAME=value lines, which are read like environment variables",
+    )
+
+
+def add_node_option(command: argparse.ArgumentParser, text: str) -> None:
+    """Add ``--node``, for :meth:`Settings.member`."""
+    default = os.environ.get("GORILLA_NODE", "").strip() or None
+    command.add_argument(
+        "--node", default=default, metavar="NAME", help=f"{text} (default $GORILLA_NODE)"
+    )
 
 
 class Local(Enum):
@@ -120,6 +147,10 @@ class Settings:
         if self.environment.get("GORILLA_MEMBERS") and not DEFAULT_CONFIG.exists():
             return None
         return DEFAULT_CONFIG
+
+    def print_altered(self) -> None:
+        """Print the notes on altered secrets, for a command that has no log."""
+        sys.stderr.writelines(f"gorillad: note: {note}\n" for note in self.altered)
 
     def for_children(self) -> list[str]:
         """Return the arguments that give a child process the same settings."""

@@ -1,4 +1,4 @@
-"""``gorillad snapshots``: lists, takes, verifies and tries the snapshots in PostgreSQL."""
+"""``gorillad snapshots``: lists, takes and verifies the snapshots in PostgreSQL."""
 
 import argparse
 import asyncio
@@ -9,14 +9,16 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 
 from gorilla.config import ClusterConfig, MemberConfig
+from gorilla.daemon.commands.arguments import count
 from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.local_client import LocalClient, UnreachableError
-from gorilla.daemon.commands.settings import Local, Settings
+from gorilla.daemon.commands.settings import Local, Settings, add_config_options
 from gorilla.daemon.failures import CommandError, Exit
+from gorilla.service.snapshots.keeper import StoredSnapshot
+from gorilla.service.snapshots.known_clusters import DEFAULT_NAME, SeveralClustersError
+from gorilla.service.snapshots.restore import Chosen, choose, verify
 
 if TYPE_CHECKING:
-    from gorilla.service.snapshots.keeper import StoredSnapshot
-    from gorilla.service.snapshots.restore import Chosen
     from gorilla.storage.snapshots import PostgresSnapshots
 
 TAKE_TIMEOUT_S: Final = 620.0
@@ -27,18 +29,51 @@ HEADINGS: Final = ("ID", "TAKEN (UTC)", "CLUSTER", "TERM", "INDEX", "LOCKS", "SI
 Result = TypeVar("Result")
 
 
-def snapshots(arguments: argparse.Namespace) -> int:
-    """Run the chosen action: list, take, verify or drill."""
-    if arguments.action == "drill":
-        from gorilla.daemon.commands.drill.command import drill  # noqa: PLC0415 - loads consensus and SQLAlchemy
+def declare_list(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    command.add_argument(
+        "--limit",
+        type=count,
+        default=20,
+        metavar="N",
+        help="maximum number of snapshots to list (default 20)",
+    )
+    command.set_defaults(run=_list)
 
-        return drill(arguments)
-    actions: dict[str, Callable[[argparse.Namespace, Settings], int]] = {
-        "list": _list,
-        "take": _take,
-        "verify": _verify,
-    }
-    return actions[arguments.action](arguments, Settings(arguments, local=Local.IF_CREATED))
+
+def declare_take(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    command.add_argument(
+        "--node", metavar="NAME", help="node to ask (default: the first that answers)"
+    )
+    command.set_defaults(run=_take)
+
+
+def declare_verify(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    command.add_argument(
+        "snapshot", type=snapshot_id, metavar="ID", help="number of the snapshot, or latest"
+    )
+    add_cluster_option(command)
+    command.set_defaults(run=_verify)
+
+
+def add_cluster_option(command: argparse.ArgumentParser) -> None:
+    command.add_argument(
+        "--cluster",
+        metavar="ID|NAME",
+        help="the cluster whose latest snapshot is meant (default: the one of cluster.name)",
+    )
+
+
+def snapshot_id(text: str) -> int | str:
+    """Parse an argument that names a snapshot."""
+    if text == "latest":
+        return text
+    try:
+        return count(text)
+    except ValueError:
+        raise argparse.ArgumentTypeError("must be a number or latest") from None
 
 
 def with_archive(
@@ -47,7 +82,7 @@ def with_archive(
     """Run ``work`` on the configured (or embedded) archive, and close it."""
     from gorilla.storage.snapshots import PostgresSnapshots  # noqa: PLC0415 - SQLAlchemy
 
-    async def worked(url: str) -> Result:
+    async def run(url: str) -> Result:
         archive = PostgresSnapshots(url)
         try:
             return await work(archive)
@@ -55,12 +90,12 @@ def with_archive(
             await archive.close()
 
     with database_url(settings.config) as url:
-        return asyncio.run(worked(url))
+        return asyncio.run(run(url))
 
 
-async def chosen(
+async def select_snapshot(
     archive: "PostgresSnapshots", arguments: argparse.Namespace, settings: Settings
-) -> "Chosen":
+) -> Chosen:
     """Return the snapshot that the command line and the configuration mean.
 
     Raises:
@@ -68,33 +103,28 @@ async def chosen(
         ArchiveError: There is none, or the archive could not be asked.
 
     """
-    from gorilla.service.snapshots.known_clusters import (  # noqa: PLC0415
-        DEFAULT_NAME,
-        SeveralClustersError,
-    )
-    from gorilla.service.snapshots.restore import choose  # noqa: PLC0415 - the lock table
-
     snapshot = arguments.snapshot if isinstance(arguments.snapshot, int) else None
     if snapshot is not None and arguments.cluster is not None:
         raise CommandError("name a snapshot or a cluster, not both", Exit.USAGE)
     name = settings.config.cluster.name
-    is_said = settings.has_members or name != DEFAULT_NAME
+    is_configured = settings.has_members or name != DEFAULT_NAME
     try:
-        return await choose(archive, snapshot, arguments.cluster, name if is_said else None)
+        return await choose(archive, snapshot, arguments.cluster, name if is_configured else None)
     except SeveralClustersError as error:
         raise CommandError(str(error), Exit.USAGE) from error
 
 
-def _list(arguments: argparse.Namespace, settings: Settings) -> int:
+def _list(arguments: argparse.Namespace) -> int:
+    settings = Settings(arguments, local=Local.IF_CREATED)
     found = with_archive(settings, lambda archive: archive.list(arguments.limit))
     if not found:
         sys.stdout.write("no snapshot yet\n")
     else:
-        sys.stdout.write(table([HEADINGS, *(_row(snapshot) for snapshot in found)]))
+        sys.stdout.write(_table([HEADINGS, *(_row(snapshot) for snapshot in found)]))
     return Exit.DONE
 
 
-def _row(snapshot: "StoredSnapshot") -> tuple[str, ...]:
+def _row(snapshot: StoredSnapshot) -> tuple[str, ...]:
     return (
         str(snapshot.id),
         f"{snapshot.taken_at:%Y-%m-%d %H:%M:%S}",
@@ -102,20 +132,20 @@ def _row(snapshot: "StoredSnapshot") -> tuple[str, ...]:
         str(snapshot.term),
         str(snapshot.applied_index),
         str(snapshot.lock_count),
-        size(snapshot.size_bytes),
+        _size(snapshot.size_bytes),
     )
 
 
-def table(rows: Sequence[Sequence[str]]) -> str:
+def _table(rows: Sequence[Sequence[str]]) -> str:
     """Lay out ``rows`` in columns, without padding the last cell."""
     widths = [max(len(cell) for cell in column) for column in zip(*rows, strict=True)]
     lines = ["  ".join(c.ljust(w) for c, w in zip(row, widths, strict=True)) for row in rows]
     return "".join(f"{line.rstrip()}\n" for line in lines)
 
 
-def size(count: int) -> str:
+def _size(size_bytes: int) -> str:
     """Format a number of bytes for people."""
-    value, unit = float(count), "B"
+    value, unit = float(size_bytes), "B"
     for larger in ("KiB", "MiB", "GiB"):
         if value < 1_024:  # noqa: PLR2004 - what the units say
             break
@@ -123,43 +153,44 @@ def size(count: int) -> str:
     return f"{value:.0f} {unit}" if unit == "B" else f"{value:.1f} {unit}"
 
 
-def _verify(arguments: argparse.Namespace, settings: Settings) -> int:
-    from gorilla.service.snapshots.restore import verify  # noqa: PLC0415 - the lock table
+def _verify(arguments: argparse.Namespace) -> int:
+    settings = Settings(arguments, local=Local.IF_CREATED)
 
-    async def read(archive: "PostgresSnapshots") -> tuple["StoredSnapshot", str]:
-        wanted = await chosen(archive, arguments, settings)
+    async def read(archive: "PostgresSnapshots") -> tuple[StoredSnapshot, str]:
+        wanted = await select_snapshot(archive, arguments, settings)
         meta = (await verify(archive, wanted.snapshot_id)).meta
         return meta, wanted.cluster(meta)
 
     meta, cluster = with_archive(settings, read)
     sys.stdout.write(
-        f"snapshot {meta.id} is intact: {meta.lock_count} locks, {size(meta.size_bytes)}, "
+        f"snapshot {meta.id} is intact: {meta.lock_count} locks, {_size(meta.size_bytes)}, "
         f"SHA-256 {meta.digest}\n"
         f"it is of cluster {cluster}, taken at {meta.taken_at:%Y-%m-%d %H:%M:%S} UTC\n"
     )
     return Exit.DONE
 
 
-def _take(arguments: argparse.Namespace, settings: Settings) -> int:
+def _take(arguments: argparse.Namespace) -> int:
+    settings = Settings(arguments, local=Local.IF_CREATED)
     members: Sequence[MemberConfig] = settings.config.members
     if arguments.node:
         members = [settings.member(arguments.node)]
-    answer = asyncio.run(_ask_any(settings.config, members))
-    sys.stdout.write(f"stored snapshot {answer.id}: {answer.lockCount} locks\n")
+    answer = asyncio.run(_take_on_any(settings.config, members))
+    sys.stdout.write(f"stored snapshot {answer.id}: {answer.lock_count} locks\n")
     return Exit.DONE
 
 
-class _Stored(msgspec.Struct, frozen=True):
+class _Stored(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that are read from the answer to ``POST /api/v1/snapshots``."""
 
     id: int
-    lockCount: int  # noqa: N815 - as it is spelled in the answer
+    lock_count: int
 
 
-async def _ask_any(config: ClusterConfig, members: Sequence[MemberConfig]) -> _Stored:
+async def _take_on_any(config: ClusterConfig, members: Sequence[MemberConfig]) -> _Stored:
     for member in members:
         try:
-            return await LocalClient(config, member).ask(
+            return await LocalClient(config, member).request(
                 "POST", "/api/v1/snapshots", _Stored, timeout_s=TAKE_TIMEOUT_S
             )
         except UnreachableError:

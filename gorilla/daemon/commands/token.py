@@ -8,18 +8,30 @@ from typing import Final
 import msgspec
 
 from gorilla.daemon.commands.local_client import LocalClient, RefusedError, UnreachableError
-from gorilla.daemon.commands.settings import Local, Settings
+from gorilla.daemon.commands.settings import Local, Settings, add_config_options, add_node_option
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.node.local_operator import load_key
-
-NAME_DEFAULT: Final = "operator"
 
 _TOKENS: Final = "/api/v1/access/tokens"
 _EVERYTHING: Final = [{"may": ["look", "lock", "break", "operate"]}]
 
 
-class _Made(msgspec.Struct, frozen=True):
+class _Created(msgspec.Struct, frozen=True):
     token: str
+
+
+def declare(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    add_node_option(command, "the member that runs on this machine")
+    command.add_argument(
+        "--name", default="operator", metavar="NAME", help="its name (default operator)"
+    )
+    command.add_argument(
+        "--replace",
+        action="store_true",
+        help="replace the token of this name, which is lost: the old one is refused at once",
+    )
+    command.set_defaults(run=bootstrap)
 
 
 def bootstrap(arguments: argparse.Namespace) -> int:
@@ -41,21 +53,21 @@ def bootstrap(arguments: argparse.Namespace) -> int:
         )
     client = LocalClient(settings.config, member)
     try:
-        made = asyncio.run(_make(client, arguments.name, replace=arguments.replace))
+        created = asyncio.run(_create(client, arguments.name, replace=arguments.replace))
     except UnreachableError as error:
         raise CommandError(f"{member.name} does not run on this machine: {error}") from error
     sys.stderr.write(
         f"gorillad: {arguments.name!r} may do everything. This is its token; it is not shown"
         " again:\n"
     )
-    sys.stdout.write(f"{made.token}\n")
+    sys.stdout.write(f"{created.token}\n")
     return Exit.DONE
 
 
-async def _make(client: LocalClient, name: str, *, replace: bool) -> _Made:
+async def _create(client: LocalClient, name: str, *, replace: bool) -> _Created:
     try:
         body = {"name": name, "grants": _EVERYTHING}
-        return await client.ask("POST", _TOKENS, _Made, body)
+        return await client.request("POST", _TOKENS, _Created, body)
     except RefusedError as error:
         if error.problem != "token_exists":
             raise
@@ -64,4 +76,4 @@ async def _make(client: LocalClient, name: str, *, replace: bool) -> _Made:
                 f"there is a token {name!r} already. If it is lost, replace it with --replace: the"
                 " old one is then refused at once. Or create another one with --name."
             ) from error
-    return await client.ask("POST", f"{_TOKENS}/{name}/rotate", _Made, {"overlap": 0})
+    return await client.request("POST", f"{_TOKENS}/{name}/rotate", _Created, {"overlap": 0})

@@ -5,21 +5,29 @@ nodes. It stops them in reverse order. If a node ends, this is reported, and the
 until SIGUSR1: whoever kills a node here wants to see the cluster without it.
 """
 
+import argparse
 import asyncio
 import contextlib
 import os
 import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Final, TextIO
 
 import msgspec
 
 from gorilla.config import ClusterConfig
-from gorilla.daemon.commands.children import Child, describe_end
-from gorilla.daemon.commands.database import database_url, embedded_directory, embedded_note
+from gorilla.daemon.commands.children import Child, describe_end, gorillad
+from gorilla.daemon.commands.database import (
+    database_url,
+    embedded_directory,
+    embedded_note,
+    upgrade_tables,
+)
 from gorilla.daemon.commands.local_client import LocalClient, url_of
 from gorilla.daemon.commands.ports import check_addresses_free
+from gorilla.daemon.commands.settings import Local, Settings, add_config_options
 from gorilla.daemon.failures import Exit
 from gorilla.shell import quoted
 from gorilla.storage.server_account import PostgresNotInstalledError
@@ -28,8 +36,45 @@ NAME: Final = "gorilla"
 STOP_MARGIN_S: Final = 5.0
 """Time that a node has beyond its own ``node.stop_deadline_s`` before it is killed (seconds)."""
 
+POLL_S: Final = 0.5
+ANSWER_TIMEOUT_S: Final = 2.0
+LEADERLESS_S: Final = 15.0
+"""Time without a leader after which this is reported (seconds)."""
+
+
+BUILT_IN: Final = (
+    "built in, three nodes on this machine (to change it: gorillad example-config > cluster.toml)"
+)
+
+EPILOG: Final = """\
+Without a configuration, it runs three nodes on the ports 4000 to 4002, with their data in .gorilla.
+If no PostgreSQL is configured or installed, they run without snapshots and history. SIGUSR1 starts
+the nodes that have ended again.
+"""
+
 Migrate = Callable[[str], None]
 NodeCommand = Callable[[str], Sequence[str]]
+
+
+def declare(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    command.epilog = EPILOG
+    command.set_defaults(run=up)
+
+
+def up(arguments: argparse.Namespace) -> int:
+    settings = Settings(arguments, local=Local.ALWAYS)
+    settings.print_altered()
+    same = settings.for_children()
+
+    def node_command(name: str) -> list[str]:
+        return gorillad("run", *same, "--node", name, "--stop-with-stdin")
+
+    supervisor = Supervisor(settings.config, settings.environment, node_command, upgrade_tables)
+    source = BUILT_IN if settings.is_local else settings.path or "the environment"
+    supervisor.say(f"configuration: {source}")
+    supervisor.say(f"data: {Path(settings.config.node.data_dir).absolute()}")
+    return asyncio.run(supervisor.run())
 
 
 class Supervisor:
@@ -121,7 +166,7 @@ class Supervisor:
             await watching
 
     async def _start(self, name: str) -> Child:
-        child = await Child.start(name, self._node_command(name), self._environment, self._tell)
+        child = await Child.start(name, self._node_command(name), self._environment, self._print)
         self._children[asyncio.create_task(child.wait())] = child
         return child
 
@@ -131,15 +176,17 @@ class Supervisor:
     async def _until_stop(self) -> None:
         """Return after a signal to stop, or when the last node has ended."""
         while self._children and not self._stop.is_set():
-            asked = [asyncio.create_task(event.wait()) for event in (self._stop, self._restart)]
+            signalled = [asyncio.create_task(event.wait()) for event in (self._stop, self._restart)]
             try:
-                await asyncio.wait({*asked, *self._children}, return_when=asyncio.FIRST_COMPLETED)
+                await asyncio.wait(
+                    {*signalled, *self._children}, return_when=asyncio.FIRST_COMPLETED
+                )
             finally:
-                for task in asked:
+                for task in signalled:
                     task.cancel()
             self._report_ends()
             if self._restart.is_set() and not self._stop.is_set():
-                await self._start_again()
+                await self._restart_nodes()
         if not self._children:
             self.say("no node is running any more")
 
@@ -159,7 +206,7 @@ class Supervisor:
                 down = " and ".join(sorted(self._down))
                 self.say(f"to start {down} again: kill -USR1 {os.getpid()}")
 
-    async def _start_again(self) -> None:
+    async def _restart_nodes(self) -> None:
         self._restart.clear()
         if not self._down:
             self.say("there is no node to start again")
@@ -183,11 +230,11 @@ class Supervisor:
             await asyncio.wait(
                 {hurry, *self._children}, timeout=left_s, return_when=asyncio.FIRST_COMPLETED
             )
-            self._note_ends()
+            self._report_failed_stops()
         hurry.cancel()
         await self._kill_nodes()
 
-    def _note_ends(self) -> None:
+    def _report_failed_stops(self) -> None:
         for task, child in self._ended():
             # SIGTERM itself ends a node that is still loading, which has not begun anything.
             if task.result() not in {Exit.DONE, -signal.SIGTERM}:
@@ -230,18 +277,12 @@ class Supervisor:
 
     def say(self, line: str) -> None:
         """Write a line of the supervisor itself."""
-        self._tell(NAME, line)
+        self._print(NAME, line)
 
-    def _tell(self, name: str, line: str) -> None:
+    def _print(self, name: str, line: str) -> None:
         with contextlib.suppress(BrokenPipeError):  # nobody reads it; the nodes carry on
             self._out.write(f"{name:<{self._width}} | {line}\n")
             self._out.flush()
-
-
-POLL_S: Final = 0.5
-ANSWER_TIMEOUT_S: Final = 2.0
-LEADERLESS_S: Final = 15.0
-"""Time without a leader after which this is reported (seconds)."""
 
 
 class _Leader(msgspec.Struct, frozen=True):
@@ -257,27 +298,27 @@ class _Cluster(msgspec.Struct, frozen=True):
 
 async def watch_cluster(
     config: ClusterConfig,
-    tell: Callable[[str], None],
+    say: Callable[[str], None],
     stop: asyncio.Event,
     pids: Callable[[], Mapping[str, int]] = dict,
 ) -> None:
     """Report the first leader (with the addresses to open) and each later one, until ``stop``."""
     loop = asyncio.get_running_loop()
     known: tuple[str, int] | None = None
-    heard_s = loop.time()
+    leader_seen_s = loop.time()
     clients = [LocalClient(config, member) for member in config.members]
     while not stop.is_set():
         seen = await _leader(clients)
         if seen is not None:
-            heard_s = loop.time()
+            leader_seen_s = loop.time()
             if known is None:
-                welcome(config, seen, tell, pids())
+                print_ready(config, seen, say, pids())
             elif seen != known:
-                tell(f"{seen[0]} leads now (term {seen[1]})")
+                say(f"{seen[0]} leads now (term {seen[1]})")
             known = seen
-        elif loop.time() - heard_s > LEADERLESS_S:
-            heard_s = loop.time()
-            tell(f"no leader for {LEADERLESS_S:.0f} s; the log lines of the nodes say why")
+        elif loop.time() - leader_seen_s > LEADERLESS_S:
+            leader_seen_s = loop.time()
+            say(f"no leader for {LEADERLESS_S:.0f} s; the log lines of the nodes say why")
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(stop.wait(), POLL_S)
 
@@ -285,7 +326,7 @@ async def watch_cluster(
 async def _leader(clients: Sequence[LocalClient]) -> tuple[str, int] | None:
     """Return the name and the term of the newest leader that any node knows."""
     answers = await asyncio.gather(
-        *(client.look("/api/v1/cluster", _Cluster, ANSWER_TIMEOUT_S) for client in clients)
+        *(client.try_get("/api/v1/cluster", _Cluster, ANSWER_TIMEOUT_S) for client in clients)
     )
     known = [(a.term, a.leader.name) for a in answers if a is not None and a.leader is not None]
     if not known:
@@ -294,25 +335,25 @@ async def _leader(clients: Sequence[LocalClient]) -> tuple[str, int] | None:
     return name, term
 
 
-def welcome(
+def print_ready(
     config: ClusterConfig,
     leader: tuple[str, int],
-    tell: Callable[[str], None],
+    say: Callable[[str], None],
     pids: Mapping[str, int] | None = None,
 ) -> None:
     """Report the first leader, the addresses to open, and the process of each running node."""
     members = config.members
     urls = [url_of(config, member) for member in members]
-    tell(f"ready: {leader[0]} leads {len(members)} nodes (term {leader[1]})")
+    say(f"ready: {leader[0]} leads {len(members)} nodes (term {leader[1]})")
     width = max(len(member.name) for member in members)
     for member, url in zip(members, urls, strict=True):
         process = f"   pid {pids[member.name]}" if pids and member.name in pids else ""
-        tell(f"  {member.name:<{width}}   {url}/{process}")
+        say(f"  {member.name:<{width}}   {url}/{process}")
     # Clients ask only the first node by default: they can't know that the others belong to it.
-    tell(f"in other terminals: export GORILLA_ENDPOINTS={quoted(','.join(urls))}")
+    say(f"in other terminals: export GORILLA_ENDPOINTS={quoted(','.join(urls))}")
     if config.tls.required:
-        tell("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
+        say("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")
     demo = quoted(f"{urls[0]}/api/v1/locks/demo")
-    tell(f"try: curl -X POST {demo} -H 'Content-Type: application/json' \\")
-    tell("""       -d '{"owner": "me", "timeout": 60, "reuse": false}'""")
-    tell("Ctrl-C stops everything; the locks are still there at the next start")
+    say(f"try: curl -X POST {demo} -H 'Content-Type: application/json' \\")
+    say("""       -d '{"owner": "me", "timeout": 60, "reuse": false}'""")
+    say("Ctrl-C stops everything; the locks are still there at the next start")

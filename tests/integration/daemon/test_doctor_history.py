@@ -8,7 +8,7 @@ import pytest
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.identity import load_or_create, save
 from gorilla.daemon.__main__ import main
-from gorilla.daemon.commands import doctor as doctor_history
+from gorilla.daemon.commands import doctor
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.history.records import Beginning, Claim, Gap
 from gorilla.storage.history import PostgresHistory
@@ -95,7 +95,7 @@ def test_a_database_that_does_not_answer_is_given_up(capsys, node, database, mon
     async def hang(*_):
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(doctor_history, "LOOK_S_MAX", 0.05)
+    monkeypatch.setattr(doctor, "DATABASE_S_MAX", 0.05)
     monkeypatch.setattr(PostgresHistory, "state", hang)
     node(DATABASE_URL=database)
 
@@ -150,7 +150,7 @@ def test_of_a_node_that_does_not_run_it_tells_the_last_event_and_its_time(capsys
 async def test_a_node_that_runs_is_asked_how_far_behind_the_history_is(
     capsys, node, database, monkeypatch, behind_max, code, grade
 ):
-    monkeypatch.setattr(doctor_history, "BEHIND_MAX", behind_max)
+    monkeypatch.setattr(doctor, "BEHIND_MAX", behind_max)
     await asyncio.to_thread(begin, database, 41)
     async with running_past() as past:
         await past.write()

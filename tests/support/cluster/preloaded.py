@@ -6,14 +6,13 @@ import os
 import secrets
 from itertools import count
 
+from gorilla.daemon.command_line import parser
 from gorilla.service.audit import records
 
 for _name in (
     "gorilla.cli.app",
     "gorilla.client._sync.client",
-    "gorilla.daemon.command_line",
-    "gorilla.daemon.commands",
-    "gorilla.daemon.node",
+    "gorilla.daemon.node.process",
     "gorilla.storage.history",
     "gorilla.storage.migrating",
     "gorilla.storage.snapshots",
@@ -21,6 +20,7 @@ for _name in (
     "tests.support.cluster.forking",
 ):
     importlib.import_module(_name)
+parser()  # loads every command
 
 
 def _draw_again() -> None:

@@ -12,7 +12,7 @@ from aiohttp import web
 
 from gorilla.client.settings import ENDPOINT_DEFAULT
 from gorilla.config import ClusterConfig, load_config
-from gorilla.daemon.commands.up import Supervisor, welcome
+from gorilla.daemon.commands.up import Supervisor, print_ready
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.storage.server_account import EmbeddedPostgresError
 from tests.support.cluster.local_cluster import free_ports
@@ -298,7 +298,7 @@ async def test_the_first_leader_is_shown_with_where_to_look_and_later_ones_too()
 def test_the_welcome_names_every_node_for_clients_and_its_process():
     config, told = two_members(ports=[4000, 4100, 4001, 4101]), []
 
-    welcome(config, ("n1", 1), told.append, {"n1": 1234})
+    print_ready(config, ("n1", 1), told.append, {"n1": 1234})
 
     assert told[1:4] == [
         "  n1   http://127.0.0.1:4000/   pid 1234",

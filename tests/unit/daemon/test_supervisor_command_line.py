@@ -5,6 +5,7 @@ import io
 import json
 import re
 import socket
+import subprocess
 import sys
 from pathlib import Path
 
@@ -13,8 +14,7 @@ import pytest
 from gorilla.config import load_config
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.daemon.__main__ import main
-from gorilla.daemon.commands.arguments import parser
-from gorilla.daemon.commands.run import COMMANDS
+from gorilla.daemon.command_line import COMMANDS, parser
 from tests.support.security.certificates import Certificates
 from tests.support.tree import ROOT
 
@@ -326,6 +326,26 @@ def test_a_wrong_command_line_ends_with_exit_code_2_and_the_usage(capsys, argume
     assert "usage: gorillad" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(
+    ("arguments", "loaded"),
+    [
+        (["--help"], {"version"}),
+        (["run", "-h"], {"version", "run", "ports", "settings", "examples"}),
+    ],
+)
+def test_only_the_command_that_is_called_is_loaded(arguments, loaded):
+    program = (
+        "import sys; from gorilla.daemon.command_line import main\n"
+        "try: main()\nfinally: print(*sys.modules, file=sys.stderr)"
+    )
+    ran = subprocess.run(
+        [sys.executable, "-c", program, *arguments], capture_output=True, text=True, check=True
+    )
+
+    assert set(re.findall(r"gorilla\.daemon\.commands\.(\w+)", ran.stderr)) == loaded
+    assert not {"aiohttp", "cryptography", "sqlalchemy"} & set(ran.stderr.split())
+
+
 def test_the_version_is_that_of_the_package(capsys):
     assert main(["version"]) == 0
     told = capsys.readouterr().out
@@ -341,7 +361,7 @@ def test_the_version_is_that_of_the_package(capsys):
 @pytest.mark.parametrize(
     ("arguments", "usage", "commands"),
     [
-        ([], "usage: gorillad [-h]", COMMANDS),
+        ([], "usage: gorillad [-h]", [name for name in COMMANDS if " " not in name]),
         (["snapshots"], "usage: gorillad snapshots [-h]", ["list", "take", "verify", "drill"]),
     ],
 )

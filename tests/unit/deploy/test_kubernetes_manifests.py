@@ -2,7 +2,7 @@
 
 import yaml
 
-from gorilla.daemon.commands.arguments import parser
+from gorilla.daemon.command_line import parser
 from tests.support.deploy.containers import STATEFULSET
 
 DIRECTORY = STATEFULSET.parent

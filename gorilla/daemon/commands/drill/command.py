@@ -1,4 +1,4 @@
-"""``gorillad snapshots drill``: restores a snapshot into a scratch cluster, and compares it.
+"""The drill: reads the snapshot, restores it into a scratch cluster, and compares the two.
 
 It only reads from the database and from the real cluster.
 """
@@ -20,6 +20,7 @@ import msgspec
 
 from gorilla.api.presentation import held_lock_body
 from gorilla.config import ClusterConfig
+from gorilla.daemon.commands.arguments import add_output_option, seconds
 from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.drill.report import (
     LISTED_MAX,
@@ -36,8 +37,8 @@ from gorilla.daemon.commands.drill.report import (
 from gorilla.daemon.commands.drill.scratch import ScratchCluster, check_room, scratch
 from gorilla.daemon.commands.drill.time_limit import OverdueError, time_limit
 from gorilla.daemon.commands.local_client import LocalClient
-from gorilla.daemon.commands.settings import Settings
-from gorilla.daemon.commands.snapshots import chosen
+from gorilla.daemon.commands.settings import Settings, add_config_options
+from gorilla.daemon.commands.snapshots import add_cluster_option, select_snapshot, snapshot_id
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
@@ -60,6 +61,16 @@ LIVE_TIMEOUT_S: Final = 3.0
 NICENESS: Final = 10
 AGE_S_MAX: Final = 24 * 3600.0
 """The largest age of the newest snapshot, unless another one is set (seconds)."""
+
+TIMEOUT_S_MAX: Final = 86_400.0
+EPILOG: Final = """\
+It changes nothing in the database and in the real cluster, and removes the scratch cluster at the
+end. It needs no more of the configuration than GORILLA_DATABASE_URL.
+
+exit codes, besides those of gorillad: 10 the database can't be used, 11 there is no snapshot,
+12 it is damaged, 13 a later release stored it, 14 it is too old, 15 the restored cluster does not
+work or differs from it, 16 too little room on this machine, 17 the time was up
+"""
 
 _EXITS: Final = (
     (SnapshotNotFoundError, Exit.NO_SNAPSHOT),
@@ -103,10 +114,62 @@ class _Backup(msgspec.Struct, frozen=True, kw_only=True):
         return max(0.0, (self.at - self.snapshot.meta.taken_at).total_seconds())
 
 
+def declare(command: argparse.ArgumentParser) -> None:
+    add_config_options(command)
+    command.formatter_class = argparse.RawDescriptionHelpFormatter
+    command.epilog = EPILOG
+    command.add_argument(
+        "snapshot",
+        type=snapshot_id,
+        nargs="?",
+        default="latest",
+        metavar="ID",
+        help="number of the snapshot, or latest (default)",
+    )
+    add_cluster_option(command)
+    command.add_argument(
+        "--max-age",
+        type=seconds,
+        metavar="SECONDS",
+        help="fail if the snapshot is older, unless the cluster says that no lock was granted "
+        "since; default: 24 hours for the latest, no limit for one that you name",
+    )
+    command.add_argument(
+        "--nodes",
+        type=int,
+        choices=(1, 3, 5),
+        default=3,
+        metavar="N",
+        help="number of scratch nodes: 1, 3 (default) or 5",
+    )
+    command.add_argument(
+        "--scratch",
+        type=Path,
+        metavar="DIR",
+        help="where the scratch cluster keeps its data until the end (default: the directory for "
+        "temporary files)",
+    )
+    command.add_argument(
+        "--timeout",
+        type=_timeout,
+        default=1800.0,
+        metavar="SECONDS",
+        help="give up after this time (default 30 minutes)",
+    )
+    add_output_option(command)
+    command.set_defaults(run=drill)
+
+
+def _timeout(text: str) -> float:
+    timeout_s = seconds(text)
+    if not 0 < timeout_s <= TIMEOUT_S_MAX:
+        raise argparse.ArgumentTypeError("must be more than 0, and at most a day")
+    return timeout_s
+
+
 def drill(arguments: argparse.Namespace) -> int:
-    """Run a drill, and report its result."""
     try:
-        report = _drilled(arguments)
+        report = _run(arguments)
     except CommandError as error:
         if arguments.output == "json":
             failed = FailedReport(
@@ -118,13 +181,13 @@ def drill(arguments: argparse.Namespace) -> int:
     return Exit.DONE
 
 
-def _drilled(arguments: argparse.Namespace) -> Report:
+def _run(arguments: argparse.Namespace) -> Report:
     settings = Settings(arguments, needs_members=False)
-    _yield_to_others()
+    _lower_priority()
     try:
         with time_limit(arguments.timeout):
             backup = _read(arguments, settings)
-            return _restored(arguments, settings.config, backup)
+            return _restore(arguments, settings.config, backup)
     except OverdueError:
         raise CommandError(
             f"the drill was not over after {length(arguments.timeout)}, and was ended; set another "
@@ -137,13 +200,13 @@ def _drilled(arguments: argparse.Namespace) -> Report:
         raise CommandError(str(error), code) from error
 
 
-def _say(step: str) -> None:
+def _progress(step: str) -> None:
     """Tell a person at the terminal what goes on; a log gets only the result."""
     if sys.stderr.isatty():
         sys.stderr.write(f"gorillad: {step}\n")
 
 
-def _yield_to_others() -> None:
+def _lower_priority() -> None:
     """Let a real node on this machine go first, and survive if memory runs out."""
     os.nice(NICENESS)
     with contextlib.suppress(OSError):
@@ -159,7 +222,7 @@ def _read(arguments: argparse.Namespace, settings: Settings) -> _Backup:
             url = stack.enter_context(database_url(settings.config))
         except CommandError as error:
             raise CommandError(str(error), Exit.NO_DATABASE) from error
-        backup = asyncio.run(_asked(url, arguments, settings))
+        backup = asyncio.run(_load_backup(url, arguments, settings))
     limit_s, meta = arguments.max_age, backup.snapshot.meta
     if limit_s is None:
         limit_s = AGE_S_MAX if arguments.snapshot == "latest" else math.inf
@@ -174,14 +237,14 @@ def _read(arguments: argparse.Namespace, settings: Settings) -> _Backup:
     return backup
 
 
-async def _asked(url: str, arguments: argparse.Namespace, settings: Settings) -> _Backup:
+async def _load_backup(url: str, arguments: argparse.Namespace, settings: Settings) -> _Backup:
     archive, history = PostgresSnapshots(url), PostgresHistory(url)
     try:
-        begun_s = time.monotonic()
-        wanted = await chosen(archive, arguments, settings)
-        _say(f"reading snapshot {wanted.snapshot_id}")
+        start_s = time.monotonic()
+        wanted = await select_snapshot(archive, arguments, settings)
+        _progress(f"reading snapshot {wanted.snapshot_id}")
         snapshot = verified(await archive.load(wanted.snapshot_id))
-        read_s = time.monotonic() - begun_s
+        read_s = time.monotonic() - start_s
         since = None
         with contextlib.suppress(ArchiveError):
             since = await granted_since(history, snapshot.meta, snapshot.table.event_counter)
@@ -204,7 +267,7 @@ async def _live(config: ClusterConfig) -> _Live | None:
     """Return what the real cluster says about itself, if it can be reached."""
     answers = await asyncio.gather(
         *(
-            LocalClient(config, member).look("/api/v1/cluster", _Live, LIVE_TIMEOUT_S)
+            LocalClient(config, member).try_get("/api/v1/cluster", _Live, LIVE_TIMEOUT_S)
             for member in config.members
         )
     )
@@ -215,7 +278,7 @@ async def _live(config: ClusterConfig) -> _Live | None:
 # -- the scratch cluster
 
 
-def _restored(arguments: argparse.Namespace, config: ClusterConfig, backup: _Backup) -> Report:
+def _restore(arguments: argparse.Namespace, config: ClusterConfig, backup: _Backup) -> Report:
     snapshot = backup.snapshot
     longest_ms = max(int(config.locks.max_timeout_s * 1_000), snapshot.longest_ttl_ms)
     left_ms = max(0, snapshot.table.hold_until_ms - snapshot.table.now_ms)
@@ -232,8 +295,8 @@ def _restored(arguments: argparse.Namespace, config: ClusterConfig, backup: _Bac
     }
     with scratch(arguments.scratch or Path(tempfile.gettempdir())) as place:
         cluster = ScratchCluster(place, arguments.nodes, taken)
-        _say(f"restoring {snapshot.table.held} locks into {place.directory}")
-        begun_s = time.monotonic()
+        _progress(f"restoring {snapshot.table.held} locks into {place.directory}")
+        start_s = time.monotonic()
         first = scratch_state(snapshot.table, hold_ms, SystemClock().wall_ms())
         check_room(place.directory, 2 * arguments.nodes * sum(map(len, first)))
         cluster.restore(first)
@@ -242,11 +305,11 @@ def _restored(arguments: argparse.Namespace, config: ClusterConfig, backup: _Bac
         with cluster.running():
             asyncio.run(cluster.until_ready())
             ready_s = time.monotonic()
-            _say("comparing the locks")
+            _progress("comparing the locks")
             # The last node got the state from the first, as the others of a real cluster do.
             locks = cluster.locks(cluster.names[-1])
-            count = asyncio.run(compared(snapshot.table, locks))
-        state = _compared_rest(snapshot.table, cluster)
+            count = asyncio.run(compare_locks(snapshot.table, locks))
+        state = _compare_rest(snapshot.table, cluster)
     meta = snapshot.meta
     return Report(
         snapshot=SnapshotPart(
@@ -266,16 +329,16 @@ def _restored(arguments: argparse.Namespace, config: ClusterConfig, backup: _Bac
             compared_policies=len(state.policies),
             compared_access_tokens=len(state.access),
             read_seconds=round(backup.read_s, 3),
-            prepare_seconds=round(prepared_s - begun_s, 3),
+            prepare_seconds=round(prepared_s - start_s, 3),
             start_seconds=round(ready_s - prepared_s, 3),
-            total_seconds=round(backup.read_s + ready_s - begun_s, 3),
+            total_seconds=round(backup.read_s + ready_s - start_s, 3),
             hold_seconds=hold_ms / 1_000,
         ),
         missing=_missing(backup),
     )
 
 
-def _compared_rest(table: LockTable, cluster: ScratchCluster) -> FrozenTable:
+def _compare_rest(table: LockTable, cluster: ScratchCluster) -> FrozenTable:
     """Compare what is in the snapshot besides locks with the last node, and return the snapshot.
 
     Raises:
@@ -291,7 +354,7 @@ def _compared_rest(table: LockTable, cluster: ScratchCluster) -> FrozenTable:
     return state
 
 
-async def compared(table: LockTable, locks: AsyncIterable[HeldLockBody]) -> int:
+async def compare_locks(table: LockTable, locks: AsyncIterable[HeldLockBody]) -> int:
     """Compare every lock of a restored cluster with the snapshot, and return their number.
 
     Raises:
@@ -303,7 +366,7 @@ async def compared(table: LockTable, locks: AsyncIterable[HeldLockBody]) -> int:
     async for lock in locks:
         lease = next(expected, None)
         wanted = None if lease is None else held_lock_body(LeaseView(lease, 0, 0))
-        if wanted is None or _lasting(lock) != _lasting(wanted):
+        if wanted is None or _stable_fields(lock) != _stable_fields(wanted):
             raise _difference(lock.resource)
         count += 1
     lease = next(expected, None)
@@ -312,7 +375,7 @@ async def compared(table: LockTable, locks: AsyncIterable[HeldLockBody]) -> int:
     return count
 
 
-def _lasting(lock: HeldLockBody) -> tuple[object, ...]:
+def _stable_fields(lock: HeldLockBody) -> tuple[object, ...]:
     """Return the fields that a restore must not change."""
     return (
         lock.resource,

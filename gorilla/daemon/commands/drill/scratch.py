@@ -1,12 +1,11 @@
-"""A directory for trials, which is removed however they end.
+"""The scratch cluster of a drill, and its directory, which is removed however the drill ends.
 
 The directory is locked for as long as this process or one of its children lives, since they inherit
 the lock. A small process waits for the lock and then removes the directory. If that was killed too,
-the next trial does it.
+the next drill does it.
 """
 
 import asyncio
-import contextlib
 import fcntl
 import os
 import secrets
@@ -40,6 +39,38 @@ REMOVAL_S_MAX: Final = 60.0
 
 _YOUNG_S: Final = 60.0
 """Age from which an unlocked directory is certainly abandoned: a new one is not locked yet."""
+
+
+PORTS: Final = range(20_000, 32_000)
+"""Ports that the kernel gives to no outgoing connection, on the usual systems."""
+
+POLL_S: Final = 0.1
+ANSWER_TIMEOUT_S: Final = 5.0
+PAGE_TIMEOUT_S: Final = 30.0
+PAGE: Final = 1_000
+
+_HOST: Final = "127.0.0.1"
+_ATTEMPTS: Final = 1_000
+_TOML: Final = """\
+[cluster]
+name = "drill"
+secret = "{secret}"
+
+[node]
+data_dir = {data}
+
+[access]
+mode = "enforce"
+
+[log]
+level = "warning"
+"""
+_MEMBER: Final = """
+[[member]]
+name = "{name}"
+http = "{host}:{http}"
+peer = "{host}:{peer}"
+"""
 
 
 class Scratch(msgspec.Struct, frozen=True):
@@ -84,7 +115,7 @@ def scratch(parent: Path) -> Iterator[Scratch]:
 
 
 def _remove_abandoned(parent: Path) -> None:
-    """Remove what trials left that were killed together with their remover."""
+    """Remove what drills left that were killed together with their remover."""
     with suppress(OSError):
         for path in parent.glob(f"{PREFIX}*"):
             status = path.lstat()
@@ -113,44 +144,12 @@ def _mib(count: int) -> str:
     return f"{-(-count // (1024 * 1024))} MiB"
 
 
-PORTS: Final = range(20_000, 32_000)
-"""Ports that the kernel gives to no outgoing connection, on the usual systems."""
-
-POLL_S: Final = 0.1
-ANSWER_TIMEOUT_S: Final = 5.0
-PAGE_TIMEOUT_S: Final = 30.0
-PAGE: Final = 1_000
-
-_HOST: Final = "127.0.0.1"
-_ATTEMPTS: Final = 1_000
-_TOML: Final = """\
-[cluster]
-name = "drill"
-secret = "{secret}"
-
-[node]
-data_dir = {data}
-
-[access]
-mode = "enforce"
-
-[log]
-level = "warning"
-"""
-_MEMBER: Final = """
-[[member]]
-name = "{name}"
-http = "{host}:{http}"
-peer = "{host}:{peer}"
-"""
-
-
 class _Ready(msgspec.Struct, frozen=True):
     ready: bool
 
 
 class ScratchCluster:
-    """The nodes of a trial, which run until the block of :meth:`running` ends."""
+    """Nodes on this machine with their own ports, secret and data, and no database."""
 
     def __init__(self, scratch: Scratch, count: int, taken: Collection[int]) -> None:
         """Configure ``count`` nodes in the scratch directory, on none of the ``taken`` ports."""
@@ -206,20 +205,22 @@ class ScratchCluster:
         waiting = list(self.names)
         while waiting:
             answers = await asyncio.gather(
-                *(self._client(name).look("/_ready", _Ready, ANSWER_TIMEOUT_S) for name in waiting)
+                *(
+                    self._client(name).try_get("/_ready", _Ready, ANSWER_TIMEOUT_S)
+                    for name in waiting
+                )
             )
             waiting = [n for n, answer in zip(waiting, answers, strict=True) if answer is None]
             self._check_alive()
             if waiting:
-                with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(asyncio.Event().wait(), POLL_S)
+                await asyncio.sleep(POLL_S)  # noqa: TID251 - another process has no event
 
     def _check_alive(self) -> None:
         for name, process in self._processes.items():
             code = process.poll()
             if code is not None:
-                said = self._log(name).read_text(errors="replace").strip().splitlines()
-                why = f": {said[-1]}" if said else ""
+                lines = self._log(name).read_text(errors="replace").strip().splitlines()
+                why = f": {lines[-1]}" if lines else ""
                 raise CommandError(
                     f"the restored cluster does not work: {name} {describe_end(code)}{why}",
                     Exit.NOT_RESTORED,
@@ -236,7 +237,7 @@ class ScratchCluster:
         while True:
             path = f"/api/v1/locks?limit={PAGE}{cursor}"
             try:
-                page = await client.ask("GET", path, LockListBody, timeout_s=PAGE_TIMEOUT_S)
+                page = await client.request("GET", path, LockListBody, timeout_s=PAGE_TIMEOUT_S)
             except (CommandError, UnreachableError) as error:
                 self._check_alive()
                 raise CommandError(
@@ -284,7 +285,7 @@ def _free_ports(count: int, taken: Collection[int]) -> list[int]:
         port = secrets.choice(PORTS)
         if port in taken or port in found:
             continue
-        with contextlib.suppress(OSError), socket.create_server((_HOST, port)):
+        with suppress(OSError), socket.create_server((_HOST, port)):
             found.append(port)
         if len(found) == count:
             return found

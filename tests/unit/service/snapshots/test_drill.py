@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from gorilla.api.presentation import held_lock_body
-from gorilla.daemon.commands.drill.command import compared
+from gorilla.daemon.commands.drill.command import compare_locks
 from gorilla.daemon.commands.drill.report import (
     MissingPart,
     Report,
@@ -68,7 +68,7 @@ async def test_the_locks_of_a_scratch_cluster_outlast_the_drill_and_are_otherwis
     made = LockTable.load(state)
 
     assert tuple(made.freeze().chunks()) == state
-    assert await compared(table, shown(made)) == 3
+    assert await compare_locks(table, shown(made)) == 3
     assert made.next_expiry_ms() > made.now_ms + 3_600_000
     assert [lease.ttl_ms for lease in all_leases(made)] == [1_000] * 3
 
@@ -79,7 +79,7 @@ async def test_the_locks_of_a_scratch_cluster_outlast_the_drill_and_are_otherwis
 )
 async def test_a_lock_that_is_missing_added_or_changed_is_found(names, first):
     with pytest.raises(CommandError, match=f"first at the lock '{first}'") as raised:
-        await compared(table_of(["a", "b", "c"]), shown(table_of(names)))
+        await compare_locks(table_of(["a", "b", "c"]), shown(table_of(names)))
 
     assert raised.value.code == Exit.NOT_RESTORED
 
