@@ -9,8 +9,8 @@ from alembic import context
 from sqlalchemy import Connection, create_engine
 from sqlalchemy.pool import NullPool
 
+from gorilla.storage.database import parse
 from gorilla.storage.tables import metadata
-from gorilla.storage.urls import parse
 
 
 def run(connection: Connection) -> None:

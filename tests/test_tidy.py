@@ -127,7 +127,7 @@ MAY_SCHEDULE = {
         "daemon/node/process.py": "_formed",
         "identity/issuers.py": "run",
         "identity/keys.py": "read",
-        "service/access/control.py": "_up_to_date",
+        "service/access/authentication.py": "_up_to_date",
     },
     "once, for one connection, request or event": {
         "api/http/tls.py": "take",
@@ -144,7 +144,7 @@ MAY_SCHEDULE = {
         "api/access/slowdown.py": "wait",
         "daemon/node/process.py": "_elapsed",
         "service/history/writer.py": "_work",
-        "service/long_reads.py": "_pause",
+        "service/pacing.py": "_pause",
     },
     "a command that runs nodes, not a node": {
         "daemon/commands/children.py": "__init__",

@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 
 from gorilla.api.events.feed import EventFeed
 from gorilla.api.http.limits import HttpLimits
-from gorilla.service.access.control import AccessControl
+from gorilla.service.access.authentication import AccessControl
 from gorilla.service.access.tokens import TokenService
 from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.cluster import ClusterService
@@ -19,7 +19,7 @@ from gorilla.service.locks.repairs import RepairService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.membership import MembershipService
-from gorilla.service.snapshots.keeper import StoredSnapshot
+from gorilla.service.snapshots.archive import StoredSnapshot
 
 
 class SnapshotOperations(Protocol):

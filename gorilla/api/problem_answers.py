@@ -7,9 +7,10 @@ from typing import Final
 from gorilla.api.http.answers import PROBLEM_JSON, Answer, encode_json
 from gorilla.api.requests import BrokenBodyError
 from gorilla.api.router import MethodNotAllowedError
-from gorilla.service.access.callers import AccessError, ForbiddenError
-from gorilla.service.access.limits import LimitReachedError, RateExceededError
+from gorilla.service.access.quotas import LimitReachedError, RateExceededError
+from gorilla.service.access.rights import AccessError, ForbiddenError
 from gorilla.service.errors import (
+    ArchiveError,
     ChangeRefusedError,
     DrainingError,
     MemberNotFoundError,
@@ -20,7 +21,7 @@ from gorilla.service.errors import (
     StartingError,
     UpgradeUnfinishedError,
 )
-from gorilla.service.snapshots.keeper import ArchiveError, MaybeStoredError
+from gorilla.service.snapshots.archive import MaybeStoredError
 from gorilla.wire.problems import PROBLEMS, ProblemCode, ProblemError
 
 log = logging.getLogger(__name__)

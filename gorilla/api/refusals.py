@@ -26,7 +26,7 @@ from gorilla.domain.outcomes import (
     TtlTooShort,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE
-from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import SECRET_CHARS
 from gorilla.wire.bodies import HolderBody
 from gorilla.wire.idempotency import REPLAYED_HEADER

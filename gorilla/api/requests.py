@@ -14,7 +14,7 @@ from typing_extensions import override
 
 from gorilla.api.http.limits import HEADER_BYTES_MAX, HttpLimits
 from gorilla.api.router import Route, decode_percent, parse_query, split_target
-from gorilla.service.access.callers import ANYBODY
+from gorilla.service.access.rights import ANYBODY
 from gorilla.service.replication.keys import Key
 from gorilla.wire.astray import beside_query
 from gorilla.wire.fields import (

@@ -25,12 +25,7 @@ from gorilla.consensus.ports import Disk
 from gorilla.consensus.raft.roster import encode_members
 from gorilla.consensus.snapshots.format import SnapshotMeta
 from gorilla.consensus.snapshots.store import SnapshotStore
-from gorilla.service.snapshots.archive_bytes import (
-    FORMAT_VERSION,
-    PackingError,
-    pack_chunks,
-    unpack,
-)
+from gorilla.service.snapshots.packing import FORMAT_VERSION, PackingError, pack_chunks, unpack
 
 GENESIS_INDEX: Final = 3
 _MAGIC: Final = b"gorilla genesis 1\n"

@@ -15,9 +15,13 @@ from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.access import AccessGrant, rights_of
 from gorilla.domain.limits import IDENTITY_CHARS_MAX
 from gorilla.identity.keys import FIRST_AGAIN_S, KeyCache, source_of
-from gorilla.service.access.callers import Identity, TokenEndedError, UnauthenticatedError
-from gorilla.service.access.control import Proved, Verifier
-from gorilla.service.access.permissions import Permissions
+from gorilla.service.access.authentication import Proved, Verifier
+from gorilla.service.access.rights import (
+    Identity,
+    Permissions,
+    TokenEndedError,
+    UnauthenticatedError,
+)
 from gorilla.service.errors import NotServedError
 from gorilla.service.ports import Clock
 

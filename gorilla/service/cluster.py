@@ -7,10 +7,10 @@ import msgspec
 
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.errors import StartingError
-from gorilla.service.history.health import HistoryHealth
+from gorilla.service.history.writer import HistoryHealth
 from gorilla.service.ports import Clock, Consensus, ConsensusView, Role
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.snapshots.keeper import SnapshotHealth
+from gorilla.service.snapshots.writer import SnapshotHealth
 
 _NO_ARCHIVE: Final = SnapshotHealth(configured=False)
 _NO_HISTORY: Final = HistoryHealth(configured=False)

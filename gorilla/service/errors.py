@@ -97,3 +97,19 @@ class OutcomeUnknownError(GorillaError):
             f"no outcome after {waited_s:.1f} s: the command may or may not take effect"
         )
         self.waited_s = waited_s
+
+
+class ArchiveError(GorillaError):
+    """A call of the archive failed. The message is one line, without any password."""
+
+
+class StorageUnavailableError(ArchiveError):
+    """The database can't be reached, refused us, or did not answer in time; the line says which."""
+
+
+class SchemaOutdatedError(ArchiveError, SharedCauseError):
+    """The database lacks tables or columns of this release, or has those of a later one."""
+
+
+class ArchiveNotConfiguredError(ArchiveError):
+    """No database is configured on this node."""

@@ -12,14 +12,13 @@ from sqlalchemy import ColumnElement, Row, func, or_, select, text, tuple_
 
 from gorilla.service.audit.records import AuditKind, AuditPage, AuditQuestion, AuditRecord
 from gorilla.storage import history_search
-from gorilla.storage.encodings import readable, writable
 from gorilla.storage.history import (
     FIND_TIMEOUT_MS,
     WRITE_TIMEOUT_MS,
     PostgresHistory,
     encoding_of,
 )
-from gorilla.storage.history_times import milliseconds, moment
+from gorilla.storage.rows import milliseconds, moment, readable, writable
 from gorilla.storage.tables import history_audit as audit
 from gorilla.wire.names import spellings
 

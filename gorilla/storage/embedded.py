@@ -1,10 +1,13 @@
 """An embedded PostgreSQL for development and tests, run by an installed server or one from a wheel.
 
-Only the server's programs are used (``server_programs`` selects them), never an installed server's
-data or settings. No permissions are changed, unlike by the Python side of the wheel: run as root,
-that creates a system account and opens every directory above the data to everybody. PostgreSQL
-refuses to run as root, so root runs it under an existing unprivileged account. If this account
-can't enter the directory, ``server_place`` finds another one.
+Only the server's programs are used (``embedded_programs`` selects them), never an installed
+server's data or settings. No permissions are changed, unlike by the Python side of the wheel: run
+as root, that creates a system account and opens every directory above the data to everybody.
+
+PostgreSQL refuses to run as root, so root runs it under an existing unprivileged account. That may
+be unable to enter the wanted directory, such as one below ``/root``. The data then gets a directory
+of its own, a *place*, and the wanted one becomes a symbolic link to it. If the link is removed
+(``make clean``), the database is gone too: the next one gets a place with another name.
 
 The server listens on a Unix socket in a directory that only its account (and root) may enter.
 """
@@ -12,6 +15,7 @@ The server listens on a Unix socket in a directory that only its account (and ro
 import contextlib
 import fcntl
 import os
+import pwd
 import shutil
 import signal
 import subprocess
@@ -20,30 +24,37 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 from urllib.parse import quote
 
 import psycopg
 
-from gorilla.storage.server_account import (
+from gorilla.storage.embedded_programs import (
     REMEDY,
     EmbeddedPostgresError,
     EmbeddedPostgresInUseError,
+    find_programs,
+    first_closed,
     give,
     popen_arguments,
+    reachable_programs,
+    remove_copy,
     server_account,
 )
-from gorilla.storage.server_place import PARENTS, choose_directory
-from gorilla.storage.server_programs import find_programs, reachable_programs, remove_copy
-
-if TYPE_CHECKING:
-    import pwd
 
 DATABASE: Final = "gorilla"
 SOCKET_PATH_BYTES_MAX: Final = 100
 """Unix socket addresses end at 104 bytes (macOS) or 108 (Linux)."""
 
 _PORT: Final = 5432  # only part of the socket file's name: nothing listens on TCP
+
+PARENTS: Final = (Path("/var/lib"), Path("/var/tmp"))  # noqa: S108 - mkdtemp makes what is inside
+"""Directories in which a place can be made; the first suitable one is used."""
+
+PREFIX: Final = "gorilla-embedded-"
+LINK_FILE: Final = "linked-from"
+"""The file in a place that contains the path of its link. ``make clean`` removes only places that
+name its own link."""
 
 
 class EmbeddedPostgres:
@@ -332,3 +343,93 @@ def _end(process: "subprocess.Popen[bytes]", timeout_s: float) -> None:
             process.wait(wait_s)
             return
     raise EmbeddedPostgresError(f"the embedded PostgreSQL (process {process.pid}) does not stop")
+
+
+# A place for the data
+
+
+def choose_directory(
+    wanted: Path, account: pwd.struct_passwd | None, parents: Sequence[Path]
+) -> Path:
+    """Create and return the directory to use for ``wanted``: the same one if possible.
+
+    Args:
+        wanted: The wanted directory. It may be a link already, made here or by somebody else.
+        account: The account that must be able to enter it; None for the current user, who can.
+        parents: Directories in which a place can be made, such as :data:`PARENTS`.
+
+    Raises:
+        EmbeddedPostgresError: The account can't enter ``wanted``, and either this has contents
+            already, or none of ``parents`` is suitable.
+        OSError: The file system refuses an operation.
+
+    """
+    here = wanted.parent.resolve() / wanted.name
+    if account is not None and here.is_symlink():
+        _drop_stale(here)
+    directory = here.resolve()
+    directory.mkdir(parents=True, exist_ok=True)
+    closed = None if account is None else first_closed([directory], account)
+    if account is None or closed is None:
+        return directory
+    if here.is_symlink() or any(here.iterdir()):
+        raise EmbeddedPostgresError(
+            f"PostgreSQL can't run as root, account {account.pw_name} can't enter {closed}, and "
+            f"{here} already exists: move it away (it contains the snapshots), {REMEDY}"
+        )
+    return _link(here, _make_place(account, parents))
+
+
+def _drop_stale(link: Path) -> None:
+    """Remove ``link`` if its place is gone, or belongs to the tree of which this one is a copy."""
+    place = link.resolve()
+    if not place.name.startswith(PREFIX):
+        return  # not made here
+    recorded = _recorded_link(place)
+    if recorded == link:
+        return
+    if recorded is None or (recorded.is_symlink() and recorded.resolve() == place):
+        link.unlink()
+    else:  # this tree was moved
+        (place / LINK_FILE).write_text(str(link))
+
+
+def _recorded_link(place: Path) -> Path | None:
+    """Return the link to which a place belongs; None if it is not (or no longer) ours."""
+    with contextlib.suppress(OSError):
+        if place.stat().st_uid == os.geteuid():
+            return Path((place / LINK_FILE).read_text())
+    return None
+
+
+def _make_place(account: pwd.struct_passwd, parents: Sequence[Path]) -> Path:
+    for parent in parents:
+        with contextlib.suppress(OSError):  # missing or read-only: the next one is tried
+            # mkdtemp: private from the first moment, and with a name that nobody can take before.
+            made = Path(tempfile.mkdtemp(prefix=PREFIX, dir=parent))
+            made.chmod(0o711)
+            # The programs of the server may have to be copied there too.
+            if first_closed([made], account) is None and not _forbids_programs(made):
+                return made
+            made.rmdir()
+    tried = " or ".join(str(parent) for parent in parents)
+    raise EmbeddedPostgresError(
+        f"PostgreSQL can't run as root, account {account.pw_name} can't enter the data directory, "
+        f"and there is no other place for it in {tried}: run as another user, {REMEDY}"
+    )
+
+
+def _forbids_programs(directory: Path) -> bool:
+    return bool(os.statvfs(directory).f_flag & os.ST_NOEXEC)
+
+
+def _link(here: Path, place: Path) -> Path:
+    """Replace the empty directory ``here`` with a link to ``place``."""
+    try:
+        (place / LINK_FILE).write_text(str(here))
+        here.rmdir()
+        here.symlink_to(place)
+    except BaseException:
+        shutil.rmtree(place)
+        raise
+    return place

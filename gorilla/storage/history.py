@@ -10,10 +10,11 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 import msgspec
-from sqlalchemy import TextClause, func, insert, text, update
+from sqlalchemy import TextClause, func, insert, select, text, update
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
+from gorilla.service.errors import ArchiveError
 from gorilla.service.history.records import (
     Beginning,
     Changes,
@@ -25,15 +26,17 @@ from gorilla.service.history.records import (
     Question,
     Retention,
 )
-from gorilla.service.snapshots.keeper import ArchiveError
-from gorilla.storage import history_pruning, history_rows, history_search
-from gorilla.storage.encodings import WHOLE, readable, writable
-from gorilla.storage.engine import LOCK_TIMEOUT_MS, make_engine, settings
-from gorilla.storage.failures import translated
-from gorilla.storage.history_rows import ADD_WAITS, HOLD_STATEMENTS, LOSE_HOLDS, HoldStatements
-from gorilla.storage.history_times import moment
-from gorilla.storage.tables import history_cursors as cursors, history_gaps
-from gorilla.storage.urls import parse
+from gorilla.storage import history_pruning, history_search
+from gorilla.storage.database import LOCK_TIMEOUT_MS, make_engine, parse, settings, translated
+from gorilla.storage.history_search import read_state
+from gorilla.storage.rows import (
+    WHOLE,
+    milliseconds,
+    moment,
+    readable,
+    writable,
+)
+from gorilla.storage.tables import history_cursors as cursors, history_gaps, history_holds as holds
 
 WRITE_TIMEOUT_MS: Final = 15_000
 FIND_TIMEOUT_MS: Final = 4_000
@@ -46,6 +49,114 @@ ends it."""
 _CALL_TIMEOUT_S: Final = 30.0
 _ENCODING: Final = "gorilla_encoding"
 _HAS_IDENTITY: Final = "gorilla_has_identity"
+
+_COLUMNS: Final = (
+    "cluster_id, fencing_token, resource, owner, granted_at, is_grant_known, slots, session,"
+    " waited_ms, reason, until_at, extensions, ended_at, ended_by, end_reason, forced_by, held_ms"
+)
+
+_SENT: Final = (
+    "jsonb_to_recordset(CAST(:rows AS jsonb)) AS r(fencing_token bigint, resource text,"
+    " owner text, granted_ms bigint, is_grant_known boolean, slots integer, session bigint,"
+    " waited_ms bigint, reason text, until_ms bigint, extensions integer, ended_ms bigint,"
+    " ended_by text, end_reason text, forced_by text, held_ms bigint, identity text)"
+)
+
+_GRANTED: Final = (
+    "CASE WHEN h.is_grant_known THEN h.granted_at"
+    " ELSE LEAST(h.granted_at, to_timestamp(r.granted_ms / 1000.0)) END"
+)
+
+LOSE_HOLDS: Final = text(
+    "UPDATE history_holds SET ended_at = GREATEST(granted_at, :now, :since), ended_by = 'unknown',"
+    " last_seen_at = GREATEST(granted_at, :since), extensions = NULL"
+    " WHERE cluster_id = :cluster AND fencing_token = ANY(CAST(:tokens AS bigint[]))"
+    " AND ended_at IS NULL"
+)
+"""Ends holds that ended in a gap. If there is an event of the end, it overwrites this."""
+
+ADD_WAITS: Final = text(
+    "WITH added AS (INSERT INTO history_waits"
+    " (cluster_id, number, resource, owner, ticket, began_at, ended_at, waited_ms, why)"
+    " SELECT :cluster, r.number, r.resource, r.owner, r.ticket,"
+    " to_timestamp(r.began_ms / 1000.0), to_timestamp(r.ended_ms / 1000.0), r.waited_ms, r.why"
+    " FROM jsonb_to_recordset(CAST(:rows AS jsonb)) AS r(number bigint, resource text, owner text,"
+    " ticket bigint, began_ms bigint, ended_ms bigint, waited_ms bigint, why text)"
+    " RETURNING 1) SELECT count(*) FROM added"
+)
+
+
+def _values(extensions: str) -> str:
+    return (
+        ":cluster, r.fencing_token, r.resource, r.owner, to_timestamp(r.granted_ms / 1000.0),"
+        " r.is_grant_known, r.slots, r.session, r.waited_ms, r.reason,"
+        f" to_timestamp(r.until_ms / 1000.0), {extensions}, to_timestamp(r.ended_ms / 1000.0),"
+        " r.ended_by, r.end_reason, r.forced_by, r.held_ms"
+    )
+
+
+class HoldStatements:
+    """The statements that write holds.
+
+    Attributes:
+        add: Adds holds whose grants are known. A row exists already if the hold was seen before its
+            grant was written.
+        seen: Adds holds that were seen in the lock table. Everything but the number of their
+            extensions is known.
+        change: Changes holds that were granted in earlier events, or adds them if the grant may be
+            in a gap. After a gap, and until it is settled, the number of extensions is unknown:
+            some may be in the gap.
+
+    """
+
+    def __init__(self, *, has_identity: bool) -> None:
+        """Write the identities of holders if the table has a column for them."""
+        # Only constants are inserted into these texts; all values are bound parameters.
+        columns = f"{_COLUMNS}, identity" if has_identity else _COLUMNS
+        identity = ", r.identity" if has_identity else ""
+        replaced = ", ".join(
+            f"{name} = EXCLUDED.{name}" for name in columns.split(", ") if name != "cluster_id"
+        )
+        self.add = text(
+            f"WITH added AS (INSERT INTO history_holds ({columns})"  # noqa: S608
+            f" SELECT {_values('r.extensions')}{identity} FROM {_SENT}"
+            f" ON CONFLICT (cluster_id, fencing_token) DO UPDATE SET {replaced},"
+            " last_seen_at = NULL"
+            " RETURNING (xmax = 0) AS is_new) SELECT count(*) FILTER (WHERE is_new) FROM added"
+        )
+        self.seen = text(
+            f"WITH added AS (INSERT INTO history_holds ({columns})"  # noqa: S608
+            f" SELECT {_values('NULL')}{identity} FROM {_SENT}"
+            f" ON CONFLICT (cluster_id, fencing_token) DO UPDATE SET {replaced}"
+            " WHERE history_holds.ended_at IS NULL"
+            " RETURNING (xmax = 0) AS is_new) SELECT count(*) FILTER (WHERE is_new) FROM added"
+        )
+        kept = " identity = COALESCE(h.identity, r.identity)," if has_identity else ""
+        self.change = text(
+            f"WITH sent AS MATERIALIZED (SELECT * FROM {_SENT}),"  # noqa: S608
+            " changed AS (UPDATE history_holds AS h SET"
+            f"{kept} granted_at = {_GRANTED},"
+            " extensions = CASE WHEN :settled THEN h.extensions + r.extensions END,"
+            " until_at = CASE WHEN r.extensions > 0 THEN to_timestamp(r.until_ms / 1000.0)"
+            " ELSE h.until_at END,"
+            " ended_at = CASE WHEN r.ended_ms IS NULL THEN h.ended_at"
+            f" ELSE GREATEST({_GRANTED}, to_timestamp(r.ended_ms / 1000.0)) END,"
+            " ended_by = COALESCE(r.ended_by, h.ended_by),"
+            " end_reason = COALESCE(r.end_reason, h.end_reason),"
+            " forced_by = COALESCE(r.forced_by, h.forced_by),"
+            " held_ms = COALESCE(r.held_ms, h.held_ms),"
+            " last_seen_at = CASE WHEN r.ended_ms IS NULL THEN h.last_seen_at END"
+            " FROM sent AS r WHERE h.cluster_id = :cluster AND h.fencing_token = r.fencing_token"
+            " RETURNING h.fencing_token),"
+            f" added AS (INSERT INTO history_holds ({columns})"
+            f" SELECT {_values('NULL')}{identity} FROM sent AS r WHERE NOT EXISTS"
+            " (SELECT FROM changed WHERE changed.fencing_token = r.fencing_token)"
+            " RETURNING 1) SELECT count(*) FROM added"
+        )
+
+
+HOLD_STATEMENTS: Final = {has: HoldStatements(has_identity=has) for has in (False, True)}
+"""By whether the tables have the identities of holders: those of 0.1.0 do not."""
 
 
 class PostgresHistory:
@@ -68,9 +179,9 @@ class PostgresHistory:
     async def state(self, cluster_id: str) -> HistoryState | None:
         """Return the state of a cluster's history, or None if it has not begun."""
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
-            state = await history_rows.read_state(connection, cluster_id)
+            state = await read_state(connection, cluster_id)
             if state is not None:
-                busy_ms = await history_rows.busy_ms(connection, cluster_id)
+                busy_ms = await _busy_ms(connection, cluster_id)
                 if busy_ms is not None:
                     return msgspec.structs.replace(state, written_ms=busy_ms)
             return state
@@ -141,7 +252,7 @@ class PostgresHistory:
     ) -> Sequence[tuple[int, str]]:
         """Return fencing token and resource of holds that have not ended, in order of tokens."""
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
-            found = await history_rows.open_holds(connection, cluster_id, after, limit)
+            found = await open_holds(connection, cluster_id, after, limit)
             encoding = connection.info[_ENCODING]
             return [(token, readable(resource, encoding)) for token, resource in found]
 
@@ -235,7 +346,7 @@ def _statements(connection: AsyncConnection) -> HoldStatements:
 
 async def _locked(connection: AsyncConnection, claim: Claim) -> HistoryState:
     """Read the cluster's cursor and lock it until the transaction ends."""
-    state = await history_rows.read_state(connection, claim.cluster_id, is_locked=True)
+    state = await read_state(connection, claim.cluster_id, is_locked=True)
     if state is None:
         # The row was deleted; the writer begins the history anew.
         raise ArchiveError("the database has lost the position of this cluster's history")
@@ -249,7 +360,7 @@ async def _move(connection: AsyncConnection, claim: Claim, **values: object) -> 
         .values(term=claim.term, written_at=text("now()"), **values)
     )
     await connection.execute(changing)
-    state = await history_rows.read_state(connection, claim.cluster_id)
+    state = await read_state(connection, claim.cluster_id)
     assert state is not None
     return state
 
@@ -299,3 +410,29 @@ def _as_named(found: Found, encoding: str) -> Found:
         for entry in found.entries
     ]
     return msgspec.structs.replace(found, entries=tuple(entries))
+
+
+async def _busy_ms(connection: AsyncConnection, cluster_id: str) -> int | None:
+    """Return the current time if somebody is writing a cluster's history, which may take long."""
+    free = select(cursors.c.number).where(cursors.c.cluster_id == cluster_id)
+    free = free.with_for_update(read=True, key_share=True, skip_locked=True)
+    if (await connection.execute(free)).one_or_none() is not None:
+        return None
+    return milliseconds((await connection.execute(select(func.now()))).scalar_one())
+
+
+async def open_holds(
+    connection: AsyncConnection, cluster_id: str, after: int, limit: int
+) -> Sequence[tuple[int, str]]:
+    """Return the holds that have not ended, in order of their tokens."""
+    wanted = (
+        select(holds.c.fencing_token, holds.c.resource)
+        .where(
+            holds.c.cluster_id == cluster_id,
+            holds.c.ended_at.is_(None),
+            holds.c.fencing_token > after,
+        )
+        .order_by(holds.c.fencing_token)
+        .limit(limit)
+    )
+    return [(row.fencing_token, row.resource) for row in await connection.execute(wanted)]

@@ -1,5 +1,6 @@
 """Searches the history of a cluster and of those from which it was restored."""
 
+import sys
 from collections.abc import Iterable, Sequence
 from datetime import timedelta
 from operator import attrgetter
@@ -19,6 +20,7 @@ from sqlalchemy import (
     literal,
     or_,
     select,
+    text,
     tuple_,
 )
 from sqlalchemy.ext.asyncio import AsyncConnection
@@ -36,11 +38,11 @@ from gorilla.service.history.records import (
     Question,
     WaitedOnce,
 )
-from gorilla.storage import history_prefixes
-from gorilla.storage.encodings import writable
-from gorilla.storage.history_rows import read_state
-from gorilla.storage.history_times import milliseconds, moment, optional_milliseconds
+from gorilla.storage import tables
+from gorilla.storage.database import has_table
+from gorilla.storage.rows import WHOLE, milliseconds, moment, optional_milliseconds, writable
 from gorilla.storage.tables import (
+    history_cursors as cursors,
     history_gaps,
     history_holds as holds,
     history_waits as waits,
@@ -51,6 +53,11 @@ from gorilla.wire.names import spellings
 ANCESTORS_MAX: Final = 8
 """The largest number of restores that a search follows back."""
 
+FEW: Final = 5_000
+"""Rows under all prefixes together from which on they are not found one by one."""
+
+_SURROGATES: Final = range(0xD800, 0xE000)
+
 
 class _Part(msgspec.Struct, frozen=True):
     """A cluster whose history is searched."""
@@ -59,6 +66,30 @@ class _Part(msgspec.Struct, frozen=True):
     state: HistoryState
     until_ms: int
     """The time when the cluster restored from it began; 0 for the first part."""
+
+
+async def read_state(
+    connection: AsyncConnection, cluster_id: str, *, is_locked: bool = False
+) -> HistoryState | None:
+    """Read the state of a cluster's history; ``is_locked`` keeps others from writing it."""
+    wanted = select(cursors).where(cursors.c.cluster_id == cluster_id)
+    if is_locked:
+        wanted = wanted.with_for_update()
+    row = (await connection.execute(wanted)).one_or_none()
+    if row is None:
+        return None
+    return HistoryState(
+        number=row.number,
+        at_ms=milliseconds(row.at),
+        term=row.term,
+        began_number=row.began_number,
+        began_ms=optional_milliseconds(row.began_at),
+        predecessor=row.predecessor,
+        unsettled_ms=optional_milliseconds(row.unsettled_since),
+        hold_count=row.hold_count,
+        wait_count=row.wait_count,
+        written_ms=milliseconds(row.written_at),
+    )
 
 
 async def find(
@@ -152,7 +183,7 @@ async def _rows(
     Each cluster has a query of its own: only within one does an index give the order.
     """
     began, number = _place(table)
-    prefixes = await history_prefixes.indexed(connection, question, encoding)
+    prefixes = await indexed(connection, question, encoding)
     rows: list[Row[Any]] = []
     for at, part in enumerate(line):
         wanted = select(*columns).where(
@@ -163,7 +194,7 @@ async def _rows(
             wanted = wanted.where(tuple_(began, number) < tuple_(moment(at_ms), last))
         few = None
         if prefixes:
-            few = await history_prefixes.few_rows(connection, table, part.cluster_id, prefixes)
+            few = await few_rows(connection, table, part.cluster_id, prefixes)
         order = began
         if few is None:
             wanted = wanted.where(*_under_prefixes(table, question, encoding))
@@ -336,3 +367,48 @@ def _waited(row: "Row[Any]") -> WaitedOnce:
         waited_ms=row.waited_ms,
         why=WaitEndReason(row.why),
     )
+
+
+async def indexed(connection: AsyncConnection, question: Question, encoding: str) -> list[str]:
+    """Return the prefixes under which all answers are; none if the index is of no use for that."""
+    if question.resource is not None or encoding not in WHOLE:
+        return []
+    wanted = {
+        max(one, seen, key=len)
+        for one in spellings(question.prefix)
+        for seen in (("",) if question.seen is None else question.seen)
+        if one.startswith(seen) or seen.startswith(one)
+    }
+    if not wanted or not all(map(_after, wanted)):
+        return []
+    # The migration that made this table also made the index.
+    return sorted(wanted) if await has_table(connection, tables.clusters) else []
+
+
+async def few_rows(
+    connection: AsyncConnection, table: Table, cluster_id: str, prefixes: Sequence[str]
+) -> list[int] | None:
+    """Return the numbers of a cluster's rows under the prefixes; None if they are not few."""
+    number = table.primary_key.columns[1].name
+    # Only constants are inserted into this text. With the order, and a limit that it does not know,
+    # PostgreSQL follows the index and stops early.
+    wanted = text(
+        "SELECT array_agg(number) FROM (SELECT found.number"  # noqa: S608
+        " FROM unnest(CAST(:lows AS text[]), CAST(:highs AS text[])) AS prefix(low, high),"
+        f" LATERAL (SELECT {number} AS number FROM {table.name} WHERE cluster_id = :cluster"
+        " AND resource ~>=~ low AND resource ~<~ high ORDER BY resource USING ~<~"
+        " LIMIT (SELECT :few)) AS found LIMIT :few) AS first"
+    )
+    highs = [_after(one) for one in prefixes]
+    values = {"cluster": cluster_id, "lows": list(prefixes), "highs": highs, "few": FEW}
+    numbers: list[int] = await connection.scalar(wanted, values) or []
+    return numbers if len(numbers) < FEW else None
+
+
+def _after(prefix: str) -> str:
+    """Return the first text after all that begin with ``prefix``, by bytes; empty: none is."""
+    stem = prefix.rstrip(chr(sys.maxunicode))
+    if not stem:
+        return ""
+    following = ord(stem[-1]) + 1
+    return stem[:-1] + chr(_SURROGATES.stop if following in _SURROGATES else following)

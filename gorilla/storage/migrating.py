@@ -13,17 +13,29 @@ from alembic.config import Config
 from alembic.migration import MigrationContext
 from alembic.script import ScriptDirectory
 from alembic.util.exc import CommandError
-from sqlalchemy import Connection, create_engine, text
+from sqlalchemy import URL, Connection, create_engine, text
 from sqlalchemy.pool import NullPool
 
-from gorilla.service.snapshots.keeper import ArchiveError, SchemaOutdatedError
-from gorilla.storage import suitability
-from gorilla.storage.engine import ISOLATION, LOCK_TIMEOUT_MS, connect_arguments, settings
-from gorilla.storage.failures import translated
-from gorilla.storage.urls import parse
+from gorilla.service.errors import ArchiveError, SchemaOutdatedError
+from gorilla.storage.database import (
+    ISOLATION,
+    LOCK_TIMEOUT_MS,
+    connect_arguments,
+    parse,
+    settings,
+    shown,
+    translated,
+)
+from gorilla.storage.rows import WHOLE
 
 MIGRATE_LOCK: Final = 0x676F_7269_6C6C_6102
 """The advisory lock of migrations: the letters "gorilla" and 2."""
+
+_LOOK: Final = text(
+    "SELECT current_setting('server_encoding') AS encoding, quote_ident(current_user) AS me,"
+    " quote_ident(current_schema()) AS schema,"
+    " has_schema_privilege(current_schema(), 'CREATE') AS may_create"
+)
 
 
 def upgrade(url: str, revision: str = "head") -> None:
@@ -41,7 +53,7 @@ def upgrade(url: str, revision: str = "head") -> None:
             )
         now = _current(connection)
         if now != head():
-            suitability.check(connection, parse(url), is_new=now is None)
+            _require_suitable(connection, parse(url), is_new=now is None)
         _run(lambda config: command.upgrade(config, revision), connection)
 
 
@@ -141,3 +153,30 @@ def _ahead(connection: Connection) -> bool:
 
 def _scripts() -> ScriptDirectory:
     return ScriptDirectory.from_config(configuration())
+
+
+def _require_suitable(connection: Connection, url: URL, *, is_new: bool) -> None:
+    """Refuse a database in which the tables can't be created.
+
+    Args:
+        connection: A connection to the database.
+        url: The URL of the database, for the message.
+        is_new: Whether it has none of our tables yet. Only then is its encoding checked.
+
+    Raises:
+        ArchiveError: The database is unsuitable; the message has the remedy.
+
+    """
+    found = connection.execute(_LOOK).one()
+    if is_new and found.encoding not in WHOLE:
+        raise ArchiveError(
+            f"database {shown(url)} uses the encoding {found.encoding}, which can't store every "
+            "lock name: create another one with CREATE DATABASE gorilla_utf8 TEMPLATE template0 "
+            "ENCODING 'UTF8' LOCALE 'C', and set it in GORILLA_DATABASE_URL"
+        )
+    # Without the right to use the schema, there is no current schema either.
+    if not found.may_create:
+        raise ArchiveError(
+            f"database {shown(url)} does not let this user create tables: its owner must run "
+            f"there: GRANT USAGE, CREATE ON SCHEMA {found.schema or 'public'} TO {found.me}"
+        )

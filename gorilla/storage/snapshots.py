@@ -8,27 +8,44 @@ from typing import Any, Final
 
 import msgspec
 from sqlalchemy import Row, delete, desc, func, insert, or_, select, text
+from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
-from gorilla.service.snapshots.archive_bytes import PIECE_BYTES_MAX
-from gorilla.service.snapshots.keeper import (
-    ArchiveError,
+from gorilla.service.audit.records import AuditKind
+from gorilla.service.audit.trail import DONE
+from gorilla.service.errors import ArchiveError, StorageUnavailableError
+from gorilla.service.snapshots.archive import (
     KnownCluster,
     LoadedSnapshot,
     MaybeStoredError,
     SnapshotCorruptError,
     SnapshotMeta,
     SnapshotNotFoundError,
-    StorageUnavailableError,
     StoredSnapshot,
+    TokenAct,
     TokenChange,
 )
-from gorilla.storage import clusters
-from gorilla.storage.engine import LOCK_TIMEOUT_MS, STATEMENT_TIMEOUT_MS, make_engine, settings
-from gorilla.storage.failures import translated
-from gorilla.storage.tables import restores, snapshot_pieces, snapshots
-from gorilla.storage.urls import parse
+from gorilla.service.snapshots.packing import PIECE_BYTES_MAX
+from gorilla.storage.database import (
+    LOCK_TIMEOUT_MS,
+    STATEMENT_TIMEOUT_MS,
+    has_table,
+    make_engine,
+    parse,
+    settings,
+    translated,
+)
+from gorilla.storage.rows import milliseconds, moment
+from gorilla.storage.tables import (
+    clusters,
+    history_audit as audit,
+    history_cursors as cursors,
+    restores,
+    snapshot_pieces,
+    snapshots,
+)
+from gorilla.wire.problems import ProblemCode
 
 LIST_MAX: Final = 1_000
 
@@ -38,6 +55,8 @@ RESTORE_LOCK: Final = 0x676F_7269_6C6C_6101
 _QUERY_TIMEOUT_S: Final = 45.0  # connecting, a ping and a statement, each at its timeout
 _BULK_TIMEOUT_S: Final = 590.0
 _META = [snapshots.c[name] for name in StoredSnapshot.__struct_fields__]
+
+_MAY_BE_DONE: Final = (DONE, ProblemCode.OUTCOME_UNKNOWN.value, ProblemCode.INTERNAL.value)
 
 
 class PostgresSnapshots:
@@ -100,17 +119,17 @@ class PostgresSnapshots:
     async def register(self, cluster_id: str, name: str) -> bool:
         """Record the name of a cluster; return False if the tables are too old for it."""
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
-            return await clusters.register(connection, cluster_id, name)
+            return await _register(connection, cluster_id, name)
 
     async def clusters(self) -> Sequence[KnownCluster]:
         """Return all clusters, the one that stored a snapshot last first; none without tables."""
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
-            return await clusters.known(connection)
+            return await _known(connection)
 
     async def token_changes(self, cluster_id: str, from_ms: int) -> Sequence[TokenChange] | None:
         """Return what the audit trail says was done to access tokens; None if there is none."""
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
-            return await clusters.token_changes(connection, cluster_id, from_ms)
+            return await _token_changes(connection, cluster_id, from_ms)
 
     async def load(self, snapshot_id: int) -> LoadedSnapshot:
         """Read a snapshot row by row, and verify its digest.
@@ -272,3 +291,91 @@ async def _compare(connection: AsyncConnection, snapshot_id: int, sent: Sequence
     has = [bytes(digest) for digest in (await connection.execute(wanted)).scalars()]
     if has != await asyncio.to_thread(_digests, sent):
         raise SnapshotCorruptError("the database did not get all data: nothing was stored")
+
+
+async def _register(connection: AsyncConnection, cluster_id: str, name: str) -> bool:
+    """Record the name of a cluster; return False if there is no table for it yet."""
+    if not await has_table(connection, clusters):
+        return False
+    adding = postgresql.insert(clusters).values(cluster_id=cluster_id, name=name)
+    await connection.execute(
+        adding.on_conflict_do_update(index_elements=["cluster_id"], set_={"name": name})
+    )
+    return True
+
+
+async def _known(connection: AsyncConnection) -> list[KnownCluster]:
+    """Return every cluster that has left a trace, the one that stored a snapshot last first."""
+    names: dict[str, str | None] = {}
+    if await has_table(connection, cursors):
+        names |= dict.fromkeys(await connection.scalars(select(cursors.c.cluster_id)))
+    if await has_table(connection, clusters):
+        names |= {row.cluster_id: row.name for row in await connection.execute(select(clusters))}
+    stored = (
+        await _clusters_with_snapshots(connection) if await has_table(connection, snapshots) else []
+    )
+    found = [msgspec.structs.replace(one, name=names.pop(one.id, None)) for one in stored]
+    return found + [KnownCluster(id=one, name=name) for one, name in sorted(names.items())]
+
+
+async def _clusters_with_snapshots(connection: AsyncConnection) -> list[KnownCluster]:
+    """Return the clusters that have snapshots, without their names."""
+    own = snapshots.c.cluster_id
+    ranked = select(
+        snapshots,
+        func.row_number()
+        .over(partition_by=own, order_by=(desc(snapshots.c.applied_index), desc(snapshots.c.id)))
+        .label("place"),
+        func.max(snapshots.c.stored_at).over(partition_by=own).label("last_at"),
+    ).subquery()
+    wanted = select(ranked).where(ranked.c.place == 1).order_by(desc(ranked.c.id))
+    rows = (await connection.execute(wanted)).all()
+    last_at = {row.cluster_id: row.last_at for row in rows}
+    # A cluster that stored a snapshot after it was restored elsewhere was not lost.
+    lost = {
+        row.fencing_floor: row.cluster_id
+        for row in await connection.execute(select(restores))
+        if row.cluster_id in last_at and last_at[row.cluster_id] <= row.restored_at
+    }
+    return [
+        KnownCluster(
+            id=row.cluster_id,
+            newest=msgspec.convert(row, StoredSnapshot, from_attributes=True),
+            replaces=lost.get(row.fencing_counter - row.fencing_counter % FENCING_EPOCH),
+        )
+        for row in rows
+    ]
+
+
+async def _token_changes(
+    connection: AsyncConnection, cluster_id: str, from_ms: int
+) -> Sequence[TokenChange] | None:
+    """Return what was done to tokens in a cluster and in those restored from it, in order.
+
+    None if it has no audit trail.
+    """
+    if not await has_table(connection, audit):
+        return None
+    line = select(cursors.c.cluster_id).where(cursors.c.cluster_id == cluster_id)
+    later = line.cte(recursive=True)
+    later = later.union(
+        select(cursors.c.cluster_id).where(cursors.c.predecessor == later.c.cluster_id)
+    )
+    ids = list(await connection.scalars(select(later.c.cluster_id)))
+    wanted = (
+        select(audit.c.operation, audit.c.target, audit.c.first_at)
+        .where(
+            audit.c.cluster_id.in_([cluster_id, *ids]),
+            audit.c.first_at >= moment(from_ms),
+            audit.c.kind == AuditKind.ACT.value,
+            audit.c.operation.in_([act.value for act in TokenAct]),
+            audit.c.outcome.in_(_MAY_BE_DONE),
+            audit.c.target.is_not(None),
+        )
+        .order_by(audit.c.first_at, audit.c.id)
+    )
+    changes = [
+        TokenChange(TokenAct(row.operation), row.target, milliseconds(row.first_at))
+        for row in await connection.execute(wanted)
+    ]
+    return changes if changes or ids else None

@@ -5,7 +5,7 @@ import logging
 from gorilla.consensus.peers.network import LinkRegistry
 from gorilla.daemon.node import metrics as background_errors, process as daemon
 from gorilla.daemon.node.services import Services
-from gorilla.service.member_events import MembersNoting
+from gorilla.service.events import MembersNoting
 from tests.support.sim.patching import replaced
 from tests.support.virtual.callers import Caller
 from tests.support.virtual.nodes import VirtualCluster

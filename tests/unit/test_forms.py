@@ -23,7 +23,7 @@ from gorilla.client.lengths import seconds_of
 from gorilla.client.settings import endpoint_of, endpoints_of
 from gorilla.config import ConfigError, load_config, read_env_file
 from gorilla.config.database_url import read_database_url
-from gorilla.service.locks.naming import fault_of
+from gorilla.service.locks.names import fault_of
 from gorilla.wire.fields import Body, Errors, FieldRuleError, owner_of, timeout_ms_of
 from gorilla.wire.names import composed
 from gorilla.wire.problems import ProblemError

@@ -12,7 +12,7 @@ from gorilla.cli.failures import Exit
 from gorilla.config.addresses import parse_address
 from gorilla.daemon.node.access import LOOK_EVERY_S, AccessNotice
 from gorilla.diagnosis.findings import Check, diagnosis
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from gorilla.wire.exposure import AccessHealthBody
 from tests.support.api.access import first_version, guarded_api
 from tests.support.cli.cluster_views import view

@@ -17,8 +17,12 @@ from gorilla.config import ConfigError
 from gorilla.daemon.command_line import parse_arguments
 from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.settings import Settings
-from gorilla.storage.server_account import EmbeddedPostgresError, first_closed, server_account
-from gorilla.storage.server_programs import find_programs
+from gorilla.storage.embedded_programs import (
+    EmbeddedPostgresError,
+    find_programs,
+    first_closed,
+    server_account,
+)
 from tools.install import InstallError, say
 from tools.install.conda import CondaForge
 from tools.install.packages import LOCKS, install_locked

@@ -12,7 +12,7 @@ from datetime import date
 from pathlib import Path
 from typing import Final
 
-from gorilla.storage.server_account import EmbeddedPostgresError
+from gorilla.storage.embedded_programs import EmbeddedPostgresError
 from tools.install import InstallError, debian, say, write_command
 from tools.install.conda import CondaForge
 from tools.install.postgresql import has_server, install_server

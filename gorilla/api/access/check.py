@@ -18,18 +18,23 @@ from gorilla.api.requests import Call
 from gorilla.api.router import NO_LOCK_TOKEN, Route
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.domain.limits import TOKEN_GRACE_MS
-from gorilla.service.access.callers import (
+from gorilla.service.access.authentication import (
+    AccessControl,
+    AccessMode,
+    ConfiguredRule,
+    Proof,
+    RuleKind,
+)
+from gorilla.service.access.rights import (
     ANYBODY,
     NOBODY,
+    NOTHING,
     AccessError,
     Caller,
     ForbiddenError,
     Identity,
     UnauthenticatedError,
 )
-from gorilla.service.access.control import AccessControl, AccessMode, Proof
-from gorilla.service.access.permissions import NOTHING
-from gorilla.service.access.rules import ConfiguredRule, RuleKind
 from gorilla.service.errors import NotServedError
 from gorilla.tls.clients import ClientCertificate, read_client
 

@@ -7,7 +7,7 @@ have the same one.
 import asyncio
 from typing import Final
 
-from gorilla.service.access.limits import RateExceededError
+from gorilla.service.access.quotas import RateExceededError
 
 FREE: Final = 10
 """Wrong tokens of one address that are refused without delay."""

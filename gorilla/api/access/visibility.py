@@ -16,7 +16,7 @@ from msgspec.structs import FieldInfo, fields, replace
 from gorilla.api.http.answers import Answer, encode_json
 from gorilla.api.requests import Call
 from gorilla.api.router import Handler, Route
-from gorilla.service.access.callers import Sight
+from gorilla.service.access.rights import Sight
 from gorilla.wire.bodies import Resource
 
 S = TypeVar("S", bound=msgspec.Struct)

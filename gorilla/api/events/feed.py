@@ -25,7 +25,7 @@ from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import Ended, StreamAnswer
 from gorilla.service.background import Recurring
 from gorilla.service.errors import OverloadedError
-from gorilla.service.event_service import EventService, Start
+from gorilla.service.events import EventService, Start
 
 SLICE_S: Final = 0.002
 """Time for which watchers are fed before the event loop does other work."""

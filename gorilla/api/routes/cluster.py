@@ -12,7 +12,7 @@ from gorilla.api.requests import Call
 from gorilla.api.router import Route, Success
 from gorilla.diagnosis.examination import examine
 from gorilla.diagnosis.node import NodeReport
-from gorilla.service.access.control import AccessControl
+from gorilla.service.access.authentication import AccessControl
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.cluster import ClusterService, ClusterStatus
 from gorilla.service.ports import ConsensusView, Member, MemberProgress

@@ -22,7 +22,7 @@ from gorilla.domain import lease_clock
 from gorilla.domain.access import Right
 from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Lease, NotFound, ReleasedAll, RenewedAll
-from gorilla.service.access.callers import ANYBODY, Caller
+from gorilla.service.access.rights import ANYBODY, Caller
 from gorilla.service.locks.repairs import RepairService
 from gorilla.wire.fields import optional_owner_of, timeout_ms_of
 from gorilla.wire.lock_requests import ExtendBody, GroupBody

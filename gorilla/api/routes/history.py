@@ -9,9 +9,9 @@ from gorilla.api.presentation import requester
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import NOT_SERVED, page_size, page_size_in
 from gorilla.api.router import Parameter, Route, Success
+from gorilla.service.errors import ArchiveNotConfiguredError
 from gorilla.service.history.queries import NOT_CONFIGURED, HistoryAnswer, HistoryService
 from gorilla.service.history.records import EndedBy, Gap, HeldOnce, Kind, Question, WaitedOnce
-from gorilla.service.snapshots.keeper import ArchiveNotConfiguredError
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
 from gorilla.wire.fields import NAME_CHARS_MAX, name_of, one_of, prefix_of
 from gorilla.wire.history import (

@@ -52,13 +52,13 @@ from gorilla.domain.outcomes import (
     Reserved,
 )
 from gorilla.domain.state.working_state import Used
-from gorilla.service.access.callers import ANYBODY, Caller
+from gorilla.service.access.rights import ANYBODY, Caller
 from gorilla.service.audit.incidents import Incidents
 from gorilla.service.errors import GorillaError
+from gorilla.service.locks.names import stored_name
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.service import LockService
-from gorilla.service.locks.spellings import stored_name
-from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.keys import Key
 from gorilla.wire.bodies import (
     NO_CONTROL_CHARACTERS,

@@ -9,8 +9,7 @@ from gorilla.api.requests import Call
 from gorilla.api.route_parts import page_size, page_size_in
 from gorilla.api.router import Parameter, Route, Success
 from gorilla.api.shared_answers import SharedAnswers
-from gorilla.service.locks.overview_figures import LISTED_MAX
-from gorilla.service.locks.overviews import LISTED_DEFAULT, OverviewService
+from gorilla.service.locks.overviews import LISTED_DEFAULT, LISTED_MAX, OverviewService
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
 from gorilla.wire.fields import NAME_CHARS_MAX, bounded_int, name_of, prefix_of
 from gorilla.wire.overviews import OverviewBody, PrefixCountBody, SearchBody

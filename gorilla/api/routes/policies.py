@@ -23,7 +23,7 @@ from gorilla.api.router import Parameter, Route, Success
 from gorilla.domain.access import Right
 from gorilla.domain.commands import NoReusePolicy, Policy
 from gorilla.domain.outcomes import Done, NotFound
-from gorilla.service.access.permissions import within
+from gorilla.service.access.rights import within
 from gorilla.service.locks.policies import PolicyService
 from gorilla.wire.bodies import HOLDERS_MAX, NO_CONTROL_CHARACTERS
 from gorilla.wire.fields import (

@@ -26,7 +26,7 @@ from gorilla.domain.access import Right
 from gorilla.domain.holders import holder_of
 from gorilla.domain.outcomes import SessionAlive, SessionEnded, SessionNotFound
 from gorilla.domain.state.working_state import Used
-from gorilla.service.access.callers import ANYBODY, Caller
+from gorilla.service.access.rights import ANYBODY, Caller
 from gorilla.service.locks.sessions import SessionService
 from gorilla.wire.fields import metadata_of, owner_of, timeout_ms_of
 from gorilla.wire.problems import ProblemCode as Code

@@ -7,7 +7,8 @@ from gorilla.api.dependencies import SnapshotOperations
 from gorilla.api.http.answers import Answer, answer_json
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import page_size_in
-from gorilla.service.snapshots.keeper import ArchiveNotConfiguredError, StoredSnapshot
+from gorilla.service.errors import ArchiveNotConfiguredError
+from gorilla.service.snapshots.archive import StoredSnapshot
 from gorilla.wire.cluster import SnapshotBody, SnapshotListBody
 from gorilla.wire.problems import ProblemCode, ProblemError
 from gorilla.wire.times import milliseconds_of, timestamp_of

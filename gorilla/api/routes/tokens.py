@@ -19,9 +19,8 @@ from gorilla.api.router import Parameter, Route, Success
 from gorilla.domain.access import AccessGrant, AccessToken, Right, rights_of
 from gorilla.domain.limits import ACCESS_TOKENS_MAX
 from gorilla.domain.outcomes import Done, NotFound
-from gorilla.service.access.callers import Caller
-from gorilla.service.access.permissions import as_operate
-from gorilla.service.access.rules import ConfiguredRule
+from gorilla.service.access.authentication import ConfiguredRule
+from gorilla.service.access.rights import Caller, as_operate
 from gorilla.service.access.tokens import NewToken, TokenService
 from gorilla.service.audit.records import without_tokens
 from gorilla.wire.access import (

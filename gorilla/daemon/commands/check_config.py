@@ -15,7 +15,7 @@ from gorilla.daemon.commands.arguments import add_output_option
 from gorilla.daemon.commands.settings import Settings, add_config_options
 from gorilla.daemon.failures import Exit
 from gorilla.daemon.node.tls import peer_tls
-from gorilla.service.snapshots.keeper import StorageUnavailableError
+from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.text import visible_json
 from gorilla.tls.files import CertificateError, CertificateFiles, read_certificates, untimely
@@ -115,7 +115,7 @@ def _displayed(choice: Choice) -> object:
 
 
 def _database(url: Secret, stars: str) -> str:
-    from gorilla.storage import urls  # noqa: PLC0415 - SQLAlchemy
+    from gorilla.storage import database as urls  # noqa: PLC0415 - SQLAlchemy
 
     try:
         shown = urls.shown(urls.parse(url.reveal()))

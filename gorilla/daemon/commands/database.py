@@ -55,7 +55,7 @@ def database_url(config: ClusterConfig, *, make: bool = False) -> Iterator[str]:
         return
     # Imported only here: they are slow to load, and a configured database needs neither.
     from gorilla.storage.embedded import EmbeddedPostgres, running_url  # noqa: PLC0415
-    from gorilla.storage.server_account import EmbeddedPostgresInUseError  # noqa: PLC0415
+    from gorilla.storage.embedded_programs import EmbeddedPostgresInUseError  # noqa: PLC0415
 
     directory = embedded_directory(config)
     if not make and not (directory / "data").exists():

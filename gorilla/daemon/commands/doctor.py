@@ -27,10 +27,10 @@ from gorilla.daemon.commands.local_client import LocalClient
 from gorilla.daemon.commands.settings import Local, Settings, add_config_options, add_node_option
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.table import LockTable
-from gorilla.service.event_log import EVENTS_KEPT_MAX
+from gorilla.service.errors import ArchiveError, SchemaOutdatedError
+from gorilla.service.events import EVENTS_KEPT_MAX
 from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF
 from gorilla.service.history.records import HistoryState
-from gorilla.service.snapshots.keeper import ArchiveError, SchemaOutdatedError
 from gorilla.shell import quoted
 
 FREE_BYTES_MIN: Final = 4 * FRAME_BYTES_MAX

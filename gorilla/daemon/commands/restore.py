@@ -29,7 +29,7 @@ from gorilla.daemon.commands.snapshots import (
 )
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.snapshots.known_clusters import listed, of_name
+from gorilla.service.snapshots.archive import listed, of_name
 from gorilla.service.snapshots.restore import (
     PreparedAnew,
     PreparedRestore,

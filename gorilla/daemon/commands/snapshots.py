@@ -14,11 +14,11 @@ from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.local_client import LocalClient, UnreachableError
 from gorilla.daemon.commands.settings import Local, Settings, add_config_options
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.service.snapshots.keeper import StoredSnapshot
-from gorilla.service.snapshots.known_clusters import DEFAULT_NAME, SeveralClustersError
+from gorilla.service.snapshots.archive import DEFAULT_NAME, SeveralClustersError, StoredSnapshot
 from gorilla.service.snapshots.restore import Chosen, choose, verify
 
 if TYPE_CHECKING:
+    from gorilla.service.snapshots.archive import StoredSnapshot
     from gorilla.storage.snapshots import PostgresSnapshots
 
 TAKE_TIMEOUT_S: Final = 620.0

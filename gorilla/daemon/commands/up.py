@@ -30,7 +30,7 @@ from gorilla.daemon.commands.ports import check_addresses_free
 from gorilla.daemon.commands.settings import Local, Settings, add_config_options
 from gorilla.daemon.failures import Exit
 from gorilla.shell import quoted
-from gorilla.storage.server_account import PostgresNotInstalledError
+from gorilla.storage.embedded_programs import PostgresNotInstalledError
 
 NAME: Final = "gorilla"
 STOP_MARGIN_S: Final = 5.0

@@ -9,18 +9,19 @@ from gorilla.config import Address
 from gorilla.config.sections import AccessRules
 from gorilla.daemon.node.tls import certificate_rules
 from gorilla.domain.access import AccessGrant, NoteAccessTokens, rights_of
-from gorilla.service.access.configured import ConfiguredTokens
-from gorilla.service.access.control import (
+from gorilla.service.access.authentication import (
     FINALISE,
     AccessControl,
     AccessMode,
     AccessSettings,
+    ConfiguredRule,
+    ConfiguredTokens,
     Proved,
+    RuleKind,
     Verifier,
 )
-from gorilla.service.access.limits import IdentityLimits
-from gorilla.service.access.permissions import Permissions
-from gorilla.service.access.rules import ConfiguredRule, RuleKind
+from gorilla.service.access.quotas import IdentityLimits
+from gorilla.service.access.rights import Permissions
 from gorilla.service.background import Recurring
 from gorilla.service.cluster import ClusterService
 from gorilla.service.ports import Clock

@@ -14,9 +14,8 @@ from typing import Final
 
 from gorilla.consensus.identity import OPERATOR_KEY_FILE, PART_SUFFIX
 from gorilla.consensus.ports import Disk
-from gorilla.service.access.callers import UnauthenticatedError
-from gorilla.service.access.control import Proved
-from gorilla.service.access.permissions import EVERYTHING
+from gorilla.service.access.authentication import Proved
+from gorilla.service.access.rights import EVERYTHING, UnauthenticatedError
 
 PROOF_MS: Final = 60_000
 """Time for which a proof is valid, before and after its own time (milliseconds)."""
@@ -82,7 +81,7 @@ def proof_with(key: bytes, wall_ms: int) -> str:
 
 
 class LocalOperator:
-    """The verifier of these proofs (a :class:`~gorilla.service.access.control.Verifier`)."""
+    """The verifier of these proofs (a :class:`~gorilla.service.access.authentication.Verifier`)."""
 
     def __init__(self, node: str, key: bytes | None, wall_ms: Callable[[], int]) -> None:
         """Accept proofs with ``key``, as the identity ``node:<name>``."""

@@ -15,7 +15,7 @@ from gorilla.consensus.journal import Journal
 from gorilla.daemon.node.services import Services
 from gorilla.observability import Metrics
 from gorilla.service.background import WORK, Recurring
-from gorilla.service.history.health import HistoryHealth
+from gorilla.service.history.writer import HistoryHealth
 from gorilla.service.ports import Consensus, Role
 from gorilla.service.time import SystemClock
 from gorilla.wire.access import is_expiring

@@ -16,29 +16,27 @@ from gorilla.daemon.node.access import access_control, trusted_issuers
 from gorilla.daemon.node.storage import NodeHistory, ReplicaSource, build_history
 from gorilla.daemon.node.tls import NodeCertificate, certificate_of, name_check
 from gorilla.daemon.node.tracing import start_tracing
-from gorilla.service.access.control import AccessControl
+from gorilla.service.access.authentication import AccessControl
 from gorilla.service.access.tokens import TokenService
 from gorilla.service.audit.incidents import IncidentWatch
 from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
-from gorilla.service.event_log import EventLog
-from gorilla.service.event_service import EventService
+from gorilla.service.events import EventLog, EventService, MembersNoting
 from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.policies import PolicyService
 from gorilla.service.locks.repairs import RepairService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
-from gorilla.service.member_events import MembersNoting
 from gorilla.service.ports import Clock, Consensus
 from gorilla.service.replication.moments import ReadPoints
-from gorilla.service.replication.pending import ProposalLimits
-from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.proposals import ProposalLimits, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.replication.upgrade import Upgrading
 from gorilla.service.settings import LockSettings
-from gorilla.service.snapshots.keeper import SnapshotKeeper, StoredSnapshot
+from gorilla.service.snapshots.archive import StoredSnapshot
+from gorilla.service.snapshots.writer import SnapshotKeeper
 
 if TYPE_CHECKING:
     from gorilla.api.app import Api

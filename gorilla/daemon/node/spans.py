@@ -29,8 +29,7 @@ from gorilla.domain.commands import Command
 from gorilla.domain.outcomes import Outcome
 from gorilla.service.errors import GorillaError
 from gorilla.service.ports import Clock, Consensus
-from gorilla.service.replication.pending import Done, IsGone, Pending, ProposalLimits
-from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.proposals import Done, IsGone, Pending, ProposalLimits, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.wire.problems import ProblemError

@@ -17,9 +17,9 @@ from gorilla.consensus.raft.compaction import LocalState, read_local
 from gorilla.consensus.restored_state import keep_genesis, seed_snapshot
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.background import Recurring
+from gorilla.service.errors import ArchiveError
 from gorilla.service.ports import Clock, Replica
-from gorilla.service.snapshots.keeper import ArchiveError, SnapshotArchive
-from gorilla.service.snapshots.known_clusters import described, of_name
+from gorilla.service.snapshots.archive import SnapshotArchive, described, of_name
 from gorilla.service.snapshots.restore import prepare_anew
 
 log = logging.getLogger(__name__)

@@ -12,13 +12,13 @@ from gorilla.domain.outcomes import Lease
 from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.audit.records import AuditStore
 from gorilla.service.audit.trail import AuditTrail
-from gorilla.service.history.node import Duty, duty_of
 from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
 from gorilla.service.history.records import Retention
+from gorilla.service.history.turns import Duty, duty_of
 from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.ports import Clock, Consensus, EventSource, Role
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.snapshots.keeper import Captured
+from gorilla.service.snapshots.writer import Captured
 
 if TYPE_CHECKING:
     from gorilla.storage.history import PostgresHistory

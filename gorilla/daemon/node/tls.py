@@ -13,7 +13,7 @@ from gorilla.config.sections import AccessRules, TlsSection
 from gorilla.consensus.peers.network import PeerOptions
 from gorilla.consensus.peers.tls import PeerTls, member_names
 from gorilla.domain.access import AccessGrant, rights_of
-from gorilla.service.access.certificates import CertificateRule, CertificateRules
+from gorilla.service.access.authentication import CertificateRule, CertificateRules
 from gorilla.service.background import Recurring
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.ports import Clock

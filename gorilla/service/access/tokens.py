@@ -15,8 +15,8 @@ from gorilla.domain.access import (
     RotateAccessToken,
 )
 from gorilla.domain.outcomes import Done, Full, NotFound
-from gorilla.service.access.control import TOKEN_PREFIX, digest_of
-from gorilla.service.long_reads import LongReads
+from gorilla.service.access.authentication import TOKEN_PREFIX, digest_of
+from gorilla.service.pacing import LongReads
 from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.submission import SECRET_BYTES, Submitter
 

@@ -8,12 +8,11 @@ from typing import Final
 
 import msgspec
 
-from gorilla.service.alarm import Alarm, AlarmKind, random_jitter
 from gorilla.service.audit.records import AuditPage, AuditQuestion, AuditStore
 from gorilla.service.audit.trail import AuditTrail
-from gorilla.service.background import keep_running
+from gorilla.service.background import Alarm, AlarmKind, keep_running, random_jitter
+from gorilla.service.errors import ArchiveError, StorageUnavailableError
 from gorilla.service.ports import Clock
-from gorilla.service.snapshots.keeper import ArchiveError, StorageUnavailableError
 
 log = logging.getLogger("gorilla.service.access.audit_archive")
 

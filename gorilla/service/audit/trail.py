@@ -6,9 +6,12 @@ them into the database, if there is one. No request waits for that.
 
 import logging
 from collections import Counter, deque
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
-from gorilla.service.access.refusals import Refusal, Refusals
+import msgspec
+
+from gorilla.service.access.rights import AccessError, ForbiddenError
 from gorilla.service.audit.incidents import Incidents
 from gorilla.service.audit.records import (
     AuditKind,
@@ -20,10 +23,20 @@ from gorilla.service.audit.records import (
 )
 from gorilla.service.ports import Clock
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
+_refusal_log = logging.getLogger("gorilla.service.access.refusals")
 
 log = logging.getLogger("gorilla.service.access.audit")
+
+KINDS_MAX: Final = 1_000
+"""Different refusals that are remembered; the one that was seen last longest ago is forgotten."""
+
+LOCKS_MAX: Final = 16
+"""Locks that are told apart among the refusals of one call to one caller.
+
+After that, they are counted by the beginnings of their names, up to the last slash, and in the end
+together. So a job with a lock for each order does not make the others be forgotten."""
+
+LOG_EVERY_MS: Final = 60_000
 
 DONE: Final = "done"
 """The outcome of an act that succeeded."""
@@ -33,6 +46,136 @@ ACTS_MAX: Final = 1_000
 
 UNSTORED_MAX: Final = 10_000
 """Records that may wait for the database; the oldest is dropped when there are more."""
+
+
+class Refusal(msgspec.Struct, kw_only=True):
+    """One kind of refusal, and how often it happened."""
+
+    id: int
+    """The id of its record in the audit trail."""
+    identity: str
+    """Empty: the request proved none."""
+    address: str
+    operation: str
+    """The operation id of the call."""
+    right: str
+    """The missing right; empty: a valid token was missing."""
+    lock: str | None
+    """The lock, or the prefix of locks, that the right is missing for; None: it has it for none."""
+    reason: str
+    is_enforced: bool
+    """Whether it was refused; otherwise it was served all the same."""
+    count: int = 0
+    first_wall_ms: int
+    last_wall_ms: int = 0
+    logged_wall_ms: int = 0
+    logged_count: int = 0
+    stored_count: int = 0
+    """The count that is in the database."""
+
+
+class Refusals:
+    """The requests to this node, since it started, without the right to what they asked for.
+
+    The same refusal is logged once a minute, with the number of times, so that a client that asks
+    again and again does not fill the log.
+    """
+
+    def __init__(self, clock: Clock) -> None:
+        """Date them by ``clock``."""
+        self._clock = clock
+        self._kinds: dict[tuple[object, ...], Refusal] = {}
+        self._locks: dict[tuple[object, ...], set[str]] = {}
+        """For each call of each caller: the locks that are told apart."""
+        self.total: Counter[tuple[str, bool]] = Counter()
+        """Number of requests by operation, and by whether they were refused or served all the same.
+        """
+        self.on_forget: Callable[[Refusal], object] = lambda _kind: None
+        """Called with each kind that is forgotten to make room for others."""
+        self.on_add: Callable[[], object] = lambda: None
+        """Called after each refusal."""
+
+    def __iter__(self) -> Iterator[Refusal]:
+        """Yield the refusals, the last one first."""
+        return reversed(self._kinds.values())
+
+    def add(
+        self,
+        error: AccessError,
+        *,
+        why: str,
+        identity: str,
+        address: str,
+        operation: str,
+        request_id: str,
+        is_enforced: bool,
+    ) -> None:
+        """Record a refusal; ``why`` is the reason in words."""
+        self.total[operation, is_enforced] += 1
+        right = error.right if isinstance(error, ForbiddenError) else ""
+        call = (identity, address, operation, right, is_enforced)
+        lock = self._counted_lock(call, error.lock if isinstance(error, ForbiddenError) else None)
+        key = (*call, lock)
+        now_ms = self._clock.wall_ms()
+        kind = self._kinds.pop(key, None)
+        if kind is None:
+            if len(self._kinds) >= KINDS_MAX:
+                self._forget(next(iter(self._kinds)))
+            kind = Refusal(
+                id=new_id(),
+                identity=identity,
+                address=address,
+                operation=operation,
+                right=right,
+                lock=lock,
+                reason=why,
+                is_enforced=is_enforced,
+                first_wall_ms=now_ms,
+            )
+        self._kinds[key] = kind
+        kind.count += 1
+        kind.last_wall_ms = now_ms
+        if now_ms - kind.logged_wall_ms >= LOG_EVERY_MS:
+            self._log(kind, request_id)
+            kind.logged_wall_ms, kind.logged_count = now_ms, kind.count
+        self.on_add()
+
+    def _counted_lock(self, call: tuple[object, ...], lock: str | None) -> str | None:
+        """Return the lock under which a refusal is counted, or the beginning of its name."""
+        if lock is None:
+            return None
+        known = self._locks.setdefault(call, set())
+        if lock not in known and len(known) >= LOCKS_MAX:
+            lock = lock[: lock.rfind("/") + 1]
+        if lock not in known and len(known) >= 2 * LOCKS_MAX:
+            lock = ""
+        known.add(lock)
+        return lock
+
+    def _forget(self, key: tuple[object, ...]) -> None:
+        kind = self._kinds.pop(key)
+        *call, lock = key
+        if lock is not None:
+            known = self._locks[tuple(call)]
+            known.discard(str(lock))
+            if not known:
+                del self._locks[tuple(call)]
+        self.on_forget(kind)
+
+    def _log(self, kind: Refusal, request_id: str) -> None:
+        done = "refused" if kind.is_enforced else "would refuse"
+        more = kind.count - kind.logged_count - 1
+        again = f" (and {more} times since the last line)" if more else ""
+        _refusal_log.warning(
+            "%s %s from %s by %r%s: %s",
+            done,
+            kind.operation,
+            kind.address or "an unknown address",
+            kind.identity or "nobody",
+            again,
+            kind.reason,
+            extra={"request_id": request_id, "fields": _fields(kind)},
+        )
 
 
 class AuditTrail:
@@ -155,6 +298,19 @@ class AuditTrail:
             first_ms=kind.first_wall_ms,
             last_ms=kind.last_wall_ms,
         )
+
+
+def _fields(kind: Refusal) -> dict[str, object]:
+    """Return the fields of a log line for machines."""
+    return {
+        "event": "refused" if kind.is_enforced else "would_refuse",
+        "identity": kind.identity,
+        "address": kind.address,
+        "operation": kind.operation,
+        "right": kind.right,
+        "target": kind.lock,
+        "count": kind.count - kind.logged_count,
+    }
 
 
 def _log(act: AuditRecord, request_id: str) -> None:

@@ -5,11 +5,15 @@ from typing import Final
 
 import msgspec
 
-from gorilla.service.errors import OverloadedError, StartingError
-from gorilla.service.history.node import HistorySource
+from gorilla.service.errors import (
+    ArchiveNotConfiguredError,
+    OverloadedError,
+    StartingError,
+    StorageUnavailableError,
+)
 from gorilla.service.history.records import Found, History, Question
+from gorilla.service.history.turns import HistorySource
 from gorilla.service.ports import EventSource
-from gorilla.service.snapshots.keeper import ArchiveNotConfiguredError, StorageUnavailableError
 
 ANSWER_S_MAX: Final = 5.0
 """Time limit of a query; one that takes longer is too broad."""

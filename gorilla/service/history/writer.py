@@ -8,22 +8,37 @@ While the database is down, locks go on: the events wait in the log and are writ
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from datetime import datetime
 from typing import Final, Literal
 
 import msgspec
 
 from gorilla.domain.events import Event
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.alarm import random_jitter
-from gorilla.service.background import keep_running
-from gorilla.service.history.changes import fold, hold_of
-from gorilla.service.history.health import HistoryHealth, history_alarm
-from gorilla.service.history.node import Duty, HistorySource
-from gorilla.service.history.pace import Pace
-from gorilla.service.history.records import Beginning, Claim, Gap, History, HistoryState, Retention
-from gorilla.service.history.turns import Turns
+from gorilla.service.background import Alarm, AlarmKind, keep_running, random_jitter
+from gorilla.service.errors import ArchiveError, StorageUnavailableError
+from gorilla.service.history.records import (
+    Beginning,
+    Claim,
+    Gap,
+    History,
+    HistoryState,
+    Retention,
+    fold,
+    hold_of,
+)
+from gorilla.service.history.turns import Duty, HistorySource, Turns
 from gorilla.service.ports import Clock, EventSource
-from gorilla.service.snapshots.keeper import ArchiveError, StorageUnavailableError
+
+log = logging.getLogger("gorilla.service.history")
+_health_log = logging.getLogger("gorilla.service.history_health")
+_pace_log = logging.getLogger("gorilla.service.history_pace")
+
+RETRY_S_MIN: Final = 0.5
+RETRY_S_MAX: Final = 30.0
+
+TELL_EVERY_S: Final = 60.0
+"""Least time between two warnings of lost events; there may be a gap every second."""
 
 BATCH_MAX: Final = 1_000
 """Events in one batch, written in one transaction."""
@@ -56,7 +71,43 @@ PRUNE_MAX: Final = 2_000
 
 PRUNE_EVERY_S: Final = 300.0
 
-log = logging.getLogger("gorilla.service.history")
+
+class HistoryHealth(msgspec.Struct, frozen=True, kw_only=True):
+    """The status of this node's writer. The alarm is up while ``failing_since`` is not None."""
+
+    configured: bool
+    last_number: int | None = None
+    """The last event in the history, as far as this node knows; None: unknown."""
+    behind: int | None = None
+    """Events that are not in it yet; None: unknown."""
+    failing_since: datetime | None = None
+    last_error: str | None = None
+    written_total: int = 0
+    """Events that this node wrote."""
+    failed_total: int = 0
+    gaps_total: int = 0
+    """Gaps that this node recorded."""
+
+
+def history_alarm(clock: Clock, jitter: Callable[[], float]) -> Alarm:
+    """Return the alarm of a writer."""
+    kind = AlarmKind(
+        log=_health_log,
+        begins="this node can't write the history (locks keep working)",
+        ends="this node can write the history again,",
+        retry_s_min=RETRY_S_MIN,
+        retry_s_max=RETRY_S_MAX,
+    )
+    return Alarm(kind, clock, jitter)
+
+
+class _Settling(msgspec.Struct):
+    """Progress of the comparison of holds after a gap."""
+
+    claim: Claim
+    token: int = 0
+    is_past_open: bool = False
+    name: str = ""
 
 
 class HistoryWriter:
@@ -386,10 +437,64 @@ class HistoryWriter:
         self._alarm.forget()
 
 
-class _Settling(msgspec.Struct):
-    """Progress of the comparison of holds after a gap."""
+class Pace:
+    """Counts of events and of writes by this node, since the history was last up to date."""
 
-    claim: Claim
-    token: int = 0
-    is_past_open: bool = False
-    name: str = ""
+    def __init__(self, clock: Clock) -> None:
+        """Measure rates with ``clock``."""
+        self._clock = clock
+        self._since: tuple[float, int, int] | None = None
+        """Start of the comparison: the time in seconds, the last event, and the events written."""
+        self._hindrance: str | None = None
+        self._lost = 0
+        self._told_s: float | None = None
+
+    def caught_up(self, last_number: int, written: int) -> None:
+        """Record that the history is up to date, but for a few events that wait for a batch.
+
+        Args:
+            last_number: The last event on this node.
+            written: Events that this node has written in all.
+
+        """
+        if self._lost:
+            _pace_log.info("the history is up to date again; it lacks %d events", self._lost)
+        self._since = self._clock.monotonic(), last_number, written
+        self._hindrance, self._lost, self._told_s = None, 0, None
+
+    def hindered(self, why: str) -> None:
+        """Record why nothing can be written at the moment."""
+        self._hindrance = why
+
+    def left_to_others(self) -> None:
+        """Record that other nodes write; this node can't tell their pace."""
+        self._since = self._hindrance = None
+
+    def lost(self, gap: Gap, last_number: int, written: int) -> None:
+        """Count events dropped before they were written, and now and then log the cause."""
+        self._lost += gap.last_number + 1 - gap.first_number
+        now_s, since = self._clock.monotonic(), self._since
+        hindrance, self._hindrance = self._hindrance, None
+        if hindrance is not None or since is None:
+            # The cause may be another from now on, so the comparison begins anew.
+            self._since = now_s, last_number, written
+        elif self._told_s is not None and now_s - self._told_s < TELL_EVERY_S:
+            return
+        self._told_s = now_s
+        missing = f"the history lacks the events {gap.first_number} to {gap.last_number}"
+        if hindrance is not None:
+            _pace_log.warning("%s: it could not be written for too long: %s", missing, hindrance)
+        elif since is None:
+            _pace_log.warning(
+                "%s: no node kept them any longer when this one started to write", missing
+            )
+        else:
+            seconds = max(0.001, now_s - since[0])
+            _pace_log.warning(
+                "%s: the database can't keep up (locks keep working). %.0f events a second happen, "
+                "but only %.0f are written: give the database more processor time, a faster disk "
+                "or a shorter network path (docs/operations/history.md)",
+                missing,
+                (last_number - since[1]) / seconds,
+                (written - since[2]) / seconds,
+            )

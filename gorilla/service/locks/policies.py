@@ -4,9 +4,8 @@ import msgspec
 
 from gorilla.domain.commands import DropPolicy, NoReusePolicy, Policy, SetNoReusePolicy, SetPolicy
 from gorilla.domain.outcomes import Done, Full, NotFound, Replayed
-from gorilla.service.locks.naming import prefix_fault_of
+from gorilla.service.locks.names import prefix_fault_of, prefix_known_as, stored_name
 from gorilla.service.locks.repairs import KeyRefusal
-from gorilla.service.locks.spellings import prefix_known_as, stored_name
 from gorilla.service.replication.keys import Key
 from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.submission import Submitter

@@ -1,21 +1,29 @@
 """Reads of locks from the node's own state, which the leader confirms unless it may be stale."""
 
+from collections import OrderedDict, deque
+from collections.abc import Sequence
+from statistics import median
 from typing import Final
 
 import msgspec
 
+from gorilla.domain.events import Event, Expired, Forced, ReleasedEvent
 from gorilla.domain.explanations import Explanation, explain, restricted
 from gorilla.domain.holders import holder_of, owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import Lease, NotFound
 from gorilla.domain.state.waiters import Waiter
-from gorilla.service.access.callers import Sight
-from gorilla.service.access.permissions import within
-from gorilla.service.locks import naming, spellings
-from gorilla.service.locks.estimates import HoldTimes
+from gorilla.service.access.rights import Sight, within
+from gorilla.service.locks.names import fault_of, lease_of, stored_name
 from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.replica import LockReplica
-from gorilla.wire import names
+from gorilla.wire.names import spellings
+
+LOCKS_REMEMBERED: Final = 10_000
+HOLDS_REMEMBERED: Final = 16
+"""Latest holds remembered for each lock."""
+
+_ENDS: Final = (ReleasedEvent, Expired, Forced)
 
 PAGE_MAX: Final = 1_000
 """Most leases on one page of a list."""
@@ -103,7 +111,7 @@ class LockReader:
         is_known = any(lease.holder == holder for lease in table.holders(lock))
         if is_known or table.waiters.first_of(lock, holder) is not None:
             return None
-        return naming.fault_of(lock)
+        return fault_of(lock)
 
     async def status(self, lock: str, secret: str) -> LeaseView | NotFound:
         """Return the lease of ``lock`` that ``secret`` proves (linearizable).
@@ -113,7 +121,7 @@ class LockReader:
 
         """
         now_ms = await self._moments.confirmed_ms()
-        lease = spellings.lease_of(self.replica.table, lock, secret)
+        lease = lease_of(self.replica.table, lock, secret)
         return NotFound() if lease is None else self._view(lease, now_ms)
 
     async def show(self, lock: str, *, stale: bool = False) -> LockView:
@@ -126,7 +134,7 @@ class LockReader:
         """
         now_ms, age_ms = await self._moments.moment(stale=stale)
         table = self.replica.table
-        lock = spellings.stored_name(table, lock)
+        lock = stored_name(table, lock)
         holders, queue = table.holders(lock), table.waiters.queue(lock)
         waiters = [
             WaiterView(waiter, n, table.has_turn(waiter))
@@ -174,7 +182,7 @@ class LockReader:
     def _waiting_as(self, lock: str, owner: str, identity: str) -> str:
         """Return the holder as which ``owner`` waits for a lock; ``owner`` itself if it doesn't."""
         waiters = self.replica.table.waiters
-        lock = spellings.stored_name(self.replica.table, lock)
+        lock = stored_name(self.replica.table, lock)
         for holder in (holder_of(owner, identity), owner):
             if waiters.first_of(lock, holder) is not None:
                 return holder
@@ -203,7 +211,7 @@ class LockReader:
         sight: Sight | None = None,
     ) -> Explanation:
         table = self.replica.table
-        lock = spellings.stored_name(table, lock)
+        lock = stored_name(table, lock)
         found = explain(table, lock, owner, now_ms, session=session)
         if sight is not None:
             found = restricted(found, sight)
@@ -235,7 +243,7 @@ class LockReader:
         limit = min(max(1, limit), PAGE_MAX)
         most = limit if holder is None else LOOKED_AT_MAX
         looked_at: list[Lease] = []
-        for beginning in within(sorted(names.spellings(prefix)), seen):
+        for beginning in within(sorted(spellings(prefix)), seen):
             left = most + 1 - len(looked_at)
             looked_at += self.replica.table.leases(beginning, after=after or "", limit=left)
         page: list[Lease] = []
@@ -274,6 +282,53 @@ class LockReader:
         if abs(step_ms) <= WALL_STEP_MS:
             return LeaseView(lease, left_ms, lease.expires_wall_ms)
         return LeaseView(lease, left_ms, now_ms + offset_ms + left_ms)
+
+
+class HoldTimes:
+    """Estimated waiting times, from how long locks were held lately.
+
+    Nothing of it is replicated. It is counted from the events that this node saw, so it starts
+    empty with the process, and there is no estimate until holds have ended.
+    """
+
+    def __init__(self) -> None:
+        """Start with nothing known."""
+        self._held_ms: OrderedDict[str, deque[int]] = OrderedDict()
+
+    def on_events(self, _index: int, events: Sequence[Event]) -> None:
+        """Record the holds that ended."""
+        for event in events:
+            if not isinstance(event, _ENDS):
+                continue
+            known = self._held_ms.pop(event.lock, None)
+            self._held_ms[event.lock] = known = known or deque(maxlen=HOLDS_REMEMBERED)
+            known.append(event.held_ms)
+            if len(self._held_ms) > LOCKS_REMEMBERED:
+                self._held_ms.popitem(last=False)
+
+    def estimate_ms(self, found: Explanation) -> int | None:
+        """Return the estimated time until the lock is granted; None when there is no estimate.
+
+        Each wait ahead counts as the median of the latest holds. The rest of a present hold is
+        estimated by the median of those holds that lasted longer than it has until now. With
+        several slots, that many waits pass at a time. A holder may always take longer.
+        """
+        if found.ready:
+            return 0
+        known = self._held_ms.get(found.lock)
+        if not known:
+            return None
+        typical_ms = median(known)
+        slots = max(1, *(holder.slots for holder in found.holders), 1)
+        left: list[float] = []
+        for holder in found.holders:
+            longer = [held_ms for held_ms in known if held_ms > holder.held_ms]
+            if not longer:
+                # This hold is longer than all remembered ones.
+                return None
+            left.append(min(holder.remaining_ms, median(longer) - holder.held_ms))
+        wait_ms = (min(left) if slots > 1 else max(left)) if left else 0
+        return round(max(wait_ms + typical_ms * found.ahead / slots, found.cooling_ms))
 
 
 def _wall_offset_ms(lease: Lease) -> int:

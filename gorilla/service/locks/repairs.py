@@ -29,11 +29,11 @@ from gorilla.domain.outcomes import (
     Revoked,
     TtlTooShort,
 )
+from gorilla.service.locks.names import stored_name
 from gorilla.service.locks.service import can_tell_failures
-from gorilla.service.locks.spellings import stored_name
 from gorilla.service.replication.keys import Key
 from gorilla.service.replication.moments import ReadPoints, left_ms, replayed_now
-from gorilla.service.replication.pending import IsGone
+from gorilla.service.replication.proposals import IsGone
 from gorilla.service.replication.submission import Submitter, may_be_secret
 
 KeyRefusal = KeyConflict | Full

@@ -34,8 +34,16 @@ from gorilla.domain.outcomes import (
     TtlTooShort,
 )
 from gorilla.domain.versions import REPAIR_LEVEL, REUSE_LEVEL
-from gorilla.service.access.ownership import holder_for
+from gorilla.service.access.rights import holder_for
 from gorilla.service.errors import NotServedError, UpgradeUnfinishedError
+from gorilla.service.locks.names import (
+    PASSING,
+    granted_as,
+    proved_as,
+    release_of_passing,
+    renamed,
+    ways_to,
+)
 from gorilla.service.locks.reads import (
     LOOKED_AT_MAX,
     PAGE_MAX,
@@ -45,19 +53,10 @@ from gorilla.service.locks.reads import (
     LockView,
     WaiterView,
 )
-from gorilla.service.locks.spellings import (
-    PASSING,
-    granted_as,
-    proved_as,
-    release_of_passing,
-    renamed,
-    ways_to,
-)
-from gorilla.service.locks.waiting_calls import WaitEnded
-from gorilla.service.locks.waits import Waits
+from gorilla.service.locks.waits import WaitEnded, Waits
 from gorilla.service.replication.keys import Key
 from gorilla.service.replication.moments import ReadPoints, left_ms, replayed_now
-from gorilla.service.replication.pending import IsGone
+from gorilla.service.replication.proposals import IsGone
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import (
     SECRET_CHARS,

@@ -21,7 +21,7 @@ from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.repairs import KeyRefusal
 from gorilla.service.replication.keys import Key
 from gorilla.service.replication.moments import ReadPoints, left_ms, replayed_now
-from gorilla.service.replication.pending import IsGone
+from gorilla.service.replication.proposals import IsGone
 from gorilla.service.replication.submission import Submitter, may_be_secret
 
 

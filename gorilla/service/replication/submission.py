@@ -8,8 +8,7 @@ from gorilla.domain import limits
 from gorilla.domain.commands import Plain
 from gorilla.domain.outcomes import Outcome
 from gorilla.service.replication.keys import Key, once
-from gorilla.service.replication.pending import IsGone
-from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.proposals import IsGone, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.upgrade import require_level
 from gorilla.service.settings import LockSettings

@@ -13,7 +13,7 @@ from gorilla.domain.restore import restored_state
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
 from gorilla.service.history.records import Found, HeldOnce, Question
-from gorilla.service.snapshots.keeper import StoredSnapshot
+from gorilla.service.snapshots.archive import StoredSnapshot
 
 SPARE_MS: Final = 24 * 3600 * 1000
 """Time for which the locks of a scratch cluster outlast their timeouts. So none of them ends before

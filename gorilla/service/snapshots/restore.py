@@ -6,11 +6,14 @@ which is given only once, even if the restore is not carried through.
 
 import asyncio
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from hashlib import blake2b
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
+from gorilla.domain.access import DIGEST_BYTES, AccessToken, AccessTokens
 from gorilla.domain.codec import FormatError, UnknownVersionError
 from gorilla.domain.lease_clock import deadline_ms
 from gorilla.domain.limits import FENCING_TOKEN_MAX, TTL_MS_MAX
@@ -18,26 +21,38 @@ from gorilla.domain.outcomes import Lease
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError
-from gorilla.service.snapshots import restored_tokens
-from gorilla.service.snapshots.archive_bytes import FORMAT_VERSION, PackingError, unpack
-from gorilla.service.snapshots.keeper import (
-    ArchiveError,
+from gorilla.service.errors import ArchiveError
+from gorilla.service.snapshots.archive import (
     LoadedSnapshot,
+    SeveralClustersError,
     SnapshotArchive,
     SnapshotCorruptError,
     SnapshotFromLaterReleaseError,
     SnapshotNotFoundError,
     StoredSnapshot,
-)
-from gorilla.service.snapshots.known_clusters import (
-    SeveralClustersError,
+    TokenAct,
+    TokenChange,
     label,
     listed,
     of_id,
     of_name,
 )
+from gorilla.service.snapshots.packing import FORMAT_VERSION, PackingError, unpack
 
 _LEASES_PER_LOOK: Final = 10_000
+
+CLOCKS_MS: Final = 10 * 60 * 1000
+"""How far the clocks of two nodes may differ without a change being overlooked."""
+
+UNKNOWN: Final = (
+    "Access tokens are as they were then. The database has no audit trail of this cluster, so "
+    "tokens that were revoked or rotated since are valid again: revoke or rotate them again."
+)
+
+_LIMIT: Final = (
+    "The audit trail may lack the last seconds, and times when the database was down: tokens that "
+    "were revoked or rotated then are valid again."
+)
 
 
 class VerifiedSnapshot(msgspec.Struct, frozen=True, kw_only=True):
@@ -92,6 +107,9 @@ class PreparedAnew(msgspec.Struct, frozen=True, kw_only=True):
 
     genesis: Sequence[bytes]
     fencing_floor: int
+
+
+# The snapshot
 
 
 async def choose(
@@ -158,6 +176,42 @@ async def verify(archive: SnapshotArchive, snapshot_id: int) -> VerifiedSnapshot
     return await asyncio.to_thread(verified, loaded)
 
 
+def verified(loaded: LoadedSnapshot) -> VerifiedSnapshot:
+    """Decode a snapshot, and check it against its description. This blocks.
+
+    Raises:
+        SnapshotCorruptError: It is damaged.
+        SnapshotFromLaterReleaseError: This release can't read it.
+
+    """
+    meta = loaded.meta
+    try:
+        table = LockTable.load(unpack(meta.format_version, loaded.pieces))
+    except (PackingError, FormatError) as error:
+        is_later = isinstance(error, UnknownVersionError | ClusterVersionError)
+        is_later = is_later or meta.format_version > FORMAT_VERSION
+        kind = SnapshotFromLaterReleaseError if is_later else SnapshotCorruptError
+        raise kind(f"snapshot {meta.id} can't be read: {error}") from error
+    if (table.held, table.fencing_counter) != (meta.lock_count, meta.fencing_counter):
+        raise SnapshotCorruptError(
+            f"snapshot {meta.id} should contain {meta.lock_count} locks and fencing counter "
+            f"{meta.fencing_counter}, but contains {table.held} and {table.fencing_counter}"
+        )
+    longest_ms = max((lease.ttl_ms for lease in all_leases(table)), default=0)
+    return VerifiedSnapshot(meta=meta, table=table, longest_ttl_ms=longest_ms)
+
+
+def all_leases(table: LockTable) -> Iterable[Lease]:
+    """Yield every lease in order of lock names, page by page."""
+    page = table.leases(limit=_LEASES_PER_LOOK)
+    while page:
+        yield from page
+        page = table.leases(after=page[-1].lock, limit=_LEASES_PER_LOOK)
+
+
+# The first state
+
+
 async def prepare_restore(
     archive: SnapshotArchive,
     snapshot_id: int | None = None,
@@ -209,15 +263,6 @@ async def prepare_restore(
     )
 
 
-async def _withdraw_tokens(archive: SnapshotArchive, source: VerifiedSnapshot) -> Sequence[str]:
-    taken_ms = int(source.meta.taken_at.timestamp() * 1000)
-    from_ms = max(0, taken_ms - restored_tokens.CLOCKS_MS)
-    changes = await archive.token_changes(source.meta.cluster_id, from_ms)
-    if changes is None:
-        return [restored_tokens.UNKNOWN] if len(source.table.access) else []
-    return restored_tokens.withdraw(source.table.access, changes, taken_ms)
-
-
 async def prepare_anew(
     archive: SnapshotArchive,
     name: str,
@@ -252,20 +297,26 @@ async def prepare_anew(
     return PreparedAnew(genesis=_genesis(LockTable(), floor, hold_ms, wall_ms), fencing_floor=floor)
 
 
-def hold_anew(hold_s: float | None, max_timeout_ms: int) -> HoldOff:
-    """Return the time without new grants in a cluster that begins anew.
+def _genesis(table: LockTable, floor: int, hold_ms: int, wall_ms: int | None) -> tuple[bytes, ...]:
+    """Encode the restored state. Its counter is the floor itself: the first multiple after it."""
+    try:
+        made = restored(table, floor - 1, hold_ms, wall_ms)
+    except ValueError as error:
+        raise ArchiveError(f"this snapshot can't be restored: {error}") from error
+    assert made.fencing_counter == floor, "the new cluster must start from the reserved number"
+    return tuple(made.freeze().chunks())
 
-    Raises:
-        ValueError: ``hold_s`` is out of range.
 
-    """
-    if hold_s is None:
-        ms = deadline_ms(0, max_timeout_ms)
-        why = "as long as an earlier holder may rely on its lock; if none does, use --hold 0"
-    else:
-        ms = _milliseconds(hold_s)
-        why = "as set with --hold: an earlier holder that works for longer may get a rival"
-    return HoldOff(ms, f"No lock is granted for {_seconds(ms)} after the start, {why}.")
+def _explained(meta: StoredSnapshot, locks: int, hold: HoldOff) -> str:
+    taken = meta.taken_at.strftime("%Y-%m-%d %H:%M:%S")
+    return (
+        f"{locks} locks as of {taken} UTC are restored with their tokens, and their full timeouts "
+        "start again. They can be extended and released at once. No new lock is granted for "
+        f"{_seconds(hold.ms)}: {hold.reason}."
+    )
+
+
+# The time without new grants
 
 
 def hold_for(wished_ms: int | None, longest_ms: int, left_ms: int = 0) -> HoldOff:
@@ -308,13 +359,20 @@ def hold_for(wished_ms: int | None, longest_ms: int, left_ms: int = 0) -> HoldOf
     return HoldOff(needed_ms, reason)
 
 
-def _explained(meta: StoredSnapshot, locks: int, hold: HoldOff) -> str:
-    taken = meta.taken_at.strftime("%Y-%m-%d %H:%M:%S")
-    return (
-        f"{locks} locks as of {taken} UTC are restored with their tokens, and their full timeouts "
-        "start again. They can be extended and released at once. No new lock is granted for "
-        f"{_seconds(hold.ms)}: {hold.reason}."
-    )
+def hold_anew(hold_s: float | None, max_timeout_ms: int) -> HoldOff:
+    """Return the time without new grants in a cluster that begins anew.
+
+    Raises:
+        ValueError: ``hold_s`` is out of range.
+
+    """
+    if hold_s is None:
+        ms = deadline_ms(0, max_timeout_ms)
+        why = "as long as an earlier holder may rely on its lock; if none does, use --hold 0"
+    else:
+        ms = _milliseconds(hold_s)
+        why = "as set with --hold: an earlier holder that works for longer may get a rival"
+    return HoldOff(ms, f"No lock is granted for {_seconds(ms)} after the start, {why}.")
 
 
 def _milliseconds(hold_s: float) -> int:
@@ -327,44 +385,96 @@ def _seconds(ms: int) -> str:
     return f"{ms / 1000:.15g} s"
 
 
-def verified(loaded: LoadedSnapshot) -> VerifiedSnapshot:
-    """Decode a snapshot, and check it against its description. This blocks.
+# Access tokens: what was withdrawn since the snapshot stays so
 
-    Raises:
-        SnapshotCorruptError: It is damaged.
-        SnapshotFromLaterReleaseError: This release can't read it.
+
+async def _withdraw_tokens(archive: SnapshotArchive, source: VerifiedSnapshot) -> Sequence[str]:
+    taken_ms = int(source.meta.taken_at.timestamp() * 1000)
+    from_ms = max(0, taken_ms - CLOCKS_MS)
+    changes = await archive.token_changes(source.meta.cluster_id, from_ms)
+    if changes is None:
+        return [UNKNOWN] if len(source.table.access) else []
+    return withdraw(source.table.access, changes, taken_ms)
+
+
+def withdraw(tokens: AccessTokens, changes: Sequence[TokenChange], taken_ms: int) -> list[str]:
+    """End the secrets that were revoked or rotated after a snapshot; return what to tell of it.
+
+    Args:
+        tokens: Those of the snapshot; they are changed.
+        changes: By the audit trail, from ``CLOCKS_MS`` before the snapshot on, the oldest first.
+        taken_ms: The wall time of the snapshot.
 
     """
-    meta = loaded.meta
-    try:
-        table = LockTable.load(unpack(meta.format_version, loaded.pieces))
-    except (PackingError, FormatError) as error:
-        is_later = isinstance(error, UnknownVersionError | ClusterVersionError)
-        is_later = is_later or meta.format_version > FORMAT_VERSION
-        kind = SnapshotFromLaterReleaseError if is_later else SnapshotCorruptError
-        raise kind(f"snapshot {meta.id} can't be read: {error}") from error
-    if (table.held, table.fencing_counter) != (meta.lock_count, meta.fencing_counter):
-        raise SnapshotCorruptError(
-            f"snapshot {meta.id} should contain {meta.lock_count} locks and fencing counter "
-            f"{meta.fencing_counter}, but contains {table.held} and {table.fencing_counter}"
-        )
-    longest_ms = max((lease.ttl_ms for lease in all_leases(table)), default=0)
-    return VerifiedSnapshot(meta=meta, table=table, longest_ttl_ms=longest_ms)
+    created = _created(changes, taken_ms)
+    if not len(tokens) and not created:
+        return []
+    revoked, rotated, doubtful = _ended(tokens, changes, taken_ms)
+    for token in list(tokens):
+        if token.name in revoked:
+            tokens.drop(token.name)
+        elif token.name in rotated:
+            tokens.set(_without_secret(token))
+    return _told(revoked, rotated, doubtful, created)
 
 
-def all_leases(table: LockTable) -> Iterable[Lease]:
-    """Yield every lease in order of lock names, page by page."""
-    page = table.leases(limit=_LEASES_PER_LOOK)
-    while page:
-        yield from page
-        page = table.leases(after=page[-1].lock, limit=_LEASES_PER_LOOK)
+def _ended(
+    tokens: AccessTokens, changes: Sequence[TokenChange], taken_ms: int
+) -> tuple[set[str], set[str], set[str]]:
+    """Return the tokens that were revoked since, rotated since, and perhaps rotated since."""
+    revoked: set[str] = set()
+    rotated: set[str] = set()
+    doubtful: set[str] = set()
+    for change in changes:
+        token, is_later = tokens.get(change.name), change.at_ms >= taken_ms
+        if token is None or change.act is TokenAct.CREATE:
+            continue
+        if change.act is TokenAct.ROTATE:
+            (rotated if is_later else doubtful).add(change.name)
+        elif is_later or change.at_ms > token.created_wall_ms:
+            # Whatever the clocks say: the snapshot would not have it after its revocation.
+            revoked.add(change.name)
+    return revoked, rotated - revoked, doubtful - rotated - revoked
 
 
-def _genesis(table: LockTable, floor: int, hold_ms: int, wall_ms: int | None) -> tuple[bytes, ...]:
-    """Encode the restored state. Its counter is the floor itself: the first multiple after it."""
-    try:
-        made = restored(table, floor - 1, hold_ms, wall_ms)
-    except ValueError as error:
-        raise ArchiveError(f"this snapshot can't be restored: {error}") from error
-    assert made.fencing_counter == floor, "the new cluster must start from the reserved number"
-    return tuple(made.freeze().chunks())
+def _without_secret(token: AccessToken) -> AccessToken:
+    """Return a token that nobody can show. Another rotation keeps its rights and its holds."""
+    nobody = blake2b(token.digest, digest_size=DIGEST_BYTES).digest()  # no secret has this SHA-256
+    return replace(token, digest=nobody, old_digest=b"", old_ends_wall_ms=0, former=())
+
+
+def _created(changes: Sequence[TokenChange], taken_ms: int) -> list[str]:
+    """Return the tokens that were created after the snapshot, and not revoked again."""
+    last = {
+        change.name: change.act
+        for change in changes
+        if change.at_ms >= taken_ms and change.act is not TokenAct.ROTATE
+    }
+    return [name for name, act in last.items() if act is TokenAct.CREATE]
+
+
+def _told(
+    revoked: Collection[str],
+    rotated: Collection[str],
+    doubtful: Collection[str],
+    created: Collection[str],
+) -> list[str]:
+    groups = (
+        (revoked, "Access tokens that were revoked since stay revoked: {}."),
+        (
+            rotated,
+            "Access tokens that were rotated since have no valid secret, neither the old nor the "
+            "new one: {}. Give them one with gorilla token rotate; if no token that may do so is "
+            "left, run gorillad token bootstrap --replace first.",
+        ),
+        (
+            doubtful,
+            "Access tokens that were rotated shortly before the snapshot are as in it: {}. If the "
+            "nodes' clocks differed, the old secret may be back: rotate them again.",
+        ),
+        (created, "Access tokens that were created since are missing: {}. Create them again."),
+    )
+    told = [text.format(", ".join(sorted(names))) for names, text in groups if names]
+    if not revoked and not rotated:
+        told.insert(0, "By the audit trail, no access token was revoked or rotated since.")
+    return [*told, _LIMIT]

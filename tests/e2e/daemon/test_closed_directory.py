@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from gorilla.storage.server_place import PREFIX
+from gorilla.storage.embedded import PREFIX
 from tests.support.cluster.local_cluster import running_cluster
 from tests.support.storage.postgres import reachable_directory
 

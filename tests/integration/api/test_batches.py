@@ -2,7 +2,7 @@
 
 from prometheus_client import CollectorRegistry
 
-from gorilla.service.replication.pending import ProposalLimits
+from gorilla.service.replication.proposals import ProposalLimits
 from gorilla.service.settings import LockSettings
 from tests.support.api.cases.batches import BATCH, codes, operation
 from tests.support.api.server import RunningApi, running_api

@@ -7,8 +7,7 @@ import socket
 import pytest
 
 from gorilla.domain.access import AccessGrant, Right
-from gorilla.service.access.certificates import CertificateRule, CertificateRules
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode, CertificateRule, CertificateRules
 from tests.support.api.access import ALL, grant, guarded_api
 from tests.support.api.secured import Secured
 from tests.support.api.server import RawAnswer, raw_connection, read_raw

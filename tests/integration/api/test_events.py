@@ -10,8 +10,7 @@ import pytest
 from gorilla.api.events.feed import EventFeed
 from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import Ended
-from gorilla.service.event_log import EventLog
-from gorilla.service.event_service import EventService
+from gorilla.service.events import EventLog, EventService
 from gorilla.wire.events import StreamBody
 from tests.support.api.server import running_api, until
 from tests.support.api.streams import Parser, watching

@@ -8,17 +8,14 @@ from typing_extensions import override
 
 from gorilla.domain.outcomes import Full, Recovering
 from gorilla.service.cluster import ClusterService
-from gorilla.service.errors import StartingError
-from gorilla.service.history.health import HistoryHealth
+from gorilla.service.errors import StartingError, StorageUnavailableError
+from gorilla.service.history.writer import HistoryHealth
 from gorilla.service.locks.service import LockService
 from gorilla.service.ports import MemberProgress
-from gorilla.service.replication.pending import ProposalLimits
+from gorilla.service.replication.proposals import ProposalLimits
 from gorilla.service.settings import LockSettings
-from gorilla.service.snapshots.keeper import (
-    MaybeStoredError,
-    SnapshotHealth,
-    StorageUnavailableError,
-)
+from gorilla.service.snapshots.archive import MaybeStoredError
+from gorilla.service.snapshots.writer import SnapshotHealth
 from gorilla.wire.problems import ProblemCode
 from tests.support.api.cases.caller import expect_bad_fields, expect_lock, expect_problem
 from tests.support.api.server import Snapshots, running_api

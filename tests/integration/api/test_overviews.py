@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from gorilla.domain.access import Right
-from gorilla.service.locks import overview_figures, overviews, search as lock_search
+from gorilla.service.locks import overviews, overviews as lock_search, overviews as overview_figures
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import running_api
 from tests.support.client.faces import FACES, face_of

@@ -10,7 +10,7 @@ import pytest
 from gorilla.cli.cluster.probe import ClusterProbe
 from gorilla.client.core.ports import AttemptFailed
 from gorilla.client.settings import ClientSettings
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from tests.support.api.access import guarded_api
 from tests.support.api.secured import Secured
 from tests.support.api.server import running_api

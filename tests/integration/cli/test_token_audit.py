@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from gorilla.cli.invocation import Cli
 from gorilla.cli.token_audit import audit
 from gorilla.domain.access import Right
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from gorilla.service.ports import Member, MemberProgress
 from tests.support.api.access import grant, guarded_api
 from tests.support.cli.invoking import DEAD, clean, gorilla

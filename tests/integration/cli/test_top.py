@@ -7,7 +7,7 @@ import pytest
 from gorilla.api import routes
 from gorilla.cli.lock import top
 from gorilla.service.locks import overviews
-from gorilla.service.locks.overview_figures import OverviewFigures
+from gorilla.service.locks.overviews import OverviewFigures
 from tests.support.api.server import running_api
 from tests.support.client.faces import face_of
 

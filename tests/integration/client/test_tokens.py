@@ -12,8 +12,7 @@ from gorilla.client import AsyncClient, Forbidden, Unauthenticated, Unavailable,
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.access import Right
 from gorilla.identity.issuers import TrustedIssuers
-from gorilla.service.access.control import AccessMode
-from gorilla.service.access.rules import ConfiguredRule, RuleKind
+from gorilla.service.access.authentication import AccessMode, ConfiguredRule, RuleKind
 from gorilla.service.time import SystemClock
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import until

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.storage.embedded import EmbeddedPostgres
-from gorilla.storage.server_builds import installed
+from gorilla.storage.embedded_programs import installed
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.network.balanced import silent

@@ -11,8 +11,8 @@ from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.limits import IDENTITY_CHARS_MAX, TOKEN_GRACE_MS
 from gorilla.identity import keys as key_cache, keys as sources
 from gorilla.identity.issuers import TrustedIssuers
-from gorilla.service.access.callers import UnauthenticatedError
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
+from gorilla.service.access.rights import UnauthenticatedError
 from gorilla.service.errors import NotServedError
 from gorilla.service.time import SystemClock
 from tests.support.api.access import guarded_api

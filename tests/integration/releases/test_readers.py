@@ -15,10 +15,15 @@ from gorilla.api.presentation import answer_lock_state
 from gorilla.api.router import split_target
 from gorilla.domain.access import AccessGrant
 from gorilla.domain.commands import Acquire, Batch
-from gorilla.service.access.configured import ConfiguredTokens
-from gorilla.service.access.control import AccessMode, Proved, digest_of
-from gorilla.service.access.permissions import ALL_RIGHTS, EVERYTHING, Permissions
-from gorilla.service.access.rules import ConfiguredRule, RuleKind
+from gorilla.service.access.authentication import (
+    AccessMode,
+    ConfiguredRule,
+    ConfiguredTokens,
+    Proved,
+    RuleKind,
+    digest_of,
+)
+from gorilla.service.access.rights import ALL_RIGHTS, EVERYTHING, Permissions
 from gorilla.wire.bodies import LockStateBody, WaiterBody
 from gorilla.wire.events import STREAM_BODIES
 from gorilla.wire.times import timestamp

@@ -5,9 +5,8 @@ import pytest
 
 from gorilla.domain.holders import holder_of
 from gorilla.service.audit.records import INCIDENTS, AuditKind, AuditQuestion, AuditRecord, new_id
-from gorilla.service.history.changes import fold
-from gorilla.service.history.records import Claim, Question, Retention
-from gorilla.service.snapshots.keeper import SchemaOutdatedError
+from gorilla.service.errors import SchemaOutdatedError
+from gorilla.service.history.records import Claim, Question, Retention, fold
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory

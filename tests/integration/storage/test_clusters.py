@@ -9,16 +9,16 @@ from gorilla.daemon.node.storage import ReplicaSource
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.domain.table import LockTable
 from gorilla.service.audit.records import AuditKind, AuditRecord
-from gorilla.service.snapshots.keeper import ArchiveError, SnapshotKeeper, TokenAct
-from gorilla.service.snapshots.known_clusters import of_name
+from gorilla.service.errors import ArchiveError
+from gorilla.service.snapshots.archive import TokenAct, of_name
 from gorilla.service.snapshots.restore import choose, prepare_anew, prepare_restore
+from gorilla.service.snapshots.writer import SnapshotKeeper
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
-from gorilla.storage.engine import make_engine
+from gorilla.storage.database import make_engine, parse
 from gorilla.storage.history import PostgresHistory
 from gorilla.storage.history_search import predecessor
 from gorilla.storage.snapshots import PostgresSnapshots
-from gorilla.storage.urls import parse
 from tests.support.service.archive import ManualClock, NodeState
 from tests.support.service.node import Node
 from tests.support.storage.postgres import execute

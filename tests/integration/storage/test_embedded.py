@@ -9,7 +9,7 @@ import pytest
 
 from gorilla.config.database_url import read_database_url
 from gorilla.storage.embedded import EmbeddedPostgres, running_url
-from gorilla.storage.server_account import EmbeddedPostgresError, first_closed
+from gorilla.storage.embedded_programs import EmbeddedPostgresError, first_closed
 from tests.support import needs
 from tests.support.storage.postgres import FAST, execute, reachable_directory
 

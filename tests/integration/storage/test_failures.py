@@ -8,11 +8,11 @@ from urllib.parse import quote
 
 import pytest
 
-from gorilla.service.snapshots.keeper import SchemaOutdatedError, StorageUnavailableError
+from gorilla.service.errors import SchemaOutdatedError, StorageUnavailableError
 from gorilla.storage import migrating
+from gorilla.storage.database import parse, scrubbed, shown
 from gorilla.storage.embedded import EmbeddedPostgres
 from gorilla.storage.snapshots import PostgresSnapshots
-from gorilla.storage.urls import parse, scrubbed, shown
 from tests.support.storage.postgres import FAST, execute, reachable_directory, with_parts
 
 pytestmark = pytest.mark.integration

@@ -9,13 +9,21 @@ import pytest
 
 from gorilla.domain.events import Event
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.history.changes import fold, hold_of
-from gorilla.service.history.records import Beginning, Claim, EndedBy, Question, Retention
+from gorilla.service.errors import SchemaOutdatedError, StorageUnavailableError
+from gorilla.service.history.records import (
+    Beginning,
+    Claim,
+    EndedBy,
+    Question,
+    Retention,
+    fold,
+    hold_of,
+)
 from gorilla.service.history.writer import BATCH_MAX, HistoryWriter
-from gorilla.service.snapshots.keeper import SchemaOutdatedError, StorageUnavailableError
 from gorilla.service.time import SystemClock
-from gorilla.storage import history_rows, migrating
+from gorilla.storage import migrating
 from gorilla.storage.history import PostgresHistory
+from gorilla.storage.history_search import read_state
 from tests.support.service.history_cases import ONE, WHOLE, at, settle
 from tests.support.service.history_events import EventMaker, HistoryNode
 from tests.support.service.history_gap_cases import CASES
@@ -176,10 +184,10 @@ async def test_a_writer_that_stands_still_in_a_transaction_does_not_stop_the_oth
 
     async def stand_still():
         async with stuck.transaction(15_000) as connection:
-            await history_rows.read_state(connection, "c1", is_locked=True)
+            await read_state(connection, "c1", is_locked=True)
             standing.set()
             await over.wait()
-            await history_rows.read_state(connection, "c1")
+            await read_state(connection, "c1")
 
     still = asyncio.create_task(stand_still())
     await asyncio.wait_for(standing.wait(), 10)

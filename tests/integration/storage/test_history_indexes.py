@@ -11,7 +11,7 @@ from gorilla.service.history.records import Question
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory
-from gorilla.storage.history_prefixes import FEW
+from gorilla.storage.history_search import FEW
 from tests.support.storage.postgres import execute
 
 pytestmark = pytest.mark.integration

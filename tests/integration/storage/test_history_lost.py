@@ -2,8 +2,7 @@
 
 import pytest
 
-from gorilla.service.history.changes import fold
-from gorilla.service.history.records import Claim, Question, Retention
+from gorilla.service.history.records import Claim, Question, Retention, fold
 from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.time import SystemClock
 from gorilla.storage.history import PostgresHistory

@@ -10,8 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.events import Event
-from gorilla.service.history.changes import fold
-from gorilla.service.history.records import Beginning, Claim, Gap, HistoryState, Retention
+from gorilla.service.history.records import Beginning, Claim, Gap, HistoryState, Retention, fold
 from gorilla.storage.history import PostgresHistory
 from tests.support.service.history_cases import at
 from tests.support.service.history_events import EventMaker

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from gorilla.service.audit.records import AuditKind
 from tests.support.api.server import running_api
 from tests.support.cli.invoking import gorilla

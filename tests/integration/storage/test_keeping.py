@@ -7,8 +7,9 @@ import pytest
 
 from gorilla.domain.commands import ENTRY_VERSION, Acquire, Batch, Entry, Stamp
 from gorilla.domain.table import LockTable
-from gorilla.service.snapshots.keeper import Captured, SnapshotKeeper, StorageUnavailableError
+from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.snapshots.restore import prepare_restore, verify
+from gorilla.service.snapshots.writer import Captured, SnapshotKeeper
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from gorilla.storage.snapshots import PostgresSnapshots

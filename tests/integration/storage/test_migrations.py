@@ -11,7 +11,7 @@ from alembic.migration import MigrationContext
 from sqlalchemy import create_engine
 from sqlalchemy.pool import NullPool
 
-from gorilla.service.snapshots.keeper import ArchiveError, SchemaOutdatedError
+from gorilla.service.errors import ArchiveError, SchemaOutdatedError
 from gorilla.storage import migrating
 from gorilla.storage.tables import metadata
 from tests.support.storage.postgres import execute, set_isolation

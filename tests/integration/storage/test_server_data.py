@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.storage.embedded import EmbeddedPostgres
-from gorilla.storage.server_account import ACCOUNTS, find_account
-from gorilla.storage.server_builds import WHEEL, of_wheel
+from gorilla.storage.embedded_programs import ACCOUNTS, WHEEL, find_account, of_wheel
 from tests.support.storage.postgres import FAST, execute, reachable_directory
 from tests.support.storage.servers import Server
 

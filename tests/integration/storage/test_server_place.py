@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.storage.embedded import EmbeddedPostgres
-from gorilla.storage.server_account import EmbeddedPostgresError
-from gorilla.storage.server_place import PREFIX, choose_directory
+from gorilla.storage.embedded import PREFIX, EmbeddedPostgres, choose_directory
+from gorilla.storage.embedded_programs import EmbeddedPostgresError
 from tests.support.storage.postgres import FAST, execute, reachable_directory
 from tests.support.tree import ROOT
 

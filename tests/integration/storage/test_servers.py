@@ -8,9 +8,8 @@ from contextlib import contextmanager
 import pytest
 from sqlalchemy import create_engine
 
-from gorilla.service.history.changes import fold
-from gorilla.service.history.records import Claim, Question
-from gorilla.service.snapshots.keeper import ArchiveError, StorageUnavailableError
+from gorilla.service.errors import ArchiveError, StorageUnavailableError
+from gorilla.service.history.records import Claim, Question, fold
 from gorilla.storage import migrating
 from gorilla.storage.history import PostgresHistory
 from gorilla.storage.snapshots import PostgresSnapshots

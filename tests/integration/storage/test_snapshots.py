@@ -11,16 +11,15 @@ import msgspec
 import pytest
 
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
-from gorilla.service.snapshots.archive_bytes import PIECE_BYTES_MAX
-from gorilla.service.snapshots.keeper import (
-    ArchiveError,
+from gorilla.service.errors import ArchiveError, StorageUnavailableError
+from gorilla.service.snapshots.archive import (
     MaybeStoredError,
     SnapshotCorruptError,
     SnapshotMeta,
     SnapshotNotFoundError,
-    StorageUnavailableError,
     StoredSnapshot,
 )
+from gorilla.service.snapshots.packing import PIECE_BYTES_MAX
 from gorilla.storage.snapshots import PostgresSnapshots
 from tests.support.storage.postgres import execute, set_isolation
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.domain.table import LockTable
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from tests.support.api.server import Answered, RunningApi, changeable_api
 from tests.support.domain.builders import entry
 from tests.support.service.node import Node

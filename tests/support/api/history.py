@@ -6,9 +6,8 @@ from typing import Any
 
 from gorilla.daemon.node.storage import ReplicaHistorySource
 from gorilla.domain.events import Event
-from gorilla.service.history.changes import fold
 from gorilla.service.history.queries import HistoryService
-from gorilla.service.history.records import Beginning, Claim
+from gorilla.service.history.records import Beginning, Claim, fold
 from gorilla.service.history.writer import HistoryWriter
 from tests.support.api.server import Answered, RunningApi, running_api
 from tests.support.service.history import MemoryHistory

@@ -24,7 +24,7 @@ from urllib.parse import quote, unquote
 
 import schemathesis
 
-from gorilla.service.locks.naming import fault_of
+from gorilla.service.locks.names import fault_of
 from gorilla.wire.fields import FieldRuleError, name_of
 from gorilla.wire.history import instant_of
 from gorilla.wire.names import composed

@@ -20,7 +20,7 @@ from gorilla.api.http.tls import Tls
 from gorilla.dashboard import dashboard_page
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import Membership
-from gorilla.service.snapshots.keeper import StoredSnapshot
+from gorilla.service.snapshots.archive import StoredSnapshot
 from tests.support.api import documented
 from tests.support.service.membership import MemoryMembership
 from tests.support.service.node import Node

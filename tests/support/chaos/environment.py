@@ -13,7 +13,7 @@ from typing_extensions import override
 
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
-from gorilla.storage.server_account import EmbeddedPostgresError
+from gorilla.storage.embedded_programs import EmbeddedPostgresError
 from tests.support.chaos.machine import Machine
 from tests.support.chaos.native import Shim, compiled
 from tests.support.chaos.network import CLIENTS, Network

@@ -8,7 +8,7 @@ from gorilla.api.events.frames import Frames
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.outbox import Outbox
 from gorilla.domain.events import Event
-from gorilla.service.event_log import EventLog
+from gorilla.service.events import EventLog
 from tests.support.sim.patching import replaced
 
 

@@ -14,8 +14,8 @@ from gorilla.api.http.tls import Entrance, Tls
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.identity.issuers import LEEWAY_S, TrustedIssuer, TrustedIssuers
 from gorilla.identity.keys import KeyCache
-from gorilla.service.access.callers import UnauthenticatedError
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
+from gorilla.service.access.rights import UnauthenticatedError
 from gorilla.service.errors import NotServedError
 from gorilla.service.time import SystemClock
 from gorilla.tls.files import CertificateFiles

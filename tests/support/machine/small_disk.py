@@ -5,7 +5,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from gorilla.storage.server_account import server_account
+from gorilla.storage.embedded_programs import server_account
 from tests.support.machine.namespaces import with_mounts
 
 

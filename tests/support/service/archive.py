@@ -6,18 +6,18 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
+from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.ports import FrozenState
-from gorilla.service.snapshots.keeper import (
-    Captured,
+from gorilla.service.snapshots.archive import (
     KnownCluster,
     LoadedSnapshot,
     SnapshotCorruptError,
     SnapshotMeta,
     SnapshotNotFoundError,
-    StorageUnavailableError,
     StoredSnapshot,
     TokenChange,
 )
+from gorilla.service.snapshots.writer import Captured
 
 
 class MemoryArchive:

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 
 from gorilla.service.audit.records import AuditPage, AuditQuestion, AuditRecord
-from gorilla.service.snapshots.keeper import MaybeStoredError, StorageUnavailableError
+from gorilla.service.errors import StorageUnavailableError
+from gorilla.service.snapshots.archive import MaybeStoredError
 
 
 class MemoryAudit:

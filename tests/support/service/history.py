@@ -5,6 +5,7 @@ from typing import Any
 
 import msgspec
 
+from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.history.records import (
     GAPS_MAX,
     Beginning,
@@ -21,7 +22,6 @@ from gorilla.service.history.records import (
     Retention,
     WaitedOnce,
 )
-from gorilla.service.snapshots.keeper import StorageUnavailableError
 from gorilla.wire.names import spellings
 
 

@@ -5,7 +5,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from gorilla.domain.events import Event, WaitEndReason
-from gorilla.service.history.changes import fold
 from gorilla.service.history.records import (
     Beginning,
     Claim,
@@ -18,6 +17,7 @@ from gorilla.service.history.records import (
     Kind,
     Question,
     Retention,
+    fold,
 )
 from tests.support.service.history_events import WALL_MS, EventMaker
 

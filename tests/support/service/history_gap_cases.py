@@ -2,8 +2,16 @@
 
 from msgspec.structs import replace
 
-from gorilla.service.history.changes import fold, hold_of
-from gorilla.service.history.records import Beginning, Claim, EndedBy, Gap, History, Question
+from gorilla.service.history.records import (
+    Beginning,
+    Claim,
+    EndedBy,
+    Gap,
+    History,
+    Question,
+    fold,
+    hold_of,
+)
 from tests.support.service.history_cases import CASES, ONE, at, begun, case, found, holds, settle
 from tests.support.service.history_events import EventMaker, HistoryNode
 

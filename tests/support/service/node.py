@@ -18,22 +18,21 @@ from gorilla.domain.access import NoteAccessTokens
 from gorilla.domain.commands import Batch, Entry
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.table import LockTable
-from gorilla.service.access.control import (
+from gorilla.service.access.authentication import (
     AccessControl,
     AccessMode,
     AccessSettings,
     Proved,
     Verifier,
 )
-from gorilla.service.access.limits import IdentityLimits
+from gorilla.service.access.quotas import IdentityLimits
 from gorilla.service.access.tokens import TokenService
 from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.audit.records import AuditStore
 from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NoLeaderError
-from gorilla.service.event_log import EventLog
-from gorilla.service.event_service import EventService
+from gorilla.service.events import EventLog, EventService
 from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.policies import PolicyService
 from gorilla.service.locks.repairs import RepairService
@@ -41,8 +40,7 @@ from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, ReadPoint, Role
 from gorilla.service.replication.moments import ReadPoints
-from gorilla.service.replication.pending import ProposalLimits
-from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.proposals import ProposalLimits, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.settings import LockSettings

@@ -30,7 +30,7 @@ from gorilla.domain.outcomes import (
     TtlTooShort,
 )
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
-from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.keys import Key
 from tests.support.sim.history import Asked, Result, Wish
 from tests.support.sim.parts import Process, asking

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from gorilla.service.event_log import EventLog
+from gorilla.service.errors import StorageUnavailableError
+from gorilla.service.events import EventLog
 from gorilla.service.history.records import (
     Beginning,
     Changes,
@@ -27,7 +28,6 @@ from gorilla.service.history.records import (
     Question,
     Retention,
 )
-from gorilla.service.snapshots.keeper import StorageUnavailableError
 from tests.support.service.history import MemoryHistory
 from tests.support.sim.recorded import Recorded, Write, asking
 from tests.support.sim.scheduler import Scheduler

@@ -2,9 +2,8 @@
 
 from typing import TYPE_CHECKING
 
-from gorilla.service.errors import NotServedError
+from gorilla.service.errors import ArchiveError, NotServedError
 from gorilla.service.history.records import Kind, Question
-from gorilla.service.snapshots.keeper import ArchiveError
 from tests.support.sim.recorded import Reading, asking
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ from gorilla.domain import codec
 from gorilla.domain.commands import Acquire, AcquireAll, Command, Once, Release, Renew
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL
-from gorilla.service.event_log import EventLog
+from gorilla.service.events import EventLog
 from gorilla.service.locks.policies import PolicyService
 from gorilla.service.locks.repairs import RepairService
 from gorilla.service.locks.service import LockService
@@ -29,8 +29,7 @@ from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import FrozenState, Member, Role
 from gorilla.service.replication import replica
 from gorilla.service.replication.moments import ReadPoints
-from gorilla.service.replication.pending import Done, IsGone, Pending
-from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.proposals import Done, IsGone, Pending, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.replication.upgrade import LOOK_EVERY_S, Upgrading

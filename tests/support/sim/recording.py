@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from gorilla.daemon.node.storage import ReplicaHistorySource
 from gorilla.service.history import (
-    health as history_health,
     queries as history_reading,
     turns as history_turns,
     writer as history,
@@ -50,7 +49,7 @@ class Recording:
         """Let writers do for a while at speed what they do at leisure."""
         return both(
             replaced(history, GATHER_S=0.05, LOOK_S=0.2, STEP_S_MAX=8.0, SETTLE_MAX=2),
-            replaced(history_health, RETRY_S_MIN=0.05, RETRY_S_MAX=1.5),
+            replaced(history, RETRY_S_MIN=0.05, RETRY_S_MAX=1.5),
             replaced(history_turns, TURN_S=0.4),
             replaced(history_reading, ANSWER_S_MAX=1.0),
         )

@@ -18,7 +18,7 @@ from gorilla.domain.outcomes import (
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
 from gorilla.service.locks.reads import LeaseView, LockView
 from gorilla.service.locks.service import LockService
-from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.locks.waits import WaitEnded
 from tests.support.sim.history import Kind, Result
 from tests.support.sim.parts import asking
 from tests.support.sim.workload import Answer, Request

@@ -13,8 +13,7 @@ from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import Ended
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
-from gorilla.service.event_service import EventService, Start
-from gorilla.service.member_events import MembersNoting
+from gorilla.service.events import EventService, MembersNoting, Start
 from tests.support.sim.watch_history import LogKept, Watch
 
 if TYPE_CHECKING:

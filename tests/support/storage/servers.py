@@ -5,9 +5,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from gorilla.storage.server_account import give, popen_arguments, server_account
-from gorilla.storage.server_builds import installed, of_wheel
-from gorilla.storage.server_programs import reachable_programs
+from gorilla.storage.embedded_programs import (
+    give,
+    installed,
+    of_wheel,
+    popen_arguments,
+    reachable_programs,
+    server_account,
+)
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.storage.postgres import reachable_directory
 

@@ -17,8 +17,8 @@ from gorilla.domain.commands import (
     Stamp,
 )
 from gorilla.domain.table import LockTable
-from gorilla.service.snapshots.archive_bytes import pack_chunks
-from gorilla.service.snapshots.keeper import SnapshotMeta, StoredSnapshot
+from gorilla.service.snapshots.archive import SnapshotMeta, StoredSnapshot
+from gorilla.service.snapshots.packing import pack_chunks
 from gorilla.storage.snapshots import PostgresSnapshots
 from tests.support.domain.builders import batch, entry, raised
 

@@ -8,8 +8,7 @@ import pytest
 from gorilla.api.access.acts import is_act
 from gorilla.api.access.check import _LASTING, NEEDS, Scope
 from gorilla.domain.access import Right
-from gorilla.service.access.control import AccessMode
-from gorilla.service.access.rules import ConfiguredRule, RuleKind
+from gorilla.service.access.authentication import AccessMode, ConfiguredRule, RuleKind
 from tests.support.api.access import ALL, grant, guarded_api
 
 DENIED = {401, 403}

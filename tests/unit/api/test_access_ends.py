@@ -9,7 +9,7 @@ from gorilla.domain.access import Right
 from gorilla.domain.holders import parts_of
 from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.domain.table import LockTable
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import changeable_api
 

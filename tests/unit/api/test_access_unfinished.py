@@ -7,9 +7,8 @@ import pytest
 from gorilla.api.access.check import NEEDS
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.access.configured import ConfiguredTokens
-from gorilla.service.access.control import AccessMode, Proved, digest_of
-from gorilla.service.access.permissions import EVERYTHING
+from gorilla.service.access.authentication import AccessMode, ConfiguredTokens, Proved, digest_of
+from gorilla.service.access.rights import EVERYTHING
 from tests.support.api.access import GuardedApi, first_version
 from tests.support.api.server import changeable_api
 from tests.support.service.node import Node, acquired

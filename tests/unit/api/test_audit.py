@@ -7,7 +7,7 @@ import pytest
 from gorilla.api.access.acts import is_act
 from gorilla.api.access.check import NEEDS
 from gorilla.domain.access import Right
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from tests.support.api.access import grant, guarded_api
 
 AUDIT = "/api/v1/access/audit"

@@ -11,7 +11,7 @@ from gorilla.cli.terminal.output import Output
 from gorilla.client import AsyncClient
 from gorilla.client.calls import access
 from gorilla.domain.access import Right
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from tests.support.api.access import ALL, grant, guarded_api
 
 GROWS = quote("\u0958" * 200)

@@ -10,8 +10,7 @@ from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import Ended
 from gorilla.domain import events as domain
 from gorilla.service.errors import OverloadedError
-from gorilla.service.event_log import EventLog
-from gorilla.service.event_service import EventService
+from gorilla.service.events import EventLog, EventService
 from gorilla.wire.events import EVENT_BODIES, STREAM_BODIES, LeftEventBody
 from tests.support.api.streams import Parser
 from tests.support.domain.builders import acquire, batch as made_batch

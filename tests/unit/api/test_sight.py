@@ -6,7 +6,7 @@ import itertools
 import re
 
 from gorilla.domain.access import Right
-from gorilla.service.access.rules import ConfiguredRule, RuleKind
+from gorilla.service.access.authentication import ConfiguredRule, RuleKind
 from tests.support.api.access import ALL, grant, guarded_api
 from tests.support.api.history import history_of
 from tests.support.api.server import until

@@ -14,7 +14,7 @@ from gorilla.daemon.node.metrics import Gauges
 from gorilla.daemon.node.services import build_services
 from gorilla.domain.access import AccessToken
 from gorilla.observability import Metrics
-from gorilla.service.access.callers import UnauthenticatedError
+from gorilla.service.access.rights import UnauthenticatedError
 from gorilla.service.audit.trail import DONE
 from gorilla.service.time import SystemClock
 from tests.support.service.membership import founder

@@ -7,7 +7,7 @@ import pytest
 
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.daemon.node.local_operator import LocalOperator, load_key, make_key, proof_with
-from gorilla.service.access.callers import UnauthenticatedError
+from gorilla.service.access.rights import UnauthenticatedError
 
 NOW_MS = 1_700_000_000_000
 

@@ -14,7 +14,7 @@ from gorilla.client.settings import ENDPOINT_DEFAULT
 from gorilla.config import ClusterConfig, load_config
 from gorilla.daemon.commands.up import Supervisor, print_ready
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.storage.server_account import EmbeddedPostgresError
+from gorilla.storage.embedded_programs import EmbeddedPostgresError
 from tests.support.cluster.local_cluster import free_ports
 
 DEADLINE_S = 20
@@ -167,8 +167,8 @@ async def test_a_node_that_was_removed_from_its_cluster_is_not_started_again():
 
 @pytest.fixture
 def without_postgresql(monkeypatch, tmp_path):
-    monkeypatch.setattr("gorilla.storage.server_programs.installed", lambda _: {})
-    monkeypatch.setattr("gorilla.storage.server_programs.of_wheel", dict)
+    monkeypatch.setattr("gorilla.storage.embedded_programs.installed", lambda _: {})
+    monkeypatch.setattr("gorilla.storage.embedded_programs.of_wheel", dict)
     members = CLOSED_PORTS.format(*free_ports(4))
     return load_config(None, {"GORILLA_MEMBERS": members, "GORILLA_NODE_DATA_DIR": str(tmp_path)})
 

@@ -22,8 +22,7 @@ from gorilla.domain.outcomes import Cooling, Done, Full, Granted, Held, NotFound
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import BOUNDED_GAPS_LEVEL
-from gorilla.service.history.changes import fold
-from gorilla.service.history.records import EndedBy
+from gorilla.service.history.records import EndedBy, fold
 from tests.support.domain.builders import Caller, acquire, pulse, raised, raising, release, reloaded
 from tests.support.selection import sized
 

@@ -5,9 +5,10 @@ from functools import partial
 
 import pytest
 
-from gorilla.service.alarm import Alarm
-from gorilla.service.history.health import history_alarm
-from gorilla.service.snapshots.keeper import ALARM, SchemaOutdatedError
+from gorilla.service.background import Alarm
+from gorilla.service.errors import SchemaOutdatedError
+from gorilla.service.history.writer import history_alarm
+from gorilla.service.snapshots.writer import ALARM
 from tests.support.service.archive import ManualClock
 
 
@@ -22,7 +23,7 @@ from tests.support.service.archive import ManualClock
         ),
         (
             history_alarm,
-            "gorilla.service.history.health",
+            "gorilla.service.history.writer",
             "this node can't write the history (locks keep working): gone",
             "this node can write the history again, after 3 failures",
         ),

@@ -8,8 +8,8 @@ import msgspec
 from gorilla.consensus.gate import ConsensusGate
 from gorilla.domain.outcomes import Granted
 from gorilla.service.cluster import ClusterService, Readiness
-from gorilla.service.history.health import HistoryHealth
-from gorilla.service.snapshots.keeper import SnapshotHealth
+from gorilla.service.history.writer import HistoryHealth
+from gorilla.service.snapshots.writer import SnapshotHealth
 from tests.support.service.node import Node, acquired, member, on_virtual_time, waiting
 
 

@@ -8,7 +8,7 @@ from hypothesis import given, strategies as st
 from gorilla.domain.events import Acquired, Extended
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
-from gorilla.service.event_log import EventLog
+from gorilla.service.events import EventLog
 from gorilla.service.replication.replica import LockReplica
 from tests.support.service.node import on_virtual_time, turns
 from tests.support.service.replicas import OURS, HandClock, Stand, acquire

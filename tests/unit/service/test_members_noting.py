@@ -1,7 +1,7 @@
 """A change of the members becomes an event, once."""
 
 from gorilla.domain.events import MembersChanged
-from gorilla.service.member_events import MembersNoting
+from gorilla.service.events import MembersNoting
 from gorilla.service.ports import MemberProgress
 from tests.support.service.node import Node, member, on_virtual_time
 

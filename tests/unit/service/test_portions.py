@@ -2,7 +2,7 @@
 
 import asyncio
 
-from gorilla.service.portions import PAUSE_S, PORTION, Portions
+from gorilla.service.pacing import PAUSE_S, PORTION, Portions
 from tests.support.service.node import on_virtual_time
 
 

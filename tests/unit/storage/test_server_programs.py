@@ -4,9 +4,13 @@ import pwd
 
 import pytest
 
-from gorilla.storage.server_account import EmbeddedPostgresError, PostgresNotInstalledError
-from gorilla.storage.server_builds import OLDEST, installed
-from gorilla.storage.server_programs import chosen
+from gorilla.storage.embedded_programs import (
+    OLDEST,
+    EmbeddedPostgresError,
+    PostgresNotInstalledError,
+    chosen,
+    installed,
+)
 
 STRANGER = pwd.struct_passwd(("x", "x", 12_345, 12_345, "", "/", "/bin/sh"))
 

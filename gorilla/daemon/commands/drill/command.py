@@ -42,15 +42,15 @@ from gorilla.daemon.commands.snapshots import add_cluster_option, select_snapsho
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
+from gorilla.service.errors import ArchiveError
 from gorilla.service.locks.reads import LeaseView
-from gorilla.service.snapshots.drill import GrantedSince, changed_part, granted_since, scratch_state
-from gorilla.service.snapshots.keeper import (
-    ArchiveError,
+from gorilla.service.snapshots.archive import (
     SnapshotCorruptError,
     SnapshotFromLaterReleaseError,
     SnapshotNotFoundError,
     StoredSnapshot,
 )
+from gorilla.service.snapshots.drill import GrantedSince, changed_part, granted_since, scratch_state
 from gorilla.service.snapshots.restore import VerifiedSnapshot, all_leases, hold_for, verified
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.storage.history import PostgresHistory

@@ -8,7 +8,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from gorilla.service.snapshots.known_clusters import label
+from gorilla.service.snapshots.archive import label
 from gorilla.text import visible, visible_json
 
 WIDTH: Final = 98

@@ -9,9 +9,7 @@ from msgspec.structs import replace
 from gorilla.api.events.feed import EventFeed
 from gorilla.domain.events import Event, Extended
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.service.event_log import EventLog
-from gorilla.service.event_service import EventService, Start
-from gorilla.service.member_events import MembersNoting
+from gorilla.service.events import EventLog, EventService, MembersNoting, Start
 from tests.support.sim.patching import both, replaced
 from tests.support.sim.planted.queues import frozen_without
 

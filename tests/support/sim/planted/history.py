@@ -5,11 +5,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from gorilla.service.errors import ArchiveError, StorageUnavailableError
 from gorilla.service.history import queries as history_reading, writer as history
 from gorilla.service.history.queries import Completeness
 from gorilla.service.history.records import Claim, Gap, HistoryState
 from gorilla.service.history.writer import HistoryWriter
-from gorilla.service.snapshots.keeper import ArchiveError, StorageUnavailableError
 from tests.support.service.history import MemoryHistory
 from tests.support.sim import parts
 from tests.support.sim.parts import CLUSTER_ID

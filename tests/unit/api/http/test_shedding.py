@@ -30,7 +30,8 @@ from gorilla.domain.outcomes import (
     TtlTooShort,
 )
 from gorilla.domain.table import LockTable
-from gorilla.service.snapshots.keeper import MaybeStoredError, StorageUnavailableError
+from gorilla.service.errors import StorageUnavailableError
+from gorilla.service.snapshots.archive import MaybeStoredError
 from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import ProblemCode as Code
 from tests.support.api.access import grant, guarded_api

@@ -9,7 +9,7 @@ from gorilla.consensus.raft.library import FailStopError
 from gorilla.consensus.restored_state import _MAGIC, seed_snapshot
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.ports import Role
-from gorilla.service.snapshots.archive_bytes import pack_chunks
+from gorilla.service.snapshots.packing import pack_chunks
 from tests.support.consensus.engines import Cluster, append_message, lagging_follower, newcomer
 from tests.support.consensus.simdisk import SimDisk
 from tests.unit.consensus.raft.test_membership_growth import add, join, remove, roster

@@ -5,9 +5,8 @@ import pytest
 from gorilla.config import load_config
 from gorilla.daemon.node.tls import certificate_rules
 from gorilla.domain.access import AccessGrant, Right
-from gorilla.service.access.callers import UnauthenticatedError
-from gorilla.service.access.certificates import CertificateRule, CertificateRules
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode, CertificateRule, CertificateRules
+from gorilla.service.access.rights import UnauthenticatedError
 from gorilla.tls.clients import ClientCertificate
 from tests.support.service.node import Node
 

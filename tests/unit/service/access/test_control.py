@@ -5,9 +5,8 @@ import asyncio
 import pytest
 
 from gorilla.domain.access import NoteAccessTokens, Right
-from gorilla.service.access.callers import Identity, UnauthenticatedError
-from gorilla.service.access.control import AccessMode
-from gorilla.service.access.permissions import NOTHING
+from gorilla.service.access.authentication import AccessMode
+from gorilla.service.access.rights import NOTHING, Identity, UnauthenticatedError
 from gorilla.service.errors import NotServedError
 from tests.support.api.access import grant
 from tests.support.service.node import Node, on_virtual_time

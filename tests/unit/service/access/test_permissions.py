@@ -3,7 +3,7 @@
 import pytest
 
 from gorilla.domain.access import Right
-from gorilla.service.access.permissions import NOTHING, Permissions, within
+from gorilla.service.access.rights import NOTHING, Permissions, within
 from tests.support.api.access import ALL, grant
 
 LOOK, LOCK, BREAK, OPERATE = Right

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from gorilla.domain.access import Right
-from gorilla.service.access.control import AccessMode
+from gorilla.service.access.authentication import AccessMode
 from gorilla.service.audit import incidents
 from gorilla.service.audit.incidents import IncidentWatch
 from gorilla.service.audit.records import INCIDENTS, AuditKind, AuditQuestion

@@ -7,10 +7,9 @@ import logging
 import pytest
 
 from gorilla.domain.access import Right
-from gorilla.service.access import refusals
-from gorilla.service.access.callers import ForbiddenError
-from gorilla.service.access.control import AccessMode
-from gorilla.service.audit import trail as audit
+from gorilla.service.access.authentication import AccessMode
+from gorilla.service.access.rights import ForbiddenError
+from gorilla.service.audit import trail as audit, trail as refusals
 from gorilla.service.audit.records import AuditKind, AuditQuestion
 from gorilla.service.audit.trail import DONE
 from tests.support.service.audit import MemoryAudit

@@ -6,9 +6,9 @@ from typing import Any
 
 from hypothesis import given, settings, strategies as st
 
+from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.history.records import EndedBy, Retention
 from gorilla.service.history.writer import HistoryWriter
-from gorilla.service.snapshots.keeper import StorageUnavailableError
 from tests.support.selection import examples
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import EventMaker, HistoryNode

@@ -4,12 +4,10 @@ import asyncio
 from typing import Any
 
 from gorilla.domain.versions import FIRST_LEVEL, SHARED_HISTORY_LEVEL
-from gorilla.service.history.health import RETRY_S_MAX
-from gorilla.service.history.node import PLACE_MAX, duty_of
-from gorilla.service.history.turns import TURN_S
-from gorilla.service.history.writer import LOOK_S
+from gorilla.service.errors import StorageUnavailableError
+from gorilla.service.history.turns import PLACE_MAX, TURN_S, duty_of
+from gorilla.service.history.writer import LOOK_S, RETRY_S_MAX
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, Role
-from gorilla.service.snapshots.keeper import StorageUnavailableError
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import EventMaker
 from tests.support.service.history_setting import Setting

@@ -3,9 +3,9 @@
 import asyncio
 import logging
 
+from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.history.records import Retention
 from gorilla.service.history.writer import BATCH_MAX, FLUSH_S_MAX, PORTIONS_MAX, HistoryWriter
-from gorilla.service.snapshots.keeper import StorageUnavailableError
 from tests.support.service.history_setting import KEEP, Setting
 from tests.support.service.node import on_virtual_time
 

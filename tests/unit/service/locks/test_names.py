@@ -18,7 +18,7 @@ from gorilla.domain.outcomes import (
     Revoked,
 )
 from gorilla.service.locks.reads import LeaseView
-from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.locks.waits import WaitEnded
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 from tests.support.service.old_names import APART, COMPOSED, OldNode
 

@@ -7,7 +7,7 @@ from unicodedata import category, normalize
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.service.locks.naming import fault_of, prefix_fault_of
+from gorilla.service.locks.names import fault_of, prefix_fault_of
 
 SAID = re.compile(r"character (\d+) of (\d+) is U\+([0-9A-F]{4,6})( [A-Z0-9 ()-]+)?; (.+)$")
 

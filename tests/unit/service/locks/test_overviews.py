@@ -5,9 +5,9 @@ import random
 import pytest
 
 from gorilla.domain.table import LockTable
-from gorilla.service.event_log import EventLog
-from gorilla.service.locks import overview_figures
-from gorilla.service.locks.overview_figures import OverviewFigures, beginning_of
+from gorilla.service.events import EventLog
+from gorilla.service.locks import overviews as overview_figures
+from gorilla.service.locks.overviews import OverviewFigures, beginning_of
 from gorilla.service.replication.replica import LockReplica
 from tests.support.domain.builders import release, reloaded
 from tests.support.domain.queue_commands import Draw

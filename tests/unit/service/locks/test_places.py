@@ -9,7 +9,7 @@ from gorilla.domain.commands import Batch
 from gorilla.domain.events import LeftEvent, QueuedEvent, WaitEndReason
 from gorilla.domain.outcomes import Deadlock, Granted, GrantedAll, Held
 from gorilla.service.errors import DrainingError
-from gorilla.service.locks.waiting_calls import WaitEnded
+from gorilla.service.locks.waits import WaitEnded
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 from tests.support.service.places import KEEP_MS, asked, held, queue
 

@@ -7,8 +7,8 @@ import pytest
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Granted, GrantedAll, Held, Replayed
 from gorilla.service.errors import DrainingError, NotServedError
-from gorilla.service.locks.waiting_calls import WaitEnded
-from gorilla.service.portions import PORTION
+from gorilla.service.locks.waits import WaitEnded
+from gorilla.service.pacing import PORTION
 from gorilla.service.replication.keys import Key
 from tests.support.service.node import Fate, Node, acquired, on_virtual_time, turns, waiting
 

@@ -12,7 +12,7 @@ from gorilla.service.errors import (
     OutcomeUnknownError,
     OverloadedError,
 )
-from gorilla.service.replication.pending import ProposalLimits
+from gorilla.service.replication.proposals import ProposalLimits
 from tests.support.service.node import Fate, Node, member, on_virtual_time, turns
 
 

@@ -16,7 +16,7 @@ from gorilla.domain.commands import Acquire, Batch, Release
 from gorilla.domain.events import Acquired, Event
 from gorilla.domain.outcomes import Granted
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
-from gorilla.service.replication.pending import ProposalLimits
+from gorilla.service.replication.proposals import ProposalLimits
 from tests.support.selection import examples
 from tests.support.service.node import Fate, Node, VirtualTimeLoop, member, turns
 

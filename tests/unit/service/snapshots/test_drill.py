@@ -17,11 +17,10 @@ from gorilla.daemon.commands.drill.report import (
 )
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.table import LockTable
-from gorilla.service.history.changes import fold
-from gorilla.service.history.records import Beginning, Claim, Gap
+from gorilla.service.history.records import Beginning, Claim, Gap, fold
 from gorilla.service.locks.reads import LeaseView
+from gorilla.service.snapshots.archive import StoredSnapshot
 from gorilla.service.snapshots.drill import changed_part, granted_since, scratch_state
-from gorilla.service.snapshots.keeper import StoredSnapshot
 from gorilla.service.snapshots.restore import all_leases
 from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import WALL_MS, EventMaker

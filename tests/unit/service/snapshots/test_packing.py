@@ -7,7 +7,7 @@ import zlib
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.service.snapshots.archive_bytes import (
+from gorilla.service.snapshots.packing import (
     CHUNK_BYTES_MAX,
     FORMAT_VERSION,
     PIECE_BYTES_MAX,

@@ -5,8 +5,8 @@ from hashlib import sha256
 import pytest
 
 from gorilla.domain.access import AccessGrant, AccessToken, AccessTokens
-from gorilla.service.snapshots.keeper import TokenAct, TokenChange
-from gorilla.service.snapshots.restored_tokens import withdraw
+from gorilla.service.snapshots.archive import TokenAct, TokenChange
+from gorilla.service.snapshots.restore import withdraw
 
 CREATED_MS, TAKEN_MS = 1_000, 5_000
 NEW, OLD, FORMER = (sha256(secret).digest() for secret in (b"new", b"old", b"former"))

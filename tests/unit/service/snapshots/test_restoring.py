@@ -9,16 +9,14 @@ from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.domain.outcomes import Granted, Recovering, Released, Renewed
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import FEATURE_LEVEL
-from gorilla.service.snapshots.archive_bytes import FORMAT_VERSION
-from gorilla.service.snapshots.keeper import (
-    Captured,
+from gorilla.service.snapshots.archive import (
+    SeveralClustersError,
     SnapshotCorruptError,
     SnapshotFromLaterReleaseError,
-    SnapshotKeeper,
     SnapshotNotFoundError,
     StoredSnapshot,
 )
-from gorilla.service.snapshots.known_clusters import SeveralClustersError
+from gorilla.service.snapshots.packing import FORMAT_VERSION
 from gorilla.service.snapshots.restore import (
     choose,
     hold_anew,
@@ -27,6 +25,7 @@ from gorilla.service.snapshots.restore import (
     prepare_restore,
     verify,
 )
+from gorilla.service.snapshots.writer import Captured, SnapshotKeeper
 from tests.support.service.archive import ListedState, ManualClock, MemoryArchive, NodeState
 
 HOUR_MS = 3_600_000

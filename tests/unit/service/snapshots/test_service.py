@@ -6,13 +6,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from gorilla.service.errors import StartingError
-from gorilla.service.snapshots.archive_bytes import unpack
-from gorilla.service.snapshots.keeper import (
-    ArchiveNotConfiguredError,
-    SnapshotKeeper,
-    StorageUnavailableError,
-)
+from gorilla.service.errors import ArchiveNotConfiguredError, StartingError, StorageUnavailableError
+from gorilla.service.snapshots.packing import unpack
+from gorilla.service.snapshots.writer import SnapshotKeeper
 from tests.support.service.archive import ListedState, ManualClock, MemoryArchive, NodeState
 
 

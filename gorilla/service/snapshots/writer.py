@@ -1,25 +1,33 @@
-"""Snapshots in PostgreSQL, which outlive the cluster: their records, the archive, and the keeper.
+"""The writer of snapshots, which outlive the cluster.
 
-The archive serves for restores only. No request depends on it: with the database down, locks go on,
-an alarm is up, and snapshots catch up later.
+With the database down, locks go on, an alarm is up, and snapshots catch up later.
 """
 
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from datetime import datetime
-from enum import StrEnum
 from functools import partial
 from typing import Final, Protocol
 
 import msgspec
 
-from gorilla.domain.limits import FENCING_TOKEN_MAX
-from gorilla.service.alarm import Alarm, AlarmKind, random_jitter
-from gorilla.service.errors import GorillaError, SharedCauseError, StartingError
+from gorilla.service.background import Alarm, AlarmKind, random_jitter
+from gorilla.service.errors import (
+    ArchiveError,
+    ArchiveNotConfiguredError,
+    StartingError,
+    StorageUnavailableError,
+)
 from gorilla.service.ports import Clock, FrozenState
-from gorilla.service.snapshots.archive_bytes import pack
+from gorilla.service.snapshots.archive import (
+    MaybeStoredError,
+    SnapshotArchive,
+    SnapshotMeta,
+    StoredSnapshot,
+)
+from gorilla.service.snapshots.packing import pack
 from gorilla.service.time import wall_time
 
 STORE_TIMEOUT_S: Final = 600.0
@@ -36,191 +44,6 @@ ALARM: Final = AlarmKind(
     retry_s_min=1.0,
     retry_s_max=60.0,
 )
-
-
-class ArchiveError(GorillaError):
-    """A call of the archive failed. The message is one line, without any password."""
-
-
-class StorageUnavailableError(ArchiveError):
-    """The database can't be reached, refused us, or did not answer in time; the line says which."""
-
-
-class MaybeStoredError(ArchiveError):
-    """Indefinite: the commit was sent and got no answer, so the snapshot may have been stored."""
-
-
-class SchemaOutdatedError(ArchiveError, SharedCauseError):
-    """The database lacks tables or columns of this release, or has those of a later one."""
-
-
-class SnapshotNotFoundError(ArchiveError):
-    """There is no snapshot of that id, or none at all."""
-
-
-class SnapshotCorruptError(ArchiveError):
-    """The stored snapshot is damaged; another one must be used."""
-
-
-class SnapshotFromLaterReleaseError(ArchiveError):
-    """A later release stored the snapshot, or used features that this one does not have."""
-
-
-class ArchiveNotConfiguredError(ArchiveError):
-    """No database is configured on this node."""
-
-
-class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
-    """The description of a snapshot. Those of one cluster are ordered by ``applied_index``."""
-
-    cluster_id: str
-    node: str
-    """Name of the node that took it."""
-    taken_at: datetime
-    """Wall clock of that node (UTC), for display; within a cluster nothing is ordered by it."""
-    term: int
-    applied_index: int
-    cluster_now_ms: int
-    lock_count: int
-    fencing_counter: int
-    chain: str
-    """Running digest of the state. It changes with every change of a lock or an access token, and
-    not with time alone."""
-    format_version: int
-    digest: str
-    """SHA-256 of the packed bytes, hexadecimal."""
-    size_bytes: int
-    """Length of the packed bytes."""
-
-
-class StoredSnapshot(SnapshotMeta, frozen=True, kw_only=True):
-    """A snapshot in the archive; a larger id was stored later."""
-
-    id: int
-
-
-class LoadedSnapshot(msgspec.Struct, frozen=True):
-    """A stored snapshot with its packed bytes; their digest has been verified."""
-
-    meta: StoredSnapshot
-    pieces: tuple[bytes, ...]
-
-
-class KnownCluster(msgspec.Struct, frozen=True, kw_only=True):
-    """A cluster that has left a trace in the archive."""
-
-    id: str
-    name: str | None = None
-    """Its ``cluster.name``; None if none was recorded."""
-    newest: StoredSnapshot | None = None
-    replaces: str | None = None
-    """The cluster that was restored or given up for it, unless that has stored a snapshot since."""
-
-
-class TokenAct(StrEnum):
-    """What can be done to an access token; the values are the operations in the audit trail."""
-
-    CREATE = "createToken"
-    ROTATE = "rotateToken"
-    REVOKE = "revokeToken"
-
-
-class TokenChange(msgspec.Struct, frozen=True):
-    """An act on an access token that took effect, or may have."""
-
-    act: TokenAct
-    name: str
-    at_ms: int
-    """Wall time of the node that answered it."""
-
-
-class SnapshotArchive(Protocol):
-    """The store of snapshots. Every method is bounded in time and raises :class:`ArchiveError`.
-
-    Calls may come from every node at once.
-    """
-
-    async def store(self, meta: SnapshotMeta, pieces: Sequence[bytes]) -> StoredSnapshot:
-        """Store a snapshot, all or nothing, and check that the archive has what was sent.
-
-        Args:
-            meta: Its ``digest`` and ``size_bytes`` are those of the pieces joined.
-            pieces: Packed bytes (see ``service.packing``), each of at most 8 MiB.
-
-        Raises:
-            MaybeStoredError: It may have been stored; any other :class:`ArchiveError` means that it
-                was not.
-
-        """
-        ...
-
-    async def list(self, limit: int = 100) -> Sequence[StoredSnapshot]:
-        """Return at most ``limit`` snapshots of all clusters, the last stored first."""
-        ...
-
-    async def latest(self, cluster_id: str | None = None) -> StoredSnapshot | None:
-        """Return the newest state of a cluster; without one, of the cluster that stored last."""
-        ...
-
-    async def register(self, cluster_id: str, name: str) -> bool:
-        """Record the name of a cluster; return False if the archive has no place for it yet."""
-        ...
-
-    async def clusters(self) -> Sequence[KnownCluster]:
-        """Return all clusters, the one that stored a snapshot last first."""
-        ...
-
-    async def token_changes(self, cluster_id: str, from_ms: int) -> Sequence[TokenChange] | None:
-        """Return what was done to access tokens from a wall time on, in order; None: not known.
-
-        The clusters that were restored from this one count too.
-        """
-        ...
-
-    async def load(self, snapshot_id: int) -> LoadedSnapshot:
-        """Read a snapshot and verify its digest.
-
-        Raises:
-            SnapshotNotFoundError: There is none of that id.
-            SnapshotCorruptError: Its bytes differ from those that were stored.
-
-        """
-        ...
-
-    async def prune(self, keep_count: int, keep_days: float) -> int:
-        """Delete snapshots beyond ``keep_count`` of their cluster, or older than ``keep_days``.
-
-        The newest of every cluster always stays, however old.
-
-        Returns:
-            The number of deleted snapshots.
-
-        """
-        ...
-
-    async def reserve_fencing_floor(
-        self,
-        snapshot_id: int | None,
-        *,
-        node: str,
-        hold_ms: int,
-        below: int = FENCING_TOKEN_MAX,
-        given_up: str = "",
-    ) -> int:
-        """Record a restore and return the fencing counter that its cluster starts from.
-
-        It is larger than any token that a cluster of this archive has granted, or will grant after
-        an earlier restore. It is never given twice, so two restores of one snapshot differ.
-
-        Args:
-            snapshot_id: None for a cluster that begins anew.
-            node: The node that is prepared, for the record.
-            hold_ms: The time without new grants, for the record.
-            below: The cluster's tokens must have room below this number.
-            given_up: The id of the cluster that one which begins anew replaces, if any.
-
-        """
-        ...
 
 
 class Captured(msgspec.Struct, frozen=True, kw_only=True):

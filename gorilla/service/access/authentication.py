@@ -1,33 +1,32 @@
-"""Access control of a node: it finds out who sends a request."""
+"""Authentication: who sends a request, by an access token, a certificate or another proof."""
 
 import asyncio
 import contextlib
-import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import StrEnum
 from hashlib import sha256
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 import msgspec
 
-from gorilla.domain.access import AccessToken, NoteAccessTokens
+from gorilla.config.sections import OF_CERTIFICATES
+from gorilla.domain.access import AccessGrant, AccessToken, NoteAccessTokens
 from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.access.callers import Identity, TokenEndedError, UnauthenticatedError
-from gorilla.service.access.limits import IdentityLimits, Quotas
-from gorilla.service.access.permissions import Permissions
-from gorilla.service.access.refusals import Refusals
+from gorilla.service.access.quotas import IdentityLimits, Quotas
+from gorilla.service.access.rights import (
+    Identity,
+    Permissions,
+    TokenEndedError,
+    UnauthenticatedError,
+)
+from gorilla.service.audit.trail import Refusals
 from gorilla.service.background import Recurring
 from gorilla.service.errors import GorillaError, StartingError
 from gorilla.service.ports import Clock
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.tls.clients import ClientCertificate
-
-if TYPE_CHECKING:
-    from gorilla.service.access.rules import ConfiguredRule
-
-log = logging.getLogger(__name__)
 
 TOKEN_PREFIX: Final = "gorilla_"  # noqa: S105  the beginning of every token, not a token
 """Scanners for secrets recognise tokens by it."""
@@ -50,6 +49,7 @@ _NO_PROOF: Final = (
     "This cluster asks for a token, in the header Authorization: Bearer …. An operator creates one"
     " with `gorilla token create`."
 )
+
 _UNKNOWN: Final = "The token is not known to this cluster: it was revoked, replaced or mistyped."
 
 FINALISE: Final = (
@@ -58,6 +58,14 @@ FINALISE: Final = (
     " `gorillad token bootstrap` (docs/operations/access.md)."
 )
 """The remedy for a cluster that has access control, and is still at the first version."""
+
+Proof = str | ClientCertificate
+"""A token, or the certificate of the connection. A token is text of the client, so the two are kept
+apart by their types."""
+
+PREFIX: Final = f"{OF_CERTIFICATES}:"
+
+_DIGEST_CHARS: Final = 16
 
 
 class AccessMode(StrEnum):
@@ -76,6 +84,25 @@ class AccessSettings(msgspec.Struct, frozen=True):
 
     mode: AccessMode = AccessMode.OPEN
     limits: IdentityLimits = IdentityLimits()
+
+
+class RuleKind(StrEnum):
+    """The kind of proof that a rule is about."""
+
+    TOKEN = "token"  # noqa: S105  a kind
+    CERTIFICATE = "certificate"
+    ISSUER = "issuer"
+
+
+class ConfiguredRule(msgspec.Struct, frozen=True, kw_only=True):
+    """A rule of the settings: whoever fits it has its rights."""
+
+    kind: RuleKind
+    name: str
+    """The name of the token, of the issuer, or in the certificate."""
+    grant: AccessGrant
+    claims: Mapping[str, str | int | bool] = {}
+    """What a token of the issuer must claim."""
 
 
 class Proved(msgspec.Struct, frozen=True, kw_only=True):
@@ -109,9 +136,68 @@ class Verifier(Protocol):
         ...
 
 
-Proof = str | ClientCertificate
-"""A token, or the certificate of the connection. A token is text of the client, so the two are kept
-apart by their types."""
+class ConfiguredTokens:
+    """The verifier of these tokens (a :class:`~gorilla.service.access.authentication.Verifier`)."""
+
+    def __init__(self, proved: Mapping[bytes, Proved]) -> None:
+        """Accept tokens with these digests."""
+        self._proved = dict(proved)
+
+    def accepts(self, proof: str) -> bool:
+        """Return whether ``proof`` is one of them."""
+        return digest_of(proof) in self._proved
+
+    async def verify(self, proof: str) -> Proved:
+        """Return what a token proves.
+
+        Raises:
+            UnauthenticatedError: It is none of them.
+
+        """
+        found = self._proved.get(digest_of(proof))
+        if found is None:
+            raise UnauthenticatedError("The token is not part of the configuration.")
+        return found
+
+
+class CertificateRule(msgspec.Struct, frozen=True):
+    """The rights of the certificates with a certain name."""
+
+    name: str
+    """A name; it may end in ``*``, or begin with ``*.``, which stands for one part of a host."""
+    grant: AccessGrant
+
+    def fits(self, name: str) -> bool:
+        """Return whether ``name`` is one that it means."""
+        if self.name.endswith("*"):
+            return name.startswith(self.name[:-1])
+        if self.name.startswith("*."):
+            first, dot, rest = name.partition(".")
+            return bool(first and dot) and rest == self.name[2:]
+        return name == self.name
+
+
+class CertificateRules:
+    """The rules for the certificates of clients."""
+
+    def __init__(self, rules: Sequence[CertificateRule]) -> None:
+        """Take the rules; all that fit count together."""
+        self._rules = tuple(rules)
+
+    def prove(self, certificate: ClientCertificate) -> Proved:
+        """Return what a certificate proves.
+
+        The identity is its first name that a rule means: other names in it may be the same for
+        several clients. Without such a rule it has an identity, and no rights.
+        """
+        meant = [one for one in certificate.names if any(rule.fits(one) for rule in self._rules)]
+        names = meant or certificate.names or (certificate.digest.hex()[:_DIGEST_CHARS],)
+        grants = [rule.grant for rule in self._rules if any(map(rule.fits, certificate.names))]
+        return Proved(
+            identity=f"{PREFIX}{names[0]}",
+            permissions=Permissions(grants),
+            ends_wall_ms=certificate.ends_wall_ms,
+        )
 
 
 class _Known(msgspec.Struct, frozen=True):
@@ -120,15 +206,6 @@ class _Known(msgspec.Struct, frozen=True):
     """The record of an access token; None for other proofs."""
     is_for_once: bool = False
     key: object = None
-
-
-def _entry_of(found: Proved) -> _Known:
-    identity = Identity(found.identity, found.permissions, found.ends_wall_ms)
-    return _Known(identity, None, found.is_for_once, found.key)
-
-
-def _prove_nothing(_certificate: ClientCertificate) -> Proved:
-    raise UnauthenticatedError(_NO_PROOF)
 
 
 class AccessControl:
@@ -369,6 +446,15 @@ class AccessControl:
         ]
         for start in range(0, len(names), NOTED_MAX):
             self._note(NoteAccessTokens(tuple(names[start : start + NOTED_MAX])))
+
+
+def _entry_of(found: Proved) -> _Known:
+    identity = Identity(found.identity, found.permissions, found.ends_wall_ms)
+    return _Known(identity, None, found.is_for_once, found.key)
+
+
+def _prove_nothing(_certificate: ClientCertificate) -> Proved:
+    raise UnauthenticatedError(_NO_PROOF)
 
 
 def digest_of(token: str) -> bytes:

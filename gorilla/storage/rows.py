@@ -1,18 +1,39 @@
-r"""Escapes names for databases that are not in UTF-8.
+r"""Records as rows of the tables, and back.
 
-New databases must be able to hold every name. One that an earlier release accepted is still used: a
-lock named 漢字 is stored there as ``\u6f22\u5b57``, since the server would refuse the name itself.
+Wall times are milliseconds in records, and timestamps in columns. Texts may need escapes: new
+databases must be able to hold every name, but one that an earlier release accepted is still used.
+A lock named 漢字 is stored there as ``\u6f22\u5b57``, since the server would refuse it.
 """
 
 import codecs
 import re
+from datetime import UTC, datetime, timedelta
 from typing import Final
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_MILLISECOND: Final = timedelta(milliseconds=1)
+_LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
 
 WHOLE: Final = frozenset({"UTF8", "SQL_ASCII"})
 """Encodings that can hold the name of every lock. With SQL_ASCII, the server accepts any bytes."""
 
 _OTHER_NAMES: Final = {"EUC_CN": "gb2312", "KOI8R": "koi8-r", "KOI8U": "koi8-u"}
 _WRITTEN: Final = re.compile(r"\\u([0-9a-f]{4})|\\U([0-9a-f]{8})")
+
+
+def moment(wall_ms: int) -> datetime:
+    """Return milliseconds since 1970 as a datetime, limited to the range of the type."""
+    return _EPOCH + min(max(0, wall_ms), _LAST_MS) * _MILLISECOND
+
+
+def milliseconds(at: datetime) -> int:
+    """Return a datetime as milliseconds since 1970."""
+    return (at - _EPOCH) // _MILLISECOND
+
+
+def optional_milliseconds(at: datetime | None) -> int | None:
+    """Return a datetime as milliseconds since 1970, and None as None."""
+    return None if at is None else milliseconds(at)
 
 
 def writable(text: str, encoding: str, *, backslash: str = "\\") -> str:

@@ -1,21 +1,36 @@
-"""Callers: the senders of requests, with what they may do."""
+"""The check of rights: what the sender of a request may do, and to which locks.
+
+An :class:`Identity` has :class:`Permissions`. Each request gets a :class:`Caller`, whose
+``require…`` methods refuse, or only record, what the identity has no right to.
+"""
 
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+import msgspec
+
 from gorilla.domain.access import AccessGrant, Right
-from gorilla.domain.holders import identity_of
+from gorilla.domain.holders import (
+    holder_of,
+    identity_of,
+    instance_of,
+    is_same,
+    owner_of,
+    with_instance,
+)
 from gorilla.domain.limits import OWNER_CHARS_MAX
 from gorilla.domain.state.policies import matches
 from gorilla.domain.state.working_state import Used
-from gorilla.service.access.limits import Quotas
-from gorilla.service.access.permissions import EVERYTHING, NOTHING, Permissions
+from gorilla.domain.table import LockTable
+from gorilla.service.access.quotas import Quotas
 from gorilla.service.errors import GorillaError
-from gorilla.wire.names import spellings
+from gorilla.wire.names import composed, spellings
 
 if TYPE_CHECKING:
     import asyncio
+
+ALL_RIGHTS: Final = Right.LOOK | Right.LOCK | Right.BREAK | Right.OPERATE
 
 T = TypeVar("T")
 
@@ -91,6 +106,86 @@ class ForbiddenError(AccessError):
             f"{who} does not have the right {self.right!r} for {where}. `gorilla token whoami`"
             " shows its rights; an operator can create a token with more (`gorilla token create`)."
         )
+
+
+class _Rule(msgspec.Struct, frozen=True):
+    prefixes: tuple[str, ...]
+    owners: tuple[str, ...]
+
+
+class Permissions:
+    """The sum of some grants. Every other right includes the right to look at the same locks."""
+
+    __slots__ = ("_rules", "grants")
+
+    def __init__(self, grants: Iterable[AccessGrant]) -> None:
+        """Take the grants; without any, nothing is allowed."""
+        self.grants = tuple(grants)
+        self._rules = {
+            right: tuple(
+                _Rule(tuple(map(composed, grant.prefixes)), grant.owners)
+                for grant in self.grants
+                if grant.rights & right or (right is Right.LOOK and grant.rights)
+            )
+            for right in Right
+        }
+
+    def has(self, right: Right) -> bool:
+        """Return whether it has ``right`` to any lock."""
+        return bool(self._rules[right])
+
+    def may(self, right: Right, lock: str, owner: str | None = None) -> bool:
+        """Return whether it has ``right`` to ``lock``, as ``owner`` if one is given.
+
+        ``lock`` may also be a prefix: then the answer is for all locks under it.
+        """
+        lock = composed(lock)
+        for rule in self._rules[right]:
+            if lock.startswith(rule.prefixes) and (owner is None or matches(rule.owners, owner)):
+                return True
+        return False
+
+    def may_be(self, right: Right, owner: str) -> bool:
+        """Return whether it has ``right`` to any lock as ``owner``."""
+        return any(matches(rule.owners, owner) for rule in self._rules[right])
+
+    def owners(self, right: Right, lock: str | None) -> tuple[str, ...]:
+        """Return the owners as which it has ``right`` to ``lock``, or to any lock (None)."""
+        rules = self._rules[right]
+        if lock is not None:
+            rules = tuple(rule for rule in rules if composed(lock).startswith(rule.prefixes))
+        return tuple(dict.fromkeys(owner for rule in rules for owner in rule.owners))
+
+    def prefixes(self, right: Right) -> tuple[str, ...]:
+        """Return the prefixes to which it has ``right``, in order; none contains another."""
+        found: list[str] = []
+        for prefix in sorted({each for rule in self._rules[right] for each in rule.prefixes}):
+            if not found or not prefix.startswith(found[-1]):
+                found.append(prefix)
+        return tuple(found)
+
+    def cover(self, grants: Iterable[AccessGrant]) -> bool:
+        """Return whether it allows everything that ``grants`` allow, so that it may pass them on.
+
+        Each prefix must be allowed by one grant, for all of the owners.
+        """
+        return self.missing(grants) is None
+
+    def oversee(self, grants: Sequence[AccessGrant]) -> bool:
+        """Return whether it may see and revoke a token with ``grants``.
+
+        That takes ``operate`` for their locks. Whoever could have given them may, too.
+        """
+        return self.cover(as_operate(grants)) or self.cover(grants)
+
+    def missing(self, grants: Iterable[AccessGrant]) -> tuple[Right, str, tuple[str, ...]] | None:
+        """Return the highest right that it lacks of a grant, with the prefix and the owners."""
+        for grant in grants:
+            for right in reversed(Right):
+                for prefix in grant.prefixes if grant.rights & right else ():
+                    if not any(_covers(mine, grant, prefix, right) for mine in self.grants):
+                        return right, prefix, grant.owners
+        return None
 
 
 class Identity:
@@ -356,12 +451,81 @@ class Caller:
             self._record(self.identity.name, error)
 
 
-def _nothing() -> None:
-    pass
-
+EVERYTHING: Final = Permissions([AccessGrant(ALL_RIGHTS, ("",))])
+NOTHING: Final = Permissions([])
 
 NOBODY: Final = Identity("", NOTHING)
 """The identity of a request without a proof."""
 
 ANYBODY: Final = Caller(Identity("", EVERYTHING), lambda _name, _error: None, is_bound=False)
 """The sender of any request while access is open."""
+
+
+def holder_for(
+    table: LockTable, owner: str, identity: str, locks: Iterable[str], session: str = ""
+) -> str:
+    """Return the holder as which a caller asks for locks.
+
+    While access control is being turned on or off, some holders have an identity and others do not.
+    A caller without one, or a holder without one, is then told apart by the owner alone, as
+    before: a job that asks again must not find its own lock in its way.
+
+    Args:
+        table: The present state of this node.
+        owner: The owner that the caller names, with the request's instance if it has one.
+        identity: The caller's identity; empty while identities do not count.
+        locks: The locks that it asks for.
+        session: The secret of its session, if it has one.
+
+    """
+    owner, instance = owner_of(owner), instance_of(owner)
+    if session:
+        known = table.session(session)
+        if known is not None and is_same(known.holder, owner, identity):
+            return with_instance(known.holder, instance)
+    holder, anonymous = holder_of(owner, identity, instance), holder_of(owner, "", instance)
+    for lock in locks:
+        leases = table.holders(lock)
+        if any(lease.holder == holder for lease in leases):
+            return holder
+        for lease in leases:
+            if is_same(lease.holder, owner, identity) and instance_of(lease.holder) == instance:
+                return lease.holder
+        if identity and table.waiters.first_of(lock, anonymous) is not None:
+            return anonymous
+    return holder
+
+
+def within(prefixes: Iterable[str], seen: Sequence[str] | None) -> list[str]:
+    """Return the prefixes of the names that begin with one of ``prefixes`` and one of ``seen``.
+
+    They are in order. None stands for all names.
+    """
+    if seen is None:
+        return list(prefixes)
+    found: list[str] = []
+    for prefix in prefixes:
+        if prefix.startswith(tuple(seen)):
+            found.append(prefix)
+        else:
+            found += [each for each in seen if each.startswith(prefix)]
+    return sorted(set(found))
+
+
+def as_operate(grants: Iterable[AccessGrant]) -> tuple[AccessGrant, ...]:
+    """Return grants of ``operate`` for the same locks and owners."""
+    return tuple(AccessGrant(Right.OPERATE, one.prefixes, one.owners) for one in grants)
+
+
+def _covers(mine: AccessGrant, asked: AccessGrant, prefix: str, right: Right) -> bool:
+    has_right = bool(mine.rights & right) or (right is Right.LOOK and bool(mine.rights))
+    if not has_right or not composed(prefix).startswith(tuple(map(composed, mine.prefixes))):
+        return False
+    if not mine.owners:
+        return True
+    # A pattern is covered by one that its own text begins with.
+    return bool(asked.owners) and all(matches(mine.owners, owner) for owner in asked.owners)
+
+
+def _nothing() -> None:
+    pass

@@ -1,0 +1,86 @@
+"""Large work in small steps, so that it doesn't delay requests."""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from typing import Final, Generic, TypeVar
+
+from gorilla.service.background import Recurring
+from gorilla.service.time import EventLoop
+
+PORTION: Final = 50
+PORTION_PAUSE_S: Final = 0.02
+
+T = TypeVar("T")
+
+STEP_LEASES: Final = 1_000
+"""Leases, waits or events that a step looks at: about a millisecond."""
+
+PAUSE_S: Final = 0.001
+"""Time for requests between two steps."""
+
+
+class Portions(Generic[T]):
+    """A queue of work: a little of it is done at once, and the rest a portion at a time."""
+
+    def __init__(self, loop: EventLoop, name: str, do: Callable[[T], None]) -> None:
+        """Call ``do`` with each item; it must not raise. ``name`` names the work."""
+        self._do = do
+        self._rest: deque[T] = deque()
+        self._room = PORTION
+        self._is_hurried = False
+        self._pause = Recurring(
+            loop, name, self._on_pause_over, PORTION_PAUSE_S, lambda: self._rest
+        )
+
+    def add(self, what: T) -> None:
+        """Do an item now, or queue it behind those that wait."""
+        self._rest.append(what)
+        self._go_on()
+
+    def hurry(self) -> None:
+        """Do all that is left now, and every later item at once: there is no time for pauses."""
+        self._is_hurried = True
+        self._go_on()
+
+    def _go_on(self) -> None:
+        while self._rest and (self._room or self._is_hurried):
+            self._room = max(0, self._room - 1)
+            self._do(self._rest.popleft())
+        self._pause.start()
+
+    def _on_pause_over(self) -> None:
+        self._room = PORTION
+        if self._rest:
+            self._go_on()
+
+
+class LongReads:
+    """The long reads of a node. They take turns, so together they are no heavier than one."""
+
+    def __init__(self, loop: EventLoop) -> None:
+        """Pause by the clock of ``loop``."""
+        self._loop = loop
+        self._turn = asyncio.Lock()
+
+    async def finish(self, step: Callable[[], bool]) -> None:
+        """Call ``step`` until it returns that nothing is left to do.
+
+        The caller goes on in the turn of the event loop in which the last step was made.
+        """
+        while True:
+            async with self._turn:
+                if step():
+                    return
+                await self._pause()
+
+    async def _pause(self) -> None:
+        over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._loop.call_at(self._loop.time() + PAUSE_S, partial(_finish, over))
+        await over
+
+
+def _finish(over: asyncio.Future[None]) -> None:
+    if not over.done():
+        over.set_result(None)

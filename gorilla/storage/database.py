@@ -1,0 +1,216 @@
+"""Connections to PostgreSQL: the URL, a timeout for every wait, and errors with a remedy."""
+
+import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import unquote
+
+import psycopg
+from sqlalchemy import URL, ExceptionContext, Select, Table, event, func, literal, select
+from sqlalchemy.exc import DBAPIError, SQLAlchemyError, TimeoutError as PoolTimeoutError
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
+
+from gorilla.config.database_url import SECRETS, read_database_url
+from gorilla.service.errors import ArchiveError, SchemaOutdatedError, StorageUnavailableError
+
+AUTHORITIES: Final = (
+    "/etc/ssl/certs/ca-certificates.crt",  # Debian, Alpine
+    "/etc/pki/tls/certs/ca-bundle.crt",  # Fedora, Red Hat
+    "/etc/ssl/ca-bundle.pem",  # SUSE
+    "/etc/ssl/cert.pem",  # macOS, BSD
+)
+"""Files in which systems keep the certificates of trusted authorities."""
+
+# Failures to connect have no SQLSTATE, only libpq's words. The server's language is C or English
+# in every deployment we ship; for other words, the driver's own line is shown.
+_WORDS: Final = (
+    ("password authentication failed", "refuses the user or password: check GORILLA_DATABASE_URL"),
+    ("no password supplied", "requires a password: set it in GORILLA_DATABASE_URL"),
+    ("no pg_hba.conf entry", "does not accept this host: check pg_hba.conf on the server"),
+    ("too many clients", "has no free connection: raise max_connections or close some"),
+    ("the database system is", "is starting or stopping; another attempt follows"),
+    ("connection refused", "refuses the connection: is PostgreSQL running there?"),
+    ("no such file", "has no socket at this path: is PostgreSQL running?"),
+    ("timeout", "does not answer in time: can it be reached from here?"),
+    ("could not translate host name", "has a host name that can't be resolved"),
+    ("failed to resolve host", "has a host name that can't be resolved"),
+    ("name or service not known", "has a host name that can't be resolved"),
+)
+
+_NO_SUCH_SCHEMA: Final = frozenset({"42P01", "42703", "3F000"})
+
+POOL_SIZE: Final = 2
+POOL_OVERFLOW: Final = 2
+POOL_TIMEOUT_S: Final = 10
+RECYCLE_S: Final = 1800
+CONNECT_TIMEOUT_S: Final = 5
+STATEMENT_TIMEOUT_MS: Final = 30_000
+LOCK_TIMEOUT_MS: Final = 10_000
+UNANSWERED_MS: Final = 20_000
+"""Time after which the kernel gives up a connection whose sent bytes were not acknowledged."""
+
+ISOLATION: Final = "READ COMMITTED"
+"""Set explicitly, whatever the database's default is: a transaction that waited for a lock then
+sees what was written under it."""
+
+READ_ONLY: Final = "25006"
+"""SQLSTATE of a write that a standby, or a server in read-only mode, refuses."""
+
+
+def connect_arguments(url: URL) -> dict[str, Any]:
+    """Return psycopg's connection options, with a timeout for every wait.
+
+    Options in the URL itself (``?connect_timeout=10``) take precedence.
+    """
+    bounds = {
+        "connect_timeout": CONNECT_TIMEOUT_S,
+        "application_name": "gorilla",
+        "tcp_user_timeout": UNANSWERED_MS,
+        "keepalives_idle": 10,
+        "keepalives_interval": 5,
+        "keepalives_count": 3,
+        # Poolers between this node and the server don't keep prepared statements.
+        "prepare_threshold": None,
+    }
+    arguments = {name: value for name, value in bounds.items() if name not in url.query}
+    # Otherwise a database in SQL_ASCII, as a plain initdb creates, returns bytes instead of text.
+    return {**arguments, "client_encoding": "utf8"}
+
+
+def settings(**values: str | int) -> "Select[Any]":
+    """Return the first statement of a transaction: it changes settings until the transaction ends.
+
+    So it also works through a pooler. It sets the format of dates that psycopg reads, whatever the
+    database's ``DateStyle`` is. Its result has the ``encoding`` of the server.
+    """
+    wanted = {"datestyle": "ISO", **values}
+    return select(
+        func.current_setting("server_encoding").label("encoding"),
+        *(func.set_config(name, str(value), literal(value=True)) for name, value in wanted.items()),
+    )
+
+
+def make_engine(url: URL) -> AsyncEngine:
+    """Create the engine. It connects at first use, so the database may be down now."""
+    engine = create_async_engine(
+        url,
+        pool_size=POOL_SIZE,
+        max_overflow=POOL_OVERFLOW,
+        pool_timeout=POOL_TIMEOUT_S,
+        pool_recycle=RECYCLE_S,
+        pool_pre_ping=True,
+        hide_parameters=True,
+        isolation_level=ISOLATION,
+        connect_args=connect_arguments(url),
+    )
+    event.listen(engine.sync_engine, "handle_error", _leave_read_only)
+    return engine
+
+
+def _leave_read_only(context: ExceptionContext) -> None:
+    """Drop the connections to a read-only server: the next may reach one that takes writes."""
+    if getattr(context.original_exception, "sqlstate", None) == READ_ONLY:
+        context.is_disconnect = True
+
+
+async def has_table(connection: AsyncConnection, table: Table) -> bool:
+    """Return whether a migration has created the table."""
+    return bool(await connection.scalar(select(func.to_regclass(table.name).is_not(None))))
+
+
+def parse(text: str) -> URL:
+    """Parse a PostgreSQL URL with any of the usual schemes; psycopg is always the driver.
+
+    Raises:
+        StorageUnavailableError: The URL can't be read. The message repeats nothing of it, since
+            any part may belong to a password that was not escaped.
+
+    """
+    try:
+        said = read_database_url(text)
+    except ValueError as error:
+        raise StorageUnavailableError(str(error)) from None
+    if said.get("sslrootcert") == "system":
+        said |= {"sslrootcert": _authorities(), "sslmode": "verify-full"}
+    user, password, database = (said.pop(name, None) for name in ("user", "password", "dbname"))
+    return URL.create(
+        "postgresql+psycopg", username=user, password=password, database=database, query=said
+    )
+
+
+def shown(url: URL) -> str:
+    """Return the target of a URL for messages: user, hosts, ports and database."""
+    hosts = str(url.query.get("host") or "localhost").split(",")
+    ports = str(url.query.get("port") or "").split(",")
+    ports += [""] * (len(hosts) - len(ports))
+    places = [f"{host}:{port}" if port else host for host, port in zip(hosts, ports, strict=True)]
+    user = f"{url.username}@" if url.username else ""
+    return f"{user}{','.join(places)}/{url.database}"
+
+
+def scrubbed(text: str, url: URL) -> str:
+    """Remove every form of the URL's secrets from a text of the driver."""
+    hidden = [url.query.get(option) for option in SECRETS]
+    hidden.append(str(url.password) if url.password else None)
+    for secret in hidden:
+        if isinstance(secret, str) and secret:
+            text = text.replace(secret, "***").replace(unquote(secret), "***")
+    return text
+
+
+def _authorities() -> str:
+    """Return the system's certificate authorities, which the libpq of psycopg's wheel lacks."""
+    known = (ssl.get_default_verify_paths().cafile, *AUTHORITIES)
+    return next((path for path in known if path and Path(path).is_file()), "system")
+
+
+_STATES: Final = {
+    READ_ONLY: "is read-only: it is a standby, or default_transaction_read_only is on",
+    "28P01": "refuses the user or password: check GORILLA_DATABASE_URL",
+    "3D000": "does not exist on the server: create it first",
+    "42501": "does not give this user the required rights on the tables",
+    "53100": "has no disk space left",
+    "57014": "took longer than the statement timeout",
+    "55P03": "is waiting for a lock that another connection holds",
+}
+
+
+@contextmanager
+def translated(url: URL) -> Iterator[None]:
+    """Translate all errors of the driver in the block into :class:`ArchiveError`."""
+    try:
+        yield
+    except TimeoutError as error:
+        raise StorageUnavailableError(f"database {shown(url)} does not answer in time") from error
+    except (SQLAlchemyError, psycopg.Error, OSError) as error:
+        raise explain(error, url) from error
+
+
+def explain(error: Exception, url: URL) -> ArchiveError:
+    """Return our own error, with a message of one line, for an error of the driver."""
+    where = f"database {shown(url)}"
+    if isinstance(error, PoolTimeoutError):
+        return StorageUnavailableError(f"{where}: all connections of this node are busy")
+    cause = error.orig if isinstance(error, DBAPIError) and error.orig is not None else error
+    state = getattr(cause, "sqlstate", None)
+    if state in _NO_SUCH_SCHEMA:
+        return SchemaOutdatedError(
+            f"{where} lacks this release's tables: run `make migrate` (or `gorillad migrate`)"
+        )
+    text = str(cause)
+    told = _STATES.get(state or "") or _in_words(text)
+    if told is not None:
+        return StorageUnavailableError(f"{where} {told}")
+    first = next((line.strip() for line in text.splitlines() if line.strip()), "")
+    return StorageUnavailableError(f"{where}: {scrubbed(first, url) or type(cause).__name__}")
+
+
+def _in_words(text: str) -> str | None:
+    low = text.lower()
+    if 'database "' in low and "does not exist" in low:
+        return _STATES["3D000"]
+    if 'role "' in low and "does not exist" in low:
+        return "has no such user: check GORILLA_DATABASE_URL"
+    return next((told for words, told in _WORDS if words in low), None)
