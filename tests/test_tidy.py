@@ -134,7 +134,7 @@ MAY_SCHEDULE = {
         "api/events/feed.py": "_arm _on_news",
         "api/http/listener.py": "_let_in _pause",
         "api/http/plain_connection.py": "_serve _go_on",
-        "consensus/driver.py": "_say_leader _fail",
+        "consensus/driver.py": "_log_leader _fail",
         "consensus/membership/requests.py": "_receive_request",
         "consensus/peers/link.py": "connection_made _close_transport",
         "service/locks/waits.py": "_on_answer _note_place _claim_again _on_claim _keep_place",

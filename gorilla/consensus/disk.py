@@ -1,23 +1,56 @@
-"""The data directory on a real disk."""
+"""The data directory on a real disk, and atomic writes to any disk."""
 
 import contextlib
 import errno
 import fcntl
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
 
-from gorilla.consensus.ports import AppendFile
+from gorilla.consensus.ports import AppendFile, Disk
 
 LOCK_NAME: Final = "lock"
+PART_SUFFIX: Final = ".part"
+"""Ends the name of a file that is still being written, or that a crash left unfinished."""
+
 _READ_BYTES: Final = 1024 * 1024
 
 _NO_FLUSH: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.ENOTTY})
 """Errors of a file system that has no drive of its own to flush, such as one on a network."""
 
 Sync = Callable[[int], object]
+
+
+class AtomicFile:
+    """A file that gets its name when it is whole and durable; a crash leaves the former one."""
+
+    def __init__(self, disk: Disk, name: str) -> None:
+        self._disk, self._name = disk, name
+        if name + PART_SUFFIX in disk.names():
+            disk.remove(name + PART_SUFFIX)
+        self.part = disk.append(name + PART_SUFFIX)
+
+    def commit(self) -> None:
+        """Close the file and put it in place, durably."""
+        try:
+            self.part.sync()
+        finally:
+            self.part.close()
+        self._disk.rename(self._name + PART_SUFFIX, self._name)
+        self._disk.sync_directory()
+
+
+def write_atomically(disk: Disk, name: str, pieces: Iterable[bytes]) -> None:
+    file = AtomicFile(disk, name)
+    try:
+        for piece in pieces:
+            file.part.write(piece)
+    except BaseException:
+        file.part.close()
+        raise
+    file.commit()
 
 
 def durable(

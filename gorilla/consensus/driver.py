@@ -2,13 +2,13 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import msgspec
 
 from gorilla.consensus.peers.handshake import PeerInfo, Reason
-from gorilla.consensus.ports import Message
+from gorilla.consensus.ports import Message, Offload
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.roster import RemovedError
 from gorilla.service.errors import NoLeaderError
@@ -39,23 +39,22 @@ class Driver:
 
     def __init__(
         self,
-        engine: Engine,
+        build: Callable[[Offload], Engine],
         *,
         on_change: Callable[[], None],
         on_failure: Callable[[BaseException], None],
         heard_s: Callable[[str], float | None] | None = None,
     ) -> None:
-        """Drive ``engine``.
+        """Build an engine, and drive it.
 
         Args:
-            engine: Built, with nothing sent yet.
+            build: Makes the engine, which runs its blocking work by the given function.
             on_change: Called after a turn in which the leader, the term or a link changed.
             on_failure: Called once when the engine can't go on; the process must end.
             heard_s: Returns the time since a peer was last heard, pings included (seconds); by
                 default only messages count.
 
         """
-        self._engine = engine
         self._loop = asyncio.get_running_loop()
         self._on_change = on_change
         self._on_failure = on_failure
@@ -72,8 +71,23 @@ class Driver:
         self._conditions: list[Condition] = []
         self._on_linked: Callable[[str], None] = lambda _: None
         self._on_unlinked: Callable[[str], None] = lambda _: None
-        self.on_removed: Callable[[], None] = lambda: None
-        """Called when this node was removed from the cluster, right before it ends."""
+        self._on_removed: Callable[[], None] = lambda: None
+        self.engine = build(self.offload)
+
+    def subscribe(
+        self,
+        handlers: Mapping[str, Callable[[str, Message], None]],
+        *,
+        on_linked: Callable[[str], None],
+        on_unlinked: Callable[[str], None],
+        on_removed: Callable[[], None],
+    ) -> None:
+        """Pass on what is not Raft's: messages by their type, and news after the engine has it.
+
+        ``on_removed`` is called when this node was removed from the cluster, right before it ends.
+        """
+        self.engine.subscribe(handlers)
+        self._on_linked, self._on_unlinked, self._on_removed = on_linked, on_unlinked, on_removed
 
     def start(self) -> None:
         """Run the first turn."""
@@ -104,31 +118,31 @@ class Driver:
             self._timer.cancel()
             self._timer = None
         try:
-            more = self._engine.turn()
+            more = self.engine.turn()
             self._view = None
-            self._tell_changes()
-            self._is_behind = more and self._engine.is_behind
+            self._report_changes()
+            self._is_behind = more and self.engine.is_behind
             if more:
                 self.wake()
             elif not self._is_stopped:
-                delay = self._engine.next_due() - self._engine.now()
+                delay = self.engine.next_due() - self.engine.now()
                 self._timer = self._loop.call_later(delay, self.wake)
         except Exception as error:
             # Without its next turn, the node would neither send heartbeats nor miss them.
             self._fail(error)
 
-    def _tell_changes(self) -> None:
+    def _report_changes(self) -> None:
         for holds, met in self._conditions:
             if not met.done() and holds():
                 met.set_result(None)
-        seen = self._engine.leadership()
+        seen = self.engine.leadership()
         if seen != self._seen:
-            self._say_leader(seen)
+            self._log_leader(seen)
         if seen != self._seen or self._has_changed:
             self._seen, self._has_changed = seen, False
             self._on_change()
 
-    def _say_leader(self, seen: tuple[int, str | None]) -> None:
+    def _log_leader(self, seen: tuple[int, str | None]) -> None:
         term, leader_id = seen
         leader = self.view().leader
         if leader is None:
@@ -138,19 +152,19 @@ class Driver:
             return
         if self._leaderless is not None:
             self._leaderless.cancel()
-        if leader_id == self._engine.me.id:
+        if leader_id == self.engine.me.id:
             log.info("leads term %d", term)
         else:
             log.info("follows %s in term %d", leader.name, term)
 
     def _warn(self) -> None:
-        term, _ = self._engine.leadership()
+        term, _ = self.engine.leadership()
         log.warning("no leader with a majority is known for %g s (term %d)", LEADERLESS_S, term)
 
     def _fail(self, error: BaseException) -> None:
         self.stop()
         if isinstance(error, RemovedError):
-            self.on_removed()
+            self._on_removed()
             self._loop.call_later(REMOVED_S, self._on_failure, error)
         else:
             self._on_failure(error)
@@ -185,7 +199,7 @@ class Driver:
 
     async def leave(self, deadline_s: float) -> None:
         """Hand leadership over, if it is here, by ``deadline_s`` (loop time, seconds)."""
-        self._engine.leave()
+        self.engine.leave()
         view = self.view()
         if view.role is not Role.LEADER or not view.progress:
             return
@@ -195,7 +209,7 @@ class Driver:
             lambda: self.view().leader not in (None, view.me), deadline_s
         ):
             log.warning("leadership could not be handed over in time")
-            self._engine.stay()
+            self.engine.stay()
 
     # -- offload
 
@@ -216,25 +230,21 @@ class Driver:
 
     # -- called by the peer network
 
-    def follow_links(self, linked: Callable[[str], None], unlinked: Callable[[str], None]) -> None:
-        """Register further listeners for new and broken links; the engine is notified first."""
-        self._on_linked, self._on_unlinked = linked, unlinked
-
     def connected(self, peer_id: str, info: PeerInfo) -> None:
         """Note a new connection to a member."""
         self._has_changed = True
-        self._guarded(lambda: self._engine.connected(peer_id, info.version, info.level))
+        self._guarded(lambda: self.engine.connected(peer_id, info.version, info.level))
         self._on_linked(peer_id)
 
     def disconnected(self, peer_id: str) -> None:
         """Note a broken connection."""
         self._has_changed = True
-        self._guarded(lambda: self._engine.disconnected(peer_id))
+        self._guarded(lambda: self.engine.disconnected(peer_id))
         self._on_unlinked(peer_id)
 
     def unreachable(self, peer_id: str) -> None:
         """Note that a member's process is dead."""
-        self._guarded(lambda: self._engine.unreachable(peer_id))
+        self._guarded(lambda: self.engine.unreachable(peer_id))
 
     def refused(self, peer_name: str, reason: str, text: str) -> None:
         """End this node if it is refused as removed; the network has logged the refusal."""
@@ -246,7 +256,7 @@ class Driver:
         if self._is_stopped:
             return
         try:
-            if self._engine.received(peer_id, message):
+            if self.engine.received(peer_id, message):
                 self.wake()
         except Exception as error:
             self._fail(error)
@@ -256,7 +266,7 @@ class Driver:
     def view(self) -> ConsensusView:
         """Return the state of the node after the last turn."""
         if self._view is None:
-            self._view = self._with_pings(self._engine.view())
+            self._view = self._with_pings(self.engine.view())
         return self._view
 
     def _with_pings(self, view: ConsensusView) -> ConsensusView:
@@ -270,8 +280,8 @@ class Driver:
 
     def offer(self, offer: int, batch: bytes) -> bool:
         """Hand one encoded batch to the leader."""
-        taken = not self._is_stopped and self._engine.offer(offer, batch)
-        if taken and not self._engine.is_patient():
+        taken = not self._is_stopped and self.engine.offer(offer, batch)
+        if taken and not self.engine.is_patient():
             self.wake()
         return taken
 
@@ -284,7 +294,7 @@ class Driver:
                 future.set_result(point)
 
         left = deadline_s - self._loop.time()
-        self._engine.read(done, self._engine.now() + left)
+        self.engine.read(done, self.engine.now() + left)
         self.wake()
         # The engine ends the read in time while it runs turns; a stopping node runs none.
         await asyncio.wait((future,), timeout=max(0.0, left) + READ_SLACK_S)

@@ -13,11 +13,11 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from gorilla.consensus.disk import PART_SUFFIX
 from gorilla.consensus.identity import (
     GENESIS_FILE,
     IDENTITY_FILE,
     OPERATOR_KEY_FILE,
-    PART_SUFFIX,
     GenesisRef,
     Identity,
     IdentityError,

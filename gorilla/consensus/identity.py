@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from gorilla.consensus.disk import PART_SUFFIX, write_atomically
 from gorilla.consensus.ports import Disk, Readable
 from gorilla.consensus.remedies import MAKE_ANEW, START_LATER
 from gorilla.service.ports import Member
@@ -19,7 +20,6 @@ IDENTITY_FILE: Final = "identity.json"
 OPERATOR_KEY_FILE: Final = "operator.key"
 """The key by which ``gorillad`` proves that it may read the directory (daemon/local_operator)."""
 GENESIS_FILE: Final = "genesis.snap"
-PART_SUFFIX: Final = ".part"
 FORMAT: Final = 1
 
 _MAY_STAND_ALONE: Final = frozenset(
@@ -158,17 +158,7 @@ def save(disk: Disk, identity: Identity) -> None:
         _require_succession(load(disk), identity)
     body = msgspec.json.encode(identity)
     file = _File(format=FORMAT, crc32=zlib.crc32(body), identity=msgspec.Raw(body))
-    part = IDENTITY_FILE + PART_SUFFIX
-    if part in disk.names():
-        disk.remove(part)
-    handle = disk.append(part)
-    try:
-        handle.write(msgspec.json.encode(file) + b"\n")
-        handle.sync()
-    finally:
-        handle.close()
-    disk.rename(part, IDENTITY_FILE)
-    disk.sync_directory()
+    write_atomically(disk, IDENTITY_FILE, [msgspec.json.encode(file) + b"\n"])
 
 
 def _require_name(identity: Identity, name: str) -> None:

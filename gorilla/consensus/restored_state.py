@@ -12,15 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.consensus.codec import NO_OP, LogEntry
-from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
-from gorilla.consensus.identity import (
-    GENESIS_FILE,
-    PART_SUFFIX,
-    Identity,
-    IdentityError,
-    load,
-    load_or_create,
-)
+from gorilla.consensus.disk import DirectoryDisk, DiskInUseError, write_atomically
+from gorilla.consensus.identity import GENESIS_FILE, Identity, IdentityError, load, load_or_create
 from gorilla.consensus.ports import Disk
 from gorilla.consensus.raft.roster import encode_members
 from gorilla.consensus.snapshots.format import SnapshotMeta
@@ -72,20 +65,7 @@ def keep_genesis(disk: Disk, chunks: Iterable[bytes]) -> None:
         OSError: The disk fails.
 
     """
-    packed = pack_chunks(chunks)
-    part = GENESIS_FILE + PART_SUFFIX
-    if part in disk.names():
-        disk.remove(part)
-    file = disk.append(part)
-    try:
-        file.write(_MAGIC)
-        for piece in packed.pieces:
-            file.write(piece)
-        file.sync()
-    finally:
-        file.close()
-    disk.rename(part, GENESIS_FILE)
-    disk.sync_directory()
+    write_atomically(disk, GENESIS_FILE, [_MAGIC, *pack_chunks(chunks).pieces])
 
 
 def seed_snapshot(disk: Disk, store: SnapshotStore, identity: Identity) -> bool:

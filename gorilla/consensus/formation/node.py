@@ -23,7 +23,7 @@ from gorilla.consensus.formation.actions import (
     Send,
     ServeChunk,
 )
-from gorilla.consensus.formation.genesis import GenesisFile, GenesisReader, prepare_genesis
+from gorilla.consensus.formation.genesis import GenesisFile, describe_genesis
 from gorilla.consensus.formation.messages import Chunk, encode
 from gorilla.consensus.formation.rules import GENESIS_BYTES_MAX, Formation
 from gorilla.consensus.identity import GENESIS_FILE, GenesisRef, Identity, save
@@ -99,7 +99,6 @@ async def form(
     disk: Disk,
     initial_members: Sequence[Member],
     network: FormationNetwork,
-    genesis: GenesisReader | None = None,
     options: FormationOptions | None = None,
 ) -> Identity:
     """Return this node's identity once it belongs to a cluster; at once when it does already.
@@ -109,11 +108,9 @@ async def form(
 
     Args:
         identity: The result of :func:`~gorilla.consensus.identity.load_or_create`.
-        disk: The data directory.
+        disk: The data directory; on the coordinator it may have the cluster's genesis.
         initial_members: As configured, in order, the coordinator first; ids don't matter.
         network: Started, or about to be.
-        genesis: The state that a new cluster begins with, on the coordinator; ``genesis.snap`` in
-            the data directory is found without it.
         options: See :class:`FormationOptions`.
 
     Raises:
@@ -125,9 +122,9 @@ async def form(
     _require_listed(identity, initial_members)
     ref = None
     if not identity.formed:
-        _require_coordinator_for_genesis(identity, disk, initial_members, genesis)
+        _require_coordinator_for_genesis(identity, disk, initial_members)
         if identity.name == initial_members[0].name:
-            ref = await asyncio.to_thread(prepare_genesis, disk, genesis)
+            ref = await asyncio.to_thread(describe_genesis, disk)
     rules = Formation(
         identity,
         initial_members,
@@ -158,7 +155,7 @@ async def _report_until_joined(run: "_Run", disk: Disk, options: FormationOption
         if run.awaits_release and options.objection is not None:
             why = None if GENESIS_FILE in disk.names() else await options.objection()
             if why is None:
-                run.release(await asyncio.to_thread(prepare_genesis, disk, None))
+                run.release(await asyncio.to_thread(describe_genesis, disk))
         waiting = run.waiting() if why is None else (why,)
         if waiting and waiting != shown and not run.joined.done():
             shown = waiting
@@ -185,12 +182,12 @@ def _require_listed(identity: Identity, members: Sequence[Member]) -> None:
 
 
 def _require_coordinator_for_genesis(
-    identity: Identity, disk: Disk, members: Sequence[Member], genesis: GenesisReader | None
+    identity: Identity, disk: Disk, members: Sequence[Member]
 ) -> None:
     first = members[0].name
     # A node that has promised may have fetched its genesis and stopped before it joined.
     lies_here = GENESIS_FILE in disk.names() and identity.promised_to is None
-    if identity.name != first and (genesis is not None or lies_here):
+    if identity.name != first and lies_here:
         raise FormationError(
             f"a snapshot was restored on {identity.name}, but a new cluster starts from the state "
             f"of {first}, the first member in the list: restore it there, and empty the data "

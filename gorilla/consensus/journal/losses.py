@@ -19,6 +19,7 @@ from typing import Final
 
 import msgspec
 
+from gorilla.consensus.disk import write_atomically
 from gorilla.consensus.journal.errors import CorruptJournalError
 from gorilla.consensus.ports import AppendFile, Disk, Readable
 from gorilla.consensus.remedies import START_LATER
@@ -27,7 +28,6 @@ log = logging.getLogger(__name__)
 
 LOSSES_FILE: Final = "losses.json"
 MARKS_FILE: Final = "synced.marks"
-PART_SUFFIX: Final = ".part"
 FORMAT: Final = 1
 
 _LIFE_SHIFT: Final = 48
@@ -231,17 +231,7 @@ class SyncedFrames:
         disk = self._disk
         if disk is None:
             return
-        part = LOSSES_FILE + PART_SUFFIX
-        if part in disk.names():
-            disk.remove(part)
-        file = disk.append(part)
-        try:
-            file.write(msgspec.json.encode(losses) + b"\n")
-            file.sync()
-        finally:
-            file.close()
-        disk.rename(part, LOSSES_FILE)
-        disk.sync_directory()
+        write_atomically(disk, LOSSES_FILE, [msgspec.json.encode(losses) + b"\n"])
 
     def _begin_marks(self, disk: Disk) -> AppendFile:
         self._close_marks()

@@ -30,7 +30,6 @@ from gorilla.consensus.membership.messages import (
 from gorilla.consensus.membership.plan import pinned
 from gorilla.consensus.peers.network import PeerAccess
 from gorilla.consensus.ports import Message
-from gorilla.consensus.raft.engine import Engine
 from gorilla.service.errors import (
     ChangeRefusal as Why,
     ChangeRefusedError,
@@ -60,24 +59,22 @@ class ClusterChanges:
 
     def __init__(
         self,
-        engine: Engine,
         driver: Driver,
         access: PeerAccess,
         rng: random.Random,
         *,
         on_drain: Callable[[bool], None] = lambda _: None,
     ) -> None:
-        """Work on ``engine``.
+        """Work on the engine of ``driver``.
 
         Args:
-            engine: The engine of this node.
-            driver: The driver that runs it.
+            driver: Runs the engine of this node.
             access: Finds and invites newcomers.
             rng: Chooses the first request number.
             on_drain: Told when this node begins or ends to be drained by an operator.
 
         """
-        self._engine = engine
+        engine = self._engine = driver.engine
         self._driver = driver
         self._loop = asyncio.get_running_loop()
         self._numbers = rng.getrandbits(48)
@@ -86,14 +83,17 @@ class ClusterChanges:
         self.draining = Draining(engine.tell, engine.roster.drained, self._drained)
         self._on_drain = on_drain
         self._leading = LeaderChanges(engine, driver, access, self.draining, self._loop)
-        engine.others |= {
-            ASK: self._receive_request,
-            ANSWER: self._answered,
-            DRAIN: self.draining.receive_order,
-            DRAINING: self.draining.receive_state,
-        }
-        driver.follow_links(self.draining.connected, self._unlinked)
-        driver.on_removed = self._removed
+        driver.subscribe(
+            {
+                ASK: self._receive_request,
+                ANSWER: self._answered,
+                DRAIN: self.draining.receive_order,
+                DRAINING: self.draining.receive_state,
+            },
+            on_linked=self.draining.connected,
+            on_unlinked=self._unlinked,
+            on_removed=self._removed,
+        )
 
     async def run(self, stop: asyncio.Event) -> None:
         """Keep a drained node from leading, until ``stop`` is set or it is cancelled."""

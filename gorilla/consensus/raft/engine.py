@@ -7,10 +7,11 @@ the rest. The driver calls it when something has arrived or is due; the simulati
 
 import math
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from gorilla.consensus.codec import RosterChange
 from gorilla.consensus.journal import Journal
+from gorilla.consensus.journal.losses import is_lossy
 from gorilla.consensus.ports import Message, Offload, Wire
 from gorilla.consensus.raft.clock import RunningClock
 from gorilla.consensus.raft.compaction import (
@@ -25,15 +26,15 @@ from gorilla.consensus.raft.follower import FollowerSide
 from gorilla.consensus.raft.inbox import Inbox
 from gorilla.consensus.raft.leader import CommitNotes, LeaderSide, Offer
 from gorilla.consensus.raft.library import GuardedTransport, RaftCore
-from gorilla.consensus.raft.outbox import Dispatch, Outbox
+from gorilla.consensus.raft.links import Links
+from gorilla.consensus.raft.outbox import Outbox
 from gorilla.consensus.raft.reads import Done, PendingReads
 from gorilla.consensus.raft.roster import Roster, RosterLog, Voters
 from gorilla.consensus.raft.roster_changes import RosterSide
 from gorilla.consensus.raft.settings import EngineSettings
-from gorilla.consensus.raft.status import Links, NodeReader
 from gorilla.consensus.snapshots.shipping import Shipper
 from gorilla.consensus.snapshots.store import SnapshotStore
-from gorilla.service.ports import ConsensusView, Member, Replica, Role
+from gorilla.service.ports import ConsensusView, Member, MemberProgress, Replica, Role
 
 
 class Engine:
@@ -55,6 +56,7 @@ class Engine:
         offload: Offload,
         joining: Member | None = None,
         found: LocalState | None = None,
+        on_role: Callable[[Role, int], None] | None = None,
     ) -> None:
         """Recover from journal and snapshot.
 
@@ -72,17 +74,17 @@ class Engine:
             offload: Runs blocking work beside the loop.
             joining: This node as invited: it does not campaign until its log names it.
             found: The result of ``read_local``; without it, the snapshot is read here.
+            on_role: Told of each new role or term.
 
         """
         self.journal = journal
-        self.on_apply: Callable[[int, int, bytes], None] | None = None
-        self.on_role: Callable[[Role, int], None] | None = None
+        self._on_role = on_role
         self._settings, self._replica = settings, replica
         self.now = self._now = RunningClock(monotonic)
         self._rng, self._cluster_id = random, cluster_id
         self._outbox = Outbox(wire, journal)
         self.tell = self._tell = self._outbox.put
-        self.others: dict[str, Callable[[str, Message], None]] = {}  # handlers of other messages
+        self._subscribed: dict[str, Callable[[str, Message], None]] = {}
         self._links = Links(monotonic)
         self._reads = PendingReads(random.getrandbits(48))
         self._was_leader = self._more = False
@@ -108,7 +110,7 @@ class Engine:
         committed = self._replays_to = self.journal.getRaftCommitIndex()
         self._voters = Voters(self._log_roster, me, joining, committed, self.journal.frames)
         others = tuple(self._voters.members.values())
-        self._transport = GuardedTransport()
+        self._transport = GuardedTransport(self._library_sends)
         self._core = RaftCore(
             me=self.me,
             others=list(others),
@@ -120,6 +122,7 @@ class Engine:
             rng=self._rng,
             on_apply=self._apply,
             on_roster=self._apply_roster,
+            on_change=self._log_roster.touch,
         )
         if position is not None:
             self._compactor.prepare(Position(position.last, position.previous, others))
@@ -150,27 +153,6 @@ class Engine:
             tell=tell,
             to_library=self._transport.deliver,
         )
-        self._transport.outgoing = Dispatch(
-            self._election,
-            self._leading,
-            self._following,
-            node_of=self._voters.node_of,
-            now=self._now,
-            tell=tell,
-        )
-        self._build_inbox()
-
-    def _build_inbox(self) -> None:
-        self._looking = NodeReader(
-            cluster_id=self._cluster_id,
-            core=self._core,
-            journal=self.journal,
-            election=self._election,
-            leading=self._leading,
-            following=self._following,
-            compactor=self._compactor,
-            links=self._links,
-        )
         self.roster = RosterSide(
             self._core,
             self.journal,
@@ -189,11 +171,15 @@ class Engine:
             now=self._now,
             voters=self._voters,
             learners=self.roster.learners,
-            others=self.others,
+            others=self._subscribed,
             tell=self._tell,
             to_library=self._transport.deliver,
             on_refused=self._replica.refused,
         )
+
+    def subscribe(self, handlers: Mapping[str, Callable[[str, Message], None]]) -> None:
+        """Pass on messages that are not Raft's, by their type."""
+        self._subscribed.update(handlers)
 
     # -- inputs
 
@@ -311,9 +297,9 @@ class Engine:
             self._reads.put_back(self._now(), everything=True)
             if seen[1] is None or is_leader:
                 self._following.forget_leader()
-        if self.on_role is not None and (role := (self._looking.role(), term)) != self._role_seen:
+        if self._on_role is not None and (role := (self._role(), term)) != self._role_seen:
             self._role_seen = role
-            self.on_role(*role)
+            self._on_role(*role)
 
     def _compact(self) -> None:
         core, compactor = self._core, self._compactor
@@ -362,6 +348,22 @@ class Engine:
 
     # -- callbacks of the library
 
+    def _library_sends(self, peer: str, message: Message) -> None:
+        """Stamp a message of the library, and queue it until the end of the turn."""
+        kind = message["type"]
+        if kind == "append_entries":
+            stamped = self._leading.prepare_append(self._voters.node_of(peer), message, self._now())
+        elif kind == "next_node_idx":
+            stamped = self._following.stamp_ack(message)
+        elif kind == "request_vote":
+            stamped = message | {"forced": self._election.forced}
+        elif kind in ("response_vote", "timeout_now"):
+            stamped = message
+        else:
+            return  # the library's own forwarding is not used (H17, H28)
+        if stamped is not None:
+            self._tell(peer, stamped)
+
     def _apply(self, index: int, payload: bytes) -> None:
         commands = self._replica.apply(index, payload)
         if self._replica.gave_turns:
@@ -370,8 +372,6 @@ class Engine:
             self._more = True  # what was due is applied now, or more of it may follow at once
         self._core.room -= commands
         self._compactor.commands += commands
-        if self.on_apply is not None:
-            self.on_apply(index, self.journal.term_at(index) or 0, payload)
 
     def _apply_roster(self, index: int, change: RosterChange) -> None:
         self.roster.committed(index, change)
@@ -394,8 +394,49 @@ class Engine:
 
     def known_leader(self, now: float) -> str | None:
         """Return the id of a leader believed to have its majority, None if there is none."""
-        return self._looking.known_leader(self.me.id, now, self._voters.ids)
+        core, peers = self._core, self._voters.ids
+        if core.leads:
+            serves = self._leading.is_open and self._election.has_quorum(now, peers)
+            return self._voters.me.id if serves else None
+        return core.leader_id if self._election.leader_alive(now, peers) else None
+
+    def _role(self) -> Role:
+        if self._core.leads:
+            return Role.LEADER
+        return Role.CANDIDATE if self._core.is_candidate else Role.FOLLOWER
 
     def view(self) -> ConsensusView:
-        """Return the state of the node: see ``service.ports.ConsensusView``."""
-        return self._looking.view(self.me, self._voters.members, self._voters.node_of, self._now())
+        core, me, frames = self._core, self.me, self.journal.frames
+        leader = None
+        if (leader_id := self.known_leader(self._now())) is not None:
+            leader = me if leader_id == me.id else self._voters.node_of(leader_id).member
+        return ConsensusView(
+            cluster_id=self._cluster_id,
+            me=me,
+            role=self._role(),
+            term=core.raftCurrentTerm,
+            leader=leader,
+            commit_index=core.raftCommitIndex,
+            applied_index=core.raftLastApplied,
+            last_index=self.journal.last_index,
+            snapshot_index=self._compactor.snapshot_index,
+            caught_up=self._leading.is_open or self._following.caught_up,
+            progress=tuple(map(self._progress, self._voters.members.values())),
+            disk_losses=frames.losses.count,
+            relearning=frames.is_lossy,
+        )
+
+    def _progress(self, member: Member) -> MemberProgress:
+        core, ledger, frames = self._core, self._leading.ledger, self.journal.frames
+        match = (core.match_index(member.id) or ledger.match(member.id)) if core.leads else None
+        return MemberProgress(
+            member=member,
+            connected=member.id in self._links,
+            match_index=match,
+            heard_s=self._links.heard_s(member.id),
+            version=self._links.versions.get(member.id),
+            level=self._links.levels.get(member.id),
+            draining=member.id in self._links.drained,
+            disk_losses=frames.losses_of(member.id),
+            relearning=is_lossy(frames.life_of(member.id)),
+        )

@@ -160,29 +160,18 @@ syncobj.pickle = LogCodec
 syncobj.PIPE_NOTIFIER_ENABLED = False
 
 
-class Outgoing(Protocol):
-    """The receiver of the library's messages."""
-
-    def library_sends(self, peer: str, message: dict[str, Any]) -> None:
-        """Take a message for a peer."""
-        ...
-
-
 class GuardedTransport(Transport):
     """The library's transport: always ready, and every message goes through the guards."""
 
     ready = True
 
-    outgoing: Outgoing
-    """Takes everything; set before the library's first tick."""
-
-    def __init__(self) -> None:
-        """Connect to nobody."""
+    def __init__(self, send: Callable[[str, dict[str, Any]], None]) -> None:
         super().__init__(None, None, [])
+        self._send = send
 
     def send(self, node: Node, message: dict[str, Any]) -> bool:
         """Hand over a message."""
-        self.outgoing.library_sends(node.id, message)
+        self._send(node.id, message)
         return True
 
     def deliver(self, node: Node, message: dict[str, Any]) -> None:
@@ -220,6 +209,7 @@ class RaftCore(SyncObj):
         rng: random.Random,
         on_apply: Callable[[int, bytes], None],
         on_roster: Callable[[int, RosterChange], None],
+        on_change: Callable[[], None],
     ) -> None:
         """Start from the journal."""
         self.enter(now)
@@ -228,7 +218,7 @@ class RaftCore(SyncObj):
         self._rng = rng
         self._on_apply = on_apply
         self._on_roster = on_roster
-        self.on_change: Callable[[], None] = lambda: None
+        self.on_change = on_change
         """Called when this leader writes a membership change."""
         self._may_change_roster = False
         self.may_campaign = False

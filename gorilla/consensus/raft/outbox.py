@@ -1,14 +1,10 @@
 """The outgoing messages of a turn, in an order that keeps their promises."""
 
-from collections.abc import Callable
 from typing import Final
 
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.ports import Message, Wire
-from gorilla.consensus.raft.election import Election
-from gorilla.consensus.raft.follower import FollowerSide
 from gorilla.consensus.raft.guards import coalesce
-from gorilla.consensus.raft.leader import LeaderSide, NodeOf
 
 PROMISES: Final = frozenset(("next_node_idx", "request_vote", "response_vote", "installing"))
 """Messages that speak of this node's log, term or vote: they are sent after the sync."""
@@ -81,41 +77,3 @@ class Outbox:
                 message["stamps"] = frames.stamps()
         elif kind in MEMORIES:
             message["stamps"] = frames.stamps()
-
-
-class Dispatch:
-    """Receives the library's messages (an :class:`~gorilla.consensus.raft.library.Outgoing`)."""
-
-    def __init__(
-        self,
-        election: Election,
-        leading: LeaderSide,
-        following: FollowerSide,
-        *,
-        node_of: NodeOf,
-        now: Callable[[], float],
-        tell: Callable[[str, Message], None],
-    ) -> None:
-        """Send through ``tell``."""
-        self._election = election
-        self._leading = leading
-        self._following = following
-        self._node_of = node_of
-        self._now = now
-        self._tell = tell
-
-    def library_sends(self, peer: str, message: Message) -> None:
-        """Stamp a message of the library, and queue it until the end of the turn."""
-        kind = message["type"]
-        if kind == "append_entries":
-            stamped = self._leading.prepare_append(self._node_of(peer), message, self._now())
-        elif kind == "next_node_idx":
-            stamped = self._following.stamp_ack(message)
-        elif kind == "request_vote":
-            stamped = message | {"forced": self._election.forced}
-        elif kind in ("response_vote", "timeout_now"):
-            stamped = message
-        else:
-            return  # the library's own forwarding is not used (H17, H28)
-        if stamped is not None:
-            self._tell(peer, stamped)

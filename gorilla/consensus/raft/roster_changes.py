@@ -8,6 +8,7 @@ from gorilla.consensus.journal import Journal
 from gorilla.consensus.ports import Message
 from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import RaftCore
+from gorilla.consensus.raft.links import Links
 from gorilla.consensus.raft.roster import (
     UNDER_WAY,
     RemovedError,
@@ -18,7 +19,6 @@ from gorilla.consensus.raft.roster import (
     check_change,
     check_newcomer,
 )
-from gorilla.consensus.raft.status import Links
 from gorilla.service.ports import Member
 
 Tell = Callable[[str, Message], None]
@@ -54,7 +54,6 @@ class RosterSide:
         self._tell = tell
         self.learners: dict[str, Member] = {}
         """Learners by id: they get the log from this leader, but count in no majority."""
-        core.on_change = roster.touch
 
     # -- on the leader
 

@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from gorilla.consensus.disk import PART_SUFFIX
 from gorilla.consensus.ports import AppendFile, Disk
 from gorilla.consensus.remedies import START_LATER
 from gorilla.consensus.snapshots.format import (
@@ -52,7 +53,6 @@ SNAPSHOT_BYTES_MAX: Final = 8 * 1024 * 1024 * 1024
 """Largest file unless the store is told otherwise."""
 
 _NAME: Final = re.compile(r"snapshot-(\d{16})\.snap")
-_PART_SUFFIX: Final = ".part"
 
 
 class SnapshotTooLargeError(SnapshotError):
@@ -117,7 +117,7 @@ class SnapshotStore:
         self._latest: Snapshot | None = None
         self._parts = 0
         for name in disk.names():
-            if name.startswith("snapshot-") and name.endswith(_PART_SUFFIX):
+            if name.startswith("snapshot-") and name.endswith(PART_SUFFIX):
                 log.info("removing the unfinished snapshot %s", name)
                 disk.remove(name)
         # A rename seen now may not be durable yet, and the journal is going to rely on it.
@@ -221,7 +221,7 @@ class SnapshotStore:
     def _next_part(self) -> str:
         # Names are never reused: an aborted file may still be syncing in a worker thread.
         self._parts += 1
-        return f"snapshot-{self._parts}{_PART_SUFFIX}"
+        return f"snapshot-{self._parts}{PART_SUFFIX}"
 
 
 class SnapshotWriter:

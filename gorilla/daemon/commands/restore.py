@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from gorilla.config import MemberConfig
-from gorilla.consensus.disk import LOCK_NAME, DirectoryDisk, DiskInUseError
-from gorilla.consensus.identity import GENESIS_FILE, IDENTITY_FILE, PART_SUFFIX, IdentityError, load
+from gorilla.consensus.disk import LOCK_NAME, PART_SUFFIX, DirectoryDisk, DiskInUseError
+from gorilla.consensus.identity import GENESIS_FILE, IDENTITY_FILE, IdentityError, load
 from gorilla.consensus.restored_state import write_genesis
 from gorilla.daemon.commands.arguments import seconds
 from gorilla.daemon.commands.ports import check_addresses_free
@@ -156,6 +156,10 @@ def _check_empty(data_dir: Path) -> None:
 
     An interrupted restore may be repeated, and a node that waited for a cluster has no data.
     """
+    from gorilla.consensus.identity import (
+        IdentityError,  # noqa: PLC0415
+    )
+
     unfinished = {LOCK_NAME, IDENTITY_FILE, IDENTITY_FILE + PART_SUFFIX, GENESIS_FILE + PART_SUFFIX}
     names = {path.name for path in data_dir.iterdir()} if data_dir.exists() else set()
     if names <= unfinished:

@@ -12,7 +12,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from gorilla.consensus.identity import OPERATOR_KEY_FILE, PART_SUFFIX
+from gorilla.consensus.disk import write_atomically
+from gorilla.consensus.identity import OPERATOR_KEY_FILE
 from gorilla.consensus.ports import Disk
 from gorilla.service.access.authentication import Proved
 from gorilla.service.access.rights import EVERYTHING, UnauthenticatedError
@@ -59,18 +60,8 @@ def make_key(disk: Disk) -> bytes:
     """
     if known := find_key(disk):
         return known
-    part = OPERATOR_KEY_FILE + PART_SUFFIX
-    if part in disk.names():
-        disk.remove(part)
     key = secrets.token_hex(_KEY_BYTES).encode()
-    file = disk.append(part)
-    try:
-        file.write(key)
-        file.sync()
-    finally:
-        file.close()
-    disk.rename(part, OPERATOR_KEY_FILE)
-    disk.sync_directory()
+    write_atomically(disk, OPERATOR_KEY_FILE, [key])
     return key
 
 

@@ -28,7 +28,7 @@ from gorilla.consensus.journal import CorruptJournalError, Journal, JournalFaile
 from gorilla.consensus.membership.requests import ClusterChanges
 from gorilla.consensus.peers.handshake import require_protection
 from gorilla.consensus.peers.network import PeerNetwork, PortInUseError
-from gorilla.consensus.ports import Disk
+from gorilla.consensus.ports import Disk, Offload
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.library import FailStopError, LibraryMismatchError, check_library
 from gorilla.consensus.raft.roster import RemovedError
@@ -276,39 +276,40 @@ class NodeProcess:
             store, found = await asyncio.to_thread(
                 open_snapshots, reading, identity, services.replica
             )
-        drivers: list[Driver] = []  # the engine needs its driver, which is built later
-        engine = Engine(
-            me=identity.node_id,
-            members=roster(identity, self._configured()),
-            joining=_member(self._member, identity.node_id) if identity.joining else None,
-            cluster_id=identity.cluster_id,
-            settings=_engine_settings(self._config),
-            replica=services.replica,
-            journal=journal,
-            snapshots=store,
-            wire=network,
-            monotonic=self._clock.monotonic,
-            random=random.Random(secrets.randbits(64)),  # noqa: S311  election timeouts
-            offload=lambda work, done: drivers[0].offload(work, done),  # noqa: PLW0108  not there yet
-            found=found,
-        )
 
         def on_role(role: Role, term: int) -> None:
             self._log.term = term
             gauges.count_candidacy(role, term)
 
-        engine.on_role = on_role
+        def build(offload: Offload) -> Engine:
+            assert identity.cluster_id is not None
+            return Engine(
+                me=identity.node_id,
+                members=roster(identity, self._configured()),
+                joining=_member(self._member, identity.node_id) if identity.joining else None,
+                cluster_id=identity.cluster_id,
+                settings=_engine_settings(self._config),
+                replica=services.replica,
+                journal=journal,
+                snapshots=store,
+                wire=network,
+                monotonic=self._clock.monotonic,
+                random=random.Random(secrets.randbits(64)),  # noqa: S311  election timeouts
+                offload=offload,
+                found=found,
+                on_role=on_role,
+            )
+
         driver = Driver(
-            engine,
+            build,
             on_change=services.follow_cluster,
             on_failure=fail_stop,
             heard_s=network.heard_s,
         )
-        drivers.append(driver)
+        engine = driver.engine
         gauges.watch_journal(journal)
         network.follow_roster(lambda: engine.roster.members, engine.roster.is_removed)
         changes = ClusterChanges(
-            engine,
             driver,
             network.newcomers,
             random.Random(secrets.randbits(64)),  # noqa: S311  numbers, not secrets

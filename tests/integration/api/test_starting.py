@@ -73,7 +73,7 @@ async def test_a_node_with_a_long_log_answers_all_the_time_and_says_how_far_it_i
     node.kill()
     node.start()
     failures: list[BaseException] = []
-    driver = Driver(node.engine, on_change=lambda: None, on_failure=failures.append)
+    driver = Driver(lambda _: node.engine, on_change=lambda: None, on_failure=failures.append)
     progress: list[tuple[int, int]] = []
     service = ClusterService(driver, node.replica, node.clock, "1.2.3")
 

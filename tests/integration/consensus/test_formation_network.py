@@ -12,7 +12,6 @@ from gorilla.consensus.peers import network as joining
 from gorilla.consensus.peers.network import InviteError, PeerNetwork
 from gorilla.service.ports import Member
 from tests.support.consensus.disks import MemoryDisk, PowerCutError
-from tests.support.consensus.forming import BytesReader
 from tests.support.consensus.peers import DEADLINE_S, LOOPBACK, SECRET, on_both_loops
 from tests.support.consensus.town import all_linked, town_of
 
@@ -185,8 +184,6 @@ async def test_what_can_never_work_is_said_at_once():
         await form(n2, MemoryDisk(), [member("n2"), member("n2")], unused)
     both = [member("n1"), member("n2")]
     with pytest.raises(FormationError, match=r"on n2, but a new cluster starts from .* of n1"):
-        await form(n2, MemoryDisk(), both, unused, BytesReader(STATE))
-    with pytest.raises(FormationError, match="restored on n2"):
         await form(n2, MemoryDisk({GENESIS_FILE: STATE}), both, unused)
 
 

@@ -1,6 +1,7 @@
 """Nodes in one process on a real event loop, whose membership can be changed at any of them."""
 
 import asyncio
+import functools
 import random
 import time
 
@@ -53,7 +54,8 @@ class ChangingNode:
         self.journal = Journal.open(
             disk, node=self.member.id, retain_entries=4, retain_bytes=1 << 20, segment_bytes=1 << 26
         )
-        self.engine = Engine(
+        build = functools.partial(
+            Engine,
             me=self.member.id,
             members=members,
             cluster_id="c",
@@ -64,12 +66,16 @@ class ChangingNode:
             wire=self,
             monotonic=clock.monotonic,
             random=random.Random(name),
-            offload=lambda work, done: self.driver.offload(work, done),  # noqa: PLW0108  not there yet
             joining=joining,
         )
-        self.driver = Driver(self.engine, on_change=lambda: None, on_failure=self.failures.append)
+        self.driver = Driver(
+            lambda offload: build(offload=offload),
+            on_change=lambda: None,
+            on_failure=self.failures.append,
+        )
+        self.engine = self.driver.engine
         self.changes = ClusterChanges(
-            self.engine, self.driver, self, random.Random(name), on_drain=self.drains.append
+            self.driver, self, random.Random(name), on_drain=self.drains.append
         )
         self.driver.start()
 

@@ -91,6 +91,16 @@ class Node:
         )
         self.engine.turn()
 
+    def watch_applying(self, watch):
+        """Call ``watch(index, payload)`` for each entry that this life of the node applies."""
+        apply = self.replica.apply
+
+        def watched(index, payload):
+            watch(index, payload)
+            return apply(index, payload)
+
+        self.replica.apply = watched
+
     def offload(self, work, done):
         if self.holds_offloads:
             self.offloaded.append((work, done))

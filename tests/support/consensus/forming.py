@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 
+from gorilla.consensus.disk import write_atomically
 from gorilla.consensus.formation.actions import (
     Answered,
     Close,
@@ -18,7 +19,7 @@ from gorilla.consensus.formation.actions import (
     Send,
     ServeChunk,
 )
-from gorilla.consensus.formation.genesis import GenesisFile, prepare_genesis
+from gorilla.consensus.formation.genesis import GenesisFile, describe_genesis
 from gorilla.consensus.formation.messages import Chunk, encode
 from gorilla.consensus.formation.rules import Formation
 from gorilla.consensus.identity import GENESIS_FILE, GenesisRef, load, load_or_create, save
@@ -54,17 +55,6 @@ class Line:
     back: "Line | None" = None
 
 
-class BytesReader:
-    """A genesis in memory."""
-
-    def __init__(self, data):
-        self._data = data
-        self.size = len(data)
-
-    def read(self, offset, size):
-        return self._data[offset : offset + size]
-
-
 class Process:
     """A running node over a data directory."""
 
@@ -79,7 +69,9 @@ class Process:
         self.names = names
         identity = load_or_create(disk, name)
         self.genesis = GenesisFile(disk)
-        ref = prepare_genesis(disk, BytesReader(genesis) if genesis else None)
+        if genesis and GENESIS_FILE not in disk.names():
+            write_atomically(disk, GENESIS_FILE, [genesis])
+        ref = describe_genesis(disk)
         self.rules = Formation(identity, members(*names), world.new_cluster_id, ref)
         self.act(self.rules.start())
 

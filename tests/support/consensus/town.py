@@ -4,12 +4,12 @@ import asyncio
 from contextlib import asynccontextmanager
 
 from gorilla.config.addresses import Address
+from gorilla.consensus.disk import write_atomically
 from gorilla.consensus.formation.node import FormationOptions, form
-from gorilla.consensus.identity import load, load_or_create
+from gorilla.consensus.identity import GENESIS_FILE, load, load_or_create
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
 from tests.support.consensus.disks import MemoryDisk
-from tests.support.consensus.forming import BytesReader
 from tests.support.consensus.peers import DEADLINE_S, LOOPBACK, SECRET, Recorder, options
 
 
@@ -50,12 +50,13 @@ class Machine:
         self.forming = asyncio.create_task(self.run(identity, genesis))
 
     async def run(self, identity, genesis):
+        if genesis:
+            write_atomically(self.disk, GENESIS_FILE, [genesis])
         formed = await form(
             identity,
             self.disk,
             self.configured(),
             self.network,
-            BytesReader(genesis) if genesis else None,
             FormationOptions(progress=lambda waiting: self.progress.note("waiting", waiting)),
         )
         self.network.attach(self.handler)

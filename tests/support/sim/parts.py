@@ -199,9 +199,15 @@ class _ObservedReplica(LockReplica):
 
 
 class _ObservedEngine(Engine):
-    """The real one; tells of membership changes that are committed."""
+    """The real one; tells of the entries and membership changes that it applies."""
 
     on_roster: Callable[[int, RosterChange], None]
+    on_apply: Callable[[int, int, bytes], None]
+
+    @override
+    def _apply(self, index: int, payload: bytes) -> None:
+        super()._apply(index, payload)
+        self.on_apply(index, self.journal.term_at(index) or 0, payload)
 
     @override
     def _apply_roster(self, index: int, change: RosterChange) -> None:
@@ -250,12 +256,12 @@ class Process:
             random=node.rng,
             offload=self._offload,
             joining=machine.joining,
+            on_role=self._changed_role,
         )
         self.engine.on_roster = self._committed
         self.engine.on_apply = self._applied
-        self.engine.on_role = self._changed_role
         self.role = Role.FOLLOWER
-        self.driver = Driver(self.engine, on_change=self._poke, on_failure=node.failed)
+        self.driver = Driver(lambda _: self.engine, on_change=self._poke, on_failure=node.failed)
         self.proposals = _ObservedProposals(self.driver, loop, origin)
         settings = LockSettings(request_deadline_s=DEADLINE_S)
         commands = Submitter(self.proposals, self.replica, loop, settings, machine.make_secret)

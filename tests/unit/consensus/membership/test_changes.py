@@ -307,7 +307,7 @@ async def test_a_drained_leader_goes_on_while_the_only_other_one_lacks_most_of_t
 async def test_what_this_release_does_not_understand_is_refused_and_stops_nobody(town):
     leader, node = await town.leader(), await town.follower()
     answers = []
-    node.engine.others["changed"] = lambda peer, message: answers.append(message)
+    node.engine.subscribe({"changed": lambda peer, message: answers.append(message)})
     node.engine.tell(leader.member.id, {"type": "change", "id": 7, "asked": b"\x81\xa1x\x01"})
     node.engine.tell(leader.member.id, {"type": "change-of-2031", "id": 8})
     node.driver.wake()

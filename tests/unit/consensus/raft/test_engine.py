@@ -62,8 +62,8 @@ def test_a_leader_counts_its_own_copy_only_when_it_is_on_disk(count):  # H4, H7
     cluster = Cluster(count)
     leader = cluster.elect()
     durable_when_applied = []
-    leader.engine.on_apply = lambda index, _term, _payload: durable_when_applied.append(
-        leader.journal.durable_index >= index
+    leader.watch_applying(
+        lambda index, _payload: durable_when_applied.append(leader.journal.durable_index >= index)
     )
     cluster.fill(leader, range(1, 6))
     assert durable_when_applied == [True] * 5
@@ -149,7 +149,7 @@ async def test_what_raises_while_an_entry_is_applied_stops_the_node_at_that_entr
         raise ValueError("a callback of ours that fails")
 
     node.replica.watch(watcher)
-    driver = Driver(node.engine, on_change=lambda: None, on_failure=failures.append)
+    driver = Driver(lambda _: node.engine, on_change=lambda: None, on_failure=failures.append)
     assert driver.offer(1, batch(node.name, 1))
     for _ in range(4):
         driver._run()

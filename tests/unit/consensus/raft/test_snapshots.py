@@ -325,7 +325,7 @@ def test_what_is_retained_behind_a_snapshot_is_no_reason_for_the_next_one():
     node.retain_entries, node.retain_bytes = 10_000, 30_000
     node.start()
     written = []
-    node.engine.on_apply = lambda _index, _term, payload: written.append(len(payload))
+    node.watch_applying(lambda _index, payload: written.append(len(payload)))
     cluster.run(1.5)
     snapshots = set()
 

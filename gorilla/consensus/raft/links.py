@@ -1,0 +1,42 @@
+"""What a node knows of its links to the other members."""
+
+from collections.abc import Callable
+
+
+class Links:
+    """The connected members: when each was last heard, its software, whether it is drained."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        """Measure by ``clock`` (seconds), in which pauses of this node count."""
+        self._clock = clock
+        self._heard: dict[str, float] = {}
+        self.versions: dict[str, str] = {}
+        self.levels: dict[str, int] = {}
+        self.drained: set[str] = set()
+        """Members that report that an operator drained them."""
+
+    def up(self, peer: str, version: str | None, level: int) -> None:
+        """Note a new connection, with the peer's version and feature level."""
+        self._heard[peer] = self._clock()
+        self.levels[peer] = level
+        if version is not None:
+            self.versions[peer] = version
+
+    def down(self, peer: str) -> None:
+        """Note a broken connection."""
+        self._heard.pop(peer, None)
+        self.drained.discard(peer)
+
+    def touch(self, peer: str) -> None:
+        """Note a message."""
+        if peer in self._heard:
+            self._heard[peer] = self._clock()
+
+    def heard_s(self, peer: str) -> float | None:
+        """Return how long ago (seconds) ``peer`` was heard, None when it isn't connected."""
+        heard = self._heard.get(peer)
+        return None if heard is None else self._clock() - heard
+
+    def __contains__(self, peer: object) -> bool:
+        """Return whether ``peer`` is connected."""
+        return peer in self._heard
