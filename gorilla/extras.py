@@ -5,11 +5,12 @@ publishes under its name. The command names the extra's own requirements instead
 """
 
 import re
-import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
+
+from gorilla.shell import command, quoted
 
 DISTRIBUTION: Final = "gorilla-lock"
 
@@ -25,7 +26,7 @@ def install_command(extra: str) -> str:
     # Without metadata, this is a checkout that was never installed.
     checkout = f"{Path(__file__).resolve().parents[1]}[{extra}]"
     wanted = list(dict.fromkeys(_requirements(declared, extra))) or [checkout]
-    return f"{_installer()} {shlex.join(wanted)}"
+    return f"{_installer()} {command(*wanted)}"
 
 
 def _requirements(declared: Sequence[str], extra: str) -> Iterator[str]:
@@ -49,7 +50,7 @@ def _installer() -> str:
     import importlib.util  # noqa: PLC0415 - as above
     import shutil  # noqa: PLC0415
 
-    python = shlex.quote(sys.executable)
+    python = quoted(sys.executable)
     if importlib.util.find_spec("pip") is not None:
         return f"{python} -m pip install"
     if shutil.which("uv"):

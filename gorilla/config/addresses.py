@@ -25,7 +25,7 @@ class Address(NamedTuple):
         return f"{host}:{self.port}"
 
     @property
-    def listened(self) -> "Address":
+    def bindable(self) -> "Address":
         """The address to listen on: no system binds an IPv4 address that is written as IPv6."""
         number = _number(self.host)
         return self if number is None or ":" not in self.host else Address(str(number), self.port)

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import unquote
 
+from gorilla.config.addresses import PORT_MAX
+
 EXAMPLE: Final = "postgresql://user:password@host:5432/gorilla"
 
 _LIBPQ: Final = """
@@ -68,7 +70,6 @@ _FORMS: Final = (
     # Not properly escaped, but there is only one way to read it.
     re.compile(rf"(?P<user>[^:/]*)(?::(?P<password>[^@]*))?@{_PLACE}", re.DOTALL),
 )
-_PORT_MAX: Final = 65_535
 _STRICT: Final = "verify-full"
 
 _UNREADABLE: Final = (
@@ -97,10 +98,10 @@ def read_database_url(text: str) -> dict[str, str]:
             break
     else:
         raise ValueError(_UNREADABLE)
-    said = {name: unquote(found[name] or "") for name in ("user", "password", "dbname")}
-    said |= _hosts(found["hosts"], options)
-    said |= {name: values[-1] for name, values in options.items() if name not in ("host", "port")}
-    return _checked({name: value for name, value in said.items() if value})
+    parts = {name: unquote(found[name] or "") for name in ("user", "password", "dbname")}
+    parts |= _hosts(found["hosts"], options)
+    parts |= {name: values[-1] for name, values in options.items() if name not in ("host", "port")}
+    return _checked({name: value for name, value in parts.items() if value})
 
 
 def _options(text: str) -> dict[str, list[str]] | None:
@@ -146,28 +147,28 @@ def _hosts(text: str, options: Mapping[str, list[str]]) -> dict[str, str]:
         ports *= len(hosts)
     if len(ports) != len(hosts):
         raise ValueError("the database URL needs as many ports as hosts: write host:port,host:port")
-    if not all(port == "" or (port.isdecimal() and 0 < int(port) <= _PORT_MAX) for port in ports):
+    if not all(port == "" or (port.isdecimal() and 0 < int(port) <= PORT_MAX) for port in ports):
         raise ValueError("the database URL has an invalid port: the default of PostgreSQL is 5432")
     return {"host": ",".join(hosts), "port": ",".join(ports) if any(ports) else ""}
 
 
-def _checked(said: dict[str, str]) -> dict[str, str]:
+def _checked(parts: dict[str, str]) -> dict[str, str]:
     """Refuse values that libpq would refuse at every connection."""
-    if any("\0" in value for value in said.values()):
+    if any("\0" in value for value in parts.values()):
         raise ValueError(_UNREADABLE)
-    if "dbname" not in said:
+    if "dbname" not in parts:
         raise ValueError(f"the database URL does not name a database: write {EXAMPLE}")
     for name, choices in CHOICES.items():
-        if said.get(name, choices[0]) not in choices:
+        if parts.get(name, choices[0]) not in choices:
             raise ValueError(
                 f"the database URL has an invalid value for {name}: write one of "
                 f"{', '.join(choices)}"
             )
     for name, form in _NUMBERS.items():
-        if not re.fullmatch(form, said.get(name, "0"), re.ASCII):
+        if not re.fullmatch(form, parts.get(name, "0"), re.ASCII):
             raise ValueError(f"the database URL needs a number for {name}: write {name}=10")
-    if said.get("sslrootcert") == "system" and said.get("sslmode", _STRICT) != _STRICT:
+    if parts.get("sslrootcert") == "system" and parts.get("sslmode", _STRICT) != _STRICT:
         raise ValueError(
             "the database URL has sslrootcert=system, which works only with sslmode=verify-full"
         )
-    return said
+    return parts

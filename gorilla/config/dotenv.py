@@ -7,14 +7,12 @@ refused.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
-from gorilla.config.values import ConfigError, Problem
+from gorilla.config.values import PREFIX, ConfigError, Problem
 from gorilla.text import TextError, text_in
-
-OWN: Final = "GORILLA_"
 
 _BEGIN: Final = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?([^\s=#][^\s=]*)[^\S\n]*=([^\S\n]*)")
 _REST: Final = re.compile(r"[^\n]*")
@@ -31,11 +29,11 @@ _QUOTED: Final = {
 }
 _TYPOGRAPHIC: Final = "“”„‘’‚«»"  # noqa: RUF001 - they look like quotes, which is the trouble
 _COMMENT: Final = re.compile(r"\s#.*")
-_NAMED_ALONE: Final = re.compile(rf"\s*(?:export\s+)?{OWN}\w+\s*(?:#.*)?$")
-_MEANT: Final = re.compile(rf"[^\w#=]*(?:\w+\s+)?({OWN}\w+)")
+_NAMED_ALONE: Final = re.compile(rf"\s*(?:export\s+)?{PREFIX}\w+\s*(?:#.*)?$")
+_MEANT: Final = re.compile(rf"[^\w#=]*(?:\w+\s+)?({PREFIX}\w+)")
 # The syntax for a variable in PowerShell, and in a systemd unit.
 _ELSEWHERE: Final = re.compile(
-    rf"[^\S\n]*(?:\$env:|Environment=[\"']?)({OWN}\w+)[^\S\n]*=", re.IGNORECASE
+    rf"[^\S\n]*(?:\$env:|Environment=[\"']?)({PREFIX}\w+)[^\S\n]*=", re.IGNORECASE
 )
 
 _REPLACED: Final = re.compile(
@@ -49,11 +47,17 @@ _ESCAPED: Final = {"n": "\n", "r": "\r", "t": "\t"}
 
 
 class EnvFile(dict[str, str]):
-    """The variables that a file sets."""
+    """The variables that a file sets.
 
-    altered: frozenset[str] = frozenset()
-    """Variables in whose value a ``$NAME`` or a backslash was replaced. A password may contain one
-    by accident."""
+    Attributes:
+        altered: Those in whose value a ``$NAME`` or a backslash was replaced. A password may
+            contain one by accident.
+
+    """
+
+    def __init__(self, values: Mapping[str, str], altered: Iterable[str] = ()) -> None:
+        super().__init__(values)
+        self.altered: Final = frozenset(altered)
 
 
 def read_env_file(path: Path, environ: Mapping[str, str] | None = None) -> EnvFile:
@@ -72,13 +76,11 @@ def read_env_file(path: Path, environ: Mapping[str, str] | None = None) -> EnvFi
     except (OSError, TextError) as error:
         reason = getattr(error, "strerror", None) or f"it is {error}"
         raise ConfigError([Problem(str(path), "", f"can't be read: {reason}")]) from error
-    reading = _Parser(text, environ or {})
-    reading.run()
-    if reading.problems:
-        raise ConfigError(reading.problems, str(path))
-    found = EnvFile(reading.values)
-    found.altered = frozenset(reading.altered)
-    return found
+    parser = _Parser(text, environ or {})
+    parser.run()
+    if parser.problems:
+        raise ConfigError(parser.problems, str(path))
+    return EnvFile(parser.values, parser.altered)
 
 
 class _LineError(ValueError):
@@ -97,59 +99,59 @@ class _Parser:
         self._name = ""
 
     def run(self) -> None:
-        place = 0
-        while place < len(self.text):
+        offset = 0
+        while offset < len(self.text):
             try:
-                end = self._statement(place)
+                end = self._statement(offset)
             except _LineError as error:
-                line = self.text.count("\n", 0, place) + 1
+                line = self.text.count("\n", 0, offset) + 1
                 self.problems.append(Problem(f"line {line}", "", str(error)))
-                end = self._line_end(place)
-            place = end + 1
+                end = self._line_end(offset)
+            offset = end + 1
 
-    def _line_end(self, place: int) -> int:
-        found = _REST.match(self.text, place)
+    def _line_end(self, offset: int) -> int:
+        found = _REST.match(self.text, offset)
         assert found is not None
         return found.end()
 
-    def _statement(self, place: int) -> int:
-        """Read the statement that begins at ``place``, and return where its last line ends."""
-        if elsewhere := _ELSEWHERE.match(self.text, place):
+    def _statement(self, offset: int) -> int:
+        """Read the statement that begins at ``offset``, and return where its last line ends."""
+        if elsewhere := _ELSEWHERE.match(self.text, offset):
             raise _LineError(f"is not an assignment; write {elsewhere[1]}=value")
-        begin = _BEGIN.match(self.text, place)
+        begin = _BEGIN.match(self.text, offset)
         if begin is None:
-            line = self.text[place : self._line_end(place)]
+            line = self.text[offset : self._line_end(offset)]
             meant = _MEANT.match(line)
             if meant and not _NAMED_ALONE.match(line):
                 raise _LineError(f"is not an assignment; write {meant[1]}=value")
-            return self._line_end(place)
+            return self._line_end(offset)
         name = self._name = begin[1]
         self.altered.discard(name)
         try:
             self.values[name], end = self._value(begin.end(), spaced=bool(begin[2]))
         except _LineError:
-            if name.startswith(OWN):
+            if name.startswith(PREFIX):
                 raise
-            end = self._line_end(place)
+            end = self._line_end(offset)
             self.values[name] = self.text[begin.end() : end].strip()
         return end
 
-    def _value(self, place: int, *, spaced: bool) -> tuple[str, int]:
-        quote = self.text[place : place + 1]
+    def _value(self, offset: int, *, spaced: bool) -> tuple[str, int]:
+        quote = self.text[offset : offset + 1]
         if quote in _QUOTED:
-            return self._quoted(place, quote)
+            return self._quoted(offset, quote)
         if quote and quote in _TYPOGRAPHIC:
             raise _LineError(
                 f"the value begins with {quote}, which is not a valid quote; write \" or '"
             )
-        end = self._line_end(place)
+        end = self._line_end(offset)
         # The space before the value counts, so that a comment after an empty value is recognised.
-        value = _COMMENT.sub("", " " * spaced + self.text[place:end], count=1).strip()
+        value = _COMMENT.sub("", " " * spaced + self.text[offset:end], count=1).strip()
         return self._replaced(value, _REPLACED), end
 
-    def _quoted(self, place: int, quote: str) -> tuple[str, int]:
+    def _quoted(self, offset: int, quote: str) -> tuple[str, int]:
         for pattern in _QUOTED[quote]:
-            if found := pattern.match(self.text, place):
+            if found := pattern.match(self.text, offset):
                 if quote == "'":
                     if "\\'" in found[1]:
                         self.altered.add(self._name)
@@ -183,10 +185,10 @@ class _Parser:
 
     def _looked_up(self, name: str, how: str, word: str) -> str:
         value = self._known(name)
-        there = bool(value) if ":" in how else value is not None
+        is_set = bool(value) if ":" in how else value is not None
         if how.endswith("+"):
-            return self._replaced(word, _REPLACED) if there else ""
-        if there:
+            return self._replaced(word, _REPLACED) if is_set else ""
+        if is_set:
             return value or ""
         if how.endswith("-"):
             return self._replaced(word, _REPLACED)

@@ -5,31 +5,23 @@ import re
 import tomllib
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
-from gorilla.config.relations import relation_problems
+from gorilla.config.relations import relation_problems, rule_problems
 from gorilla.config.sections import (
-    RULES,
     SECTIONS,
-    AccessSection,
+    AccessRules,
+    CertificateConfig,
     ClusterConfig,
     ClusterSection,
-    ConsensusSection,
-    DatabaseSection,
-    HistorySection,
-    HttpSection,
-    JournalSection,
-    LocksSection,
-    LogSection,
+    IssuerConfig,
     MemberConfig,
-    NodeSection,
-    SnapshotsSection,
-    TlsSection,
-    read_rules,
+    TokenConfig,
 )
 from gorilla.config.values import (
+    PREFIX,
     ConfigError,
     Problem,
     Secret,
@@ -41,8 +33,15 @@ from gorilla.config.values import (
 )
 from gorilla.text import TextError, text_in, trimmed
 
+MEMBERS_VARIABLE: Final = "GORILLA_MEMBERS"
+OTHER_VARIABLES: Final = ("GORILLA_CONFIG", "GORILLA_NODE", MEMBERS_VARIABLE)
+"""Variables without a key in the file: the path of the file, the node's name, the members."""
 
-class Choice(msgspec.Struct, frozen=True):
+_RULES: Final = {"token": TokenConfig, "issuer": IssuerConfig, "certificate": CertificateConfig}
+"""The keys of ``[access]`` that are lists of tables."""
+
+
+class Override(msgspec.Struct, frozen=True):
     """A setting whose value is not the default."""
 
     key: str
@@ -51,50 +50,24 @@ class Choice(msgspec.Struct, frozen=True):
     """The file, or the variable and where it was set."""
 
 
-class Understood(msgspec.Struct, frozen=True):
+class LoadedConfig(msgspec.Struct, frozen=True):
     """A configuration with the sources of its settings."""
 
     config: ClusterConfig
-    choices: tuple[Choice, ...]
+    overrides: tuple[Override, ...]
     """In the order of the example file."""
-    strange: tuple[str, ...]
+    ignored: tuple[str, ...]
     """Variables that begin with ``GORILLA_`` and are not settings of a node."""
 
 
-def choices_of(config: ClusterConfig, sources: Mapping[str, str]) -> Iterator[Choice]:
-    """Yield the settings that are not the default; ``sources`` has the source of each given key."""
-    for section, struct in SECTIONS.items():
-        yield from _chosen(section, struct, getattr(config, section), sources)
-        if section == "cluster":
-            for member in config.members:
-                yield from _chosen(f"member {member.name}", MemberConfig, member, sources)
-
-
-def _chosen(
-    where: str, struct: type[msgspec.Struct], values: msgspec.Struct, sources: Mapping[str, str]
-) -> Iterator[Choice]:
-    for setting in settings_of(where, struct):
-        value, key = getattr(values, setting.name), f"{where}.{setting.name}"
-        # A member's name is already part of the key.
-        if value != setting.default and key != f"member {value}.name":
-            yield Choice(key, value, sources[key])
-
-
-MEMBERS_VARIABLE: Final = "GORILLA_MEMBERS"
-OTHER_VARIABLES: Final = ("GORILLA_CONFIG", "GORILLA_NODE", MEMBERS_VARIABLE)
-"""Variables without a key in the file: the path of the file, the node's name, the members."""
-
-Section = TypeVar("Section", bound=msgspec.Struct)
-
-
 def load_config(path: Path | None, environ: Mapping[str, str]) -> ClusterConfig:
-    """Read and check the configuration; :func:`understood` also returns the sources."""
-    return understood(path, environ).config
+    """Read and check the configuration; :func:`load_with_sources` also returns the sources."""
+    return load_with_sources(path, environ).config
 
 
-def understood(
+def load_with_sources(
     path: Path | None, environ: Mapping[str, str], places: Mapping[str, str] | None = None
-) -> Understood:
+) -> LoadedConfig:
     """Read and check the configuration, and record the source of each setting.
 
     Args:
@@ -108,13 +81,32 @@ def understood(
     """
     document = _read_file(path) if path is not None else {}
     given = {k: v for k, v in environ.items() if k.startswith(PREFIX) and trimmed(v)}
-    reading = _Loader(document, given, _Sources(str(path), places or {}))
-    config = reading.config()
-    problems = reading.problems or relation_problems(config)
+    loader = _Loader(document, given, _Sources(str(path), places or {}))
+    config = loader.config()
+    problems = loader.problems or relation_problems(config)
     if problems:
         raise ConfigError(problems, str(path or ""))
-    choices = choices_of(config, reading.sources.of_keys)
-    return Understood(config, tuple(choices), tuple(reading.strange))
+    overrides = _overrides(config, loader.sources.of_keys)
+    return LoadedConfig(config, tuple(overrides), tuple(loader.ignored))
+
+
+def _overrides(config: ClusterConfig, sources: Mapping[str, str]) -> Iterator[Override]:
+    """Yield the settings that are not the default; ``sources`` has the source of each given key."""
+    for section, struct in SECTIONS.items():
+        yield from _overrides_in(section, struct, getattr(config, section), sources)
+        if section == "cluster":
+            for member in config.members:
+                yield from _overrides_in(f"member {member.name}", MemberConfig, member, sources)
+
+
+def _overrides_in(
+    where: str, struct: type[msgspec.Struct], values: msgspec.Struct, sources: Mapping[str, str]
+) -> Iterator[Override]:
+    for setting in settings_of(where, struct):
+        value, key = getattr(values, setting.name), f"{where}.{setting.name}"
+        # A member's name is already part of the key.
+        if value != setting.default and key != f"member {value}.name":
+            yield Override(key, value, sources[key])
 
 
 def _read_file(path: Path) -> dict[str, Any]:
@@ -164,41 +156,53 @@ class _Loader:
         self.document = document
         self.variables = variables
         self.problems: list[Problem] = []
-        self.read: set[str] = set(OTHER_VARIABLES)
+        self.known_variables: set[str] = set(OTHER_VARIABLES)
         self.sources = sources
-        self.strange: list[str] = []
+        self.ignored: list[str] = []
 
     def config(self) -> ClusterConfig:
-        cluster = self._section("cluster", ClusterSection)
-        config = ClusterConfig(
-            members=self._members(),
-            cluster=self._with_secret(self._with_secret(cluster, "secret"), "secret_previous"),
-            node=self._section("node", NodeSection),
-            consensus=self._section("consensus", ConsensusSection),
-            journal=self._section("journal", JournalSection),
-            locks=self._section("locks", LocksSection),
-            http=self._section("http", HttpSection),
-            access=self._section("access", AccessSection, beside=RULES),
-            rules=read_rules(self._table("access"), self.problems),
-            tls=self._section("tls", TlsSection),
-            snapshots=self._section("snapshots", SnapshotsSection),
-            history=self._section("history", HistorySection),
-            database=self._section("database", DatabaseSection),
-            log=self._section("log", LogSection),
+        # Problems are listed in this order.
+        cluster = self._section("cluster")
+        found: dict[str, Any] = {"members": self._members()}
+        found["cluster"] = self._with_secret(
+            self._with_secret(cluster, "secret"), "secret_previous"
         )
+        for name in SECTIONS:
+            if name != "cluster":
+                found[name] = self._section(name)
+            if name == "access":
+                found["rules"] = self._rules()
         self.problems += self._unknown()
-        return config
+        return ClusterConfig(**found)
 
     def _table(self, name: str) -> dict[str, Any]:
         table = self.document.get(name, {})
         return table if isinstance(table, dict) else {}
 
-    def _section(self, name: str, struct: type[Section], beside: tuple[str, ...] = ()) -> Section:
-        """Read a section; the keys ``beside`` are read elsewhere."""
+    def _section(self, name: str) -> Any:  # noqa: ANN401 - its class in SECTIONS
         if not isinstance(self.document.get(name, {}), dict):
             self.problems.append(Problem(name, "", f"must be a table: [{name}]"))
-        table = {key: value for key, value in self._table(name).items() if key not in beside}
+        struct, lists = SECTIONS[name], _RULES if name == "access" else ()
+        table = {key: value for key, value in self._table(name).items() if key not in lists}
         return struct(**self._values(settings_of(name, struct), table, name))
+
+    def _rules(self) -> AccessRules:
+        found: dict[str, Any] = dict.fromkeys(_RULES, ())
+        for key, kind in _RULES.items():
+            given = self._table("access").get(key, [])
+            if not _are_tables(given):
+                remedy = f"must be tables: [[access.{key}]]"
+                self.problems.append(Problem(f"access.{key}", "", remedy))
+                continue
+            for number, table in enumerate(given, start=1):
+                try:
+                    found[key] += (msgspec.convert(table, kind),)
+                except msgspec.ValidationError as error:
+                    where = f"access.{key} {table.get('name', number)}"
+                    self.problems.append(Problem(where, "", str(error)))
+        rules = AccessRules(**found)
+        self.problems += rule_problems(rules)
+        return rules
 
     def _values(
         self, settings: list[Setting], table: dict[str, Any], where: str
@@ -207,7 +211,7 @@ class _Loader:
         self.problems += [unknown_key(f"{where}.{k}", k, known) for k in table if k not in known]
         values: dict[str, object] = {}
         for setting in settings:
-            self.read.add(setting.variable)
+            self.known_variables.add(setting.variable)
             try:
                 value = self._value(setting, table, where)
             except ValueProblemError as error:
@@ -237,7 +241,7 @@ class _Loader:
             tables: Any = list(self._members_of_variable(self.variables[MEMBERS_VARIABLE]))
         else:
             tables = self.document.get("member", [])
-        if not (isinstance(tables, list) and all(isinstance(table, dict) for table in tables)):
+        if not _are_tables(tables):
             self.problems.append(Problem("member", "", "write each node as a table: [[member]]"))
             return ()
         found = [self._member(number, table) for number, table in enumerate(tables, start=1)]
@@ -264,10 +268,7 @@ class _Loader:
         name = table.get("name")
         label = name if isinstance(name, str) and name else str(number)
         section = f"member_{label.replace('-', '_')}"
-        settings = [
-            Setting(section, s.name, s.type, s.meta, s.default)
-            for s in settings_of("member", MemberConfig)
-        ]
+        settings = settings_of(section, MemberConfig)
         values = self._values(settings, table, f"member {label}")
         if any(s.default is msgspec.NODEFAULT and s.name not in values for s in settings):
             return None
@@ -280,7 +281,7 @@ class _Loader:
         for name in self.document:
             if name not in sections:
                 yield unknown_key(name, name, sections)
-        mistyped, self.strange = unread(self.variables, self.read)
+        mistyped, self.ignored = _unread(self.variables, self.known_variables)
         yield from mistyped
 
     def _with_secret(self, section: ClusterSection, name: str) -> ClusterSection:
@@ -306,7 +307,11 @@ class _Loader:
         return msgspec.structs.replace(section, **{name: Secret(text)})
 
 
-PREFIX: Final = "GORILLA_"
+def _are_tables(value: object) -> bool:
+    return isinstance(value, list) and all(isinstance(one, dict) for one in value)
+
+
+# -- variables that no setting reads: mistyped, or of other programs?
 
 OF_CLIENTS: Final = frozenset(
     f"GORILLA_{name}"
@@ -338,7 +343,9 @@ _OF_IMAGES: Final = frozenset({"HOME", "REVISION", "SHA256", "VERSION"})
 _LIKENESS_MIN: Final = 0.6
 
 
-def unread(variables: Mapping[str, str], known: Collection[str]) -> tuple[list[Problem], list[str]]:
+def _unread(
+    variables: Mapping[str, str], known: Collection[str]
+) -> tuple[list[Problem], list[str]]:
     """Separate mistyped settings from variables of other programs.
 
     Args:
@@ -350,7 +357,7 @@ def unread(variables: Mapping[str, str], known: Collection[str]) -> tuple[list[P
         the others: images of containers set ``GORILLA_VERSION`` and the like.
 
     """
-    problems, strange = [], []
+    problems, ignored = [], []
     for name in sorted(variables):
         if name in known or name in OF_CLIENTS or _is_of_kubernetes(name, variables[name]):
             continue
@@ -359,8 +366,8 @@ def unread(variables: Mapping[str, str], known: Collection[str]) -> tuple[list[P
             remedy = f"there is no such key; did you mean {meant}?"
             problems.append(Problem(name, "", remedy))
         else:
-            strange.append(name)
-    return problems, strange
+            ignored.append(name)
+    return problems, ignored
 
 
 def _is_of_kubernetes(name: str, value: str) -> bool:

@@ -1,13 +1,19 @@
 """Rules that several settings must satisfy together, with messages in the operator's words."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final
 from urllib.parse import urlsplit
 
 from gorilla.config.addresses import Address, check_written
 from gorilla.config.database_url import read_database_url
-from gorilla.config.sections import ClusterConfig, IssuerConfig, MemberConfig
+from gorilla.config.sections import (
+    OF_CERTIFICATES,
+    AccessRules,
+    ClusterConfig,
+    IssuerConfig,
+    MemberConfig,
+)
 from gorilla.config.values import Problem
 
 MEMBERS_MAX: Final = 9
@@ -77,7 +83,7 @@ def _unique(config: ClusterConfig) -> Iterator[Problem]:
 
 
 def _secret(config: ClusterConfig) -> Iterator[Problem]:
-    secret = config.cluster_secret
+    secret = config.cluster.secret
     if secret and len(secret.reveal()) < SECRET_CHARS_MIN:
         yield Problem(
             "cluster.secret", "", f"is too short; use at least {SECRET_CHARS_MIN} characters"
@@ -169,9 +175,7 @@ def _tls(config: ClusterConfig) -> Iterator[Problem]:
             yield Problem(f"tls.{key}", "", "needs tls.cert_file and tls.key_file")
 
 
-def _issuers(config: ClusterConfig) -> Iterator[Problem]:
-    yield from issuer_problems(config.rules.issuer)
-
+# -- access
 
 OWNERS_CLAIMS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
     {
@@ -195,20 +199,38 @@ OWNERS_CLAIMS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
 """Issuers whose tokens everybody can get, with the claims that say whose job has the token."""
 
 
-def issuer_problems(issuers: Sequence[IssuerConfig]) -> Iterator[Problem]:
-    """Yield the problems of ``[[access.issuer]]``."""
+def rule_problems(rules: AccessRules) -> Iterator[Problem]:
+    """Yield the problems of names and prefixes; they are reported with those of single values."""
+    names = [issuer.name for issuer in rules.issuer]
+    if OF_CERTIFICATES in names:
+        remedy = "choose another name: identities of client certificates begin with it"
+        yield Problem("access.issuer", repr(OF_CERTIFICATES), remedy)
+    for name in sorted({name for name in names if names.count(name) > 1}):
+        yield Problem("access.issuer", repr(name), "each issuer needs a name of its own")
+    # Prefixes that are written like patterns would fit no lock.
+    of_issuers = [(f"access.issuer {one.name}", rule) for one in rules.issuer for rule in one.rule]
+    tokens = [(f"access.token {one.name}", one) for one in rules.token]
+    certificates = [(f"access.certificate {one.name}", one) for one in rules.certificate]
+    for where, grant in (*tokens, *of_issuers, *certificates):
+        for prefix in grant.prefixes:
+            if prefix.endswith("*"):
+                remedy = "leave out the *: a prefix means all locks whose names begin with it"
+                yield Problem(f"{where}.prefixes", repr(prefix), remedy)
+
+
+def _issuers(config: ClusterConfig) -> Iterator[Problem]:
     seen: dict[str, str] = {}
-    for issuer in issuers:
+    for issuer in config.rules.issuer:
         key = f"access.issuer {issuer.name}"
         if issuer.issuer in seen:
             remedy = f"is the issuer of {seen[issuer.issuer]} too; write all rules there"
             yield Problem(f"{key}.issuer", repr(issuer.issuer), remedy)
         seen.setdefault(issuer.issuer, issuer.name)
-        yield from _keys(issuer, key)
-        yield from _strangers(issuer, key)
+        yield from _key_source(issuer, key)
+        yield from _rules_open_to_all(issuer, key)
 
 
-def _keys(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
+def _key_source(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
     if issuer.keys:
         if is_url(issuer.keys) and not is_fetchable(issuer.keys):
             remedy = "must begin with https://, or others on the way could replace the keys"
@@ -218,7 +240,7 @@ def _keys(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
         yield Problem(f"{key}.issuer", repr(issuer.issuer), remedy)
 
 
-def _strangers(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
+def _rules_open_to_all(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
     """Yield rules that the jobs of strangers fulfil."""
     owners = OWNERS_CLAIMS.get(issuer.issuer)
     if owners is None:

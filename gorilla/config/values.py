@@ -1,15 +1,20 @@
-"""Converts one value of the TOML file or the environment to the type of its field."""
+"""One setting: its declaration, how its value is read and kept secret, and what can be wrong."""
 
 import difflib
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Literal, final, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Final, Literal, final, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Meta
 from typing_extensions import override
 
 from gorilla.text import NOT_A_NAME, is_content, trimmed
+
+PREFIX: Final = "GORILLA_"
+"""Of all variables that are settings."""
+
+VALUE_CHARS_MAX: Final = 60
 
 
 @final
@@ -19,7 +24,6 @@ class Secret:
     __slots__ = ("_value",)
 
     def __init__(self, value: str = "") -> None:
-        """Keep ``value``."""
         self._value = value
 
     def reveal(self) -> str:
@@ -27,22 +31,18 @@ class Secret:
         return self._value
 
     def __bool__(self) -> bool:
-        """Return whether the secret is set."""
         return bool(self._value)
 
     @override
     def __repr__(self) -> str:
-        """Show whether the secret is set, never its value."""
         return "***" if self._value else "(not set)"
 
     @override
     def __eq__(self, other: object) -> bool:
-        """Compare the values."""
         return isinstance(other, Secret) and other.reveal() == self._value
 
     @override
     def __hash__(self) -> int:
-        """Hash the value."""
         return hash(self._value)
 
 
@@ -57,7 +57,6 @@ class Problem(msgspec.Struct, frozen=True):
 
     @override
     def __str__(self) -> str:
-        """Return the problem as one line."""
         return (
             f"{self.key} = {self.value}: {self.remedy}"
             if self.value
@@ -75,7 +74,6 @@ class ConfigError(Exception):
     """
 
     def __init__(self, problems: Sequence[Problem], source: str = "") -> None:
-        """List ``problems`` of ``source``."""
         self.problems = tuple(problems)
         self.source = source
         where = f" in {source}" if source else ""
@@ -91,7 +89,12 @@ def unknown_key(key: str, name: str, known: Iterable[str]) -> Problem:
     return Problem(key, "", f"there is no such key; {hint}")
 
 
-VALUE_CHARS_MAX = 60
+class ValueProblemError(Exception):
+    """Carries the problem of one value."""
+
+    def __init__(self, problem: Problem) -> None:
+        super().__init__(str(problem))
+        self.problem = problem
 
 
 class Setting(msgspec.Struct, frozen=True):
@@ -112,7 +115,7 @@ class Setting(msgspec.Struct, frozen=True):
     @property
     def variable(self) -> str:
         """The environment variable that sets it."""
-        return f"GORILLA_{self.section}_{self.name}".upper()
+        return f"{PREFIX}{self.section}_{self.name}".upper()
 
     @property
     def is_path(self) -> bool:
@@ -153,7 +156,7 @@ def read_value(setting: Setting, raw: object, source: str, *, from_text: bool) -
         )
     except msgspec.ValidationError as error:
         shown = "" if setting.is_secret else _short(raw)
-        raise ValueProblemError(Problem(source, shown, expectation(setting))) from error
+        raise ValueProblemError(Problem(source, shown, _expectation(setting))) from error
     if setting.name.endswith("_file") and is_content(str(value)):
         raise ValueProblemError(Problem(source, "", NOT_A_NAME))
     return _path(str(value), source) if setting.is_path else value
@@ -177,16 +180,7 @@ def _path(text: str, source: str) -> str:
     return path
 
 
-class ValueProblemError(Exception):
-    """Carries the problem of one value."""
-
-    def __init__(self, problem: Problem) -> None:
-        """Keep it."""
-        super().__init__(str(problem))
-        self.problem = problem
-
-
-def expectation(setting: Setting) -> str:
+def _expectation(setting: Setting) -> str:
     """Return a description of the valid values, with the default as the example."""
     if get_origin(setting.type) is Literal:
         return f"write one of {', '.join(get_args(setting.type))}"

@@ -1,4 +1,4 @@
-"""Verifies JSON Web Tokens of trusted issuers."""
+"""Verifies JSON Web Tokens of trusted issuers, and matches their claims with the rules."""
 
 import asyncio
 import contextlib
@@ -14,7 +14,7 @@ from typing_extensions import override
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.access import AccessGrant, rights_of
 from gorilla.domain.limits import IDENTITY_CHARS_MAX
-from gorilla.identity.keys import FIRST_AGAIN_S, KeyCache, source_of
+from gorilla.identity.keys import FIRST_RETRY_S, KeyCache, source_of
 from gorilla.service.access.authentication import Proved, Verifier
 from gorilla.service.access.rights import (
     Identity,
@@ -28,9 +28,9 @@ from gorilla.service.ports import Clock
 LEEWAY_S: Final = 30.0
 """By how much the clocks of an issuer and of a node may differ (seconds)."""
 
-LOOK_S_LEAST: Final = 1.0
-LOOK_S_MAX: Final = 60.0
-"""Least and most time between two looks whether keys are due (seconds)."""
+CHECK_S_MIN: Final = 1.0
+CHECK_S_MAX: Final = 60.0
+"""Least and most time between two checks whether keys are due (seconds)."""
 
 REQUIRED: Final = ("iss", "sub", "aud", "exp")
 """Claims that a token must have."""
@@ -39,6 +39,7 @@ _HEADER_BEGINNING: Final = "ey"
 """How an encoded JSON object begins."""
 
 _DOTS: Final = 2
+_SHOWN_CHARS: Final = 100
 
 
 def _identity(issuer: str, subject: str) -> str:
@@ -79,7 +80,7 @@ class TrustedIssuer:
         grants = grants_for(config.rule, claims)
         if not grants:
             raise self._refusal(
-                f"no rule fits it; it has {shown(config.rule, claims)}. An operator can add a rule"
+                f"no rule fits it; it has {_shown(config.rule, claims)}. An operator can add a rule"
                 " to [[access.issuer]]"
             )
         permissions = Permissions(grants)
@@ -97,7 +98,7 @@ class TrustedIssuer:
                 raise NotServedError(
                     f"The keys of issuer {self._config.name} can't be read now:"
                     f" {self.keys.fault or 'not yet'}",
-                    FIRST_AGAIN_S,
+                    FIRST_RETRY_S,
                 )
             if due_s := self.keys.due_for(issued_s):
                 raise NotServedError(
@@ -155,10 +156,10 @@ class TrustedIssuers(Verifier):
             for config in configs
         }
 
-    def watch_keys(self, on_gone: Callable[[object], object]) -> None:
-        """Call ``on_gone`` with each key that its issuer does not use any more."""
+    def watch_keys(self, on_retired: Callable[[object], object]) -> None:
+        """Call ``on_retired`` with each key that its issuer does not use any more."""
         for issuer in self._issuers.values():
-            issuer.keys.on_gone = on_gone
+            issuer.keys.on_retired = on_retired
 
     @override
     def accepts(self, proof: str) -> bool:
@@ -187,10 +188,7 @@ class TrustedIssuers(Verifier):
             await asyncio.gather(*(keys.read() for keys in caches if keys.due_in_s <= 0))
             due_s = min(keys.due_in_s for keys in caches)
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(stop.wait(), min(max(LOOK_S_LEAST, due_s), LOOK_S_MAX))
-
-
-_SHOWN_CHARS: Final = 100
+                await asyncio.wait_for(stop.wait(), min(max(CHECK_S_MIN, due_s), CHECK_S_MAX))
 
 
 def grants_for(rules: Iterable[IssuerRule], claims: Mapping[str, Any]) -> tuple[AccessGrant, ...]:
@@ -224,7 +222,7 @@ def _text(value: object) -> str | None:
     return str(value) if isinstance(value, str | int) else None
 
 
-def shown(rules: Sequence[IssuerRule], claims: Mapping[str, Any]) -> str:
+def _shown(rules: Sequence[IssuerRule], claims: Mapping[str, Any]) -> str:
     """Return those claims that the rules ask for, as text. Others may say more about a person."""
     names = sorted({name for rule in rules for name in rule.claims})
     return ", ".join(

@@ -1,4 +1,4 @@
-"""The public keys of an issuer, read from a JWK set."""
+"""The public keys of an issuer: a JWK set, where it is read from, and the cache that keeps it."""
 
 import asyncio
 import contextlib
@@ -20,6 +20,8 @@ from gorilla.service.ports import Clock
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+log = logging.getLogger(__name__)
+
 ALGORITHMS: Final = frozenset({
     "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA",
 })  # fmt: skip
@@ -35,15 +37,12 @@ class IssuerKeys:
     """The keys with which one issuer signs. Each belongs to one algorithm."""
 
     def __init__(self, keys: Iterable[PyJWK] = ()) -> None:
-        """Take the keys."""
         self._keys = tuple(keys)
 
     def __len__(self) -> int:
-        """Return how many there are."""
         return len(self._keys)
 
     def __iter__(self) -> Iterator[PyJWK]:
-        """Yield the keys."""
         return iter(self._keys)
 
     def after(self, earlier: "IssuerKeys") -> "IssuerKeys":
@@ -105,6 +104,8 @@ def _is_same(one: PyJWK, other: PyJWK) -> bool:
     )
 
 
+# -- sources: a file, a URL, or OpenID discovery
+
 BYTES_MAX: Final = 512 * 1024
 """Largest document that is read."""
 
@@ -123,7 +124,7 @@ class KeySource(Protocol):
 
     refresh_s: float
     """After this time, the keys are read again (seconds)."""
-    again_s: float
+    retry_s: float
     """Least time between two attempts, whatever tokens name unknown keys (seconds)."""
 
     async def read(self) -> bytes:
@@ -140,14 +141,12 @@ class KeyFile:
     """A JWK set in a file, which somebody keeps up to date."""
 
     refresh_s = 60.0
-    again_s = 1.0
+    retry_s = 1.0
 
     def __init__(self, path: str) -> None:
-        """Read ``path`` on demand."""
         self._path = Path(path)
 
     async def read(self) -> bytes:
-        """Read the file."""
         try:
             return await asyncio.to_thread(self._read)
         except OSError as error:
@@ -165,42 +164,39 @@ class KeyUrl:
     """A JWK set at a URL."""
 
     refresh_s = 3_600.0
-    again_s = 30.0
+    retry_s = 30.0
 
     def __init__(self, url: str) -> None:
-        """Fetch from ``url`` on demand."""
         self._url = url
 
     async def read(self) -> bytes:
-        """Fetch the set."""
-        return await fetch(self._url)
+        return await _fetch(self._url)
 
 
 class DiscoveredKeys:
     """A JWK set whose URL the issuer publishes, as OpenID Connect Discovery describes."""
 
     refresh_s = KeyUrl.refresh_s
-    again_s = KeyUrl.again_s
+    retry_s = KeyUrl.retry_s
 
     def __init__(self, issuer: str) -> None:
-        """Ask ``issuer``, which is a URL, on demand."""
         self._issuer = issuer
         self._url = issuer.rstrip("/") + DISCOVERY_PATH
 
     async def read(self) -> bytes:
         """Fetch what the issuer says of itself, and then the set."""
-        content = await fetch(self._url)
+        content = await _fetch(self._url)
         try:
             document = json.loads(content)
         except (ValueError, RecursionError) as error:
             raise KeysUnavailableError(f"{self._url}: it is no JSON") from error
-        said = document if isinstance(document, dict) else {}
-        if said.get("issuer") != self._issuer:
+        fields = document if isinstance(document, dict) else {}
+        if fields.get("issuer") != self._issuer:
             raise KeysUnavailableError(
-                f"{self._url}: it describes the issuer {said.get('issuer')!r:.200}, not"
+                f"{self._url}: it describes the issuer {fields.get('issuer')!r:.200}, not"
                 f" {self._issuer!r}"
             )
-        return await fetch(str(said.get("jwks_uri")))
+        return await _fetch(str(fields.get("jwks_uri")))
 
 
 def source_of(config: IssuerConfig) -> KeySource:
@@ -210,7 +206,7 @@ def source_of(config: IssuerConfig) -> KeySource:
     return KeyUrl(config.keys) if is_url(config.keys) else KeyFile(config.keys)
 
 
-async def fetch(url: str) -> bytes:
+async def _fetch(url: str) -> bytes:
     """Fetch a document, without redirects.
 
     Raises:
@@ -254,15 +250,15 @@ def _without_secrets(url: str) -> str:
     return f"{before}{separator}{place}"
 
 
-log = logging.getLogger(__name__)
+# -- the cache
 
-AGAIN_S: Final = 30.0
+RETRY_S: Final = 30.0
 """Pause after a failure before the keys are read again by themselves (seconds)."""
 
-FIRST_AGAIN_S: Final = 5.0
+FIRST_RETRY_S: Final = 5.0
 """The same while there are no keys at all, if a token needs one (seconds)."""
 
-PATIENCE_S: Final = 3.0
+WAIT_S_MAX: Final = 3.0
 """How long a request waits for keys that are being read (seconds): less than its client does."""
 
 LOG_EVERY_S: Final = 600.0
@@ -274,7 +270,7 @@ class KeyCache:
 
     Attributes:
         fault: Why the last attempt to read them failed; None if it did not.
-        on_gone: Called with each key that the issuer does not use any more.
+        on_retired: Called with each key that the issuer does not use any more.
 
     """
 
@@ -289,7 +285,7 @@ class KeyCache:
         """
         self.name = name
         self.fault: str | None = None
-        self.on_gone: Callable[[object], object] = lambda _key: None
+        self.on_retired: Callable[[object], object] = lambda _key: None
         self._source = source
         self._clock = clock
         self._keys = IssuerKeys()
@@ -314,7 +310,7 @@ class KeyCache:
         """The time until they should be read again (seconds)."""
         now_s = self._clock.monotonic()
         due_s = self._read_s + self._source.refresh_s
-        return max(due_s, self._tried_s + AGAIN_S) - now_s
+        return max(due_s, self._tried_s + RETRY_S) - now_s
 
     def due_for(self, issued_s: object) -> float:
         """Return when a token may get a key that it names and that is not here (seconds from now).
@@ -323,19 +319,19 @@ class KeyCache:
         """
         if not isinstance(issued_s, int | float) or issued_s * 1_000 <= self._read_wall_ms:
             return 0.0
-        return max(0.0, self._tried_s + self._source.again_s - self._clock.monotonic())
+        return max(0.0, self._tried_s + self._source.retry_s - self._clock.monotonic())
 
     async def renewed(self) -> IssuerKeys:
         """Return the keys after reading them again, because a token names an unknown one.
 
-        Wrong tokens don't cause more than one attempt in ``again_s`` of the source, and all who
+        Wrong tokens don't cause more than one attempt in ``retry_s`` of the source, and all who
         wait share it.
         """
-        again_s = self._source.again_s if self._keys else min(FIRST_AGAIN_S, self._source.again_s)
+        retry_s = self._source.retry_s if self._keys else min(FIRST_RETRY_S, self._source.retry_s)
         since_s = self._clock.monotonic() - self._tried_s
-        if self._reading is not None or since_s >= again_s:
+        if self._reading is not None or since_s >= retry_s:
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self.read(), PATIENCE_S)
+                await asyncio.wait_for(self.read(), WAIT_S_MAX)
         return self._keys
 
     async def read(self) -> None:
@@ -358,8 +354,8 @@ class KeyCache:
             earlier, self._keys, self.fault = self._keys, keys.after(self._keys), None
             self._read_s, self._logged_s = self._clock.monotonic(), float("-inf")
             self._read_wall_ms = began_wall_ms
-            for gone in set(earlier) - set(self._keys):
-                self.on_gone(gone)
+            for retired in set(earlier) - set(self._keys):
+                self.on_retired(retired)
         finally:
             self._reading = None
 

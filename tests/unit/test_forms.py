@@ -41,21 +41,21 @@ def of_configuration(written: bytes, place: Path) -> str:
     file.write_bytes(written)
     config = load_config(file, {"HOME": "/root"})
     members = " ".join(member.name for member in config.members)
-    return f"{config.cluster_secret.reveal()} {config.node.data_dir} {members}"
+    return f"{config.cluster.secret.reveal()} {config.node.data_dir} {members}"
 
 
 def of_env_file(written: bytes, place: Path) -> str:
     file = place / ".env"
     file.write_bytes(written)
     config = load_config(None, {"GORILLA_MEMBERS": MEMBERS, **read_env_file(file, {})})
-    return f"{config.cluster_secret.reveal()} {config.node.data_dir}"
+    return f"{config.cluster.secret.reveal()} {config.node.data_dir}"
 
 
 def of_secret_file(written: bytes, place: Path) -> str:
     file = place / "secret"
     file.write_bytes(written)
     variables = {"GORILLA_MEMBERS": MEMBERS, "GORILLA_CLUSTER_SECRET_FILE": str(file)}
-    return load_config(None, variables).cluster_secret.reveal()
+    return load_config(None, variables).cluster.secret.reveal()
 
 
 def of_command_line(written: bytes, place: Path) -> str:

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import msgspec
 
-from gorilla.config import Choice, ClusterConfig, ConfigError, Problem, Secret
+from gorilla.config import ClusterConfig, ConfigError, Problem, Secret
+from gorilla.config.loader import Override
 from gorilla.config.relations import is_url
 from gorilla.config.values import plain
 from gorilla.daemon.commands.arguments import add_output_option
@@ -45,8 +46,8 @@ def check_config(arguments: argparse.Namespace) -> int:
         _write_document(error.source, problems=list(map(msgspec.structs.asdict, error.problems)))
         return Exit.USAGE
     config = settings.config
-    rows = [(one.key, _displayed(one), one.source) for one in settings.choices]
-    notes = [*_hints(config), *_comments(settings.choices), *settings.notes]
+    rows = [(one.key, _displayed(one), one.source) for one in settings.overrides]
+    notes = [*_hints(config), *_comments(settings.overrides), *settings.notes]
     if arguments.output == "json":
         found = [{"key": key, "value": value, "source": source} for key, value, source in rows]
         _write_document(str(settings.path or ""), settings=found, notes=notes)
@@ -55,7 +56,7 @@ def check_config(arguments: argparse.Namespace) -> int:
     lines = [
         f"{settings.path or 'the environment'}: valid",
         f"  cluster {config.cluster.name}, {_counted(config.members)}: {names}",
-        f"  cluster secret: {'set' if config.cluster_secret else 'not set (loopback only)'}",
+        f"  cluster secret: {'set' if config.cluster.secret else 'not set (loopback only)'}",
         f"  database: {'set' if config.database.url else 'not set'}",
         *(f"  note: {note}" for note in notes),
         "",
@@ -106,12 +107,12 @@ def _table(rows: Sequence[tuple[str, object, str]]) -> list[str]:
     return [f"  {key:{key_width}}  {value:{value_width}}  {source}" for key, value, source in texts]
 
 
-def _displayed(choice: Choice) -> object:
+def _displayed(override: Override) -> object:
     """Return a value as it may be shown. A secret's length reveals stray text in it."""
-    if not isinstance(choice.value, Secret):
-        return choice.value
-    stars = f"*** ({len(choice.value.reveal())} characters)"
-    return _database(choice.value, stars) if choice.key == "database.url" else stars
+    if not isinstance(override.value, Secret):
+        return override.value
+    stars = f"*** ({len(override.value.reveal())} characters)"
+    return _database(override.value, stars) if override.key == "database.url" else stars
 
 
 def _database(url: Secret, stars: str) -> str:
@@ -125,9 +126,9 @@ def _database(url: Secret, stars: str) -> str:
     return stars if shown.count("@") > 1 or shown.count("/") > 1 else shown
 
 
-def _comments(choices: Sequence[Choice]) -> Iterator[str]:
+def _comments(overrides: Sequence[Override]) -> Iterator[str]:
     """Yield notes on values that seem to include a comment, quotes or a variable by mistake."""
-    for one in choices:
+    for one in overrides:
         text = one.value.reveal() if isinstance(one.value, Secret) else str(one.value)
         if text.startswith("$") and one.key.startswith("node."):
             yield f"{one.key} begins with $, but variables are not replaced there"

@@ -6,16 +6,10 @@ import sys
 from enum import Enum, auto
 from pathlib import Path
 
-from gorilla.config import (
-    Choice,
-    ClusterConfig,
-    EnvFile,
-    MemberConfig,
-    NodeSection,
-    Secret,
-    read_env_file,
-    understood,
-)
+from gorilla.config import ClusterConfig, MemberConfig, Secret
+from gorilla.config.dotenv import EnvFile, read_env_file
+from gorilla.config.loader import load_with_sources
+from gorilla.config.sections import NodeSection
 from gorilla.daemon.commands.examples import EXAMPLES, file_of
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.node.tracing import tracing_notes
@@ -72,7 +66,7 @@ class Settings:
         config: The whole configuration.
         path: The configuration file; None if there is only the environment.
         environment: The variables of the process, which override those of the ``--env-file``.
-        choices: The settings that are not the default.
+        overrides: The settings that are not the default.
         notes: Remarks on unusual variables, which are no reason to refuse them.
         altered: The notes on secrets in the env file, which only this process can report.
         has_members: Whether the cluster's members are known.
@@ -100,7 +94,7 @@ class Settings:
 
         """
         env_file: Path | None = arguments.env_file
-        given = EnvFile() if env_file is None else read_env_file(_at_home(env_file), os.environ)
+        given = EnvFile({}) if env_file is None else read_env_file(_at_home(env_file), os.environ)
         self.environment = {**given, **{k: v for k, v in os.environ.items() if v or k not in given}}
         is_configured = self._is_configured(arguments)
         self.is_local = not is_configured and self._may_be_local(local)
@@ -111,17 +105,17 @@ class Settings:
             self.environment["GORILLA_MEMBERS"] = NO_MEMBERS
         places = {k: str(env_file) for k, v in given.items() if not os.environ.get(k)}
         altered = {f"{places[name]}: {name}" for name in given.altered & places.keys()}
-        found = understood(self.path, self.environment, places)
+        found = load_with_sources(self.path, self.environment, places)
         self.config: ClusterConfig = found.config
-        self.choices: tuple[Choice, ...] = found.choices
+        self.overrides = found.overrides
         self.altered = [
             f"{one.key} has a $NAME or a \\ in {one.source} that is replaced; to keep it as it is, "
             "put the value in single quotes"
-            for one in found.choices
+            for one in found.overrides
             if isinstance(one.value, Secret) and one.source in altered
         ]
-        strange = [f"{name} is not a setting of gorillad and is ignored" for name in found.strange]
-        self.notes = [*strange, *self.altered, *tracing_notes(self.environment)]
+        ignored = [f"{name} is not a setting of gorillad and is ignored" for name in found.ignored]
+        self.notes = [*ignored, *self.altered, *tracing_notes(self.environment)]
 
     def _is_configured(self, arguments: argparse.Namespace) -> bool:
         """Return whether a file or a variable is to name the members."""

@@ -145,7 +145,7 @@ class NodeProcess:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
         loop.add_signal_handler(signal.SIGUSR1, self._log.switch)
-        require_protection(self._config.cluster_secret, self._member.peer_bind.host)
+        require_protection(self._config.cluster.secret, self._member.peer_bind.host)
         with self._disk() as disk:
             await self._run_on(disk)
         log.info("stopped")
@@ -229,7 +229,7 @@ class NodeProcess:
         )
 
     def _network(self, me: Member, identity: Identity) -> PeerNetwork:
-        configured, secret = self._configured(), self._config.cluster_secret
+        configured, secret = self._configured(), self._config.cluster.secret
         options = peer_options(self._config, self._member, self._version)
         return PeerNetwork(me, identity.cluster_id, secret, lambda: configured, options=options)
 

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.limits import IDENTITY_CHARS_MAX, TOKEN_GRACE_MS
-from gorilla.identity import keys as key_cache, keys as sources
+from gorilla.identity import keys as issuer_keys
 from gorilla.identity.issuers import TrustedIssuers
 from gorilla.service.access.authentication import AccessMode
 from gorilla.service.access.rights import UnauthenticatedError
@@ -221,7 +221,7 @@ async def test_a_new_key_is_fetched_when_a_token_names_it_but_not_for_every_wron
             await refused(issuers, wrong)
         assert issuer.asked == ["/keys"]
 
-        clock.ahead_s += sources.KeyUrl.again_s
+        clock.ahead_s += issuer_keys.KeyUrl.retry_s
         issuer.keys = [SigningKey("new")]
         found = await asyncio.gather(*(issuers.verify(issuer.token()) for _ in range(5)))
 
@@ -232,10 +232,10 @@ async def test_a_new_key_is_fetched_when_a_token_names_it_but_not_for_every_wron
 async def test_a_token_of_a_new_key_is_not_refused_because_somebody_sent_a_wrong_one():
     async with running_issuer() as issuer:
         clock = MovedClock()
-        clock.ahead_s = -sources.KeyUrl.again_s
+        clock.ahead_s = -issuer_keys.KeyUrl.retry_s
         issuers = trusting(issuer, clock=clock)
         await issuers.verify(issuer.token())
-        clock.ahead_s += sources.KeyUrl.again_s
+        clock.ahead_s += issuer_keys.KeyUrl.retry_s
         await refused(issuers, SigningKey("wrong").sign(issuer.claims()))
 
         clock.ahead_s += 10
@@ -259,7 +259,7 @@ async def test_a_token_ends_with_the_key_that_signed_it():
         ended, stays = await control.identify(stolen), await control.identify(good)
 
         issuer.keys = [kept, SigningKey("new")]
-        clock.ahead_s += sources.KeyUrl.refresh_s
+        clock.ahead_s += issuer_keys.KeyUrl.refresh_s
         await next(iter(issuers._issuers.values())).keys.read()
 
         assert (ended.is_over, stays.is_over) == (True, False)
@@ -301,7 +301,7 @@ async def test_without_any_keys_a_token_is_neither_accepted_nor_refused():
         assert len(issuer.asked) == 1
 
         issuer.is_down = False
-        clock.ahead_s += key_cache.FIRST_AGAIN_S
+        clock.ahead_s += issuer_keys.FIRST_RETRY_S
         assert (await issuers.verify(issuer.token())).identity
 
 
@@ -311,19 +311,19 @@ async def test_a_token_of_an_unknown_key_is_not_refused_while_the_issuer_is_down
         issuers = trusting(issuer, clock=clock)
         await issuers.verify(issuer.token())
         issuer.keys, issuer.is_down = [SigningKey("new")], True
-        clock.ahead_s += sources.KeyUrl.again_s
+        clock.ahead_s += issuer_keys.KeyUrl.retry_s
         with pytest.raises(NotServedError, match="it answers 503"):
             await issuers.verify(issuer.token())
 
 
 async def test_a_request_does_not_wait_long_for_an_issuer_that_is_silent(monkeypatch):
-    monkeypatch.setattr(key_cache, "PATIENCE_S", 0.1)
+    monkeypatch.setattr(issuer_keys, "WAIT_S_MAX", 0.1)
     async with running_issuer() as issuer:
         issuer.pause_s = 1.0
         issuers = trusting(issuer, keys=f"{issuer.url}/keys")
         with pytest.raises(NotServedError, match="not yet"):
             await issuers.verify(issuer.token())
-        monkeypatch.setattr(key_cache, "PATIENCE_S", 5.0)
+        monkeypatch.setattr(issuer_keys, "WAIT_S_MAX", 5.0)
         assert (await issuers.verify(issuer.token())).identity
         assert issuer.asked == ["/keys"]
 
@@ -353,7 +353,7 @@ async def test_requests_that_come_at_once_with_a_new_token_have_one_identity():
         (b"<html>", "no JSON"),
         (b"[]", "no JWK set"),
         (b'{"keys": []}', "no public key"),
-        (b" " * (sources.BYTES_MAX + 1), "more than"),
+        (b" " * (issuer_keys.BYTES_MAX + 1), "more than"),
     ],
 )
 async def test_a_key_set_that_can_not_be_used_is_named_with_the_reason(content, why):

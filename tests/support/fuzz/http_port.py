@@ -109,7 +109,7 @@ class Distant(socket.socket):
 class MemoryKeys:
     """The keys of an issuer, always at hand."""
 
-    refresh_s = again_s = 3_600.0
+    refresh_s = retry_s = 3_600.0
 
     def __init__(self, tokens):
         self._content = json.dumps({"keys": [tokens.key.public]}).encode()

@@ -7,7 +7,8 @@ import pytest
 
 from gorilla.cli.settings import GlobalOptions
 from gorilla.client.settings import VARIABLES
-from gorilla.config import ClusterConfig, ConfigError, Secret, load_config, understood
+from gorilla.config import ClusterConfig, ConfigError, Secret, load_config
+from gorilla.config.loader import load_with_sources
 from tests.support.tree import ROOT
 
 ONE_MEMBER = """
@@ -180,7 +181,7 @@ def test_the_port_of_another_program_is_noted_and_not_read(tmp_path, name):
     path = tmp_path / "cluster.toml"
     path.write_text(ONE_MEMBER)
 
-    assert understood(path, {name: "8080"}).strange == (name,)
+    assert load_with_sources(path, {name: "8080"}).ignored == (name,)
 
 
 def test_what_an_image_sets_is_noted_and_not_read(tmp_path):
@@ -189,9 +190,9 @@ def test_what_an_image_sets_is_noted_and_not_read(tmp_path):
     names = ("GORILLA_HOME", "GORILLA_VERSION", "GORILLA_IMAGE_TAG", "GORILLA_PORT")
     environ = dict.fromkeys(names, "4000")
 
-    found = understood(path, {**environ, "GORILLA_LOG_LEVEL": "info", "HOME": "x"})
+    found = load_with_sources(path, {**environ, "GORILLA_LOG_LEVEL": "info", "HOME": "x"})
 
-    assert found.strange == ("GORILLA_HOME", "GORILLA_IMAGE_TAG", "GORILLA_PORT", "GORILLA_VERSION")
+    assert found.ignored == ("GORILLA_HOME", "GORILLA_IMAGE_TAG", "GORILLA_PORT", "GORILLA_VERSION")
 
 
 def test_what_is_not_the_default_is_known_with_its_place(tmp_path):
@@ -204,7 +205,7 @@ def test_what_is_not_the_default_is_known_with_its_place(tmp_path):
         "GORILLA_HISTORY_KEEP_DAYS": "7",
     }
 
-    choices = understood(path, environ, {"GORILLA_HISTORY_KEEP_DAYS": ".env"}).choices
+    choices = load_with_sources(path, environ, {"GORILLA_HISTORY_KEEP_DAYS": ".env"}).overrides
 
     assert [(one.key, one.value, one.source) for one in choices] == [
         ("cluster.secret", Secret(SECRET), str(secret)),
@@ -224,7 +225,7 @@ def test_files_that_windows_saved_are_read(tmp_path, encoding):
 
     config = load_config(path, {"GORILLA_CLUSTER_SECRET_FILE": str(secret)})
 
-    assert config.cluster_secret.reveal() == SECRET
+    assert config.cluster.secret.reveal() == SECRET
 
 
 def test_white_space_around_a_value_is_no_part_of_it(tmp_path):
@@ -238,7 +239,7 @@ def test_white_space_around_a_value_is_no_part_of_it(tmp_path):
 def test_the_secret_of_a_variable_is_what_nodes_of_the_first_release_take_it_for(tmp_path):
     config = load(tmp_path, ONE_MEMBER, GORILLA_CLUSTER_SECRET=f"{SECRET}\n")
 
-    assert config.cluster_secret.reveal() == f"{SECRET}\n"
+    assert config.cluster.secret.reveal() == f"{SECRET}\n"
 
 
 def test_a_choice_may_be_written_in_capitals(tmp_path):
@@ -259,7 +260,7 @@ def test_a_tilde_is_the_home_directory(tmp_path, monkeypatch):
     old = problems(tmp_path, **tilde)
 
     assert config.data_dir("n1") == tmp_path / "locks" / "n1"
-    assert config.cluster_secret.reveal() == SECRET
+    assert config.cluster.secret.reveal() == SECRET
     assert "there is no such home directory" in nobody[0]
     assert f"means {tmp_path}/locks, but ./~/locks exists too: move it there" in old[0]
 
@@ -294,7 +295,7 @@ def test_the_secret_may_stand_in_a_file_of_its_own(tmp_path):
 
     config = load(tmp_path, GORILLA_CLUSTER_SECRET_FILE=str(tmp_path / "secret"))
 
-    assert config.cluster_secret.reveal() == SECRET
+    assert config.cluster.secret.reveal() == SECRET
 
 
 @pytest.mark.parametrize("content", [None, "", "  \n", "short"])
@@ -335,6 +336,6 @@ def test_no_secret_is_ever_shown(tmp_path):
     )
 
     assert len(wrong) == 3
-    shown = f"{config!r} {config} {config.cluster_secret} {wrong}"
+    shown = f"{config!r} {config} {config.cluster.secret} {wrong}"
     assert SECRET not in shown
     assert "hunter2" not in shown

@@ -41,7 +41,7 @@ def test_each_machine_gets_a_configuration_that_its_node_can_use(made):
         assert texts == {name, host, "locks.example"}
         assert files.fault is None
         assert f"GORILLA_NODE={name}\n" in (made / name / "env").read_text()
-        secrets.add(config.cluster_secret.reveal())
+        secrets.add(config.cluster.secret.reveal())
     assert len(secrets) == 1
 
 
