@@ -15,7 +15,7 @@ from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.domain.access import AccessGrant, rights_of
 from gorilla.domain.limits import IDENTITY_CHARS_MAX
 from gorilla.identity.keys import FIRST_RETRY_S, KeyCache, source_of
-from gorilla.service.access.authentication import Proved, Verifier
+from gorilla.service.access.authentication import VerifiedProof, Verifier
 from gorilla.service.access.rights import (
     Identity,
     Permissions,
@@ -63,7 +63,7 @@ class TrustedIssuer:
         self._config = config
         self._leeway_s = leeway_s
 
-    async def verify(self, token: str, header: dict[str, Any], issued_s: object) -> Proved:
+    async def verify(self, token: str, header: dict[str, Any], issued_s: object) -> VerifiedProof:
         """Verify a token that claims to be of this issuer; as :meth:`Verifier.verify`.
 
         ``header`` and ``issued_s`` are what it says itself: its header, and its claim ``iat``.
@@ -88,7 +88,9 @@ class TrustedIssuer:
         if is_expired:
             message = f"The token of {identity!r} has expired."
             raise TokenEndedError(message, Identity(identity, permissions, ends_ms))
-        return Proved(identity=identity, permissions=permissions, ends_wall_ms=ends_ms, key=key)
+        return VerifiedProof(
+            identity=identity, permissions=permissions, ends_wall_ms=ends_ms, key=key
+        )
 
     async def _key(self, header: dict[str, Any], issued_s: object) -> PyJWK:
         sought = header.get("kid"), header.get("alg")
@@ -166,7 +168,7 @@ class TrustedIssuers(Verifier):
         return proof.startswith(_HEADER_BEGINNING) and proof.count(".") == _DOTS
 
     @override
-    async def verify(self, proof: str) -> Proved:
+    async def verify(self, proof: str) -> VerifiedProof:
         try:
             # Only to find the issuer: everything is checked again with its key.
             unverified = jwt.decode_complete(proof, options={"verify_signature": False})

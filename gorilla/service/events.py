@@ -162,7 +162,7 @@ def _size_of(event: Event) -> int:
     return _FIXED_BYTES + len(_encode(event))
 
 
-class Start(msgspec.Struct, frozen=True):
+class StreamStart(msgspec.Struct, frozen=True):
     """The start of a stream of events."""
 
     number: int
@@ -190,7 +190,7 @@ class EventService:
         """Whether this node may serve events: if it is cut off, its watchers would get none."""
         return self._cluster.readiness().ready
 
-    async def start(self, after: int | None) -> Start:
+    async def start(self, after: int | None) -> StreamStart:
         """Return the start after the event ``after``, or (None) after the latest one.
 
         A number beyond the last event here is no error, as the node that gave it may have been
@@ -203,11 +203,11 @@ class EventService:
         """
         self._require_served()
         if after is None:
-            return Start(self.source.last_number)
+            return StreamStart(self.source.last_number)
         if after > self.source.last_number:
             await self._consensus.read_point(asyncio.get_running_loop().time() + LOOK_S_MAX)
         last = self.source.last_number
-        return Start(after) if after <= last else Start(last, unknown=after)
+        return StreamStart(after) if after <= last else StreamStart(last, unknown=after)
 
     def _require_served(self) -> None:
         readiness = self._cluster.readiness()
@@ -221,7 +221,7 @@ class EventService:
         raise StartingError("; ".join(failed.values()))
 
 
-class MembersNoting:
+class MemberRecorder:
     """The task that makes an event of each change of the members.
 
     Consensus changes the members without a lock command. So the leader compares the roster with the

@@ -21,7 +21,7 @@ PAUSE_S: Final = 0.001
 """Time for requests between two steps."""
 
 
-class Portions(Generic[T]):
+class ThrottledQueue(Generic[T]):
     """A queue of work: a little of it is done at once, and the rest a portion at a time."""
 
     def __init__(self, loop: EventLoop, name: str, do: Callable[[T], None]) -> None:

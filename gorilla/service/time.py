@@ -89,7 +89,7 @@ class EventLoop(Protocol):
         ...
 
 
-class Agenda:
+class TimerQueue:
     """The due times of many numbers, with a single timer for all of them.
 
     A number has one due time; setting it again replaces the old one. Replaced times stay in the

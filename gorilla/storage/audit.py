@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 from sqlalchemy import ColumnElement, Row, func, or_, select, text, tuple_
 
-from gorilla.service.audit.records import AuditKind, AuditPage, AuditQuestion, AuditRecord
+from gorilla.service.audit.records import AuditKind, AuditPage, AuditQuery, AuditRecord
 from gorilla.storage import history_search
 from gorilla.storage.history import (
     FIND_TIMEOUT_MS,
@@ -18,7 +18,7 @@ from gorilla.storage.history import (
     PostgresHistory,
     encoding_of,
 )
-from gorilla.storage.rows import milliseconds, moment, readable, writable
+from gorilla.storage.rows import as_datetime, as_ms, readable, writable
 from gorilla.storage.tables import history_audit as audit
 from gorilla.wire.names import spellings
 
@@ -56,7 +56,7 @@ class PostgresAudit:
             sent = writable(rows, encoding_of(connection), backslash=r"\\")
             await connection.execute(_ADD, {"cluster": cluster_id, "rows": sent})
 
-    async def find(self, cluster_id: str, question: AuditQuestion) -> AuditPage:
+    async def find(self, cluster_id: str, question: AuditQuery) -> AuditPage:
         """Answer a question from the records of a cluster and of those it was restored from."""
         async with self._history.transaction(FIND_TIMEOUT_MS) as connection:
             encoding = encoding_of(connection)
@@ -75,7 +75,7 @@ class PostgresAudit:
         return AuditPage(found, len(rows) > question.limit)
 
 
-def _matching(question: AuditQuestion, encoding: str) -> "list[ColumnElement[bool]]":
+def _matching(question: AuditQuery, encoding: str) -> "list[ColumnElement[bool]]":
     conditions: list[ColumnElement[bool]] = [audit.c.kind.in_(question.kinds)]
     if AuditKind.DEADLOCK in question.kinds:
         for prefixes in (spellings(question.prefix), question.seen):
@@ -83,15 +83,15 @@ def _matching(question: AuditQuestion, encoding: str) -> "list[ColumnElement[boo
                 found = (func.starts_with(audit.c.target, writable(p, encoding)) for p in prefixes)
                 conditions.append(or_(audit.c.kind != AuditKind.DEADLOCK, *found))
     if question.from_ms is not None:
-        conditions.append(audit.c.last_at >= moment(question.from_ms))
+        conditions.append(audit.c.last_at >= as_datetime(question.from_ms))
     if question.to_ms is not None:
-        conditions.append(audit.c.first_at <= moment(question.to_ms))
+        conditions.append(audit.c.first_at <= as_datetime(question.to_ms))
     if question.identity is not None:
         conditions.append(audit.c.identity == writable(question.identity, encoding))
     if question.before is not None:
         at_ms, number = question.before
         place = tuple_(audit.c.first_at, audit.c.id)
-        conditions.append(place < tuple_(moment(at_ms), number))
+        conditions.append(place < tuple_(as_datetime(at_ms), number))
     return conditions
 
 
@@ -109,6 +109,6 @@ def _record(row: "Row[Any]", encoding: str) -> AuditRecord:
         reason=readable(row.reason, encoding),
         outcome=row.outcome,
         count=row.times,
-        first_ms=milliseconds(row.first_at),
-        last_ms=milliseconds(row.last_at),
+        first_ms=as_ms(row.first_at),
+        last_ms=as_ms(row.last_at),
     )

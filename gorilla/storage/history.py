@@ -16,26 +16,20 @@ from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.errors import ArchiveError
 from gorilla.service.history.records import (
-    Beginning,
-    Changes,
-    Claim,
-    Found,
-    Gap,
+    HistoryChanges,
+    HistoryGap,
+    HistoryPage,
+    HistoryQuery,
+    HistoryStart,
     HistoryState,
     HoldChange,
-    Question,
     Retention,
+    WriterTerm,
 )
 from gorilla.storage import history_pruning, history_search
 from gorilla.storage.database import LOCK_TIMEOUT_MS, make_engine, parse, settings, translated
 from gorilla.storage.history_search import read_state
-from gorilla.storage.rows import (
-    WHOLE,
-    milliseconds,
-    moment,
-    readable,
-    writable,
-)
+from gorilla.storage.rows import WHOLE, as_datetime, as_ms, readable, writable
 from gorilla.storage.tables import history_cursors as cursors, history_gaps, history_holds as holds
 
 WRITE_TIMEOUT_MS: Final = 15_000
@@ -186,10 +180,10 @@ class PostgresHistory:
                     return msgspec.structs.replace(state, written_ms=busy_ms)
             return state
 
-    async def begin(self, claim: Claim, beginning: Beginning) -> HistoryState:
+    async def begin(self, claim: WriterTerm, beginning: HistoryStart) -> HistoryState:
         """Begin the history of a cluster, unless it exists already."""
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
-            at = moment(beginning.at_ms)
+            at = as_datetime(beginning.at_ms)
             values = {
                 "cluster_id": claim.cluster_id,
                 "number": beginning.number,
@@ -207,7 +201,7 @@ class PostgresHistory:
                 await history_pruning.make_room(connection, claim.cluster_id, beginning.number)
             return await _locked(connection, claim)
 
-    async def append(self, claim: Claim, after: int, changes: Changes) -> HistoryState:
+    async def append(self, claim: WriterTerm, after: int, changes: HistoryChanges) -> HistoryState:
         """Apply ``changes``, provided that the history ends with event ``after``."""
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
             state = await _locked(connection, claim)
@@ -219,12 +213,12 @@ class PostgresHistory:
                 connection,
                 claim,
                 number=changes.last_number,
-                at=moment(changes.last_ms),
+                at=as_datetime(changes.last_ms),
                 hold_count=cursors.c.hold_count + holds,
                 wait_count=cursors.c.wait_count + waits,
             )
 
-    async def skip(self, claim: Claim, gap: Gap) -> HistoryState:
+    async def skip(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
         """Record a gap that begins after the last event; the history is unsettled from then on."""
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
             state = await _locked(connection, claim)
@@ -235,16 +229,16 @@ class PostgresHistory:
                 "cluster_id": claim.cluster_id,
                 "first_number": gap.first_number,
                 "last_number": gap.last_number,
-                "from_at": moment(gap.from_ms),
-                "to_at": moment(gap.to_ms),
+                "from_at": as_datetime(gap.from_ms),
+                "to_at": as_datetime(gap.to_ms),
             }
             await connection.execute(insert(history_gaps).values(values))
             return await _move(
                 connection,
                 claim,
                 number=gap.last_number,
-                at=moment(gap.to_ms),
-                unsettled_since=moment(since_ms),
+                at=as_datetime(gap.to_ms),
+                unsettled_since=as_datetime(since_ms),
             )
 
     async def open_holds(
@@ -258,7 +252,7 @@ class PostgresHistory:
 
     async def settle(
         self,
-        claim: Claim,
+        claim: WriterTerm,
         after: int,
         *,
         seen: Sequence[HoldChange] = (),
@@ -276,14 +270,14 @@ class PostgresHistory:
                 values = {
                     "cluster": claim.cluster_id,
                     "tokens": list(lost),
-                    "now": moment(now_ms),
-                    "since": moment(state.unsettled_ms),
+                    "now": as_datetime(now_ms),
+                    "since": as_datetime(state.unsettled_ms),
                 }
                 await connection.execute(LOSE_HOLDS, values)
             done = {"unsettled_since": None} if is_done else {}
             return await _move(connection, claim, hold_count=cursors.c.hold_count + added, **done)
 
-    async def prune(self, claim: Claim, keep: Retention, rows_max: int) -> int:
+    async def prune(self, claim: WriterTerm, keep: Retention, rows_max: int) -> int:
         """Delete up to ``rows_max`` of the oldest rows that exceed ``keep``."""
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
             state = await _locked(connection, claim)
@@ -293,7 +287,7 @@ class PostgresHistory:
             # Under the term of the last writer: pruning says nothing about events.
             await _move(
                 connection,
-                Claim(claim.cluster_id, state.term),
+                WriterTerm(claim.cluster_id, state.term),
                 hold_count=cursors.c.hold_count - holds,
                 wait_count=cursors.c.wait_count - waits,
             )
@@ -303,7 +297,7 @@ class PostgresHistory:
                 left -= await history_pruning.prune_audit(connection, claim, keep, left)
             return rows_max - left
 
-    async def find(self, cluster_id: str, question: Question) -> Found:
+    async def find(self, cluster_id: str, question: HistoryQuery) -> HistoryPage:
         """Search the history of a cluster and of those from which it was restored."""
         async with self.transaction(FIND_TIMEOUT_MS) as connection:
             encoding = connection.info[_ENCODING]
@@ -344,7 +338,7 @@ def _statements(connection: AsyncConnection) -> HoldStatements:
     return HOLD_STATEMENTS[connection.info[_HAS_IDENTITY]]
 
 
-async def _locked(connection: AsyncConnection, claim: Claim) -> HistoryState:
+async def _locked(connection: AsyncConnection, claim: WriterTerm) -> HistoryState:
     """Read the cluster's cursor and lock it until the transaction ends."""
     state = await read_state(connection, claim.cluster_id, is_locked=True)
     if state is None:
@@ -353,7 +347,7 @@ async def _locked(connection: AsyncConnection, claim: Claim) -> HistoryState:
     return state
 
 
-async def _move(connection: AsyncConnection, claim: Claim, **values: object) -> HistoryState:
+async def _move(connection: AsyncConnection, claim: WriterTerm, **values: object) -> HistoryState:
     changing = (
         update(cursors)
         .where(cursors.c.cluster_id == claim.cluster_id)
@@ -366,7 +360,7 @@ async def _move(connection: AsyncConnection, claim: Claim, **values: object) -> 
 
 
 async def _apply_holds(
-    connection: AsyncConnection, claim: Claim, state: HistoryState, holds: Sequence[HoldChange]
+    connection: AsyncConnection, claim: WriterTerm, state: HistoryState, holds: Sequence[HoldChange]
 ) -> int:
     """Write the changes of holds; return the number of new rows."""
     granted = [hold for hold in holds if hold.is_grant_known]
@@ -380,7 +374,7 @@ async def _apply_holds(
 async def _send(
     connection: AsyncConnection,
     statement: TextClause,
-    claim: Claim,
+    claim: WriterTerm,
     rows: Sequence[msgspec.Struct],
     **more: bool,
 ) -> int:
@@ -394,7 +388,7 @@ async def _send(
     return added
 
 
-def _as_named(found: Found, encoding: str) -> Found:
+def _as_named(found: HistoryPage, encoding: str) -> HistoryPage:
     """Return the result with the names of locks as clients write them."""
     if encoding in WHOLE:
         return found
@@ -418,7 +412,7 @@ async def _busy_ms(connection: AsyncConnection, cluster_id: str) -> int | None:
     free = free.with_for_update(read=True, key_share=True, skip_locked=True)
     if (await connection.execute(free)).one_or_none() is not None:
         return None
-    return milliseconds((await connection.execute(select(func.now()))).scalar_one())
+    return as_ms((await connection.execute(select(func.now()))).scalar_one())
 
 
 async def open_holds(

@@ -18,7 +18,7 @@ from sqlalchemy import (
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.audit.records import INCIDENTS, TRAIL, AuditKind
-from gorilla.service.history.records import Claim, HistoryState, Retention
+from gorilla.service.history.records import HistoryState, Retention, WriterTerm
 from gorilla.storage.tables import (
     history_audit as audit,
     history_cursors as cursors,
@@ -35,7 +35,11 @@ AUDIT_ROWS_MAX: Final = 200_000
 
 
 async def prune(
-    connection: AsyncConnection, claim: Claim, state: HistoryState, keep: Retention, rows_max: int
+    connection: AsyncConnection,
+    claim: WriterTerm,
+    state: HistoryState,
+    keep: Retention,
+    rows_max: int,
 ) -> tuple[int, int]:
     """Delete rows of a cluster; return the numbers of deleted holds and waits.
 
@@ -63,7 +67,7 @@ async def prune(
 
 
 async def prune_others(
-    connection: AsyncConnection, claim: Claim, keep: Retention, rows_max: int
+    connection: AsyncConnection, claim: WriterTerm, keep: Retention, rows_max: int
 ) -> int:
     """Delete rows of clusters that have not written anything for as long as rows are kept."""
     wanted = (
@@ -88,7 +92,7 @@ async def prune_others(
 
 
 async def prune_audit(
-    connection: AsyncConnection, claim: Claim, keep: Retention, rows_max: int
+    connection: AsyncConnection, claim: WriterTerm, keep: Retention, rows_max: int
 ) -> int:
     """Delete old records of the audit trail, as :func:`prune` and :func:`prune_others` do."""
     gone = 0
@@ -99,7 +103,7 @@ async def prune_audit(
 
 async def _prune_kinds(
     connection: AsyncConnection,
-    claim: Claim,
+    claim: WriterTerm,
     keep: Retention,
     rows_max: int,
     kinds: Sequence[AuditKind],

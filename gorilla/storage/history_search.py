@@ -30,17 +30,17 @@ from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.history.records import (
     GAPS_MAX,
     EndedBy,
-    Found,
-    Gap,
-    HeldOnce,
+    EndedWait,
+    EntryKind,
+    HistoryGap,
+    HistoryPage,
+    HistoryQuery,
     HistoryState,
-    Kind,
-    Question,
-    WaitedOnce,
+    Hold,
 )
 from gorilla.storage import tables
 from gorilla.storage.database import has_table
-from gorilla.storage.rows import WHOLE, milliseconds, moment, optional_milliseconds, writable
+from gorilla.storage.rows import WHOLE, as_datetime, as_ms, optional_milliseconds, writable
 from gorilla.storage.tables import (
     history_cursors as cursors,
     history_gaps,
@@ -80,7 +80,7 @@ async def read_state(
         return None
     return HistoryState(
         number=row.number,
-        at_ms=milliseconds(row.at),
+        at_ms=as_ms(row.at),
         term=row.term,
         began_number=row.began_number,
         began_ms=optional_milliseconds(row.began_at),
@@ -88,27 +88,27 @@ async def read_state(
         unsettled_ms=optional_milliseconds(row.unsettled_since),
         hold_count=row.hold_count,
         wait_count=row.wait_count,
-        written_ms=milliseconds(row.written_at),
+        written_ms=as_ms(row.written_at),
     )
 
 
 async def find(
     connection: AsyncConnection,
     cluster_id: str,
-    question: Question,
+    question: HistoryQuery,
     encoding: str,
     *,
     has_identity: bool,
-) -> Found:
+) -> HistoryPage:
     """Answer a question. The names in the result are as the server stores them, in ``encoding``.
 
     ``has_identity``: whether the table has the identities of holders.
     """
     line = await _line(connection, cluster_id)
     if not line:
-        return Found(state=None, entries=(), has_more=False, gaps=(), began_ms=None)
-    entries: tuple[HeldOnce, ...] | tuple[WaitedOnce, ...]
-    if question.kind is Kind.WAIT:
+        return HistoryPage(state=None, entries=(), has_more=False, gaps=(), began_ms=None)
+    entries: tuple[Hold, ...] | tuple[EndedWait, ...]
+    if question.kind is EntryKind.WAIT:
         rows = await _rows(connection, waits, line, question, encoding, waits.c)
         entries = tuple(map(_waited, rows[: question.limit]))
     else:
@@ -116,7 +116,7 @@ async def find(
         rows = await _rows(connection, holds, line, question, encoding, columns)
         parts = {part.cluster_id: part for part in line}
         entries = tuple(_hold_of(row, parts[row.cluster_id]) for row in rows[: question.limit])
-    return Found(
+    return HistoryPage(
         state=line[0].state,
         entries=entries,
         has_more=len(rows) > question.limit,
@@ -174,7 +174,7 @@ async def _rows(
     connection: AsyncConnection,
     table: Table,
     line: Sequence[_Part],
-    question: Question,
+    question: HistoryQuery,
     encoding: str,
     columns: "Iterable[ColumnElement[Any]]",
 ) -> "Sequence[Row[Any]]":
@@ -191,7 +191,7 @@ async def _rows(
         )
         if question.before is not None:
             at_ms, last = question.before
-            wanted = wanted.where(tuple_(began, number) < tuple_(moment(at_ms), last))
+            wanted = wanted.where(tuple_(began, number) < tuple_(as_datetime(at_ms), last))
         few = None
         if prefixes:
             few = await few_rows(connection, table, part.cluster_id, prefixes)
@@ -219,7 +219,7 @@ def _of_part(table: Table, part: _Part, after: Sequence[_Part]) -> "list[ColumnE
     """Select a cluster's rows, except those that a cluster ``after`` it continues or lacks."""
     conditions = [table.c.cluster_id == part.cluster_id]
     if after:
-        conditions.append(_place(table)[0] < moment(part.until_ms))
+        conditions.append(_place(table)[0] < as_datetime(part.until_ms))
     if after and table is holds:
         # The hold returned with the restore, and its row continues in the later cluster.
         later = holds.alias("later")
@@ -232,29 +232,29 @@ def _of_part(table: Table, part: _Part, after: Sequence[_Part]) -> "list[ColumnE
     return conditions
 
 
-def _lasted(table: Table, part: _Part, question: Question) -> "list[ColumnElement[bool]]":
+def _lasted(table: Table, part: _Part, question: HistoryQuery) -> "list[ColumnElement[bool]]":
     """Select rows that overlap the requested time and have ended, or not, as requested."""
     began, _ = _place(table)
     ended: ColumnElement[Any] = table.c.ended_at
     if part.until_ms:
         # A hold of a lost cluster ended with the cluster, as far as anybody knows.
-        ended = func.coalesce(ended, moment(part.until_ms))
+        ended = func.coalesce(ended, as_datetime(part.until_ms))
     conditions = []
     if question.to_ms is not None:
-        conditions.append(began <= moment(question.to_ms))
+        conditions.append(began <= as_datetime(question.to_ms))
     if question.began_from_ms is not None:
-        conditions.append(began >= moment(question.began_from_ms))
+        conditions.append(began >= as_datetime(question.began_from_ms))
     if question.from_ms is not None:
-        conditions.append(or_(ended.is_(None), ended >= moment(question.from_ms)))
+        conditions.append(or_(ended.is_(None), ended >= as_datetime(question.from_ms)))
     if question.at_ms is not None:
-        at = moment(question.at_ms)
+        at = as_datetime(question.at_ms)
         conditions += [began <= at, or_(ended.is_(None), ended > at)]
     if question.is_ended is not None:
         conditions.append(ended.is_not(None) if question.is_ended else ended.is_(None))
     return conditions
 
 
-def _matching(table: Table, question: Question, encoding: str) -> "list[ColumnElement[bool]]":
+def _matching(table: Table, question: HistoryQuery, encoding: str) -> "list[ColumnElement[bool]]":
     """Select rows by the requested lock, owner and kind of end."""
     conditions: list[ColumnElement[bool]] = []
     if question.resource is not None:
@@ -267,7 +267,9 @@ def _matching(table: Table, question: Question, encoding: str) -> "list[ColumnEl
     return conditions
 
 
-def _under_prefixes(table: Table, question: Question, encoding: str) -> "list[ColumnElement[bool]]":
+def _under_prefixes(
+    table: Table, question: HistoryQuery, encoding: str
+) -> "list[ColumnElement[bool]]":
     """Select rows by the requested prefix, and by those that the caller may see."""
     conditions: list[ColumnElement[bool]] = []
     if question.prefix:
@@ -281,8 +283,8 @@ def _under_prefixes(table: Table, question: Question, encoding: str) -> "list[Co
 
 
 async def _gaps(
-    connection: AsyncConnection, line: Sequence[_Part], question: Question
-) -> tuple[Gap, ...]:
+    connection: AsyncConnection, line: Sequence[_Part], question: HistoryQuery
+) -> tuple[HistoryGap, ...]:
     """Return the gaps in the requested time, including those between two clusters."""
     low_ms, high_ms = question.from_ms, question.to_ms
     if question.at_ms is not None:
@@ -290,17 +292,17 @@ async def _gaps(
     ids = [part.cluster_id for part in line]
     wanted = select(history_gaps).where(history_gaps.c.cluster_id.in_(ids))
     if low_ms is not None:
-        wanted = wanted.where(history_gaps.c.to_at >= moment(low_ms))
+        wanted = wanted.where(history_gaps.c.to_at >= as_datetime(low_ms))
     if high_ms is not None:
-        wanted = wanted.where(history_gaps.c.from_at <= moment(high_ms))
+        wanted = wanted.where(history_gaps.c.from_at <= as_datetime(high_ms))
     ordered = wanted.order_by(history_gaps.c.from_at.desc(), history_gaps.c.first_number.desc())
     rows = (await connection.execute(ordered.limit(GAPS_MAX))).all()
     found = [
-        Gap(
+        HistoryGap(
             first_number=row.first_number,
             last_number=row.last_number,
-            from_ms=milliseconds(row.from_at),
-            to_ms=milliseconds(row.to_at),
+            from_ms=as_ms(row.from_at),
+            to_ms=as_ms(row.to_at),
         )
         for row in rows
     ]
@@ -313,10 +315,10 @@ async def _gaps(
     return tuple(found[:GAPS_MAX])
 
 
-def _lost_between(later: _Part, earlier: _Part) -> Gap:
+def _lost_between(later: _Part, earlier: _Part) -> HistoryGap:
     """Return the gap between the last recorded event of a lost cluster and the restore."""
     began_ms = earlier.until_ms
-    return Gap(
+    return HistoryGap(
         first_number=earlier.state.number + 1,
         last_number=max(later.state.began_number - 1, earlier.state.number + 1),
         from_ms=min(earlier.state.at_ms, began_ms),
@@ -324,15 +326,15 @@ def _lost_between(later: _Part, earlier: _Part) -> Gap:
     )
 
 
-def _hold_of(row: "Row[Any]", part: _Part) -> HeldOnce:
+def _hold_of(row: "Row[Any]", part: _Part) -> Hold:
     ended_ms, ended_by = optional_milliseconds(row.ended_at), row.ended_by
     seen_ms = optional_milliseconds(row.last_seen_at)
-    granted_ms = milliseconds(row.granted_at)
+    granted_ms = as_ms(row.granted_at)
     if ended_ms is None and part.until_ms:
         # Its cluster was lost and it did not return: the time of its end is unknown.
         ended_ms, ended_by = max(part.until_ms, granted_ms), EndedBy.UNKNOWN.value
         seen_ms = max(granted_ms, min(part.state.at_ms, ended_ms))
-    return HeldOnce(
+    return Hold(
         cluster_id=row.cluster_id,
         fencing_token=row.fencing_token,
         resource=row.resource,
@@ -355,21 +357,21 @@ def _hold_of(row: "Row[Any]", part: _Part) -> HeldOnce:
     )
 
 
-def _waited(row: "Row[Any]") -> WaitedOnce:
-    return WaitedOnce(
+def _waited(row: "Row[Any]") -> EndedWait:
+    return EndedWait(
         cluster_id=row.cluster_id,
         number=row.number,
         resource=row.resource,
         owner=row.owner,
         ticket=row.ticket,
-        began_ms=milliseconds(row.began_at),
-        ended_ms=milliseconds(row.ended_at),
+        began_ms=as_ms(row.began_at),
+        ended_ms=as_ms(row.ended_at),
         waited_ms=row.waited_ms,
         why=WaitEndReason(row.why),
     )
 
 
-async def indexed(connection: AsyncConnection, question: Question, encoding: str) -> list[str]:
+async def indexed(connection: AsyncConnection, question: HistoryQuery, encoding: str) -> list[str]:
     """Return the prefixes under which all answers are; none if the index is of no use for that."""
     if question.resource is not None or encoding not in WHOLE:
         return []

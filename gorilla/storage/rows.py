@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
-_MILLISECOND: Final = timedelta(milliseconds=1)
+_MILLISECOND: Final = timedelta(as_ms=1)
 _LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
 
 WHOLE: Final = frozenset({"UTF8", "SQL_ASCII"})
@@ -21,19 +21,19 @@ _OTHER_NAMES: Final = {"EUC_CN": "gb2312", "KOI8R": "koi8-r", "KOI8U": "koi8-u"}
 _WRITTEN: Final = re.compile(r"\\u([0-9a-f]{4})|\\U([0-9a-f]{8})")
 
 
-def moment(wall_ms: int) -> datetime:
+def as_datetime(wall_ms: int) -> datetime:
     """Return milliseconds since 1970 as a datetime, limited to the range of the type."""
     return _EPOCH + min(max(0, wall_ms), _LAST_MS) * _MILLISECOND
 
 
-def milliseconds(at: datetime) -> int:
+def as_ms(at: datetime) -> int:
     """Return a datetime as milliseconds since 1970."""
     return (at - _EPOCH) // _MILLISECOND
 
 
 def optional_milliseconds(at: datetime | None) -> int | None:
     """Return a datetime as milliseconds since 1970, and None as None."""
-    return None if at is None else milliseconds(at)
+    return None if at is None else as_ms(at)
 
 
 def writable(text: str, encoding: str, *, backslash: str = "\\") -> str:

@@ -20,7 +20,7 @@ from gorilla.service.snapshots.archive import (
     LoadedSnapshot,
     MaybeStoredError,
     SnapshotCorruptError,
-    SnapshotMeta,
+    SnapshotInfo,
     SnapshotNotFoundError,
     StoredSnapshot,
     TokenAct,
@@ -36,7 +36,7 @@ from gorilla.storage.database import (
     settings,
     translated,
 )
-from gorilla.storage.rows import milliseconds, moment
+from gorilla.storage.rows import as_datetime, as_ms
 from gorilla.storage.tables import (
     clusters,
     history_audit as audit,
@@ -75,7 +75,7 @@ class PostgresSnapshots:
         """Close every connection."""
         await self._engine.dispose()
 
-    async def store(self, meta: SnapshotMeta, pieces: Sequence[bytes]) -> StoredSnapshot:
+    async def store(self, meta: SnapshotInfo, pieces: Sequence[bytes]) -> StoredSnapshot:
         """Store a snapshot, after comparing the server's SHA-256 of every row with our own.
 
         So a proxy or a wrong encoding on the way can't damage a snapshot that is committed.
@@ -236,7 +236,7 @@ def _stored(row: "Row[Any]") -> StoredSnapshot:
     return msgspec.convert(row._mapping, StoredSnapshot)  # noqa: SLF001 - SQLAlchemy's public name
 
 
-async def _add(connection: AsyncConnection, meta: SnapshotMeta, pieces: Sequence[bytes]) -> int:
+async def _add(connection: AsyncConnection, meta: SnapshotInfo, pieces: Sequence[bytes]) -> int:
     """Insert a snapshot, verify it on the server, and return its id."""
     adding = insert(snapshots).values(msgspec.structs.asdict(meta)).returning(snapshots.c.id)
     snapshot_id: int = (await connection.execute(adding)).scalar_one()
@@ -366,7 +366,7 @@ async def _token_changes(
         select(audit.c.operation, audit.c.target, audit.c.first_at)
         .where(
             audit.c.cluster_id.in_([cluster_id, *ids]),
-            audit.c.first_at >= moment(from_ms),
+            audit.c.first_at >= as_datetime(from_ms),
             audit.c.kind == AuditKind.ACT.value,
             audit.c.operation.in_([act.value for act in TokenAct]),
             audit.c.outcome.in_(_MAY_BE_DONE),
@@ -375,7 +375,7 @@ async def _token_changes(
         .order_by(audit.c.first_at, audit.c.id)
     )
     changes = [
-        TokenChange(TokenAct(row.operation), row.target, milliseconds(row.first_at))
+        TokenChange(TokenAct(row.operation), row.target, as_ms(row.first_at))
         for row in await connection.execute(wanted)
     ]
     return changes if changes or ids else None

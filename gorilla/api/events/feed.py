@@ -25,7 +25,7 @@ from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import Ended, StreamAnswer
 from gorilla.service.background import Recurring
 from gorilla.service.errors import OverloadedError
-from gorilla.service.events import EventService, Start
+from gorilla.service.events import EventService, StreamStart
 
 SLICE_S: Final = 0.002
 """Time for which watchers are fed before the event loop does other work."""
@@ -124,7 +124,7 @@ class EventFeed:
                 "(http.max_watchers)"
             )
 
-    def open(self, stream: StreamAnswer, wanted: EventFilter, start: Start) -> None:
+    def open(self, stream: StreamAnswer, wanted: EventFilter, start: StreamStart) -> None:
         """Start a stream with a frame that tells its position, or the events missing before it."""
         first, number = self._source.first_number, start.number
         if start.unknown is not None:

@@ -11,7 +11,7 @@ from gorilla.api.route_parts import NOT_SERVED, page_size, page_size_in
 from gorilla.api.router import Parameter, Route, Success
 from gorilla.domain.access import Right
 from gorilla.service.audit.archive import AuditArchive
-from gorilla.service.audit.records import INCIDENTS, TRAIL, AuditKind, AuditQuestion, AuditRecord
+from gorilla.service.audit.records import INCIDENTS, TRAIL, AuditKind, AuditQuery, AuditRecord
 from gorilla.wire.audit import AuditBody, AuditRecordBody
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
 from gorilla.wire.fields import NAME_CHARS_MAX, Query, one_of, prefix_of
@@ -63,7 +63,7 @@ def question_of(
     identity: str | None = None,
     prefix: str = "",
     seen: tuple[str, ...] | None = None,
-) -> AuditQuestion:
+) -> AuditQuery:
     """Read which records are wanted, and check that nothing else is in the query.
 
     Args:
@@ -80,7 +80,7 @@ def question_of(
     to_ms = query.optional("to", instant_of, None)
     if from_ms is not None and to_ms is not None and from_ms > to_ms:
         call.errors.add("from", "must not be after to")
-    question = AuditQuestion(
+    question = AuditQuery(
         kinds=(AuditKind(kind),) if kind else kinds,
         from_ms=from_ms,
         to_ms=to_ms,

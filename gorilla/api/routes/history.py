@@ -11,7 +11,14 @@ from gorilla.api.route_parts import NOT_SERVED, page_size, page_size_in
 from gorilla.api.router import Parameter, Route, Success
 from gorilla.service.errors import ArchiveNotConfiguredError
 from gorilla.service.history.queries import NOT_CONFIGURED, HistoryAnswer, HistoryService
-from gorilla.service.history.records import EndedBy, Gap, HeldOnce, Kind, Question, WaitedOnce
+from gorilla.service.history.records import (
+    EndedBy,
+    EndedWait,
+    EntryKind,
+    HistoryGap,
+    HistoryQuery,
+    Hold,
+)
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
 from gorilla.wire.fields import NAME_CHARS_MAX, name_of, one_of, prefix_of
 from gorilla.wire.history import (
@@ -32,7 +39,7 @@ from gorilla.wire.times import seconds, timestamp
 _NO: Final = "no"
 _YES: Final = "yes"
 _ENDED: Final = (_NO, _YES, *(way.value for way in EndedBy))
-_KINDS: Final = tuple(kind.value for kind in Kind)
+_KINDS: Final = tuple(kind.value for kind in EntryKind)
 
 _ended_of = one_of(*_ENDED)
 _kind_of = one_of(*_KINDS)
@@ -54,13 +61,13 @@ class HistoryCalls:
         return answer_json(_body_of(told, question))
 
 
-def _question_of(call: Call) -> Question:
+def _question_of(call: Call) -> HistoryQuery:
     query = call.query()
     from_ms = query.optional("from", instant_of, None)
     to_ms = query.optional("to", instant_of, None)
     ended = query.optional("ended", _ended_of, "")
-    question = Question(
-        kind=Kind(query.optional("kind", _kind_of, Kind.HOLD)),
+    question = HistoryQuery(
+        kind=EntryKind(query.optional("kind", _kind_of, EntryKind.HOLD)),
         resource=query.optional("resource", name_of, None),
         owner=query.optional("owner", name_of, None),
         prefix=query.optional("prefix", prefix_of, ""),
@@ -79,12 +86,12 @@ def _question_of(call: Call) -> Question:
     return question
 
 
-def _body_of(told: HistoryAnswer, question: Question) -> HistoryBody:
+def _body_of(told: HistoryAnswer, question: HistoryQuery) -> HistoryBody:
     found, complete = told.found, told.complete
     last = found.entries[-1] if found.has_more else None
     return HistoryBody(
         entries=tuple(
-            _hold_body(one, question.at_ms) if isinstance(one, HeldOnce) else _wait_body(one)
+            _hold_body(one, question.at_ms) if isinstance(one, Hold) else _wait_body(one)
             for one in found.entries
         ),
         cursor=None if last is None else cursor_of(last.place()),
@@ -102,7 +109,7 @@ def _body_of(told: HistoryAnswer, question: Question) -> HistoryBody:
     )
 
 
-def _hold_body(hold: HeldOnce, at_ms: int | None) -> HoldEntryBody:
+def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
     slots, seen_ms = hold.slots, hold.last_seen_ms
     return HoldEntryBody(
         resource=hold.resource,
@@ -133,7 +140,7 @@ def _hold_body(hold: HeldOnce, at_ms: int | None) -> HoldEntryBody:
     )
 
 
-def _wait_body(wait: WaitedOnce) -> WaitEntryBody:
+def _wait_body(wait: EndedWait) -> WaitEntryBody:
     return WaitEntryBody(
         resource=wait.resource,
         owner=wait.owner,
@@ -149,7 +156,7 @@ def _wait_body(wait: WaitedOnce) -> WaitEntryBody:
     )
 
 
-def _gap_body(gap: Gap) -> HistoryGapBody:
+def _gap_body(gap: HistoryGap) -> HistoryGapBody:
     return HistoryGapBody(
         from_=timestamp(gap.from_ms),
         from_ms=gap.from_ms,
@@ -188,7 +195,7 @@ def history_routes(calls: HistoryCalls) -> tuple[Route, ...]:
         (
             "kind",
             "hold: holds of locks. wait: waits that ended without the lock.",
-            {"type": "string", "enum": list(_KINDS), "default": Kind.HOLD.value},
+            {"type": "string", "enum": list(_KINDS), "default": EntryKind.HOLD.value},
         ),
         (
             "cursor",

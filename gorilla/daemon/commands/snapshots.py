@@ -15,10 +15,9 @@ from gorilla.daemon.commands.local_client import LocalClient, UnreachableError
 from gorilla.daemon.commands.settings import Local, Settings, add_config_options
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.service.snapshots.archive import DEFAULT_NAME, SeveralClustersError, StoredSnapshot
-from gorilla.service.snapshots.restore import Chosen, choose, verify
+from gorilla.service.snapshots.restore import ChosenSnapshot, choose, verify
 
 if TYPE_CHECKING:
-    from gorilla.service.snapshots.archive import StoredSnapshot
     from gorilla.storage.snapshots import PostgresSnapshots
 
 TAKE_TIMEOUT_S: Final = 620.0
@@ -95,7 +94,7 @@ def with_archive(
 
 async def select_snapshot(
     archive: "PostgresSnapshots", arguments: argparse.Namespace, settings: Settings
-) -> Chosen:
+) -> ChosenSnapshot:
     """Return the snapshot that the command line and the configuration mean.
 
     Raises:

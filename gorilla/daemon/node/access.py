@@ -16,8 +16,8 @@ from gorilla.service.access.authentication import (
     AccessSettings,
     ConfiguredRule,
     ConfiguredTokens,
-    Proved,
     RuleKind,
+    VerifiedProof,
     Verifier,
 )
 from gorilla.service.access.quotas import IdentityLimits
@@ -64,7 +64,7 @@ def grant_of(rule: Granting) -> AccessGrant:
 def verifiers_of(config: "ClusterConfig") -> tuple[Verifier, ...]:
     """Return the verifiers of the proofs that the configuration allows."""
     tokens = {
-        bytes.fromhex(token.sha256): Proved(
+        bytes.fromhex(token.sha256): VerifiedProof(
             identity=token.name, permissions=Permissions([grant_of(token)])
         )
         for token in config.rules.token

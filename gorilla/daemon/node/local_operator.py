@@ -15,7 +15,7 @@ from typing import Final
 from gorilla.consensus.disk import write_atomically
 from gorilla.consensus.identity import OPERATOR_KEY_FILE
 from gorilla.consensus.ports import Disk
-from gorilla.service.access.authentication import Proved
+from gorilla.service.access.authentication import VerifiedProof
 from gorilla.service.access.rights import EVERYTHING, UnauthenticatedError
 
 PROOF_MS: Final = 60_000
@@ -86,7 +86,7 @@ class LocalOperator:
         """Return whether ``proof`` is of this kind."""
         return proof.startswith(_KIND)
 
-    async def verify(self, proof: str) -> Proved:
+    async def verify(self, proof: str) -> VerifiedProof:
         """Verify a proof.
 
         Raises:
@@ -105,7 +105,7 @@ class LocalOperator:
         if abs(now_ms - at_ms) > PROOF_MS or said in self._used or len(self._used) >= PROOFS_MAX:
             raise UnauthenticatedError("The proof has expired, or was used before.")
         self._used[said] = at_ms
-        return Proved(identity=self._identity, permissions=EVERYTHING, is_for_once=True)
+        return VerifiedProof(identity=self._identity, permissions=EVERYTHING, is_for_once=True)
 
 
 def _signature(key: bytes, said: str) -> str:

@@ -22,7 +22,7 @@ from gorilla.service.audit.incidents import IncidentWatch
 from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
-from gorilla.service.events import EventLog, EventService, MembersNoting
+from gorilla.service.events import EventLog, EventService, MemberRecorder
 from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.policies import PolicyService
 from gorilla.service.locks.repairs import RepairService
@@ -33,10 +33,10 @@ from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import ProposalLimits, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
-from gorilla.service.replication.upgrade import Upgrading
+from gorilla.service.replication.upgrade import UpgradeFinaliser
 from gorilla.service.settings import LockSettings
 from gorilla.service.snapshots.archive import StoredSnapshot
-from gorilla.service.snapshots.writer import SnapshotKeeper
+from gorilla.service.snapshots.writer import SnapshotWriter
 
 if TYPE_CHECKING:
     from gorilla.api.app import Api
@@ -78,7 +78,7 @@ class ArchiveOperations:
     """The operations on snapshots that the API offers."""
 
     def __init__(
-        self, archive: "PostgresSnapshots", keeper: SnapshotKeeper, moments: ReadPoints
+        self, archive: "PostgresSnapshots", keeper: SnapshotWriter, moments: ReadPoints
     ) -> None:
         """List from ``archive``; store through ``keeper`` after ``moments`` confirm the state."""
         self._archive = archive
@@ -115,9 +115,9 @@ class Services(msgspec.Struct, frozen=True):
     events: EventLog
     feed: EventFeed
     history: NodeHistory
-    keeper: SnapshotKeeper
-    upgrading: Upgrading
-    noting: MembersNoting
+    keeper: SnapshotWriter
+    upgrading: UpgradeFinaliser
+    noting: MemberRecorder
     watch: IncidentWatch
     archive: "PostgresSnapshots | None"
     snapshots: ArchiveOperations | None
@@ -207,9 +207,9 @@ def build_services(
         feed=EventFeed(EventService(events, consensus, cluster), http_limits(config)),
         history=history,
         keeper=keeper,
-        noting=MembersNoting(consensus, replica, proposals),
+        noting=MemberRecorder(consensus, replica, proposals),
         watch=IncidentWatch(consensus, trail.incidents, clock),
-        upgrading=Upgrading(consensus, replica, config.cluster.finalise_level),
+        upgrading=UpgradeFinaliser(consensus, replica, config.cluster.finalise_level),
         archive=archive,
         snapshots=None if archive is None else ArchiveOperations(archive, keeper, moments),
         spans=spans,
@@ -236,8 +236,8 @@ def _lock_table(
 
 def _keeper(
     config: ClusterConfig, archive: "PostgresSnapshots | None", source: ReplicaSource, clock: Clock
-) -> SnapshotKeeper:
-    return SnapshotKeeper(
+) -> SnapshotWriter:
+    return SnapshotWriter(
         archive,
         source,
         clock,

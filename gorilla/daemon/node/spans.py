@@ -29,7 +29,13 @@ from gorilla.domain.commands import Command
 from gorilla.domain.outcomes import Outcome
 from gorilla.service.errors import GorillaError
 from gorilla.service.ports import Clock, Consensus
-from gorilla.service.replication.proposals import Done, IsGone, Pending, ProposalLimits, Proposals
+from gorilla.service.replication.proposals import (
+    IsGone,
+    OnOutcome,
+    Proposal,
+    ProposalLimits,
+    Proposals,
+)
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.wire.problems import ProblemError
@@ -198,8 +204,8 @@ class _TracedProposals(Proposals):
 
     @override
     def propose(
-        self, command: Command, deadline_s: float, done: Done, is_gone: IsGone | None = None
-    ) -> Pending:
+        self, command: Command, deadline_s: float, done: OnOutcome, is_gone: IsGone | None = None
+    ) -> Proposal:
         request = _request.get()
         if request is None or request.is_over:
             return super().propose(command, deadline_s, done, is_gone)

@@ -14,11 +14,11 @@ from gorilla.service.audit.records import AuditStore
 from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
 from gorilla.service.history.records import Retention
-from gorilla.service.history.turns import Duty, duty_of
+from gorilla.service.history.turns import WriterRank, rank_of
 from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.ports import Clock, Consensus, EventSource, Role
 from gorilla.service.replication.replica import LockReplica
-from gorilla.service.snapshots.writer import Captured
+from gorilla.service.snapshots.writer import CapturedState
 
 if TYPE_CHECKING:
     from gorilla.storage.history import PostgresHistory
@@ -36,9 +36,9 @@ class ReplicaHistorySource:
         """Return the cluster's id, or an empty string before the cluster is formed."""
         return self._consensus.view().cluster_id
 
-    def duty(self) -> Duty | None:
+    def duty(self) -> WriterRank | None:
         """Return the node's duty to write the history, or None if it has none now."""
-        return duty_of(self._consensus.view(), self._replica.table.cluster_version)
+        return rank_of(self._consensus.view(), self._replica.table.cluster_version)
 
     def fencing_counter(self) -> int:
         """Return the largest fencing token granted so far."""
@@ -141,10 +141,10 @@ class ReplicaSource:
         """Return whether this node leads now."""
         return self._consensus.view().role is Role.LEADER
 
-    def capture(self) -> Captured:
+    def capture(self) -> CapturedState:
         """Freeze the state as of the last applied entry."""
         table = self._replica.table
-        return Captured(
+        return CapturedState(
             cluster_id=self.cluster_id(),
             node=self._node,
             term=table.term,

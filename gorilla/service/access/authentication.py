@@ -105,7 +105,7 @@ class ConfiguredRule(msgspec.Struct, frozen=True, kw_only=True):
     """What a token of the issuer must claim."""
 
 
-class Proved(msgspec.Struct, frozen=True, kw_only=True):
+class VerifiedProof(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a proof."""
 
     identity: str
@@ -125,7 +125,7 @@ class Verifier(Protocol):
         """Return whether the proof looks like one of this kind."""
         ...
 
-    async def verify(self, proof: str) -> Proved:
+    async def verify(self, proof: str) -> VerifiedProof:
         """Verify a proof.
 
         Raises:
@@ -139,7 +139,7 @@ class Verifier(Protocol):
 class ConfiguredTokens:
     """The verifier of these tokens (a :class:`~gorilla.service.access.authentication.Verifier`)."""
 
-    def __init__(self, proved: Mapping[bytes, Proved]) -> None:
+    def __init__(self, proved: Mapping[bytes, VerifiedProof]) -> None:
         """Accept tokens with these digests."""
         self._proved = dict(proved)
 
@@ -147,7 +147,7 @@ class ConfiguredTokens:
         """Return whether ``proof`` is one of them."""
         return digest_of(proof) in self._proved
 
-    async def verify(self, proof: str) -> Proved:
+    async def verify(self, proof: str) -> VerifiedProof:
         """Return what a token proves.
 
         Raises:
@@ -184,7 +184,7 @@ class CertificateRules:
         """Take the rules; all that fit count together."""
         self._rules = tuple(rules)
 
-    def prove(self, certificate: ClientCertificate) -> Proved:
+    def prove(self, certificate: ClientCertificate) -> VerifiedProof:
         """Return what a certificate proves.
 
         The identity is its first name that a rule means: other names in it may be the same for
@@ -193,7 +193,7 @@ class CertificateRules:
         meant = [one for one in certificate.names if any(rule.fits(one) for rule in self._rules)]
         names = meant or certificate.names or (certificate.digest.hex()[:_DIGEST_CHARS],)
         grants = [rule.grant for rule in self._rules if any(map(rule.fits, certificate.names))]
-        return Proved(
+        return VerifiedProof(
             identity=f"{PREFIX}{names[0]}",
             permissions=Permissions(grants),
             ends_wall_ms=certificate.ends_wall_ms,
@@ -250,7 +250,7 @@ class AccessControl:
         self._clock = clock
         self._loop = loop
         self._verifiers: tuple[Verifier, ...] = ()
-        self._prove: Callable[[ClientCertificate], Proved] = _prove_nothing
+        self._prove: Callable[[ClientCertificate], VerifiedProof] = _prove_nothing
         self._sweeping = Recurring(
             loop, "expiry of access tokens", self._sweep, SWEEP_S, lambda: self._known
         )
@@ -264,7 +264,7 @@ class AccessControl:
         """Accept another kind of proof."""
         self._verifiers = (*self._verifiers, verifier)
 
-    def accept_certificates(self, prove: Callable[[ClientCertificate], Proved]) -> None:
+    def accept_certificates(self, prove: Callable[[ClientCertificate], VerifiedProof]) -> None:
         """Accept client certificates; ``prove`` returns what one proves."""
         self._prove = prove
 
@@ -448,12 +448,12 @@ class AccessControl:
             self._note(NoteAccessTokens(tuple(names[start : start + NOTED_MAX])))
 
 
-def _entry_of(found: Proved) -> _Known:
+def _entry_of(found: VerifiedProof) -> _Known:
     identity = Identity(found.identity, found.permissions, found.ends_wall_ms)
     return _Known(identity, None, found.is_for_once, found.key)
 
 
-def _prove_nothing(_certificate: ClientCertificate) -> Proved:
+def _prove_nothing(_certificate: ClientCertificate) -> VerifiedProof:
     raise UnauthenticatedError(_NO_PROOF)
 
 

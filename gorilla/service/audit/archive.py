@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.service.audit.records import AuditPage, AuditQuestion, AuditStore
+from gorilla.service.audit.records import AuditPage, AuditQuery, AuditStore
 from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.background import Alarm, AlarmKind, keep_running, random_jitter
 from gorilla.service.errors import ArchiveError, StorageUnavailableError
@@ -142,7 +142,7 @@ class AuditArchive:
             )
         return len(records) == BATCH_MAX
 
-    async def ask(self, question: AuditQuestion) -> AuditAnswer:
+    async def ask(self, question: AuditQuery) -> AuditAnswer:
         """Answer a question; without the database, from the memory of this node."""
         if self._store is None:
             return AuditAnswer(page=self.trail.page(question), only_here=NO_DATABASE)

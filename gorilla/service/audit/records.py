@@ -94,7 +94,7 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
         return self.first_ms, self.id
 
 
-class AuditQuestion(msgspec.Struct, frozen=True, kw_only=True):
+class AuditQuery(msgspec.Struct, frozen=True, kw_only=True):
     """A query of the audit trail. Answers begin with the record that began last."""
 
     from_ms: int | None = None
@@ -145,7 +145,7 @@ class AuditStore(Protocol):
         """
         ...
 
-    async def find(self, cluster_id: str, question: AuditQuestion) -> AuditPage:
+    async def find(self, cluster_id: str, question: AuditQuery) -> AuditPage:
         """Answer a question from the records of a cluster and of those it was restored from."""
         ...
 

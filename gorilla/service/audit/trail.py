@@ -16,7 +16,7 @@ from gorilla.service.audit.incidents import Incidents
 from gorilla.service.audit.records import (
     AuditKind,
     AuditPage,
-    AuditQuestion,
+    AuditQuery,
     AuditRecord,
     new_id,
     plain,
@@ -243,7 +243,7 @@ class AuditTrail:
         self._wait(act)
         _log(act, request_id)
 
-    def page(self, question: AuditQuestion) -> AuditPage:
+    def page(self, question: AuditQuery) -> AuditPage:
         """Answer a question from the memory of this node."""
         known = [*self._acts, *map(self._record_of, self._refusals), *self.incidents]
         found = sorted(filter(question.takes, known), key=AuditRecord.place, reverse=True)

@@ -11,7 +11,7 @@ from gorilla.service.errors import (
     StartingError,
     StorageUnavailableError,
 )
-from gorilla.service.history.records import Found, History, Question
+from gorilla.service.history.records import History, HistoryPage, HistoryQuery
 from gorilla.service.history.turns import HistorySource
 from gorilla.service.ports import EventSource
 
@@ -44,7 +44,7 @@ class Completeness(msgspec.Struct, frozen=True, kw_only=True):
 class HistoryAnswer(msgspec.Struct, frozen=True, kw_only=True):
     """An answer of the history."""
 
-    found: Found
+    found: HistoryPage
     complete: Completeness | None
     """None: nothing was ever written."""
 
@@ -76,7 +76,7 @@ class HistoryService:
         self._turns = asyncio.Semaphore(AT_ONCE_MAX)
         self._waiting = 0
 
-    async def ask(self, question: Question) -> HistoryAnswer:
+    async def ask(self, question: HistoryQuery) -> HistoryAnswer:
         """Answer a question.
 
         Raises:
@@ -107,7 +107,7 @@ class HistoryService:
         return HistoryAnswer(found=found, complete=_completeness(found, number, at_ms))
 
 
-def _completeness(found: Found, number: int, at_ms: int) -> Completeness | None:
+def _completeness(found: HistoryPage, number: int, at_ms: int) -> Completeness | None:
     state = found.state
     if state is None:
         return None

@@ -96,7 +96,7 @@ class WaitEnd(msgspec.Struct, frozen=True, kw_only=True):
     why: WaitEndReason
 
 
-class Changes(msgspec.Struct, frozen=True, kw_only=True):
+class HistoryChanges(msgspec.Struct, frozen=True, kw_only=True):
     """The changes to the history from a run of events without a hole."""
 
     last_number: int
@@ -109,7 +109,7 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
     waits: tuple[WaitEnd, ...]
 
 
-class Claim(msgspec.Struct, frozen=True):
+class WriterTerm(msgspec.Struct, frozen=True):
     """The right to write in a term. It ends once a node has written in a later term."""
 
     cluster_id: str
@@ -142,7 +142,7 @@ class HistoryState(msgspec.Struct, frozen=True, kw_only=True):
     write is under way, :meth:`History.state` gives the present time."""
 
 
-class Beginning(msgspec.Struct, frozen=True, kw_only=True):
+class HistoryStart(msgspec.Struct, frozen=True, kw_only=True):
     """The beginning of a cluster's history."""
 
     number: int
@@ -154,7 +154,7 @@ class Beginning(msgspec.Struct, frozen=True, kw_only=True):
     """The fencing counter that the cluster started with after a restore; 0: it was not restored."""
 
 
-class Gap(msgspec.Struct, frozen=True, kw_only=True):
+class HistoryGap(msgspec.Struct, frozen=True, kw_only=True):
     """Events missing from the history, because they were dropped before they could be written.
 
     Times are the wall times of the last event before it and the first one after it.
@@ -166,17 +166,17 @@ class Gap(msgspec.Struct, frozen=True, kw_only=True):
     to_ms: int
 
 
-class Kind(StrEnum):
+class EntryKind(StrEnum):
     """The kind of record that a query asks for."""
 
     HOLD = "hold"
     WAIT = "wait"
 
 
-class Question(msgspec.Struct, frozen=True, kw_only=True):
+class HistoryQuery(msgspec.Struct, frozen=True, kw_only=True):
     """A query of the history. Times are wall time (milliseconds); answers have the newest first."""
 
-    kind: Kind = Kind.HOLD
+    kind: EntryKind = EntryKind.HOLD
     resource: str | None = None
     owner: str | None = None
     prefix: str = ""
@@ -194,10 +194,10 @@ class Question(msgspec.Struct, frozen=True, kw_only=True):
     ended_by: EndedBy | None = None
     limit: int = 100
     before: tuple[int, int] | None = None
-    """Only records after this place: :meth:`HeldOnce.place` or :meth:`WaitedOnce.place`."""
+    """Only records after this place: :meth:`Hold.place` or :meth:`EndedWait.place`."""
 
 
-class HeldOnce(msgspec.Struct, frozen=True, kw_only=True):
+class Hold(msgspec.Struct, frozen=True, kw_only=True):
     """A hold in the history; the fields are those of :class:`HoldChange`."""
 
     cluster_id: str
@@ -228,7 +228,7 @@ class HeldOnce(msgspec.Struct, frozen=True, kw_only=True):
         return self.granted_ms, self.fencing_token
 
 
-class WaitedOnce(msgspec.Struct, frozen=True, kw_only=True):
+class EndedWait(msgspec.Struct, frozen=True, kw_only=True):
     """A wait in the history that ended without a grant."""
 
     cluster_id: str
@@ -246,14 +246,14 @@ class WaitedOnce(msgspec.Struct, frozen=True, kw_only=True):
         return self.began_ms, self.number
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
+class HistoryPage(msgspec.Struct, frozen=True, kw_only=True):
     """The answer to a query, with the state and the gaps of the history."""
 
     state: HistoryState | None
     """Read before the rows, so they are complete up to it; None: nothing was ever written."""
-    entries: tuple[HeldOnce, ...] | tuple[WaitedOnce, ...]
+    entries: tuple[Hold, ...] | tuple[EndedWait, ...]
     has_more: bool
-    gaps: tuple[Gap, ...]
+    gaps: tuple[HistoryGap, ...]
     """The gaps in the time of the query, the latest first, at most ``GAPS_MAX``."""
     began_ms: int | None
     """When the history of this cluster, or the earliest that it was restored from, began."""
@@ -279,18 +279,18 @@ class History(Protocol):
         """Return the state of a cluster's history; None when it has not begun."""
         ...
 
-    async def begin(self, claim: Claim, beginning: Beginning) -> HistoryState:
+    async def begin(self, claim: WriterTerm, beginning: HistoryStart) -> HistoryState:
         """Begin the history of a cluster, unless it has begun.
 
         One that is not whole is *unsettled*: its holds must be compared with the lock table.
         """
         ...
 
-    async def append(self, claim: Claim, after: int, changes: Changes) -> HistoryState:
+    async def append(self, claim: WriterTerm, after: int, changes: HistoryChanges) -> HistoryState:
         """Apply changes if ``after`` is the last event in the history, so each applies once."""
         ...
 
-    async def skip(self, claim: Claim, gap: Gap) -> HistoryState:
+    async def skip(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
         """Record a gap right after the last event; the history is unsettled from then on."""
         ...
 
@@ -309,7 +309,7 @@ class History(Protocol):
 
     async def settle(
         self,
-        claim: Claim,
+        claim: WriterTerm,
         after: int,
         *,
         seen: Sequence[HoldChange] = (),
@@ -331,7 +331,7 @@ class History(Protocol):
         """
         ...
 
-    async def prune(self, claim: Claim, keep: Retention, rows_max: int) -> int:
+    async def prune(self, claim: WriterTerm, keep: Retention, rows_max: int) -> int:
         """Delete at most ``rows_max`` of the oldest rows that are beyond ``keep``.
 
         Rows of clusters that have written nothing for as long are deleted as well.
@@ -342,12 +342,12 @@ class History(Protocol):
         """
         ...
 
-    async def find(self, cluster_id: str, question: Question) -> Found:
+    async def find(self, cluster_id: str, question: HistoryQuery) -> HistoryPage:
         """Answer a query from the history of a cluster and of those it was restored from."""
         ...
 
 
-def fold(events: Sequence[Event]) -> Changes:
+def fold(events: Sequence[Event]) -> HistoryChanges:
     """Return the changes of the history that ``events`` make.
 
     Args:
@@ -370,7 +370,7 @@ def fold(events: Sequence[Event]) -> Changes:
                 holds[event.fencing_token] = _lifted(event)
             case QueuedEvent() | ReleaseAsked() | MembersChanged():
                 continue
-    return Changes(
+    return HistoryChanges(
         last_number=events[-1].number,
         last_ms=events[-1].wall_ms,
         count=len(events),

@@ -15,14 +15,14 @@ from gorilla.domain.versions import SHARED_HISTORY_LEVEL
 from gorilla.service.history.records import HistoryState
 from gorilla.service.ports import Clock, ConsensusView, EventSource, Role
 
-PLACE_MAX: Final = 2
+RANK_MAX: Final = 2
 """Most nodes that a node waits for before it writes, however many come first."""
 
 TURN_S: Final = 2.0
 """Time for which a node waits for each node that comes first, while nobody writes."""
 
 
-class Duty(msgspec.Struct, frozen=True, kw_only=True):
+class WriterRank(msgspec.Struct, frozen=True, kw_only=True):
     """A node's place in the order of writers: it writes what those before it have left."""
 
     term: int
@@ -40,7 +40,7 @@ class HistorySource(Protocol):
         """Return the cluster's id; empty while it has not been formed."""
         ...
 
-    def duty(self) -> Duty | None:
+    def duty(self) -> WriterRank | None:
         """Return this node's place among the writers; None: it must not write now."""
         ...
 
@@ -61,7 +61,7 @@ class HistorySource(Protocol):
         ...
 
 
-def duty_of(view: ConsensusView, cluster_version: int) -> Duty | None:
+def rank_of(view: ConsensusView, cluster_version: int) -> WriterRank | None:
     """Return a node's place among the writers: followers in order of their names, the leader last.
 
     Nodes may disagree for a while. Then two write, which is safe, or none does until the next in
@@ -77,7 +77,7 @@ def duty_of(view: ConsensusView, cluster_version: int) -> Duty | None:
     if not view.caught_up:
         return None
     if cluster_version < SHARED_HISTORY_LEVEL:
-        return Duty(term=view.term) if is_leader else None
+        return WriterRank(term=view.term) if is_leader else None
     if not is_leader and (leader is None or view.role is not Role.FOLLOWER):
         return None
     others = [one.member for one in view.progress if one.connected]
@@ -86,10 +86,10 @@ def duty_of(view: ConsensusView, cluster_version: int) -> Duty | None:
         for one in others
         if is_leader or (leader is not None and one.id != leader.id and one.name < view.me.name)
     ]
-    return Duty(
+    return WriterRank(
         term=view.term,
-        place=min(PLACE_MAX, len(before)),
-        place_without=PLACE_MAX + 1 if others else 0,
+        place=min(RANK_MAX, len(before)),
+        place_without=RANK_MAX + 1 if others else 0,
     )
 
 
@@ -121,7 +121,7 @@ class Turns:
         """Record that there was nothing to write, so nobody is late."""
         self._moved_s = self._clock.monotonic()
 
-    def looked(self, duty: Duty, state: HistoryState | None) -> None:
+    def looked(self, duty: WriterRank, state: HistoryState | None) -> None:
         """Record the state of the history after a read; None: it has not begun."""
         number, written_ms = (0, 0) if state is None else (state.number, state.written_ms)
         if number != self._number:
@@ -139,12 +139,12 @@ class Turns:
         self._number, self._written_ms = state.number, state.written_ms
         self._is_writing, self._is_free = True, False
 
-    def has_come(self, duty: Duty, number: int) -> bool:
+    def has_come(self, duty: WriterRank, number: int) -> bool:
         """Return whether this node may write the events after ``number``."""
         is_able = self._is_writing or not self._is_forgotten(number)
         return self._is_free or (duty.place == 0 and is_able)
 
-    def is_writer(self, duty: Duty) -> bool:
+    def is_writer(self, duty: WriterRank) -> bool:
         """Return whether this node is the one that writes, as far as it knows."""
         return duty.place == 0 or self._is_writing
 

@@ -18,16 +18,16 @@ from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.background import Alarm, AlarmKind, keep_running, random_jitter
 from gorilla.service.errors import ArchiveError, StorageUnavailableError
 from gorilla.service.history.records import (
-    Beginning,
-    Claim,
-    Gap,
     History,
+    HistoryGap,
+    HistoryStart,
     HistoryState,
     Retention,
+    WriterTerm,
     fold,
     hold_of,
 )
-from gorilla.service.history.turns import Duty, HistorySource, Turns
+from gorilla.service.history.turns import HistorySource, Turns, WriterRank
 from gorilla.service.ports import Clock, EventSource
 
 log = logging.getLogger("gorilla.service.history")
@@ -104,7 +104,7 @@ def history_alarm(clock: Clock, jitter: Callable[[], float]) -> Alarm:
 class _Settling(msgspec.Struct):
     """Progress of the comparison of holds after a gap."""
 
-    claim: Claim
+    claim: WriterTerm
     token: int = 0
     is_past_open: bool = False
     name: str = ""
@@ -146,7 +146,7 @@ class HistoryWriter:
         self._alarm = history_alarm(clock, jitter)
         self._pace = Pace(clock)
         self._turns = Turns(events, clock)
-        self._duty: Duty | None = None
+        self._duty: WriterRank | None = None
         self._state: HistoryState | None = None
         self._is_sure = False
         self._looked_at = 0
@@ -210,7 +210,7 @@ class HistoryWriter:
         if history is None or duty is None or not self._source.cluster_id():
             self._stand_by()
             return False
-        self._duty, claim = duty, Claim(self._source.cluster_id(), duty.term)
+        self._duty, claim = duty, WriterTerm(self._source.cluster_id(), duty.term)
         # Until the database has answered, nothing is known for certain.
         is_sure, self._is_sure = self._is_sure, False
         is_look = state is None or not is_sure or self._is_for_others()
@@ -284,7 +284,9 @@ class HistoryWriter:
         kept = self._events.last_number + 1 - oldest
         return state.number + 1 - oldest < kept // PRESSING_PART
 
-    async def _look(self, history: History, claim: Claim, duty: Duty) -> HistoryState | None:
+    async def _look(
+        self, history: History, claim: WriterTerm, duty: WriterRank
+    ) -> HistoryState | None:
         """Read the position of the history; None: it has not begun, and another node begins it."""
         last_number = self._events.last_number
         state = await history.state(claim.cluster_id)
@@ -296,11 +298,11 @@ class HistoryWriter:
         self._looked_at = last_number
         return state
 
-    async def _begin(self, history: History, claim: Claim) -> HistoryState:
+    async def _begin(self, history: History, claim: WriterTerm) -> HistoryState:
         """Begin the history with the oldest event that this node has."""
         counter = self._source.fencing_counter()
         number = self._events.first_number - 1
-        beginning = Beginning(
+        beginning = HistoryStart(
             number=number,
             at_ms=self._first_ms(),
             is_whole=number == 0,
@@ -308,7 +310,9 @@ class HistoryWriter:
         )
         return await history.begin(claim, beginning)
 
-    async def _write(self, history: History, claim: Claim, state: HistoryState) -> HistoryState:
+    async def _write(
+        self, history: History, claim: WriterTerm, state: HistoryState
+    ) -> HistoryState:
         """Write the next part of the history, if there is one."""
         if self._turns.is_idle(state):
             self._turns.rested()
@@ -322,12 +326,14 @@ class HistoryWriter:
         self._turns.wrote(after)
         return after
 
-    async def _append(self, history: History, claim: Claim, state: HistoryState) -> HistoryState:
+    async def _append(
+        self, history: History, claim: WriterTerm, state: HistoryState
+    ) -> HistoryState:
         events = self._events.after(state.number, self._portion)
         return await self._add(history, claim, state, events)
 
     async def _add(
-        self, history: History, claim: Claim, state: HistoryState, events: Sequence[Event]
+        self, history: History, claim: WriterTerm, state: HistoryState, events: Sequence[Event]
     ) -> HistoryState:
         after = await history.append(claim, state.number, fold(events))
         if after.number == events[-1].number and after.term == claim.term:
@@ -340,11 +346,11 @@ class HistoryWriter:
             self._settling = None
         return after
 
-    async def _skip(self, history: History, claim: Claim, state: HistoryState) -> HistoryState:
+    async def _skip(self, history: History, claim: WriterTerm, state: HistoryState) -> HistoryState:
         """Record a gap for events that were dropped before they were written; write the rest."""
         # Taken now: by the time that the gap is recorded, the first of them may be dropped too.
         events = self._events.after(state.number, self._portion)
-        gap = Gap(
+        gap = HistoryGap(
             first_number=state.number + 1,
             last_number=self._events.first_number - 1,
             from_ms=state.at_ms,
@@ -359,7 +365,9 @@ class HistoryWriter:
         self._pace.lost(gap, self._events.last_number, self._written_total)
         return await self._add(history, claim, after, events) if events else after
 
-    async def _settle(self, history: History, claim: Claim, state: HistoryState) -> HistoryState:
+    async def _settle(
+        self, history: History, claim: WriterTerm, state: HistoryState
+    ) -> HistoryState:
         """Compare the next holds of the history with those of the lock table."""
         at = self._settling
         if at is None or at.claim != claim:
@@ -394,7 +402,9 @@ class HistoryWriter:
         at.is_past_open = len(holds) < SETTLE_MAX
         return after
 
-    async def _prune(self, history: History, claim: Claim, duty: Duty, *, is_proof: bool) -> bool:
+    async def _prune(
+        self, history: History, claim: WriterTerm, duty: WriterRank, *, is_proof: bool
+    ) -> bool:
         """Delete some rows beyond the bounds, if it is time; return whether there are more.
 
         This always writes, so with an alarm up and no event to write, its success ends the alarm.
@@ -470,7 +480,7 @@ class Pace:
         """Record that other nodes write; this node can't tell their pace."""
         self._since = self._hindrance = None
 
-    def lost(self, gap: Gap, last_number: int, written: int) -> None:
+    def lost(self, gap: HistoryGap, last_number: int, written: int) -> None:
         """Count events dropped before they were written, and now and then log the cause."""
         self._lost += gap.last_number + 1 - gap.first_number
         now_s, since = self._clock.monotonic(), self._since

@@ -77,7 +77,7 @@ class Overview(msgspec.Struct, frozen=True, kw_only=True):
     """Beginnings of names, and how many held locks have each."""
 
 
-class Found(msgspec.Struct, frozen=True, kw_only=True):
+class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a search."""
 
     leases: tuple[LeaseView, ...]
@@ -484,7 +484,7 @@ class OverviewService:
         limit: int = 100,
         seen: tuple[str, ...] | None = None,
         is_gone: Callable[[], bool] = lambda: False,
-    ) -> Found:
+    ) -> SearchResult:
         """Return the holds whose lock, owner or reason contains ``text``, in whatever case.
 
         The same goes for the owners and reasons of those who wait for the lock.
@@ -503,7 +503,7 @@ class OverviewService:
         until_s = self._loop.time() + LOOK_S_MAX
         await self._reads.finish(lambda: search.step() or is_gone() or self._loop.time() >= until_s)
         now_ms, _ = await self._moments.moment(stale=True)
-        return Found(
+        return SearchResult(
             leases=tuple(self._locks.listed(lease, now_ms) for lease in search.found),
             is_complete=search.is_complete,
         )

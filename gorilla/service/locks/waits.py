@@ -32,9 +32,9 @@ from gorilla.domain.outcomes import Gone, Granted, GrantedAll, Outcome, Queued, 
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.background import Recurring
 from gorilla.service.errors import DrainingError, GorillaError, NotServedError
-from gorilla.service.pacing import Portions
+from gorilla.service.pacing import ThrottledQueue
 from gorilla.service.replication.keys import Key, once
-from gorilla.service.replication.proposals import Done, IsGone, Proposals
+from gorilla.service.replication.proposals import IsGone, OnOutcome, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop, TimerHandle
 
@@ -106,7 +106,7 @@ class WaitingCall:
 
         Args:
             command: The command; its wait includes ``keep_ms``.
-            future: Done at the end of the call.
+            future: OnOutcome at the end of the call.
             now_s: Loop time (seconds).
             keep_ms: Time for which its place is kept after its wait.
             has_key: Whether it has an idempotency key.
@@ -179,7 +179,7 @@ class Waits:
         self._calls: dict[str, WaitingCall] = {}
         self._kept: dict[str, WaitingCall] = {}
         """Calls that are over, but whose places are kept for their owners' next requests."""
-        self._leaving = Portions(loop, "leaving queues", self._propose_quietly)
+        self._leaving = ThrottledQueue(loop, "leaving queues", self._propose_quietly)
         """Commands that leave the queue, in portions: thousands of callers may hang up at once, and
         each command costs every node some work."""
         self._heartbeat = Recurring(loop, "heartbeat of waits", self._beat, BEAT_S, self._is_queued)
@@ -202,7 +202,7 @@ class Waits:
         Args:
             command: The command; its wait includes ``keep_ms``.
             key: The idempotency key, if there is one.
-            hung_up: Done when the caller has hung up; the call then leaves the queue at once.
+            hung_up: OnOutcome when the caller has hung up; the call then leaves the queue at once.
             keep_ms: Time for which its place is kept after the wait.
 
         Raises:
@@ -462,7 +462,7 @@ class Waits:
         if call.timer is not None:
             call.timer.cancel()
 
-    def _propose(self, command: Command, done: Done, is_gone: IsGone | None = None) -> None:
+    def _propose(self, command: Command, done: OnOutcome, is_gone: IsGone | None = None) -> None:
         self._proposals.propose(command, self._loop.time() + self._deadline_s, done, is_gone)
 
     def _propose_quietly(self, command: Plain) -> None:

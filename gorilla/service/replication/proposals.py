@@ -44,13 +44,13 @@ from gorilla.service.errors import (
 )
 from gorilla.service.ports import Consensus, ConsensusView
 from gorilla.service.replication.admission import Admission
-from gorilla.service.time import Agenda, EventLoop
+from gorilla.service.time import EventLoop, TimerQueue
 
 REOPEN_AFTER_S: Final = limits.ORIGIN_IDLE_MS_MAX / 2_000
 """Seconds without an outcome after which the table may soon forget the origin. It is half of the
 time that the table waits, since the two count on different clocks."""
 
-Done = Callable[[Outcome | GorillaError], None]
+OnOutcome = Callable[[Outcome | GorillaError], None]
 """Callback for the end of a command, called once with its outcome, or with the error instead of
 one."""
 
@@ -106,7 +106,7 @@ class ProposalCounts(msgspec.Struct):
     """Commands that the table did not apply because it no longer knew this origin."""
 
 
-class Pending:
+class Proposal:
     """A command without an outcome."""
 
     __slots__ = (
@@ -127,7 +127,7 @@ class Pending:
         command: Command,
         submitted_s: float,
         deadline_s: float,
-        done: Done,
+        done: OnOutcome,
         is_gone: IsGone | None,
     ) -> None:
         """Wait for the outcome of ``command`` until ``deadline_s`` (loop time, seconds)."""
@@ -157,12 +157,12 @@ class Pending:
         return self.deadline_s if self.offers else min(self.deadline_s, self.grace_ends_s)
 
 
-class Offer:
+class _OpenOffer:
     """The commands of one offer, kept until the last of them is resolved."""
 
     __slots__ = ("commands", "unresolved")
 
-    def __init__(self, commands: Sequence[Pending]) -> None:
+    def __init__(self, commands: Sequence[Proposal]) -> None:
         """Keep ``commands``, none of them resolved yet."""
         self.commands = commands
         self.unresolved = len(commands)
@@ -185,14 +185,14 @@ class Proposals:
         self._loop = loop
         self._bounds = bounds or ProposalLimits()
         self.admission = Admission(self._bounds.pending_max)
-        self._agenda = Agenda(loop, self._on_due)
+        self._agenda = TimerQueue(loop, self._on_due)
         self._next_number = 1
         self._confirmed = 0
-        self._pending: dict[int, Pending] = {}
-        self._queue: dict[int, Pending] = {}
+        self._pending: dict[int, Proposal] = {}
+        self._queue: dict[int, Proposal] = {}
         self._exposed = 0
         self._next_offer = first_offer_of(origin)
-        self._offers: dict[int, Offer] = {}
+        self._offers: dict[int, _OpenOffer] = {}
         self._leader: LeaderKey | None = None
         self._flush_is_scheduled = False
         self._blocked = False
@@ -231,20 +231,20 @@ class Proposals:
 
         """
         future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        pending = self.propose(command, deadline_s, partial(pass_on, future), is_gone)
+        pending = self.propose(command, deadline_s, partial(_set_future, future), is_gone)
         try:
             return await future
         finally:
             self.abandon(pending)
 
     def propose(
-        self, command: Command, deadline_s: float, done: Done, is_gone: IsGone | None = None
-    ) -> Pending:
+        self, command: Command, deadline_s: float, done: OnOutcome, is_gone: IsGone | None = None
+    ) -> Proposal:
         """Do as :meth:`submit`, but pass the outcome, and errors that come later, to ``done``."""
         now_s = self._loop.time()
         self._admit(command, now_s, deadline_s)
         number, self._next_number = self._next_number, self._next_number + 1
-        pending = Pending(number, command, now_s, deadline_s, done, is_gone)
+        pending = Proposal(number, command, now_s, deadline_s, done, is_gone)
         pending.grace_ends_s = now_s + self._bounds.leader_grace_s
         self._pending[number] = pending
         self._enqueue(pending)
@@ -253,7 +253,7 @@ class Proposals:
             self._schedule_flush()
         return pending
 
-    def abandon(self, pending: Pending) -> None:
+    def abandon(self, pending: Proposal) -> None:
         """Drop a command whose caller no longer waits; its outcome may have come already.
 
         If it was handed over, it may still be applied; otherwise it never will be.
@@ -333,7 +333,7 @@ class Proposals:
         self._agenda.close()
 
     def _admit(self, command: Command, now_s: float, deadline_s: float) -> None:
-        require_valid(self.origin, command)
+        _require_valid(self.origin, command)
         if self._draining:
             raise DrainingError("this node is stopping: ask another one")
         if deadline_s <= now_s:
@@ -345,7 +345,7 @@ class Proposals:
 
     # Sending
 
-    def _enqueue(self, pending: Pending) -> None:
+    def _enqueue(self, pending: Proposal) -> None:
         self._queue[pending.number] = pending
         self._agenda.set(pending.number, pending.give_up_s)
 
@@ -370,7 +370,7 @@ class Proposals:
         if self._blocked:
             self._agenda.set(_RETRY, self._loop.time() + self._bounds.retry_s)
 
-    def _offer(self, commands: Sequence[Pending]) -> bool:
+    def _offer(self, commands: Sequence[Proposal]) -> bool:
         """Offer ``commands`` in one batch, or in halves if it is too large; return if all went."""
         commands = sorted(commands, key=attrgetter("number"))
         numbered = tuple((pending.number, pending.command) for pending in commands)
@@ -388,9 +388,9 @@ class Proposals:
         self.counts.offers += 1
         return True
 
-    def _expose(self, offer: int, commands: Sequence[Pending]) -> None:
+    def _expose(self, offer: int, commands: Sequence[Proposal]) -> None:
         now_s = self._loop.time()
-        self._offers[offer] = Offer(commands)
+        self._offers[offer] = _OpenOffer(commands)
         for pending in commands:
             del self._queue[pending.number]
             if pending.offers:
@@ -424,7 +424,7 @@ class Proposals:
             if pending.offers and pending.sent_to != self._leader:
                 self._offer_again(pending)
 
-    def _offer_again(self, pending: Pending) -> None:
+    def _offer_again(self, pending: Proposal) -> None:
         if len(pending.offers) < self._bounds.copies_max:
             self._enqueue(pending)
         else:
@@ -437,7 +437,7 @@ class Proposals:
 
     # Opening anew
 
-    def _reconsider(self, pending: Pending) -> None:
+    def _reconsider(self, pending: Proposal) -> None:
         """Handle :class:`Forgotten`: the table did not apply this copy of the command."""
         self.counts.forgotten += 1
         self._forgotten = True
@@ -483,7 +483,7 @@ class Proposals:
         self._queue_for_new_leader()
         self._flush()
 
-    def _give_up(self, pending: Pending) -> None:
+    def _give_up(self, pending: Proposal) -> None:
         """Fail a command: as undone if no copy can be under way, otherwise as unknown."""
         exposed = pending.is_exposed
         self._forget(pending)
@@ -492,9 +492,9 @@ class Proposals:
             pending.done(OutcomeUnknownError(self._loop.time() - pending.submitted_s))
         else:
             self.counts.undone += 1
-            pending.done(why_undone(self._consensus.view()))
+            pending.done(_why_undone(self._consensus.view()))
 
-    def _forget(self, pending: Pending) -> None:
+    def _forget(self, pending: Proposal) -> None:
         """Forget a command that nobody waits for; its number may be confirmed from now on."""
         self._conceal(pending)
         del self._pending[pending.number]
@@ -503,7 +503,7 @@ class Proposals:
         if self._drained is not None and not self._pending and not self._drained.done():
             self._drained.set_result(None)
 
-    def _conceal(self, pending: Pending) -> None:
+    def _conceal(self, pending: Proposal) -> None:
         """Remove a command from its offers; offers without others are forgotten."""
         self._exposed -= bool(pending.offers)
         for number in pending.offers:
@@ -522,7 +522,7 @@ def first_offer_of(origin: str) -> int:
     return int.from_bytes(blake2b(origin.encode(), digest_size=6).digest(), "big")
 
 
-def require_valid(origin: str, command: Command) -> None:
+def _require_valid(origin: str, command: Command) -> None:
     """Refuse an invalid command, since it would make its whole batch invalid.
 
     Raises:
@@ -534,14 +534,14 @@ def require_valid(origin: str, command: Command) -> None:
         raise ValueError(fault)
 
 
-def why_undone(view: ConsensusView) -> NotServedError:
+def _why_undone(view: ConsensusView) -> NotServedError:
     """Return the (definite) error of a command that no leader took in time."""
     if view.leader is None:
         return NoLeaderError("no leader took the command in time; nothing was done")
     return OverloadedError("the leader accepted no more commands in time; nothing was done")
 
 
-def pass_on(future: asyncio.Future[Outcome], what: Outcome | GorillaError) -> None:
+def _set_future(future: asyncio.Future[Outcome], what: Outcome | GorillaError) -> None:
     """Set the outcome or the error of a command in ``future``, unless its caller hung up."""
     if future.done():
         return

@@ -32,7 +32,7 @@ def require_level(command: Command, replica: LockReplica) -> None:
         raise UpgradeUnfinishedError(needed, version)
 
 
-class Upgrading:
+class UpgradeFinaliser:
     """The task that raises the cluster version, as far as the operator and all members allow."""
 
     def __init__(self, consensus: Consensus, replica: LockReplica, allowed: int) -> None:

@@ -41,7 +41,7 @@ class SeveralClustersError(ArchiveError):
     """More than one cluster may be meant; the message has a line for each."""
 
 
-class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
+class SnapshotInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The description of a snapshot. Those of one cluster are ordered by ``applied_index``."""
 
     cluster_id: str
@@ -64,7 +64,7 @@ class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
     """Length of the packed bytes."""
 
 
-class StoredSnapshot(SnapshotMeta, frozen=True, kw_only=True):
+class StoredSnapshot(SnapshotInfo, frozen=True, kw_only=True):
     """A snapshot in the archive; a larger id was stored later."""
 
     id: int
@@ -111,7 +111,7 @@ class SnapshotArchive(Protocol):
     Calls may come from every node at once.
     """
 
-    async def store(self, meta: SnapshotMeta, pieces: Sequence[bytes]) -> StoredSnapshot:
+    async def store(self, meta: SnapshotInfo, pieces: Sequence[bytes]) -> StoredSnapshot:
         """Store a snapshot, all or nothing, and check that the archive has what was sent.
 
         Args:

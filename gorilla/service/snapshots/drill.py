@@ -12,7 +12,7 @@ from gorilla.domain.outcomes import Session
 from gorilla.domain.restore import restored_state
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
-from gorilla.service.history.records import Found, HeldOnce, Question
+from gorilla.service.history.records import HistoryPage, HistoryQuery, Hold
 from gorilla.service.snapshots.archive import StoredSnapshot
 
 SPARE_MS: Final = 24 * 3600 * 1000
@@ -30,7 +30,7 @@ _CLOCKS_MS: Final = 10 * 60 * 1000
 class HistorySearch(Protocol):
     """The part of ``history_records.History`` that a drill reads."""
 
-    async def find(self, cluster_id: str, question: Question) -> Found:
+    async def find(self, cluster_id: str, question: HistoryQuery) -> HistoryPage:
         """Search the history of a cluster."""
         ...
 
@@ -38,7 +38,7 @@ class HistorySearch(Protocol):
 class GrantedSince(msgspec.Struct, frozen=True, kw_only=True):
     """The locks that were granted after a snapshot and are still held, by the history."""
 
-    holds: Sequence[HeldOnce]
+    holds: Sequence[Hold]
     """The latest first, at most ``COUNTED_MAX``."""
     is_complete: bool
     """Whether these are all: there are no more, and the history has no gap since the snapshot."""
@@ -94,13 +94,15 @@ async def granted_since(
 
     """
     taken_ms = int(snapshot.taken_at.timestamp() * 1000)
-    question = Question(is_ended=False, began_from_ms=max(0, taken_ms - _CLOCKS_MS), limit=_PAGE)
-    holds: list[HeldOnce] = []
+    question = HistoryQuery(
+        is_ended=False, began_from_ms=max(0, taken_ms - _CLOCKS_MS), limit=_PAGE
+    )
+    holds: list[Hold] = []
     while True:
         found = await history.find(snapshot.cluster_id, question)
         if found.state is None or found.state.number < last_event:
             return None
-        page = [one for one in found.entries if isinstance(one, HeldOnce)]
+        page = [one for one in found.entries if isinstance(one, Hold)]
         holds += [one for one in page if one.fencing_token > snapshot.fencing_counter]
         if not found.has_more or len(holds) >= COUNTED_MAX:
             break

@@ -29,7 +29,7 @@ class PackingError(ValueError):
     """The bytes are not a snapshot in a format that this release reads. The message is one line."""
 
 
-class Packed(msgspec.Struct, frozen=True):
+class PackedState(msgspec.Struct, frozen=True):
     """A packed state. ``digest`` is the SHA-256 (hexadecimal) of the pieces joined."""
 
     format_version: int
@@ -57,11 +57,13 @@ class _Packer:
         self._take(self._stream.compress(chunk))
         return True
 
-    def finish(self) -> Packed:
+    def finish(self) -> PackedState:
         self._take(self._stream.flush())
         if self._buffer:
             self._pieces.append(bytes(self._buffer))
-        return Packed(FORMAT_VERSION, self._hash.hexdigest(), self._size_bytes, tuple(self._pieces))
+        return PackedState(
+            FORMAT_VERSION, self._hash.hexdigest(), self._size_bytes, tuple(self._pieces)
+        )
 
     def _take(self, data: bytes) -> None:
         self._hash.update(data)
@@ -72,7 +74,7 @@ class _Packer:
             del self._buffer[:PIECE_BYTES_MAX]
 
 
-async def pack(state: FrozenState) -> Packed:
+async def pack(state: FrozenState) -> PackedState:
     """Pack a frozen state without blocking the event loop.
 
     A worker thread encodes and compresses one chunk (milliseconds) a call, so a cancelled caller
@@ -86,7 +88,7 @@ async def pack(state: FrozenState) -> Packed:
     return await asyncio.to_thread(packer.finish)
 
 
-def pack_chunks(chunks: Iterable[bytes]) -> Packed:
+def pack_chunks(chunks: Iterable[bytes]) -> PackedState:
     """Pack chunks in one go. This blocks: it is for programs and worker threads."""
     packer = _Packer()
     remaining = iter(chunks)

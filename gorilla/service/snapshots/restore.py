@@ -72,7 +72,7 @@ class HoldOff(msgspec.Struct, frozen=True):
     reason: str
 
 
-class Chosen(msgspec.Struct, frozen=True):
+class ChosenSnapshot(msgspec.Struct, frozen=True):
     """The snapshot that is meant."""
 
     snapshot_id: int
@@ -117,7 +117,7 @@ async def choose(
     snapshot_id: int | None = None,
     cluster: str | None = None,
     name: str | None = None,
-) -> Chosen:
+) -> ChosenSnapshot:
     """Return ``snapshot_id``, or else the newest snapshot of the one cluster that can be meant.
 
     Args:
@@ -135,7 +135,7 @@ async def choose(
     known = await archive.clusters()
     names = {one.id: one.name for one in known}
     if snapshot_id is not None:
-        return Chosen(snapshot_id, names)
+        return ChosenSnapshot(snapshot_id, names)
     stored = [one for one in known if one.newest is not None]
     if not stored:
         await archive.latest()  # fails if the tables are missing, and says what to do
@@ -159,7 +159,7 @@ async def choose(
             f"--cluster ID:{listed(meant)}"
         )
     assert meant[0].newest is not None
-    return Chosen(meant[0].newest.id, names)
+    return ChosenSnapshot(meant[0].newest.id, names)
 
 
 async def verify(archive: SnapshotArchive, snapshot_id: int) -> VerifiedSnapshot:

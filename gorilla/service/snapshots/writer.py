@@ -24,7 +24,7 @@ from gorilla.service.ports import Clock, FrozenState
 from gorilla.service.snapshots.archive import (
     MaybeStoredError,
     SnapshotArchive,
-    SnapshotMeta,
+    SnapshotInfo,
     StoredSnapshot,
 )
 from gorilla.service.snapshots.packing import pack
@@ -46,7 +46,7 @@ ALARM: Final = AlarmKind(
 )
 
 
-class Captured(msgspec.Struct, frozen=True, kw_only=True):
+class CapturedState(msgspec.Struct, frozen=True, kw_only=True):
     """A node's state at one applied entry."""
 
     cluster_id: str
@@ -68,14 +68,14 @@ class SnapshotSource(Protocol):
         ...
 
     def chain(self) -> str:
-        """Return the running digest of the state, as in :class:`Captured`."""
+        """Return the running digest of the state, as in :class:`CapturedState`."""
         ...
 
     def leads(self) -> bool:
         """Return whether this node leads now. A wrong answer only causes an extra snapshot."""
         ...
 
-    def capture(self) -> Captured:
+    def capture(self) -> CapturedState:
         """Freeze the state as of the last applied entry."""
         ...
 
@@ -97,7 +97,7 @@ class SnapshotHealth(msgspec.Struct, frozen=True, kw_only=True):
     """Seconds for packing and storing this node's last snapshot."""
 
 
-class SnapshotKeeper:
+class SnapshotWriter:
     """The keeper of the archive: the leader stores snapshots at intervals, any node on demand.
 
     Every node reads the archive once an interval, so each shows a true age and alarm. Only the
@@ -246,7 +246,7 @@ class SnapshotKeeper:
         number = self._captures
         captured = self._source.capture()
         about = partial(
-            SnapshotMeta,
+            SnapshotInfo,
             cluster_id=captured.cluster_id,
             node=captured.node,
             taken_at=wall_time(self._clock),

@@ -9,7 +9,7 @@ from gorilla.domain.access import Right
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.holders import holder_of
 from gorilla.service.history.queries import WAITING_MAX, HistoryService
-from gorilla.service.history.records import Claim, Gap, Question
+from gorilla.service.history.records import HistoryGap, HistoryQuery, WriterTerm
 from gorilla.wire.problems import ProblemCode
 from gorilla.wire.times import timestamp
 from tests.support.api.access import grant, guarded_api
@@ -166,8 +166,8 @@ async def test_a_gap_is_told_and_an_end_in_it_is_no_certain_answer() -> None:
         maker = EventMaker()
         lost = maker.acquired("nightly-report")
         await past.fill(maker.made)
-        claim = Claim("cluster", 0)
-        gap = Gap(first_number=2, last_number=9, from_ms=WALL_MS + 10, to_ms=WALL_MS + 5_000)
+        claim = WriterTerm("cluster", 0)
+        gap = HistoryGap(first_number=2, last_number=9, from_ms=WALL_MS + 10, to_ms=WALL_MS + 5_000)
         await past.history.skip(claim, gap)
         await settle(past.history, claim, lost=[lost], now_ms=WALL_MS + 5_000, is_done=True)
         within = (await past.ask("?resource=nightly-report&at=2023-11-14T22:13:22")).json
@@ -246,7 +246,7 @@ async def test_when_too_many_ask_at_once_the_rest_is_refused() -> None:
     async with running_past() as past:
         past.history.find = hang  # type: ignore[method-assign]
         _, service = history_of(past.api.node, past.history)
-        asking = [asyncio.create_task(service.ask(Question())) for _ in range(WAITING_MAX)]
+        asking = [asyncio.create_task(service.ask(HistoryQuery())) for _ in range(WAITING_MAX)]
         await turns()
         try:
             async with running_api(past.api.node, history=service) as api:

@@ -10,7 +10,7 @@ from gorilla.consensus.identity import load_or_create, save
 from gorilla.daemon.__main__ import main
 from gorilla.daemon.commands import doctor
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.history.records import Beginning, Claim, Gap
+from gorilla.service.history.records import HistoryGap, HistoryStart, WriterTerm
 from gorilla.storage.history import PostgresHistory
 from tests.support.api.history import Past, running_past
 from tests.support.consensus.journals import open_journal, synced
@@ -42,14 +42,18 @@ def begin(url, number, *, gap=0):
     """Begin the history of the cluster, so that its last event is ``number``."""
 
     async def begun():
-        history, claim = PostgresHistory(url), Claim(CLUSTER, 1)
-        whole = Beginning(number=number, at_ms=WALL_MS, is_whole=True, fencing_floor=FENCING_EPOCH)
+        history, claim = PostgresHistory(url), WriterTerm(CLUSTER, 1)
+        whole = HistoryStart(
+            number=number, at_ms=WALL_MS, is_whole=True, fencing_floor=FENCING_EPOCH
+        )
         await history.begin(claim, whole)
         if gap:
             last = number + gap
             await history.skip(
                 claim,
-                Gap(first_number=number + 1, last_number=last, from_ms=WALL_MS, to_ms=WALL_MS),
+                HistoryGap(
+                    first_number=number + 1, last_number=last, from_ms=WALL_MS, to_ms=WALL_MS
+                ),
             )
         await history.close()
 
@@ -170,7 +174,7 @@ async def test_gaps_are_told(capsys, node, database):
         await past.write()
         await acquired_once(past)
         await past.write()
-        past.history.gaps.append(Gap(first_number=1, last_number=1, from_ms=0, to_ms=1))
+        past.history.gaps.append(HistoryGap(first_number=1, last_number=1, from_ms=0, to_ms=1))
         node(DATABASE_URL=database, MEMBERS=f"n1=127.0.0.1:{past.api.port}/127.0.0.1:2")
         assert await asyncio.to_thread(main, ["doctor"]) == 0
 

@@ -19,8 +19,8 @@ from gorilla.service.access.authentication import (
     AccessMode,
     ConfiguredRule,
     ConfiguredTokens,
-    Proved,
     RuleKind,
+    VerifiedProof,
     digest_of,
 )
 from gorilla.service.access.rights import ALL_RIGHTS, EVERYTHING, Permissions
@@ -128,7 +128,9 @@ class Recorder:
 async def recording(identity="op"):
     node = Node()
     writer, history = history_of(node, MemoryHistory())
-    known = ConfiguredTokens({digest_of(TOKEN): Proved(identity=identity, permissions=EVERYTHING)})
+    known = ConfiguredTokens(
+        {digest_of(TOKEN): VerifiedProof(identity=identity, permissions=EVERYTHING)}
+    )
     access = node.access(AccessMode.ENFORCE, verifiers=[known])
     async with guarded_api(node=node, access=access, history=history) as api:
         yield Recorder(api, writer)
@@ -252,7 +254,7 @@ async def test_any_rule_that_the_settings_accept_can_be_read(faults_of):
     odd = ("a*b", "**", "", "line\n", "x" * 256, "x" * 255 + "*")
     grant = AccessGrant(ALL_RIGHTS, odd[2:5], (*odd, "ci-*"))
     node = Node()
-    proved = Proved(identity="op", permissions=Permissions([grant]))
+    proved = VerifiedProof(identity="op", permissions=Permissions([grant]))
     access = node.access(
         AccessMode.ENFORCE, verifiers=[ConfiguredTokens({digest_of(TOKEN): proved})]
     )

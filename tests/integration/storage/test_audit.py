@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 from gorilla.domain.holders import holder_of
-from gorilla.service.audit.records import INCIDENTS, AuditKind, AuditQuestion, AuditRecord, new_id
+from gorilla.service.audit.records import INCIDENTS, AuditKind, AuditQuery, AuditRecord, new_id
 from gorilla.service.errors import SchemaOutdatedError
-from gorilla.service.history.records import Claim, Question, Retention, fold
+from gorilla.service.history.records import HistoryQuery, Retention, WriterTerm, fold
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory
@@ -53,7 +53,7 @@ async def test_records_come_back_as_they_were(history):
     await audit.add("c1", [act, refusal])
     await audit.add("c2", [record()])
 
-    assert (await audit.find("c1", AuditQuestion())).records == (refusal, act)
+    assert (await audit.find("c1", AuditQuery())).records == (refusal, act)
 
 
 async def test_a_record_that_is_sent_again_has_its_largest_count(history):
@@ -64,7 +64,7 @@ async def test_a_record_that_is_sent_again_has_its_largest_count(history):
     for sent in (earlier, later, earlier):
         await audit.add("c1", [sent])
 
-    assert (await audit.find("c1", AuditQuestion())).records == (later,)
+    assert (await audit.find("c1", AuditQuery())).records == (later,)
 
 
 async def test_questions_and_pages(history):
@@ -74,18 +74,18 @@ async def test_questions_and_pages(history):
     await audit.add("c1", made)
 
     for question in (
-        AuditQuestion(identity="i1"),
-        AuditQuestion(identity=""),
-        AuditQuestion(kinds=(AuditKind.ACT,)),
-        AuditQuestion(from_ms=4_000),
-        AuditQuestion(to_ms=3_000),
-        AuditQuestion(from_ms=2_000, to_ms=3_000),
+        AuditQuery(identity="i1"),
+        AuditQuery(identity=""),
+        AuditQuery(kinds=(AuditKind.ACT,)),
+        AuditQuery(from_ms=4_000),
+        AuditQuery(to_ms=3_000),
+        AuditQuery(from_ms=2_000, to_ms=3_000),
     ):
         wanted = sorted(filter(question.takes, made), key=AuditRecord.place, reverse=True)
         assert wanted
         assert (await audit.find("c1", question)).records == tuple(wanted)
-    first = await audit.find("c1", AuditQuestion(limit=4))
-    second = await audit.find("c1", AuditQuestion(limit=4, before=first.records[-1].place()))
+    first = await audit.find("c1", AuditQuery(limit=4))
+    second = await audit.find("c1", AuditQuery(limit=4, before=first.records[-1].place()))
     assert (len(first.records), first.has_more) == (4, True)
     assert (len(second.records), second.has_more) == (2, False)
 
@@ -93,8 +93,8 @@ async def test_questions_and_pages(history):
 async def test_old_and_surplus_records_are_deleted_and_those_of_other_clusters_stay(history):
     audit = PostgresAudit(history)
     now_ms = 4_000_000_000_000
-    mine = Claim("mine", 1)
-    for claim in (mine, Claim("busy", 1)):
+    mine = WriterTerm("mine", 1)
+    for claim in (mine, WriterTerm("busy", 1)):
         await history.begin(claim, WHOLE)
     for cluster in ("mine", "busy", "gone"):
         await audit.add(cluster, [record(1_000) for _ in range(3)])
@@ -103,7 +103,7 @@ async def test_old_and_surplus_records_are_deleted_and_those_of_other_clusters_s
     few, rest = [await history.prune(mine, Retention(days=30, rows=9), n) for n in (1, 100)]
     surplus = await history.prune(mine, Retention(days=30, rows=2), 100)
     left = {
-        cluster: len((await audit.find(cluster, AuditQuestion())).records)
+        cluster: len((await audit.find(cluster, AuditQuery())).records)
         for cluster in ("mine", "busy", "gone")
     }
 
@@ -116,12 +116,12 @@ async def written(history):
     maker = EventMaker()
     maker.acquired("db", holder=holder_of("ci", "ops"))
     ended = maker.acquired("other", holder=holder_of("ci", "dev"))
-    claim = Claim("c1", 1)
+    claim = WriterTerm("c1", 1)
     state = await history.begin(claim, WHOLE)
     state = await history.append(claim, state.number, fold(maker.made))
     maker.released(ended)
     await history.append(claim, state.number, fold(maker.made[state.number :]))
-    found = await history.find("c1", Question(owner="ci"))
+    found = await history.find("c1", HistoryQuery(owner="ci"))
     return {(one.resource, one.owner, one.identity, one.ended_ms is None) for one in found.entries}
 
 
@@ -138,7 +138,7 @@ async def test_a_database_of_the_last_release_goes_on_until_it_is_migrated(empty
             await PostgresAudit(history).add("c1", [record()])
         migrating.upgrade(empty_database)
         await PostgresAudit(history).add("c1", [record()])
-        after = (await history.find("c1", Question(owner="ci"))).entries
+        after = (await history.find("c1", HistoryQuery(owner="ci"))).entries
     finally:
         await history.close()
 
@@ -167,13 +167,13 @@ async def test_incidents_are_beside_the_trail_and_name_only_locks_that_may_be_se
     await audit.add("c1", [act, led, near, far])
 
     for question, wanted in (
-        (AuditQuestion(), (act,)),
-        (AuditQuestion(kinds=INCIDENTS), (far, near, led)),
-        (AuditQuestion(kinds=INCIDENTS, seen=("a/", "c")), (near, led)),
-        (AuditQuestion(kinds=INCIDENTS, seen=()), (led,)),
-        (AuditQuestion(kinds=INCIDENTS, seen=("a/",), prefix="b/"), (led,)),
-        (AuditQuestion(kinds=INCIDENTS, prefix="a/e\N{COMBINING ACUTE ACCENT}"), (near, led)),
-        (AuditQuestion(kinds=(AuditKind.ELECTION,), to_ms=2_500, limit=1), (led,)),
+        (AuditQuery(), (act,)),
+        (AuditQuery(kinds=INCIDENTS), (far, near, led)),
+        (AuditQuery(kinds=INCIDENTS, seen=("a/", "c")), (near, led)),
+        (AuditQuery(kinds=INCIDENTS, seen=()), (led,)),
+        (AuditQuery(kinds=INCIDENTS, seen=("a/",), prefix="b/"), (led,)),
+        (AuditQuery(kinds=INCIDENTS, prefix="a/e\N{COMBINING ACUTE ACCENT}"), (near, led)),
+        (AuditQuery(kinds=(AuditKind.ELECTION,), to_ms=2_500, limit=1), (led,)),
     ):
         assert (await audit.find("c1", question)).records == wanted
         assert tuple(filter(question.takes, (far, near, led, act))) == wanted
@@ -181,7 +181,7 @@ async def test_incidents_are_beside_the_trail_and_name_only_locks_that_may_be_se
 
 async def test_who_led_when_the_history_begins_is_kept(history):
     audit = PostgresAudit(history)
-    mine, now_ms = Claim("mine", 1), 4_000_000_000_000
+    mine, now_ms = WriterTerm("mine", 1), 4_000_000_000_000
     await history.begin(mine, WHOLE)
     elections = [
         record(at_ms, kind=AuditKind.ELECTION, target=target)
@@ -191,9 +191,9 @@ async def test_who_led_when_the_history_begins_is_kept(history):
 
     async def left(rows):
         await history.prune(mine, Retention(days=30, rows=rows), 100)
-        found = (await audit.find("mine", AuditQuestion(kinds=INCIDENTS))).records
+        found = (await audit.find("mine", AuditQuery(kinds=INCIDENTS))).records
         return [one.target for one in reversed(found)]
 
     assert await left(100) == ["n2", "n3", "n1"]
     assert await left(1) == ["n3", "n1"]
-    assert len((await audit.find("mine", AuditQuestion())).records) == 1
+    assert len((await audit.find("mine", AuditQuery())).records) == 1

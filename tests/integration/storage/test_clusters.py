@@ -12,7 +12,7 @@ from gorilla.service.audit.records import AuditKind, AuditRecord
 from gorilla.service.errors import ArchiveError
 from gorilla.service.snapshots.archive import TokenAct, of_name
 from gorilla.service.snapshots.restore import choose, prepare_anew, prepare_restore
-from gorilla.service.snapshots.writer import SnapshotKeeper
+from gorilla.service.snapshots.writer import SnapshotWriter
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.database import make_engine, parse
@@ -31,7 +31,7 @@ async def run(archive, cluster: str, name: str | None, counter: int = 1) -> int:
     """Let a cluster store a snapshot, as a release with or without names does."""
     node = NodeState()
     node.cluster, node.index = cluster, counter
-    await SnapshotKeeper(archive, node, ManualClock(), name=name).step()
+    await SnapshotWriter(archive, node, ManualClock(), name=name).step()
     return (await archive.latest(cluster)).id
 
 
@@ -100,7 +100,7 @@ async def test_disposable_clusters_leave_fencing_tokens_for_a_restore(archive):
 
 async def test_earlier_tables_or_none_can_be_asked_and_get_the_name_later(empty_database):
     archive = PostgresSnapshots(empty_database)
-    keeper = SnapshotKeeper(archive, NodeState(), ManualClock(), name="shop")
+    keeper = SnapshotWriter(archive, NodeState(), ManualClock(), name="shop")
     try:
         assert await archive.clusters() == []
         migrating.upgrade(empty_database, "0002")

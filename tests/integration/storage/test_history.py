@@ -11,11 +11,11 @@ from gorilla.domain.events import Event
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.errors import SchemaOutdatedError, StorageUnavailableError
 from gorilla.service.history.records import (
-    Beginning,
-    Claim,
     EndedBy,
-    Question,
+    HistoryQuery,
+    HistoryStart,
     Retention,
+    WriterTerm,
     fold,
     hold_of,
 )
@@ -46,7 +46,7 @@ async def test_in_postgresql(history, case):
 
 
 async def written(history: PostgresHistory, events: Sequence[Event], cluster: str = "c1") -> None:
-    claim = Claim(cluster, 1)
+    claim = WriterTerm(cluster, 1)
     state = await history.begin(claim, WHOLE)
     await history.append(claim, state.number, fold(events))
 
@@ -111,9 +111,9 @@ async def test_a_restored_cluster_goes_on_with_the_history_of_the_lost_one(histo
     )
     new = EventMaker(FENCING_EPOCH)
     new.tokens = FENCING_EPOCH
-    claim = Claim("new", 1)
+    claim = WriterTerm("new", 1)
     restored_ms = at(1_000)
-    beginning = Beginning(
+    beginning = HistoryStart(
         number=FENCING_EPOCH, at_ms=restored_ms, is_whole=False, fencing_floor=FENCING_EPOCH
     )
     lease = HistoryNode(old).leases("j", 1)
@@ -125,7 +125,7 @@ async def test_a_restored_cluster_goes_on_with_the_history_of_the_lost_one(histo
     new.acquired("gone", "dora")
     await history.append(claim, FENCING_EPOCH, fold(new.made))
 
-    found = await history.find("new", Question())
+    found = await history.find("new", HistoryQuery())
     rows = {(hold.cluster_id, hold.resource): hold for hold in found.entries}
 
     assert begun.predecessor == "old"
@@ -137,13 +137,13 @@ async def test_a_restored_cluster_goes_on_with_the_history_of_the_lost_one(histo
     assert [(gap.from_ms, gap.to_ms) for gap in found.gaps] == [(at(4), restored_ms)]
     assert found.began_ms is None
 
-    now = await history.find("new", Question(resource="gone", at_ms=new.made[-1].wall_ms))
-    then = await history.find("new", Question(resource="gone", at_ms=at(5)))
-    open_now = await history.find("new", Question(is_ended=False))
+    now = await history.find("new", HistoryQuery(resource="gone", at_ms=new.made[-1].wall_ms))
+    then = await history.find("new", HistoryQuery(resource="gone", at_ms=at(5)))
+    open_now = await history.find("new", HistoryQuery(is_ended=False))
     assert [hold.owner for hold in now.entries] == ["dora"]
     assert [hold.fencing_token for hold in then.entries] == [gone]
     assert [hold.owner for hold in open_now.entries] == ["dora"]
-    alone = await history.find("old", Question(is_ended=False))
+    alone = await history.find("old", HistoryQuery(is_ended=False))
     assert [hold.fencing_token for hold in alone.entries] == [gone, kept]
 
 

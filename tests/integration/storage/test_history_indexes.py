@@ -6,8 +6,8 @@ import pytest
 from sqlalchemy import text
 
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.audit.records import AuditQuestion
-from gorilla.service.history.records import Question
+from gorilla.service.audit.records import AuditQuery
+from gorilla.service.history.records import HistoryQuery
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
 from gorilla.storage.history import PostgresHistory
@@ -73,21 +73,21 @@ async def test_after_a_restore_and_under_any_collation_a_page_reads_little(histo
     execute(database, "ANALYZE")
     newest = list(range(2 * ROWS, 2 * ROWS - 3, -1))
     questions = [
-        (Question(limit=3), newest),
-        (Question(limit=3, prefix="team/"), newest),
-        (Question(limit=3, before=((ROWS + 2) * 1000, 0)), [ROWS + 1, ROWS, ROWS - 1]),
-        (Question(resource="q7"), [5]),
-        (Question(prefix="q7"), [5, 3, 2, 1]),
-        (Question(seen=tuple(f"q{n}/" for n in range(1_024))), [2, 1]),
-        (Question(prefix="q7/\U0010ffff", seen=("q", "team/")), [2]),
-        (Question(prefix="q", seen=("q70", "team/")), [3]),
+        (HistoryQuery(limit=3), newest),
+        (HistoryQuery(limit=3, prefix="team/"), newest),
+        (HistoryQuery(limit=3, before=((ROWS + 2) * 1000, 0)), [ROWS + 1, ROWS, ROWS - 1]),
+        (HistoryQuery(resource="q7"), [5]),
+        (HistoryQuery(prefix="q7"), [5, 3, 2, 1]),
+        (HistoryQuery(seen=tuple(f"q{n}/" for n in range(1_024))), [2, 1]),
+        (HistoryQuery(prefix="q7/\U0010ffff", seen=("q", "team/")), [2]),
+        (HistoryQuery(prefix="q", seen=("q70", "team/")), [3]),
     ]
 
     for question, tokens in questions:
         found = await history.find("new", question)
         assert [hold.fencing_token for hold in found.entries] == tokens
         assert history.read < ROWS * 0.6, question
-    page = await PostgresAudit(history).find("new", AuditQuestion(limit=3))
+    page = await PostgresAudit(history).find("new", AuditQuery(limit=3))
     assert [record.id for record in page.records] == newest
     assert history.read < ROWS * 0.6
 
@@ -96,7 +96,7 @@ async def test_prefixes_are_found_in_the_tables_of_the_previous_release(history,
     migrating.downgrade(database, "0003")
     fill(database, 10)
 
-    found = await history.find("new", Question(seen=("q7/",)))
+    found = await history.find("new", HistoryQuery(seen=("q7/",)))
 
     assert [hold.fencing_token for hold in found.entries] == [2, 1]
 
@@ -109,6 +109,6 @@ async def test_a_restored_cluster_has_the_audit_trail_before_its_history_begins(
         f" VALUES (1, 'new', 'n1', 0, {FENCING_EPOCH})",
     )
 
-    page = await PostgresAudit(history, lambda: FENCING_EPOCH + 1).find("newer", AuditQuestion())
+    page = await PostgresAudit(history, lambda: FENCING_EPOCH + 1).find("newer", AuditQuery())
 
     assert [record.id for record in page.records] == [2, 1]

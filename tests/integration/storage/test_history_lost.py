@@ -2,7 +2,7 @@
 
 import pytest
 
-from gorilla.service.history.records import Claim, Question, Retention, fold
+from gorilla.service.history.records import HistoryQuery, Retention, WriterTerm, fold
 from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.time import SystemClock
 from gorilla.storage.history import PostgresHistory
@@ -45,7 +45,7 @@ async def test_a_history_without_its_cursor_is_begun_anew_over_what_is_there(his
 
     state = await history.state("c1")
     assert (state.number, state.hold_count, state.wait_count) == (len(maker.made), 3, 2)
-    assert len((await history.find("c1", Question())).entries) == 3
+    assert len((await history.find("c1", HistoryQuery())).entries) == 3
 
 
 async def test_a_cluster_that_comes_back_while_its_rows_are_deleted_shows_what_is_held(
@@ -55,21 +55,21 @@ async def test_a_cluster_that_comes_back_while_its_rows_are_deleted_shows_what_i
     maker.acquired("held")
     maker.many(4)
     maker.left()
-    await history.begin(Claim("c1", 1), WHOLE)
-    await history.append(Claim("c1", 1), 0, fold(maker.made))
-    await history.begin(Claim("other", 1), WHOLE)
+    await history.begin(WriterTerm("c1", 1), WHOLE)
+    await history.append(WriterTerm("c1", 1), 0, fold(maker.made))
+    await history.begin(WriterTerm("other", 1), WHOLE)
     execute(
         database,
         "UPDATE history_cursors SET written_at = now() - interval '31 days'"
         " WHERE cluster_id = 'c1'",
     )
 
-    deleted = await history.prune(Claim("other", 1), Retention(days=30, rows=9), 3)
+    deleted = await history.prune(WriterTerm("other", 1), Retention(days=30, rows=9), 3)
     await write_all(history, HistoryNode(maker))
 
     state = await history.state("c1")
     rows = execute(database, "SELECT count(*) FROM history_holds WHERE cluster_id = 'c1'")
-    held = await history.find("c1", Question(is_ended=False))
+    held = await history.find("c1", HistoryQuery(is_ended=False))
     assert deleted == 3
     assert [(state.hold_count,)] == rows
     assert [hold.resource for hold in held.entries] == ["held"]

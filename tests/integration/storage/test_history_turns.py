@@ -10,7 +10,14 @@ import pytest
 from msgspec.structs import replace
 
 from gorilla.domain.events import Event
-from gorilla.service.history.records import Beginning, Claim, Gap, HistoryState, Retention, fold
+from gorilla.service.history.records import (
+    HistoryGap,
+    HistoryStart,
+    HistoryState,
+    Retention,
+    WriterTerm,
+    fold,
+)
 from gorilla.storage.history import PostgresHistory
 from tests.support.service.history_cases import at
 from tests.support.service.history_events import EventMaker
@@ -20,7 +27,7 @@ pytestmark = pytest.mark.integration
 
 Write = Callable[[PostgresHistory, str], Awaitable[object]]
 
-BEGINNING = Beginning(number=0, at_ms=at(0), is_whole=False, fencing_floor=0)
+BEGINNING = HistoryStart(number=0, at_ms=at(0), is_whole=False, fencing_floor=0)
 DEADLINE_S = 20
 
 
@@ -41,24 +48,26 @@ WRITTEN = 2
 
 
 async def old_appends(history: PostgresHistory, cluster: str) -> object:
-    return await history.append(Claim(cluster, 1), WRITTEN, fold(EVENTS[WRITTEN:5]))
+    return await history.append(WriterTerm(cluster, 1), WRITTEN, fold(EVENTS[WRITTEN:5]))
 
 
 async def new_appends(history: PostgresHistory, cluster: str) -> object:
-    return await history.append(Claim(cluster, 2), WRITTEN, fold(EVENTS[WRITTEN:]))
+    return await history.append(WriterTerm(cluster, 2), WRITTEN, fold(EVENTS[WRITTEN:]))
 
 
 async def new_skips(history: PostgresHistory, cluster: str) -> object:
-    gap = Gap(first_number=WRITTEN + 1, last_number=4, from_ms=at(2), to_ms=at(5))
-    return await history.skip(Claim(cluster, 2), gap)
+    gap = HistoryGap(first_number=WRITTEN + 1, last_number=4, from_ms=at(2), to_ms=at(5))
+    return await history.skip(WriterTerm(cluster, 2), gap)
 
 
 async def new_settles(history: PostgresHistory, cluster: str) -> object:
-    return await history.settle(Claim(cluster, 2), WRITTEN, lost=[2], now_ms=at(9), is_done=True)
+    return await history.settle(
+        WriterTerm(cluster, 2), WRITTEN, lost=[2], now_ms=at(9), is_done=True
+    )
 
 
 async def new_deletes(history: PostgresHistory, cluster: str) -> object:
-    return await history.prune(Claim(cluster, 2), Retention(days=30, rows=1), 100)
+    return await history.prune(WriterTerm(cluster, 2), Retention(days=30, rows=1), 100)
 
 
 WRITES: tuple[Write, ...] = (old_appends, new_appends, new_skips, new_settles, new_deletes)
@@ -140,8 +149,8 @@ async def test_two_that_write_at_once_leave_what_they_do_one_after_the_other(two
     for number, (first, second) in enumerate(itertools.product(WRITES, repeat=2)):
         clusters = f"after-{number}", f"at-once-{number}"
         for cluster in clusters:
-            await two.second.begin(Claim(cluster, 1), BEGINNING)
-            await two.second.append(Claim(cluster, 1), 0, fold(EVENTS[:WRITTEN]))
+            await two.second.begin(WriterTerm(cluster, 1), BEGINNING)
+            await two.second.append(WriterTerm(cluster, 1), 0, fold(EVENTS[:WRITTEN]))
 
         expected = [await write(two.second, clusters[0]) for write in (first, second)]
         told = await two.write_at_once(clusters[1], first, second)
@@ -153,8 +162,8 @@ async def test_two_that_write_at_once_leave_what_they_do_one_after_the_other(two
 async def test_of_two_that_begin_a_history_at_once_one_does(two, database):
     async def begin(history: PostgresHistory, cluster: str) -> object:
         number = next(numbers)
-        beginning = Beginning(number=number, at_ms=at(number), is_whole=True, fencing_floor=0)
-        return await history.begin(Claim(cluster, number), beginning)
+        beginning = HistoryStart(number=number, at_ms=at(number), is_whole=True, fencing_floor=0)
+        return await history.begin(WriterTerm(cluster, number), beginning)
 
     numbers = itertools.count(1)
     told = await two.write_at_once("c1", begin, begin)
@@ -164,10 +173,10 @@ async def test_of_two_that_begin_a_history_at_once_one_does(two, database):
 
 
 async def test_who_looks_sees_that_another_writes_though_that_takes_long(two):
-    await two.second.begin(Claim("c1", 1), BEGINNING)
+    await two.second.begin(WriterTerm("c1", 1), BEGINNING)
     two.first.arm()
     async with asyncio.timeout(DEADLINE_S):
-        writing = asyncio.create_task(two.first.append(Claim("c1", 1), 0, fold(EVENTS[:2])))
+        writing = asyncio.create_task(two.first.append(WriterTerm("c1", 1), 0, fold(EVENTS[:2])))
         await two.first.has_written.wait()
         during = [await two.second.state("c1") for _ in range(2)]
         two.first.may_commit.set()

@@ -9,7 +9,7 @@ from gorilla.domain.commands import ENTRY_VERSION, Acquire, Batch, Entry, Stamp
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.snapshots.restore import prepare_restore, verify
-from gorilla.service.snapshots.writer import Captured, SnapshotKeeper
+from gorilla.service.snapshots.writer import CapturedState, SnapshotWriter
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from gorilla.storage.snapshots import PostgresSnapshots
@@ -44,8 +44,8 @@ class LeadingNode:
     def leads(self) -> bool:
         return True
 
-    def capture(self) -> Captured:
-        return Captured(
+    def capture(self) -> CapturedState:
+        return CapturedState(
             cluster_id="c1",
             node="n1",
             term=self.table.term,
@@ -65,7 +65,7 @@ async def test_locks_go_on_while_the_database_is_down_and_snapshots_catch_up():
         url = server.start()
         migrating.upgrade(url)
         archive = PostgresSnapshots(url)
-        keeper = SnapshotKeeper(archive, node, ManualClock())
+        keeper = SnapshotWriter(archive, node, ManualClock())
         try:
             node.grant("first")
             await step_until(keeper, lambda: stored_locks(keeper) == 1)
@@ -95,7 +95,7 @@ async def test_every_lock_comes_back_from_the_database(archive):
     names = [f"lock-{number}-ü/%2F" for number in range(5_000)]
     for start in range(0, len(names), 1_000):
         node.grant(*names[start : start + 1_000])
-    stored = await SnapshotKeeper(archive, node, ManualClock()).take()
+    stored = await SnapshotWriter(archive, node, ManualClock()).take()
 
     verified = await verify(archive, stored.id)
     restore = await prepare_restore(archive, max_timeout_ms=60_000, node="n1")
@@ -111,7 +111,7 @@ async def test_every_lock_comes_back_from_the_database(archive):
 async def test_a_second_restore_from_the_database_starts_from_a_larger_number(archive):
     node = LeadingNode()
     node.grant("one")
-    await SnapshotKeeper(archive, node, ManualClock()).take()
+    await SnapshotWriter(archive, node, ManualClock()).take()
 
     first = await prepare_restore(archive, max_timeout_ms=60_000, node="n1")
     second = await prepare_restore(archive, max_timeout_ms=60_000, node="n1")
@@ -122,7 +122,7 @@ async def test_a_second_restore_from_the_database_starts_from_a_larger_number(ar
 async def test_two_keepers_that_store_at_once_do_not_get_in_each_others_way(archive):
     node = LeadingNode()
     node.grant("one")
-    keepers = [SnapshotKeeper(archive, node, ManualClock(), keep_count=1) for _ in range(3)]
+    keepers = [SnapshotWriter(archive, node, ManualClock(), keep_count=1) for _ in range(3)]
 
     stored = await asyncio.gather(*(keeper.take() for keeper in keepers))
 
@@ -130,12 +130,12 @@ async def test_two_keepers_that_store_at_once_do_not_get_in_each_others_way(arch
     assert {one.digest for one in stored} == {one.digest for one in left}
 
 
-def stored_locks(keeper: SnapshotKeeper) -> int:
+def stored_locks(keeper: SnapshotWriter) -> int:
     newest = keeper.health().last_stored
     return 0 if newest is None else newest.lock_count
 
 
-async def step_until(keeper: SnapshotKeeper, condition: Callable[[], bool]) -> None:
+async def step_until(keeper: SnapshotWriter, condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(30):
         while not condition():
             await keeper.step()

@@ -9,7 +9,7 @@ import pytest
 from sqlalchemy import create_engine
 
 from gorilla.service.errors import ArchiveError, StorageUnavailableError
-from gorilla.service.history.records import Claim, Question, fold
+from gorilla.service.history.records import HistoryQuery, WriterTerm, fold
 from gorilla.storage import migrating
 from gorilla.storage.history import PostgresHistory
 from gorilla.storage.snapshots import PostgresSnapshots
@@ -26,7 +26,7 @@ from tests.support.storage.servers import Server, every_version, running
 
 pytestmark = pytest.mark.integration
 
-CLAIM = Claim("c1", 1)
+CLAIM = WriterTerm("c1", 1)
 
 
 def is_taken(port: int) -> bool:
@@ -119,8 +119,8 @@ async def test_in_a_latin_database_of_an_earlier_release_no_name_stops_the_histo
 
     await history.begin(CLAIM, WHOLE)
     state = await history.append(CLAIM, 0, fold(maker.made))
-    found = [await history.find("c1", Question(resource=name)) for name in names]
-    found += [await history.find("c1", Question(prefix=name)) for name in names]
+    found = [await history.find("c1", HistoryQuery(resource=name)) for name in names]
+    found += [await history.find("c1", HistoryQuery(prefix=name)) for name in names]
     held = await history.open_holds("c1", 0, 10)
 
     assert state.number == 4

@@ -15,7 +15,7 @@ from gorilla.service.errors import ArchiveError, StorageUnavailableError
 from gorilla.service.snapshots.archive import (
     MaybeStoredError,
     SnapshotCorruptError,
-    SnapshotMeta,
+    SnapshotInfo,
     SnapshotNotFoundError,
     StoredSnapshot,
 )
@@ -26,9 +26,9 @@ from tests.support.storage.postgres import execute, set_isolation
 pytestmark = pytest.mark.integration
 
 
-def meta(pieces: Sequence[bytes] = (b"bytes",), **fields: object) -> SnapshotMeta:
+def meta(pieces: Sequence[bytes] = (b"bytes",), **fields: object) -> SnapshotInfo:
     whole = b"".join(pieces)
-    made = SnapshotMeta(
+    made = SnapshotInfo(
         cluster_id="c1",
         node="n1",
         taken_at=datetime(2031, 5, 6, 7, 8, 9, 123_000, tzinfo=UTC),

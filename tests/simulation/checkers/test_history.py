@@ -10,13 +10,13 @@ from gorilla.domain.events import Event
 from gorilla.service.history.queries import Completeness, HistoryAnswer
 from gorilla.service.history.records import (
     EndedBy,
-    Found,
-    Gap,
-    HeldOnce,
+    EndedWait,
+    EntryKind,
+    HistoryGap,
+    HistoryPage,
+    HistoryQuery,
     HistoryState,
-    Kind,
-    Question,
-    WaitedOnce,
+    Hold,
 )
 from tests.support.service.history_events import WALL_MS, EventMaker
 from tests.support.sim.checkers import past, prompt, record, record_settled, record_writes
@@ -46,13 +46,13 @@ def write(name: str, before: HistoryState, after: HistoryState, **more: Any) -> 
     return Write(name=name, before=before, after=after, **values | more)
 
 
-def held(token: int, **more: Any) -> HeldOnce:
+def held(token: int, **more: Any) -> Hold:
     at_ms = WALL_MS + 10 * {1: 1, 2: 2, 3: 4}[token]
     values: dict[str, Any] = {"cluster_id": "c", "resource": "abc"[token - 1], "owner": "anna"}
     values |= {"granted_ms": at_ms, "is_grant_known": True, "slots": 1, "session": 0}
     values |= {"waited_ms": 0, "reason": "", "until_ms": at_ms + 30_000, "extensions": 0}
     values |= dict.fromkeys(("ended_ms", "ended_by", "end_reason", "forced_by", "held_ms"))
-    return HeldOnce(fencing_token=token, **values | more)
+    return Hold(fencing_token=token, **values | more)
 
 
 A = held(
@@ -65,7 +65,7 @@ A = held(
 )
 B = held(2, ended_ms=WALL_MS + 70, ended_by=EndedBy.EXPIRED, held_ms=50)
 C = held(3)
-BERT = WaitedOnce(
+BERT = EndedWait(
     cluster_id="c",
     number=5,
     resource="a",
@@ -78,7 +78,7 @@ BERT = WaitedOnce(
 )
 FOUR = replace(BEGUN, number=4, at_ms=WALL_MS + 40, hold_count=3)
 SEVEN = replace(FOUR, number=7, at_ms=WALL_MS + 70, wait_count=1)
-GAP = Gap(first_number=5, last_number=6, from_ms=WALL_MS + 40, to_ms=WALL_MS + 70)
+GAP = HistoryGap(first_number=5, last_number=6, from_ms=WALL_MS + 40, to_ms=WALL_MS + 70)
 SKIPPED = replace(FOUR, number=6, at_ms=WALL_MS + 70, unsettled_ms=WALL_MS + 40)
 
 
@@ -267,10 +267,10 @@ def test_before_the_holds_are_looked_through_anything_may_be_shown():
     assert not objections(record_settled.check, history)
 
 
-def told(history: History, question: Question, *entries: Any, **more: Any) -> list[str]:
+def told(history: History, question: HistoryQuery, *entries: Any, **more: Any) -> list[str]:
     """Return what is objected to an answer, of a node that had applied everything."""
     gaps = tuple(more.pop("gaps", ()))
-    found = Found(state=SEVEN, entries=entries, has_more=False, gaps=gaps, began_ms=None)
+    found = HistoryPage(state=SEVEN, entries=entries, has_more=False, gaps=gaps, began_ms=None)
     values: dict[str, Any] = {"number": 7, "at_ms": WALL_MS + 90, "behind": 0} | more
     answer = HistoryAnswer(found=found, complete=Completeness(**values))
     reading = Reading(question=question, node="n0", number=7, term=1, told=answer)
@@ -281,15 +281,15 @@ def told(history: History, question: Question, *entries: Any, **more: Any) -> li
 @pytest.mark.parametrize(
     ("after_ms", "shown"), [(5, ()), (10, (A,)), (59, (A,)), (60, ()), (80, ())]
 )
-def test_who_held_it_is_told_as_it_was(after_ms: int, shown: tuple[HeldOnce, ...]):
-    asked = Question(resource="a", at_ms=WALL_MS + after_ms)
+def test_who_held_it_is_told_as_it_was(after_ms: int, shown: tuple[Hold, ...]):
+    asked = HistoryQuery(resource="a", at_ms=WALL_MS + after_ms)
 
     assert not told(kept(), asked, *shown)
     assert told(kept(), asked, *(() if shown else (A,)))
 
 
 def test_who_waited_in_vain_is_told_as_it_was():
-    asked = Question(kind=Kind.WAIT, resource="a", at_ms=WALL_MS + 45)
+    asked = HistoryQuery(kind=EntryKind.WAIT, resource="a", at_ms=WALL_MS + 45)
 
     assert not told(kept(), asked, BERT)
     assert told(kept(), asked)
@@ -297,7 +297,7 @@ def test_who_waited_in_vain_is_told_as_it_was():
 
 
 def test_where_a_gap_is_told_or_beyond_what_is_complete_an_answer_may_lack_something():
-    asked = Question(resource="a", at_ms=WALL_MS + 45)
+    asked = HistoryQuery(resource="a", at_ms=WALL_MS + 45)
 
     assert not told(kept(), asked, gaps=[GAP])
     assert not told(kept(), replace(asked, at_ms=WALL_MS + 95), A)
@@ -305,7 +305,7 @@ def test_where_a_gap_is_told_or_beyond_what_is_complete_an_answer_may_lack_somet
 
 @pytest.mark.parametrize("wrong", [{"number": 6}, {"behind": 1}])
 def test_an_answer_that_is_of_another_place_than_it_says_is_found(wrong: dict[str, int]):
-    assert told(kept(), Question(resource="a", at_ms=WALL_MS + 5), **wrong)
+    assert told(kept(), HistoryQuery(resource="a", at_ms=WALL_MS + 5), **wrong)
 
 
 def test_an_answer_that_is_not_complete_as_far_as_it_says_is_found():
@@ -314,7 +314,7 @@ def test_an_answer_that_is_not_complete_as_far_as_it_says_is_found():
     history.effects.append(Effects(0.08, 8, 80, (), (Step(None, "", None, (event,)),)))
     history.commits.append(Committed(0.0, "n0", 8, 1, (), ()))
 
-    assert told(history, Question(resource="c", at_ms=WALL_MS + 5))
+    assert told(history, HistoryQuery(resource="c", at_ms=WALL_MS + 5))
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from typing import Any
 from gorilla.daemon.node.storage import ReplicaHistorySource
 from gorilla.domain.events import Event
 from gorilla.service.history.queries import HistoryService
-from gorilla.service.history.records import Beginning, Claim, fold
+from gorilla.service.history.records import HistoryStart, WriterTerm, fold
 from gorilla.service.history.writer import HistoryWriter
 from tests.support.api.server import Answered, RunningApi, running_api
 from tests.support.service.history import MemoryHistory
@@ -31,8 +31,8 @@ class Past:
 
     async def fill(self, events: Sequence[Event]) -> None:
         """Write events that never happened, from the first on."""
-        claim = Claim("cluster", 0)
-        whole = Beginning(number=0, at_ms=WALL_MS, is_whole=True, fencing_floor=0)
+        claim = WriterTerm("cluster", 0)
+        whole = HistoryStart(number=0, at_ms=WALL_MS, is_whole=True, fencing_floor=0)
         await self.history.begin(claim, whole)
         await self.history.append(claim, 0, fold(events))
 

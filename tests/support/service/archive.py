@@ -12,12 +12,12 @@ from gorilla.service.snapshots.archive import (
     KnownCluster,
     LoadedSnapshot,
     SnapshotCorruptError,
-    SnapshotMeta,
+    SnapshotInfo,
     SnapshotNotFoundError,
     StoredSnapshot,
     TokenChange,
 )
-from gorilla.service.snapshots.writer import Captured
+from gorilla.service.snapshots.writer import CapturedState
 
 
 class MemoryArchive:
@@ -35,7 +35,7 @@ class MemoryArchive:
         if self.down is not None:
             raise StorageUnavailableError(self.down)
 
-    async def store(self, meta: SnapshotMeta, pieces: Sequence[bytes]) -> StoredSnapshot:
+    async def store(self, meta: SnapshotInfo, pieces: Sequence[bytes]) -> StoredSnapshot:
         self._check_up()
         whole = b"".join(pieces)
         assert meta.digest == hashlib.sha256(whole).hexdigest()
@@ -144,8 +144,8 @@ class NodeState:
     def leads(self) -> bool:
         return self.is_leader
 
-    def capture(self) -> Captured:
-        return Captured(
+    def capture(self) -> CapturedState:
+        return CapturedState(
             cluster_id=self.cluster,
             node="n1",
             term=1,

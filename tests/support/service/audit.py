@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from gorilla.service.audit.records import AuditPage, AuditQuestion, AuditRecord
+from gorilla.service.audit.records import AuditPage, AuditQuery, AuditRecord
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.snapshots.archive import MaybeStoredError
 
@@ -29,7 +29,7 @@ class MemoryAudit:
             self.loses_answers -= 1
             raise MaybeStoredError("the answer was lost")
 
-    async def find(self, cluster_id: str, question: AuditQuestion) -> AuditPage:
+    async def find(self, cluster_id: str, question: AuditQuery) -> AuditPage:
         assert cluster_id
         self._check_up()
         found = sorted(filter(question.takes, self.records.values()), key=AuditRecord.place)

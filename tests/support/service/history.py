@@ -8,19 +8,19 @@ import msgspec
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.history.records import (
     GAPS_MAX,
-    Beginning,
-    Changes,
-    Claim,
     EndedBy,
-    Found,
-    Gap,
-    HeldOnce,
+    EndedWait,
+    EntryKind,
+    HistoryChanges,
+    HistoryGap,
+    HistoryPage,
+    HistoryQuery,
+    HistoryStart,
     HistoryState,
+    Hold,
     HoldChange,
-    Kind,
-    Question,
     Retention,
-    WaitedOnce,
+    WriterTerm,
 )
 from gorilla.wire.names import spellings
 
@@ -40,9 +40,9 @@ class MemoryHistory:
         self.loses_answers = 0
         self.appended: list[tuple[int, int]] = []
         self.states: dict[str, HistoryState] = {}
-        self.holds: dict[tuple[str, int], HeldOnce] = {}
-        self.waits: dict[tuple[str, int], WaitedOnce] = {}
-        self.gaps: list[Gap] = []
+        self.holds: dict[tuple[str, int], Hold] = {}
+        self.waits: dict[tuple[str, int], EndedWait] = {}
+        self.gaps: list[HistoryGap] = []
 
     async def close(self) -> None:
         """Do nothing: it stays as it is."""
@@ -51,7 +51,7 @@ class MemoryHistory:
         self._check_up()
         return self.states.get(cluster_id)
 
-    async def begin(self, claim: Claim, beginning: Beginning) -> HistoryState:
+    async def begin(self, claim: WriterTerm, beginning: HistoryStart) -> HistoryState:
         self._check_up()
         began_ms = None if beginning.is_whole else beginning.at_ms
         made = HistoryState(
@@ -65,7 +65,7 @@ class MemoryHistory:
         self.states.setdefault(claim.cluster_id, made)
         return self._answer(self.states[claim.cluster_id])
 
-    async def append(self, claim: Claim, after: int, changes: Changes) -> HistoryState:
+    async def append(self, claim: WriterTerm, after: int, changes: HistoryChanges) -> HistoryState:
         self._check_up()
         state = self.states[claim.cluster_id]
         if state.number != after or state.term > claim.term:
@@ -75,14 +75,12 @@ class MemoryHistory:
         for wait in changes.waits:
             key = (claim.cluster_id, wait.number)
             assert key not in self.waits
-            self.waits[key] = WaitedOnce(
-                cluster_id=claim.cluster_id, **msgspec.structs.asdict(wait)
-            )
+            self.waits[key] = EndedWait(cluster_id=claim.cluster_id, **msgspec.structs.asdict(wait))
         self.appended.append((after + 1, changes.last_number))
         moved = {"number": changes.last_number, "at_ms": changes.last_ms}
         return self._answer(self._move(claim, **moved))
 
-    async def skip(self, claim: Claim, gap: Gap) -> HistoryState:
+    async def skip(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
         self._check_up()
         state = self.states[claim.cluster_id]
         if state.number != gap.first_number - 1 or state.term > claim.term:
@@ -105,7 +103,7 @@ class MemoryHistory:
 
     async def settle(
         self,
-        claim: Claim,
+        claim: WriterTerm,
         after: int,
         *,
         seen: Sequence[HoldChange] = (),
@@ -135,7 +133,7 @@ class MemoryHistory:
         done = {"unsettled_ms": None} if is_done else {}
         return self._answer(self._move(claim, **done))
 
-    async def prune(self, claim: Claim, keep: Retention, rows_max: int) -> int:
+    async def prune(self, claim: WriterTerm, keep: Retention, rows_max: int) -> int:
         self._check_up()
         if self.states[claim.cluster_id].term > claim.term:
             return 0
@@ -143,21 +141,21 @@ class MemoryHistory:
         ended = [row for row in rows if row.ended_ms is not None]
         surplus = ended[: max(0, min(rows_max, len(rows) - keep.rows))]
         for row in surplus:
-            if isinstance(row, HeldOnce):
+            if isinstance(row, Hold):
                 del self.holds[row.cluster_id, row.fencing_token]
             else:
                 del self.waits[row.cluster_id, row.number]
-        self._move(Claim(claim.cluster_id, self.states[claim.cluster_id].term))
+        self._move(WriterTerm(claim.cluster_id, self.states[claim.cluster_id].term))
         return len(surplus)
 
-    async def find(self, cluster_id: str, question: Question) -> Found:
+    async def find(self, cluster_id: str, question: HistoryQuery) -> HistoryPage:
         self._check_up()
         state = self.states.get(cluster_id)
         if state is None:
-            return Found(state=None, entries=(), has_more=False, gaps=(), began_ms=None)
+            return HistoryPage(state=None, entries=(), has_more=False, gaps=(), began_ms=None)
         rows: list[Any] = [
             row
-            for row in (self.waits if question.kind is Kind.WAIT else self.holds).values()
+            for row in (self.waits if question.kind is EntryKind.WAIT else self.holds).values()
             if row.cluster_id == cluster_id and _fits(row, question)
         ]
         rows.sort(key=lambda row: row.place(), reverse=True)
@@ -169,7 +167,7 @@ class MemoryHistory:
             if (low_ms is None or gap.to_ms >= low_ms)
             and (high_ms is None or gap.from_ms <= high_ms)
         ]
-        return Found(
+        return HistoryPage(
             state=state,
             entries=tuple(rows[: question.limit]),
             has_more=len(rows) > question.limit,
@@ -189,7 +187,7 @@ class MemoryHistory:
             raise StorageUnavailableError("the connection broke after the commit")
         return state
 
-    def _move(self, claim: Claim, **fields: Any) -> HistoryState:
+    def _move(self, claim: WriterTerm, **fields: Any) -> HistoryState:
         cluster = claim.cluster_id
         fields |= {
             "term": claim.term,
@@ -200,7 +198,7 @@ class MemoryHistory:
         self.states[cluster] = msgspec.structs.replace(self.states[cluster], **fields)
         return self.states[cluster]
 
-    def _replace(self, hold: HeldOnce, **fields: Any) -> None:
+    def _replace(self, hold: Hold, **fields: Any) -> None:
         changed = msgspec.structs.replace(hold, **fields)
         self.holds[hold.cluster_id, hold.fencing_token] = changed
 
@@ -230,15 +228,15 @@ class MemoryHistory:
         self._replace(old, **fields)
 
 
-def _held(cluster_id: str, change: HoldChange, extensions: int | None) -> HeldOnce:
+def _held(cluster_id: str, change: HoldChange, extensions: int | None) -> Hold:
     fields = {**msgspec.structs.asdict(change), "extensions": extensions}
-    return HeldOnce(cluster_id=cluster_id, **fields)
+    return Hold(cluster_id=cluster_id, **fields)
 
 
-def _fits(row: HeldOnce | WaitedOnce, question: Question) -> bool:
+def _fits(row: Hold | EndedWait, question: HistoryQuery) -> bool:
     began_ms, ended_ms = row.place()[0], row.ended_ms
     at_ms = question.at_ms
-    by = row.ended_by if isinstance(row, HeldOnce) else None
+    by = row.ended_by if isinstance(row, Hold) else None
     return (
         (question.resource is None or row.resource in spellings(question.resource))
         and question.owner in {None, row.owner}

@@ -6,24 +6,24 @@ from typing import Any
 
 from gorilla.domain.events import Event, WaitEndReason
 from gorilla.service.history.records import (
-    Beginning,
-    Claim,
     EndedBy,
-    Found,
-    Gap,
-    HeldOnce,
+    EntryKind,
     History,
+    HistoryGap,
+    HistoryPage,
+    HistoryQuery,
+    HistoryStart,
     HistoryState,
-    Kind,
-    Question,
+    Hold,
     Retention,
+    WriterTerm,
     fold,
 )
 from tests.support.service.history_events import WALL_MS, EventMaker
 
-ONE = Claim("c1", 1)
-TWO = Claim("c1", 2)
-WHOLE = Beginning(number=0, at_ms=WALL_MS, is_whole=True, fencing_floor=0)
+ONE = WriterTerm("c1", 1)
+TWO = WriterTerm("c1", 2)
+WHOLE = HistoryStart(number=0, at_ms=WALL_MS, is_whole=True, fencing_floor=0)
 
 Case = Callable[[History], Awaitable[None]]
 CASES: list[Case] = []
@@ -34,7 +34,7 @@ def case(function: Case) -> Case:
     return function
 
 
-async def settle(history: History, claim: Claim, **more: Any) -> HistoryState:
+async def settle(history: History, claim: WriterTerm, **more: Any) -> HistoryState:
     """Settle some more, wherever the history is."""
     state = await history.state(claim.cluster_id)
     assert state is not None
@@ -48,13 +48,13 @@ async def begun(history: History, events: Sequence[Event] = ()) -> None:
         await history.append(ONE, 0, fold(events))
 
 
-async def found(history: History, **question: Any) -> Found:
-    return await history.find("c1", Question(**question))
+async def found(history: History, **question: Any) -> HistoryPage:
+    return await history.find("c1", HistoryQuery(**question))
 
 
-async def holds(history: History, **question: Any) -> list[HeldOnce]:
+async def holds(history: History, **question: Any) -> list[Hold]:
     entries = (await found(history, **question)).entries
-    assert all(isinstance(one, HeldOnce) for one in entries)
+    assert all(isinstance(one, Hold) for one in entries)
     return list(entries)  # type: ignore[arg-type] # just asserted
 
 
@@ -91,11 +91,11 @@ async def events_of_one_hold_may_come_one_by_one(history: History) -> None:
         maker.forced(token, "stuck for hours", "olga")
     await begun(history, together.made)
     expected = await holds(history)
-    await history.begin(Claim("c2", 1), WHOLE)
+    await history.begin(WriterTerm("c2", 1), WHOLE)
     for event in apart.made:
-        await history.append(Claim("c2", 1), event.number - 1, fold([event]))
+        await history.append(WriterTerm("c2", 1), event.number - 1, fold([event]))
 
-    got = (await history.find("c2", Question())).entries
+    got = (await history.find("c2", HistoryQuery())).entries
 
     assert [(one.cluster_id, "") for one in got] == [("c2", "")]
     assert [_without_cluster(one) for one in got] == [_without_cluster(one) for one in expected]
@@ -136,7 +136,7 @@ async def a_wait_that_ended_without_a_grant_is_a_row(history: History) -> None:
     maker.left("db", "bert", WaitEndReason.HUNG_UP, waited_ms=15)
     await begun(history, maker.made)
 
-    answer = await found(history, kind=Kind.WAIT)
+    answer = await found(history, kind=EntryKind.WAIT)
 
     [wait] = answer.entries
     assert (wait.resource, wait.owner, wait.why, wait.ticket) == (
@@ -173,11 +173,13 @@ async def a_leader_of_an_earlier_term_writes_nothing_once_a_later_one_has(histor
     maker.many(2)
     await begun(history, maker.made[:2])
     await history.append(ONE, 2, fold(maker.made[2:3]))
-    gap = Gap(first_number=4, last_number=9, from_ms=at(3), to_ms=at(9))
+    gap = HistoryGap(first_number=4, last_number=9, from_ms=at(3), to_ms=at(9))
     later = await history.skip(TWO, gap)
 
     late = await history.append(ONE, 9, fold(maker.made[3:]))
-    skipped = await history.skip(ONE, Gap(first_number=10, last_number=12, from_ms=0, to_ms=1))
+    skipped = await history.skip(
+        ONE, HistoryGap(first_number=10, last_number=12, from_ms=0, to_ms=1)
+    )
     seen_late = fold([_grant_of_token_3()]).holds
     settled = await settle(history, ONE, seen=seen_late, lost=[2], now_ms=at(9), is_done=True)
 
@@ -216,14 +218,14 @@ async def racing_writers_apply_each_event_once(history: History) -> None:
 @case
 async def beginning_twice_is_beginning_once(history: History) -> None:
     first = await history.begin(ONE, WHOLE)
-    late = Beginning(number=70, at_ms=at(70), is_whole=False, fencing_floor=0)
+    late = HistoryStart(number=70, at_ms=at(70), is_whole=False, fencing_floor=0)
 
     second = await history.begin(TWO, late)
 
     assert (first.number, first.began_ms, first.unsettled_ms) == (0, None, None)
     assert (second.number, second.began_ms) == (0, None)
     assert await history.state("nobody's") is None
-    assert (await history.find("nobody's", Question())).state is None
+    assert (await history.find("nobody's", HistoryQuery())).state is None
 
 
 @case

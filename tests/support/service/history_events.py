@@ -18,7 +18,7 @@ from gorilla.domain.events import (
     WaitEndReason,
 )
 from gorilla.domain.outcomes import Lease
-from gorilla.service.history.turns import Duty
+from gorilla.service.history.turns import WriterRank
 
 WALL_MS = 1_700_000_000_000
 
@@ -147,11 +147,11 @@ class HistoryNode:
     def cluster_id(self) -> str:
         return self.cluster
 
-    def duty(self) -> Duty | None:
+    def duty(self) -> WriterRank | None:
         return (
             None
             if self.term is None
-            else Duty(term=self.term, place=self.place, place_without=self.place_without)
+            else WriterRank(term=self.term, place=self.place, place_without=self.place_without)
         )
 
     def fencing_counter(self) -> int:

@@ -3,12 +3,12 @@
 from msgspec.structs import replace
 
 from gorilla.service.history.records import (
-    Beginning,
-    Claim,
     EndedBy,
-    Gap,
     History,
-    Question,
+    HistoryGap,
+    HistoryQuery,
+    HistoryStart,
+    WriterTerm,
     fold,
     hold_of,
 )
@@ -23,7 +23,7 @@ async def who_looks_through_holds_settles_nothing_once_another_wrote(history: Hi
     maker = EventMaker()
     lost = maker.acquired()
     await begun(history, maker.made)
-    await history.skip(ONE, Gap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(2)))
+    await history.skip(ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(2)))
     maker.number = 2
     maker.acquired("b")
     added = await history.append(ONE, 2, fold(maker.made[1:]))
@@ -42,7 +42,7 @@ async def after_a_gap_holds_are_compared_with_what_is_held(history: History) -> 
     await begun(history, maker.made)
     maker.released(gone)  # 3: lost
     fresh = maker.acquired("fresh", reason="new")  # 4: lost
-    gap = Gap(first_number=3, last_number=4, from_ms=at(2), to_ms=at(5))
+    gap = HistoryGap(first_number=3, last_number=4, from_ms=at(2), to_ms=at(5))
     maker.extended(fresh)  # 5
     node = HistoryNode(maker)
 
@@ -74,7 +74,7 @@ async def the_event_of_an_end_is_written_over_an_unknown_one(history: History) -
     token = maker.acquired("db")
     await begun(history, maker.made)
     maker.extended(token)  # 2: lost
-    await history.skip(ONE, Gap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(3)))
+    await history.skip(ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(3)))
     maker.expired(token)  # 3
 
     await settle(history, ONE, lost=[token], now_ms=at(3))
@@ -96,7 +96,7 @@ async def how_often_a_hold_was_extended_is_not_known_once_events_were_missed(
     maker.extended(gone)
     await begun(history, maker.made)
     maker.extended(kept, 90_000)  # 5: lost
-    await history.skip(ONE, Gap(first_number=5, last_number=5, from_ms=at(4), to_ms=at(6)))
+    await history.skip(ONE, HistoryGap(first_number=5, last_number=5, from_ms=at(4), to_ms=at(6)))
     maker.released(gone)  # 6
 
     [lease] = HistoryNode(maker).leases("", 10)
@@ -121,7 +121,7 @@ async def it_is_not_known_either_where_later_events_come_before_the_look(history
     old = maker.acquired("old")
     await begun(history, maker.made)
     maker.extended(old)  # 2: lost
-    await history.skip(ONE, Gap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(3)))
+    await history.skip(ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(1), to_ms=at(3)))
     maker.released(old)  # 3
     new = maker.acquired("new")
     maker.extended(new)
@@ -142,7 +142,7 @@ async def what_is_seen_of_a_hold_whose_grant_was_missed_tells_of_the_grant(
     maker = EventMaker()
     maker.acquired("db", slots=3, session=2, waited_ms=5, reason="mine")
     maker.extended(1)
-    beginning = Beginning(number=1, at_ms=at(1), is_whole=False, fencing_floor=0)
+    beginning = HistoryStart(number=1, at_ms=at(1), is_whole=False, fencing_floor=0)
     await history.begin(ONE, beginning)
     await history.append(ONE, 1, fold(maker.made[1:]))
     [lease] = HistoryNode(maker).leases("", 10)
@@ -163,12 +163,12 @@ async def where_clocks_differ_an_end_is_the_same_one_by_one_and_at_once(history:
     maker.released(token)
     slow = replace(maker.made[2], wall_ms=at(2) - 5_000)
     for cluster, runs in (("c1", [[maker.made[1], slow]]), ("c2", [[maker.made[1]], [slow]])):
-        claim = Claim(cluster, 1)
-        await history.begin(claim, Beginning(number=1, at_ms=0, is_whole=False, fencing_floor=0))
+        claim = WriterTerm(cluster, 1)
+        await history.begin(claim, HistoryStart(number=1, at_ms=0, is_whole=False, fencing_floor=0))
         for run in runs:
             await history.append(claim, run[0].number - 1, fold(run))
 
-    rows = [(await history.find(cluster, Question())).entries[0] for cluster in ("c1", "c2")]
+    rows = [(await history.find(cluster, HistoryQuery())).entries[0] for cluster in ("c1", "c2")]
 
     ended = {(row.granted_ms, row.ended_ms) for row in rows}
     assert ended == {(at(2) - 5_020, at(2) - 5_000)}
@@ -180,7 +180,9 @@ async def where_clocks_differ_nothing_ends_before_it_was_seen_last(history: Hist
     gone = maker.acquired("gone")
     await begun(history, maker.made)
     maker.released(gone)  # 2: lost
-    await history.skip(ONE, Gap(first_number=2, last_number=2, from_ms=at(500), to_ms=at(500)))
+    await history.skip(
+        ONE, HistoryGap(first_number=2, last_number=2, from_ms=at(500), to_ms=at(500))
+    )
 
     await settle(history, ONE, lost=[gone], now_ms=at(3))
 
@@ -194,7 +196,7 @@ async def a_hold_whose_grant_was_missed_is_known_from_its_end(history: History) 
     token = maker.acquired("db", reason="secret wish")
     maker.extended(token)
     maker.released(token)
-    beginning = Beginning(number=1, at_ms=at(1), is_whole=False, fencing_floor=0)
+    beginning = HistoryStart(number=1, at_ms=at(1), is_whole=False, fencing_floor=0)
     await history.begin(ONE, beginning)
 
     await history.append(ONE, 1, fold(maker.made[1:2]))
@@ -212,8 +214,8 @@ async def a_hold_whose_grant_was_missed_is_known_from_its_end(history: History) 
 async def a_gap_is_told_where_it_touches_the_time_asked_for(history: History) -> None:
     await begun(history)
     gaps = [
-        Gap(first_number=1, last_number=9, from_ms=at(0), to_ms=at(10)),
-        Gap(first_number=10, last_number=20, from_ms=at(15), to_ms=at(21)),
+        HistoryGap(first_number=1, last_number=9, from_ms=at(0), to_ms=at(10)),
+        HistoryGap(first_number=10, last_number=20, from_ms=at(15), to_ms=at(21)),
     ]
     for gap in gaps:
         await history.skip(ONE, gap)

@@ -22,7 +22,7 @@ from gorilla.service.access.authentication import (
     AccessControl,
     AccessMode,
     AccessSettings,
-    Proved,
+    VerifiedProof,
     Verifier,
 )
 from gorilla.service.access.quotas import IdentityLimits
@@ -330,7 +330,7 @@ class Node:
         mode: AccessMode,
         *,
         verifiers: Iterable[Verifier] = (),
-        prove: Callable[[ClientCertificate], Proved] | None = None,
+        prove: Callable[[ClientCertificate], VerifiedProof] | None = None,
         **limits: int,
     ) -> AccessControl:
         """Return the access control of this node, with other kinds of proofs that it accepts."""

@@ -18,15 +18,15 @@ import msgspec
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.events import EventLog
 from gorilla.service.history.records import (
-    Beginning,
-    Changes,
-    Claim,
-    Found,
-    Gap,
+    HistoryChanges,
+    HistoryGap,
+    HistoryPage,
+    HistoryQuery,
+    HistoryStart,
     HistoryState,
     HoldChange,
-    Question,
     Retention,
+    WriterTerm,
 )
 from tests.support.service.history import MemoryHistory
 from tests.support.sim.recorded import Recorded, Write, asking
@@ -215,7 +215,7 @@ class Database:
         return result
 
     def _note(self, call: Call, states: dict[str, HistoryState], *, is_changed: bool) -> None:
-        claim: Claim = call.given[0]
+        claim: WriterTerm = call.given[0]
         kind = call.name if is_changed else f"{call.name} without effect"
         self._happens(f"history: {kind}")
         write = Write(
@@ -282,9 +282,9 @@ def _timeless(rows: tuple[Any, ...]) -> list[Any]:
 
 def _span(call: Call) -> tuple[int, int]:
     match call.given:
-        case (_, int(after), Changes() as changes):
+        case (_, int(after), HistoryChanges() as changes):
             return after + 1, changes.last_number
-        case (_, Gap() as gap):
+        case (_, HistoryGap() as gap):
             return gap.first_number, gap.last_number
     return 0, 0
 
@@ -301,13 +301,13 @@ class Connections:
     async def state(self, cluster_id: str) -> HistoryState | None:
         return await self._ask("state", cluster_id)
 
-    async def begin(self, claim: Claim, beginning: Beginning) -> HistoryState:
+    async def begin(self, claim: WriterTerm, beginning: HistoryStart) -> HistoryState:
         return await self._ask("begin", claim, beginning)
 
-    async def append(self, claim: Claim, after: int, changes: Changes) -> HistoryState:
+    async def append(self, claim: WriterTerm, after: int, changes: HistoryChanges) -> HistoryState:
         return await self._ask("append", claim, after, changes)
 
-    async def skip(self, claim: Claim, gap: Gap) -> HistoryState:
+    async def skip(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
         return await self._ask("skip", claim, gap)
 
     async def open_holds(
@@ -317,7 +317,7 @@ class Connections:
 
     async def settle(
         self,
-        claim: Claim,
+        claim: WriterTerm,
         after: int,
         *,
         seen: Sequence[HoldChange] = (),
@@ -328,10 +328,10 @@ class Connections:
         more = {"seen": seen, "lost": lost, "now_ms": now_ms, "is_done": is_done}
         return await self._ask("settle", claim, after, **more)
 
-    async def prune(self, claim: Claim, keep: Retention, rows_max: int) -> int:
+    async def prune(self, claim: WriterTerm, keep: Retention, rows_max: int) -> int:
         return await self._ask("prune", claim, keep, rows_max)
 
-    async def find(self, cluster_id: str, question: Question) -> Found:
+    async def find(self, cluster_id: str, question: HistoryQuery) -> HistoryPage:
         reading, process = asking.get(None), self._node.process
         if reading is not None and process is not None:
             reading.number = self._events.last_number

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from gorilla.service.errors import ArchiveError, NotServedError
-from gorilla.service.history.records import Kind, Question
+from gorilla.service.history.records import EntryKind, HistoryQuery
 from tests.support.sim.recorded import Reading, asking
 
 if TYPE_CHECKING:
@@ -51,15 +51,15 @@ class Historian:
             self._asked += 1
             self.begin()
 
-    def _question(self) -> Question:
+    def _question(self) -> HistoryQuery:
         rng, world = self._rng, self._world
         lately = world.history.effects[-BACK_MAX:]
         times = [event.wall_ms for one in lately for step in one.steps for event in step.events]
         at_ms = rng.choice(times or [0]) + rng.choice((-1, 0, 1, 40))
         resource = rng.choice(world.resources)
         if rng.random() < 0.2:
-            return Question(kind=Kind.WAIT, resource=resource, at_ms=at_ms, limit=LIMIT)
-        return Question(resource=resource, at_ms=at_ms, limit=LIMIT)
+            return HistoryQuery(kind=EntryKind.WAIT, resource=resource, at_ms=at_ms, limit=LIMIT)
+        return HistoryQuery(resource=resource, at_ms=at_ms, limit=LIMIT)
 
     def _arrive(self, reading: Reading, asked: int) -> None:
         node = self._world.nodes.get(reading.node)

@@ -29,10 +29,10 @@ from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import FrozenState, Member, Role
 from gorilla.service.replication import replica
 from gorilla.service.replication.moments import ReadPoints
-from gorilla.service.replication.proposals import Done, IsGone, Pending, Proposals
+from gorilla.service.replication.proposals import IsGone, OnOutcome, Proposal, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
-from gorilla.service.replication.upgrade import LOOK_EVERY_S, Upgrading
+from gorilla.service.replication.upgrade import LOOK_EVERY_S, UpgradeFinaliser
 from gorilla.service.settings import LockSettings
 from tests.support.sim import observed_table
 from tests.support.sim.checkers.logs import checksum
@@ -144,8 +144,8 @@ class _ObservedProposals(Proposals):
 
     @override
     def propose(
-        self, command: Command, deadline_s: float, done: Done, is_gone: IsGone | None = None
-    ) -> Pending:
+        self, command: Command, deadline_s: float, done: OnOutcome, is_gone: IsGone | None = None
+    ) -> Proposal:
         operation = asking.get(None)
         # What a wait sends after its first command is known by that one.
         if operation is not None and operation.mark is None:
@@ -278,7 +278,7 @@ class Process:
         self.driver.start()
         self.history = record(node, self) if profile.is_recorded else None
         if machine.profile.is_upgraded:
-            self._raising = Upgrading(self.driver, self.replica, machine.allowed_level)
+            self._raising = UpgradeFinaliser(self.driver, self.replica, machine.allowed_level)
             node.post(LOOK_EVERY_S, self._raise_version)
 
     def _raise_version(self) -> None:

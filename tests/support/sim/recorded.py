@@ -4,7 +4,7 @@ import contextvars
 from dataclasses import dataclass, field
 
 from gorilla.service.history.queries import HistoryAnswer
-from gorilla.service.history.records import Gap, HeldOnce, HistoryState, Question, WaitedOnce
+from gorilla.service.history.records import EndedWait, HistoryGap, HistoryQuery, HistoryState, Hold
 
 
 @dataclass(slots=True, frozen=True)
@@ -38,7 +38,7 @@ class Write:
 class Reading:
     """A question about the past, and what it was told."""
 
-    question: Question
+    question: HistoryQuery
     node: str
     number: int = 0
     """Of the last event that the node had applied when it asked the database."""
@@ -65,8 +65,8 @@ class Recorded:
     is_over: bool = False
     """Whether what follows is what was left, long after the last fault."""
     state: HistoryState | None = None
-    holds: list[HeldOnce] = field(default_factory=list)
-    waits: list[WaitedOnce] = field(default_factory=list)
-    gaps: list[Gap] = field(default_factory=list)
+    holds: list[Hold] = field(default_factory=list)
+    waits: list[EndedWait] = field(default_factory=list)
+    gaps: list[HistoryGap] = field(default_factory=list)
     hung: tuple[float, float] | None = None
     """From when to when (true seconds) the database stood still while nothing else was wrong."""

@@ -13,7 +13,7 @@ from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.streams import Ended
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
-from gorilla.service.events import EventService, MembersNoting, Start
+from gorilla.service.events import EventService, MemberRecorder, StreamStart
 from tests.support.sim.watch_history import LogKept, Watch
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class EventEdge:
         self.cluster = ClusterService(process.driver, process.replica, node.machine.clock, "1")
         service = EventService(process.events, process.driver, self.cluster)
         self.feed = EventFeed(service, LIMITS)
-        noting = MembersNoting(process.driver, process.replica, process.proposals)
+        noting = MemberRecorder(process.driver, process.replica, process.proposals)
         node.run_task(noting.run(asyncio.Event()))
 
 
@@ -104,7 +104,7 @@ class Stream:
             return
         self._node.post(self._rng.uniform(0.0, HEAD_S_MAX), self._open, feed, start)
 
-    def _open(self, feed: EventFeed, start: Start) -> None:
+    def _open(self, feed: EventFeed, start: StreamStart) -> None:
         if self._is_gone:
             return
         self._feed = feed

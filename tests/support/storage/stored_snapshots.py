@@ -17,7 +17,7 @@ from gorilla.domain.commands import (
     Stamp,
 )
 from gorilla.domain.table import LockTable
-from gorilla.service.snapshots.archive import SnapshotMeta, StoredSnapshot
+from gorilla.service.snapshots.archive import SnapshotInfo, StoredSnapshot
 from gorilla.service.snapshots.packing import pack_chunks
 from gorilla.storage.snapshots import PostgresSnapshots
 from tests.support.domain.builders import batch, entry, raised
@@ -57,7 +57,7 @@ def full_table() -> LockTable:
 def store(url: str, table: LockTable) -> StoredSnapshot:
     """Store a snapshot that was taken just now."""
     packed = pack_chunks(table.freeze().chunks())
-    meta = SnapshotMeta(
+    meta = SnapshotInfo(
         cluster_id="c1",
         node="n1",
         taken_at=datetime.now(UTC),

@@ -7,7 +7,12 @@ import pytest
 from gorilla.api.access.check import NEEDS
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.access.authentication import AccessMode, ConfiguredTokens, Proved, digest_of
+from gorilla.service.access.authentication import (
+    AccessMode,
+    ConfiguredTokens,
+    VerifiedProof,
+    digest_of,
+)
 from gorilla.service.access.rights import EVERYTHING
 from tests.support.api.access import GuardedApi, first_version
 from tests.support.api.server import changeable_api
@@ -19,7 +24,9 @@ REMEDY = "set cluster.finalise_level to 2"
 
 @contextlib.asynccontextmanager
 async def enforcing(node: Node):
-    known = ConfiguredTokens({digest_of(TOKEN): Proved(identity="ops", permissions=EVERYTHING)})
+    known = ConfiguredTokens(
+        {digest_of(TOKEN): VerifiedProof(identity="ops", permissions=EVERYTHING)}
+    )
     access = node.access(AccessMode.ENFORCE, verifiers=[known])
     made = {"access": access, "tokens": node.tokens, "audit": node.audit(access)}
     async with changeable_api(node=node, **made) as api:

@@ -19,7 +19,7 @@ from gorilla.domain.state.snapshot_format import read
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError, batch_level
 from gorilla.service.ports import MemberProgress
-from gorilla.service.replication.upgrade import Upgrading
+from gorilla.service.replication.upgrade import UpgradeFinaliser
 from tests.support.domain.builders import acquire, batch, entry, raised, raising, release, stamp
 from tests.support.service.node import Node, member, on_virtual_time
 from tests.support.service.replicas import Stand
@@ -181,11 +181,11 @@ def used() -> LockTable:
     return table
 
 
-def upgrading(allowed: int = 2) -> tuple[Node, Upgrading]:
+def upgrading(allowed: int = 2) -> tuple[Node, UpgradeFinaliser]:
     node = Node(table=used())
     node.replica.supported = 2
     node.consensus.progress = (progress("n2"), progress("n3"))
-    return node, Upgrading(node.consensus, node.replica, allowed)
+    return node, UpgradeFinaliser(node.consensus, node.replica, allowed)
 
 
 @on_virtual_time

@@ -1,7 +1,7 @@
 """A change of the members becomes an event, once."""
 
 from gorilla.domain.events import MembersChanged
-from gorilla.service.events import MembersNoting
+from gorilla.service.events import MemberRecorder
 from gorilla.service.ports import MemberProgress
 from tests.support.service.node import Node, member, on_virtual_time
 
@@ -14,7 +14,7 @@ def noted(node: Node) -> list[tuple[str, ...]]:
 @on_virtual_time
 async def test_the_leader_records_the_members_when_they_change_and_only_then():
     node = Node()
-    noting = MembersNoting(node.consensus, node.replica, node.proposals)
+    noting = MemberRecorder(node.consensus, node.replica, node.proposals)
     await node.locks.acquire(lock="db", holder="ann", ttl_ms=10_000)
     await noting.step()
     await noting.step()
@@ -33,6 +33,6 @@ async def test_a_node_that_does_not_lead_records_nothing():
     node = Node()
     node.consensus.leader = member("gorilla-2")
 
-    await MembersNoting(node.consensus, node.replica, node.proposals).step()
+    await MemberRecorder(node.consensus, node.replica, node.proposals).step()
 
     assert noted(node) == []

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from gorilla.service.pacing import PAUSE_S, PORTION, Portions
+from gorilla.service.pacing import PAUSE_S, PORTION, ThrottledQueue
 from tests.support.service.node import on_virtual_time
 
 
@@ -11,7 +11,7 @@ async def test_a_little_is_done_at_once_and_much_in_portions_and_in_order():
     loop = asyncio.get_running_loop()
     done: list[tuple[int, float]] = []
     began_s = loop.time()
-    portions = Portions[int](loop, "work", lambda n: done.append((n, loop.time() - began_s)))
+    portions = ThrottledQueue[int](loop, "work", lambda n: done.append((n, loop.time() - began_s)))
 
     for number in range(PORTION):
         portions.add(number)

@@ -4,7 +4,7 @@ import asyncio
 
 from hypothesis import given, strategies as st
 
-from gorilla.service.time import Agenda, ClusterClock, SystemClock
+from gorilla.service.time import ClusterClock, SystemClock, TimerQueue
 from tests.support.service.node import VirtualTimeLoop, on_virtual_time
 from tests.support.service.replicas import HandClock
 
@@ -16,7 +16,7 @@ class Diary:
         self.loop = asyncio.get_running_loop()
         self.started_s = self.loop.time()
         self.rung: list[tuple[int, float]] = []
-        self.agenda = Agenda(self.loop, self._ring)
+        self.agenda = TimerQueue(self.loop, self._ring)
         self.repeat_until_s = 0.0
 
     def set(self, number: int, in_s: float) -> None:

@@ -8,7 +8,7 @@ know of, it counts what it lacks, and nothing that happened before ``completeUpT
 from collections.abc import Iterator
 
 from gorilla.service.history.queries import HistoryAnswer
-from gorilla.service.history.records import EndedBy, HeldOnce, Kind, Question
+from gorilla.service.history.records import EndedBy, EntryKind, HistoryQuery, Hold
 from tests.support.sim.canon import Canon, Missing, Story
 from tests.support.sim.history import History
 from tests.support.sim.recorded import Reading
@@ -64,9 +64,9 @@ def _judged(
         yield f"tells {sorted(shown)} of {sorted(so)}"
 
 
-def _unclear(canon: Canon, missing: Missing, kind: Kind, settled: int) -> set[int]:
+def _unclear(canon: Canon, missing: Missing, kind: EntryKind, settled: int) -> set[int]:
     """Return what gaps are about, where two clocks do not agree when those were."""
-    if kind is Kind.WAIT:
+    if kind is EntryKind.WAIT:
         # It has a row of its end, so a gap there hides it also from times before the gap.
         return {number for number in canon.left if missing.span_of(number)}
     return {
@@ -79,7 +79,7 @@ def _unclear(canon: Canon, missing: Missing, kind: Kind, settled: int) -> set[in
 
 def _is_uncertain(entry: object) -> bool:
     """Whether an entry itself says that nobody knows when it ended."""
-    return isinstance(entry, HeldOnce) and entry.ended_by is EndedBy.UNKNOWN
+    return isinstance(entry, Hold) and entry.ended_by is EndedBy.UNKNOWN
 
 
 def _too_early(canon: Canon, reading: Reading, told: HistoryAnswer) -> Iterator[str]:
@@ -95,9 +95,9 @@ def _too_early(canon: Canon, reading: Reading, told: HistoryAnswer) -> Iterator[
         yield f"is not complete until {told.complete.at_ms}: {following}"
 
 
-def _so(canon: Canon, asked: Question, number: int) -> Iterator[int]:
+def _so(canon: Canon, asked: HistoryQuery, number: int) -> Iterator[int]:
     """Yield the fencing tokens of the holds, or the numbers of the waits, that are asked for."""
-    if asked.kind is Kind.HOLD:
+    if asked.kind is EntryKind.HOLD:
         yield from (t for t, story in canon.stories.items() if _was_held(story, asked, number))
         return
     at_ms = asked.at_ms or 0
@@ -108,7 +108,7 @@ def _so(canon: Canon, asked: Question, number: int) -> Iterator[int]:
             yield left.number
 
 
-def _was_held(story: Story, asked: Question, number: int) -> bool:
+def _was_held(story: Story, asked: HistoryQuery, number: int) -> bool:
     grant, end, at_ms = story.grant, story.end, asked.at_ms or 0
     if grant.lock != asked.resource or grant.number > number or grant.wall_ms > at_ms:
         return False

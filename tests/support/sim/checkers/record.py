@@ -8,7 +8,7 @@ vain. Only of what happened within a gap, which is told, it may know less; never
 from collections.abc import Iterator
 
 from gorilla.domain.events import Acquired, Extended, Forced, LeftEvent, ReleasedEvent
-from gorilla.service.history.records import EndedBy, HeldOnce
+from gorilla.service.history.records import EndedBy, Hold
 from tests.support.sim.canon import Canon, Ended, Missing, Story
 from tests.support.sim.history import History
 from tests.support.sim.recorded import Write
@@ -46,7 +46,7 @@ def _absent(story: Story, missing: Missing) -> Iterator[str]:
         yield "is not there"
 
 
-def _held(history: History, story: Story, row: HeldOnce, missing: Missing) -> Iterator[str]:
+def _held(history: History, story: Story, row: Hold, missing: Missing) -> Iterator[str]:
     known = [one for one in story.events if missing.span_of(one.number) is None]
     if (row.resource, row.owner) != (story.grant.lock, story.grant.holder):
         yield "is of another lock or owner"
@@ -83,7 +83,7 @@ def _lost(
     canon: Canon,
     missing: Missing,
     story: Story,
-    row: HeldOnce,
+    row: Hold,
     lost_by: tuple[Write, tuple[int, int]] | None,
 ) -> Iterator[str]:
     """Compare the bounds of an end that nobody saw, if one clock gave all the times."""
@@ -116,9 +116,7 @@ def _until_ms(story: Story) -> int | None:
     return last.wall_ms + last.ttl_ms if last.ttl_ms else None
 
 
-def _granted(
-    story: Story, row: HeldOnce, known: list[Acquired | Extended | Ended]
-) -> Iterator[str]:
+def _granted(story: Story, row: Hold, known: list[Acquired | Extended | Ended]) -> Iterator[str]:
     grant = story.grant
     got = (row.granted_ms, row.slots, row.session, row.waited_ms, row.reason)
     if row.is_grant_known:
@@ -133,7 +131,7 @@ def _granted(
             yield f"was held from {since_ms} on, as far as is known"
 
 
-def _ended(story: Story, row: HeldOnce, *, is_known: bool) -> Iterator[str]:
+def _ended(story: Story, row: Hold, *, is_known: bool) -> Iterator[str]:
     got = (row.ended_ms, row.ended_by, row.end_reason, row.forced_by, row.held_ms)
     if story.end is None:
         if got != (None,) * 5 or row.last_seen_ms is not None:
@@ -147,7 +145,7 @@ def _ended(story: Story, row: HeldOnce, *, is_known: bool) -> Iterator[str]:
         yield "was held last, and ended, at impossible times"
 
 
-def _end_of(end: Ended, row: HeldOnce) -> tuple[int, EndedBy, str | None, str | None, int]:
+def _end_of(end: Ended, row: Hold) -> tuple[int, EndedBy, str | None, str | None, int]:
     at_ms = max(end.wall_ms, row.granted_ms)
     is_release = isinstance(end, ReleasedEvent)
     if isinstance(end, Forced):

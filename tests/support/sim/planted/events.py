@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gorilla.api.events.feed import EventFeed
 from gorilla.domain.events import Event, Extended
 from gorilla.domain.state.working_state import WorkingState
-from gorilla.service.events import EventLog, EventService, MembersNoting, Start
+from gorilla.service.events import EventLog, EventService, MemberRecorder, StreamStart
 from tests.support.sim.patching import both, replaced
 from tests.support.sim.planted.queues import frozen_without
 
@@ -45,7 +45,7 @@ def members_not_noted() -> AbstractContextManager[None]:
     async def step(_self: Any) -> None:
         pass
 
-    return replaced(MembersNoting, step=step)
+    return replaced(MemberRecorder, step=step)
 
 
 def events_lost_at_snapshot() -> AbstractContextManager[None]:
@@ -90,12 +90,12 @@ def ring_off_by_one() -> AbstractContextManager[None]:
 def leader_not_asked() -> AbstractContextManager[None]:
     """Take a number that this node has not heard of for one that nobody gave."""
 
-    async def start(self: Any, after: int | None) -> Start:
+    async def start(self: Any, after: int | None) -> StreamStart:
         last = self.source.last_number
         if after is None or after <= last:
             return await original(self, after)
         self._require_served()
-        return Start(last, unknown=after)
+        return StreamStart(last, unknown=after)
 
     original = EventService.start
     return replaced(EventService, start=start)
@@ -104,9 +104,9 @@ def leader_not_asked() -> AbstractContextManager[None]:
 def gap_not_told() -> AbstractContextManager[None]:
     """Begin with what there is, and say nothing of what is missing before that."""
 
-    def begin(self: Any, stream: Any, wanted: Any, start: Start) -> None:
+    def begin(self: Any, stream: Any, wanted: Any, start: StreamStart) -> None:
         first = max(start.number, self._source.first_number - 1)
-        original(self, stream, wanted, Start(first, start.unknown))
+        original(self, stream, wanted, StreamStart(first, start.unknown))
 
     original = EventFeed.open
     return replaced(EventFeed, open=begin)
@@ -115,8 +115,8 @@ def gap_not_told() -> AbstractContextManager[None]:
 def unknown_not_told() -> AbstractContextManager[None]:
     """Begin now where a number was asked for that nobody gave, and say nothing of it."""
 
-    def begin(self: Any, stream: Any, wanted: Any, start: Start) -> None:
-        original(self, stream, wanted, Start(start.number))
+    def begin(self: Any, stream: Any, wanted: Any, start: StreamStart) -> None:
+        original(self, stream, wanted, StreamStart(start.number))
 
     original = EventFeed.open
     return replaced(EventFeed, open=begin)

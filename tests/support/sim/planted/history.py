@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from gorilla.service.errors import ArchiveError, StorageUnavailableError
 from gorilla.service.history import queries as history_reading, writer as history
 from gorilla.service.history.queries import Completeness
-from gorilla.service.history.records import Claim, Gap, HistoryState
+from gorilla.service.history.records import HistoryGap, HistoryState, WriterTerm
 from gorilla.service.history.writer import HistoryWriter
 from tests.support.service.history import MemoryHistory
 from tests.support.sim import parts
@@ -19,7 +19,7 @@ from tests.support.sim.patching import both, replaced
 def events_added_anywhere() -> AbstractContextManager[None]:
     """Add events whatever the last one is that the history has."""
 
-    async def append(self: Any, claim: Claim, _after: int, changes: Any) -> Any:
+    async def append(self: Any, claim: WriterTerm, _after: int, changes: Any) -> Any:
         return await original(self, claim, self.states[claim.cluster_id].number, changes)
 
     original = MemoryHistory.append
@@ -30,7 +30,7 @@ def terms_not_compared() -> AbstractContextManager[None]:
     """Let a leader of an earlier term write when a later one has."""
 
     def planted(name: str) -> AbstractContextManager[None]:
-        async def write(self: Any, claim: Claim, *given: Any, **more: Any) -> Any:
+        async def write(self: Any, claim: WriterTerm, *given: Any, **more: Any) -> Any:
             term = max(claim.term, self.states[claim.cluster_id].term)
             return await original(self, replace(claim, term=term), *given, **more)
 
@@ -56,16 +56,16 @@ def missing_events_not_told() -> AbstractContextManager[None]:
 def gap_of_what_is_there() -> AbstractContextManager[None]:
     """Tell some more events to be missing than were forgotten."""
 
-    def gap(**fields: Any) -> Gap:
-        return Gap(**fields | {"last_number": fields["last_number"] + 3})
+    def gap(**fields: Any) -> HistoryGap:
+        return HistoryGap(**fields | {"last_number": fields["last_number"] + 3})
 
-    return replaced(history, Gap=gap)
+    return replaced(history, HistoryGap=gap)
 
 
 def holds_not_looked_through() -> AbstractContextManager[None]:
     """Call the holds settled after a gap without a look at them."""
 
-    async def settle(_self: Any, rows: Any, claim: Claim, state: HistoryState) -> Any:
+    async def settle(_self: Any, rows: Any, claim: WriterTerm, state: HistoryState) -> Any:
         return await rows.settle(claim, state.number, is_done=True)
 
     return replaced(HistoryWriter, _settle=settle)
@@ -102,7 +102,7 @@ def holds_looked_through_first() -> AbstractContextManager[None]:
 def written_again_after_no_answer() -> AbstractContextManager[None]:
     """Take a write that got no answer for one that was not done."""
 
-    async def add(self: Any, rows: Any, claim: Claim, state: Any, events: Any) -> Any:
+    async def add(self: Any, rows: Any, claim: WriterTerm, state: Any, events: Any) -> Any:
         try:
             return await original(self, rows, claim, state, events)
         except StorageUnavailableError:
@@ -117,7 +117,7 @@ def written_again_after_no_answer() -> AbstractContextManager[None]:
 def settled_whoever_wrote_meanwhile() -> AbstractContextManager[None]:
     """Take what was looked up for true although another node has added events since."""
 
-    async def settle(self: Any, claim: Claim, _after: int, **more: Any) -> Any:
+    async def settle(self: Any, claim: WriterTerm, _after: int, **more: Any) -> Any:
         return await original(self, claim, self.states[claim.cluster_id].number, **more)
 
     original = MemoryHistory.settle
@@ -127,7 +127,7 @@ def settled_whoever_wrote_meanwhile() -> AbstractContextManager[None]:
 def extensions_counted_behind_a_gap() -> AbstractContextManager[None]:
     """Count a hold's extensions as if none had been missed."""
 
-    async def settle(self: Any, claim: Claim, after: int, **more: Any) -> Any:
+    async def settle(self: Any, claim: WriterTerm, after: int, **more: Any) -> Any:
         before = {key: row.extensions for key, row in self.holds.items()}
         state = await original(self, claim, after, **more)
         for key, extensions in before.items():

@@ -8,7 +8,7 @@ from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessMode
 from gorilla.service.audit import incidents
 from gorilla.service.audit.incidents import IncidentWatch
-from gorilla.service.audit.records import INCIDENTS, AuditKind, AuditQuestion
+from gorilla.service.audit.records import INCIDENTS, AuditKind, AuditQuery
 from gorilla.service.ports import MemberProgress
 from tests.support.api.access import grant, guarded_api
 from tests.support.service.audit import MemoryAudit
@@ -41,7 +41,7 @@ class Setting:
     async def told(self, **question):
         """Return what happened, the first first."""
         question = {"kinds": INCIDENTS, **question}
-        page = (await self.archive.ask(AuditQuestion(**question))).page
+        page = (await self.archive.ask(AuditQuery(**question))).page
         return [(one.kind.value, one.target, one.by) for one in reversed(page.records)]
 
 

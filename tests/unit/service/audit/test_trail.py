@@ -10,7 +10,7 @@ from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessMode
 from gorilla.service.access.rights import ForbiddenError
 from gorilla.service.audit import trail as audit, trail as refusals
-from gorilla.service.audit.records import AuditKind, AuditQuestion
+from gorilla.service.audit.records import AuditKind, AuditQuery
 from gorilla.service.audit.trail import DONE
 from tests.support.service.audit import MemoryAudit
 from tests.support.service.node import Node, on_virtual_time
@@ -52,7 +52,7 @@ class Setting:
         )
 
     async def all(self, **question):
-        return (await self.archive.ask(AuditQuestion(**question))).page.records
+        return (await self.archive.ask(AuditQuery(**question))).page.records
 
 
 @contextlib.asynccontextmanager
@@ -71,7 +71,7 @@ async def test_without_a_database_a_node_answers_from_memory_and_says_so():
     setting.refuse()
     setting.refuse()
 
-    answer = await setting.archive.ask(AuditQuestion())
+    answer = await setting.archive.ask(AuditQuery())
 
     assert "no database" in answer.only_here
     assert {(one.kind, one.count) for one in answer.page.records} == {
@@ -116,7 +116,7 @@ async def test_records_wait_for_the_database(caplog):
         for number in range(3):
             setting.act(f"lock-{number}")
         await asyncio.sleep(600)
-        answer = await setting.archive.ask(AuditQuestion())
+        answer = await setting.archive.ask(AuditQuery())
         assert answer.only_here == "it is down"
         assert len(answer.page.records) == 3
         setting.store.down = ""
@@ -226,7 +226,7 @@ def test_questions_select_records(has_store):
         assert await count(from_ms=start_ms + 1_000, to_ms=start_ms + 2_000) == 0
         pages, before = [], None
         while True:
-            page = (await setting.archive.ask(AuditQuestion(limit=3, before=before))).page
+            page = (await setting.archive.ask(AuditQuery(limit=3, before=before))).page
             pages.append(len(page.records))
             before = page.records[-1].place()
             if not page.has_more:

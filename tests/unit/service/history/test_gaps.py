@@ -4,7 +4,7 @@ import asyncio
 import logging
 import re
 
-from gorilla.service.history.records import EndedBy, Gap
+from gorilla.service.history.records import EndedBy, HistoryGap
 from tests.support.service.history_events import WALL_MS
 from tests.support.service.history_setting import Setting
 from tests.support.service.node import on_virtual_time
@@ -31,7 +31,7 @@ async def test_events_that_were_forgotten_are_a_gap_with_its_times_and_unknown_e
 
     last = len(setting.maker.made)
     assert setting.history.gaps == [
-        Gap(
+        HistoryGap(
             first_number=3,
             last_number=last - 4,
             from_ms=WALL_MS + 20,

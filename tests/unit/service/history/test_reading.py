@@ -1,7 +1,7 @@
 """How far an answer about the past says that it is complete."""
 
 from gorilla.service.history.queries import HistoryService
-from gorilla.service.history.records import Question
+from gorilla.service.history.records import HistoryQuery
 from tests.support.service.history_events import WALL_MS, HistoryNode
 from tests.support.service.history_setting import Setting
 from tests.support.service.node import on_virtual_time
@@ -20,7 +20,7 @@ async def complete_until(setting: Setting, wall_ms: int) -> int:
     """Return until when an answer is complete, of a node that has applied what was made."""
     node = Stamped(setting.maker)
     node.wall_ms, node.seen = wall_ms, setting.node.seen
-    told = await HistoryService(setting.history, node, node).ask(Question())
+    told = await HistoryService(setting.history, node, node).ask(HistoryQuery())
     assert told.complete is not None
     return told.complete.at_ms
 

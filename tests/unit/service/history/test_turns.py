@@ -5,7 +5,7 @@ from typing import Any
 
 from gorilla.domain.versions import FIRST_LEVEL, SHARED_HISTORY_LEVEL
 from gorilla.service.errors import StorageUnavailableError
-from gorilla.service.history.turns import PLACE_MAX, TURN_S, duty_of
+from gorilla.service.history.turns import RANK_MAX, TURN_S, rank_of
 from gorilla.service.history.writer import LOOK_S, RETRY_S_MAX
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, Role
 from tests.support.service.history import MemoryHistory
@@ -46,12 +46,12 @@ def view(me: str, *, leader: str | None = "n2", cut: str = "", **fields: Any) ->
 
 
 def place(seen: ConsensusView, version: int = SHARED_HISTORY_LEVEL) -> int | None:
-    duty = duty_of(seen, version)
+    duty = rank_of(seen, version)
     return None if duty is None else duty.place
 
 
 def test_the_first_follower_by_name_writes_and_the_leader_comes_last():
-    assert [place(view(f"n{number}")) for number in range(1, 6)] == [0, PLACE_MAX, 1, 2, PLACE_MAX]
+    assert [place(view(f"n{number}")) for number in range(1, 6)] == [0, RANK_MAX, 1, 2, RANK_MAX]
     assert place(view("n2", leader="n1")) == 0
 
 
@@ -96,7 +96,7 @@ class Two:
         self.first, self.second = (Setting(way, self.maker) for way in self.ways)
         self.second.node.place = 1
         for one in (self.first, self.second):
-            one.node.place_without = PLACE_MAX + 1
+            one.node.place_without = RANK_MAX + 1
         self._stop = asyncio.Event()
 
     async def __aenter__(self) -> "Two":

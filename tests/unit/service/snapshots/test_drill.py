@@ -17,7 +17,7 @@ from gorilla.daemon.commands.drill.report import (
 )
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.table import LockTable
-from gorilla.service.history.records import Beginning, Claim, Gap, fold
+from gorilla.service.history.records import HistoryGap, HistoryStart, WriterTerm, fold
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.snapshots.archive import StoredSnapshot
 from gorilla.service.snapshots.drill import changed_part, granted_since, scratch_state
@@ -26,7 +26,7 @@ from tests.support.service.history import MemoryHistory
 from tests.support.service.history_events import WALL_MS, EventMaker
 from tests.support.storage.stored_snapshots import full_table, table_of
 
-ONE = Claim("c1", 1)
+ONE = WriterTerm("c1", 1)
 
 
 async def shown(table):
@@ -55,7 +55,7 @@ def snapshot_at(events, tokens):
 
 async def written(maker, count=None):
     history = MemoryHistory()
-    await history.begin(ONE, Beginning(number=0, at_ms=WALL_MS, is_whole=True, fencing_floor=0))
+    await history.begin(ONE, HistoryStart(number=0, at_ms=WALL_MS, is_whole=True, fencing_floor=0))
     await history.append(ONE, 0, fold(maker.made[:count]))
     return history
 
@@ -136,7 +136,7 @@ async def test_after_a_gap_there_may_be_more():
     maker = EventMaker()
     maker.acquired()
     history = await written(maker)
-    gap = Gap(first_number=2, last_number=9, from_ms=WALL_MS + 10, to_ms=WALL_MS + 90)
+    gap = HistoryGap(first_number=2, last_number=9, from_ms=WALL_MS + 10, to_ms=WALL_MS + 90)
     await history.skip(ONE, gap)
 
     found = await granted_since(history, snapshot_at(1, 1), last_event=1)

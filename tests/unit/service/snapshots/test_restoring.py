@@ -25,7 +25,7 @@ from gorilla.service.snapshots.restore import (
     prepare_restore,
     verify,
 )
-from gorilla.service.snapshots.writer import Captured, SnapshotKeeper
+from gorilla.service.snapshots.writer import CapturedState, SnapshotWriter
 from tests.support.service.archive import ListedState, ManualClock, MemoryArchive, NodeState
 
 HOUR_MS = 3_600_000
@@ -44,8 +44,8 @@ def acquire(lock: str, holder: str = "anna", ttl_ms: int = 60_000) -> Acquire:
 
 async def keep(archive: MemoryArchive, table: LockTable, cluster_id: str = "c1") -> StoredSnapshot:
     class TableState(NodeState):
-        def capture(self) -> Captured:
-            return Captured(
+        def capture(self) -> CapturedState:
+            return CapturedState(
                 cluster_id=cluster_id,
                 node="n1",
                 term=table.term,
@@ -57,7 +57,7 @@ async def keep(archive: MemoryArchive, table: LockTable, cluster_id: str = "c1")
                 state=table.freeze(),
             )
 
-    return await SnapshotKeeper(archive, TableState(), ManualClock()).take()
+    return await SnapshotWriter(archive, TableState(), ManualClock()).take()
 
 
 @pytest.fixture
@@ -204,17 +204,17 @@ async def test_a_damaged_snapshot_is_refused_before_anything_is_reserved(archive
 
 async def test_a_snapshot_that_is_not_what_it_says_is_refused(archive, table):
     class Boasting(NodeState):
-        def capture(self) -> Captured:
+        def capture(self) -> CapturedState:
             return msgspec.structs.replace(super().capture(), lock_count=3)
 
-    stored = await SnapshotKeeper(archive, Boasting(table.freeze()), ManualClock()).take()
+    stored = await SnapshotWriter(archive, Boasting(table.freeze()), ManualClock()).take()
 
     with pytest.raises(SnapshotCorruptError, match="should contain 3 locks"):
         await verify(archive, stored.id)
 
 
 async def test_bytes_that_are_no_lock_table_are_refused_in_one_line(archive):
-    stored = await SnapshotKeeper(
+    stored = await SnapshotWriter(
         archive, NodeState(ListedState([b"not a table"])), ManualClock()
     ).take()
 

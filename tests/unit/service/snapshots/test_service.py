@@ -8,7 +8,7 @@ import pytest
 
 from gorilla.service.errors import ArchiveNotConfiguredError, StartingError, StorageUnavailableError
 from gorilla.service.snapshots.packing import unpack
-from gorilla.service.snapshots.writer import SnapshotKeeper
+from gorilla.service.snapshots.writer import SnapshotWriter
 from tests.support.service.archive import ListedState, ManualClock, MemoryArchive, NodeState
 
 
@@ -28,8 +28,8 @@ def clock() -> ManualClock:
 
 
 @pytest.fixture
-def keeper(archive, node, clock) -> SnapshotKeeper:
-    return SnapshotKeeper(
+def keeper(archive, node, clock) -> SnapshotWriter:
+    return SnapshotWriter(
         archive, node, clock, interval_s=60, keep_count=7, keep_days=3, jitter=lambda: 1.0
     )
 
@@ -64,7 +64,7 @@ async def test_a_snapshot_says_where_and_when_its_state_was_taken(keeper, archiv
 async def test_a_follower_stores_nothing_by_itself_and_knows_what_the_leader_stored(
     keeper, archive, node, clock
 ):
-    leader = SnapshotKeeper(archive, NodeState(), clock)
+    leader = SnapshotWriter(archive, NodeState(), clock)
     await leader.take()
     node.is_leader = False
     node.apply()
@@ -86,9 +86,9 @@ async def test_a_follower_stores_on_demand(keeper, archive, node):
 
 
 async def test_a_new_leader_does_not_store_again_what_the_old_one_did(archive, clock):
-    await SnapshotKeeper(archive, NodeState(), clock).step()
+    await SnapshotWriter(archive, NodeState(), clock).step()
 
-    await SnapshotKeeper(archive, NodeState(), clock).step()
+    await SnapshotWriter(archive, NodeState(), clock).step()
 
     assert len(archive.kept) == 1
 
@@ -155,7 +155,7 @@ async def test_when_the_archive_is_back_it_catches_up_and_the_alarm_ends(keeper,
 
 async def test_it_backs_off_up_to_a_minute_with_jitter(archive, node, clock):
     jitter = 1.0
-    keeper = SnapshotKeeper(archive, node, clock, interval_s=600, jitter=lambda: jitter)
+    keeper = SnapshotWriter(archive, node, clock, interval_s=600, jitter=lambda: jitter)
     archive.down = "gone"
     longest, shortest = [], []
     for _ in range(9):
@@ -207,7 +207,7 @@ async def test_a_failing_prune_is_an_alarm_and_the_snapshot_is_stored_all_the_sa
 
 
 async def test_without_a_database_nothing_runs_and_asking_says_so(node, clock):
-    keeper = SnapshotKeeper(None, node, clock)
+    keeper = SnapshotWriter(None, node, clock)
 
     await keeper.run(asyncio.Event())
     with pytest.raises(ArchiveNotConfiguredError, match="GORILLA_DATABASE_URL"):
@@ -284,7 +284,7 @@ async def test_running_stores_at_once_and_ends_when_it_is_told(keeper, archive):
 
 
 async def test_a_bug_does_not_end_the_loop_and_is_shown(archive, node, clock):
-    keeper = SnapshotKeeper(archive, node, clock, interval_s=0.001)
+    keeper = SnapshotWriter(archive, node, clock, interval_s=0.001)
     tried = []
     enough = asyncio.Event()
 
