@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from enum import IntFlag
 from typing import Final
 
-import msgspec
+from gorilla.domain.structs import Record
 
 DIGEST_BYTES: Final = 32
 
@@ -34,9 +34,7 @@ def rights_of(names: Iterable[str]) -> int:
     return int(rights)
 
 
-class AccessGrant(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False
-):
+class AccessGrant(Record, frozen=True):
     """Some rights to the locks under some prefixes."""
 
     rights: int
@@ -48,7 +46,7 @@ class AccessGrant(
     any."""
 
 
-class AccessToken(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class AccessToken(Record, frozen=True, gc=True):
     """The record of a token. Replaced, never changed. Times are wall times; 0: never."""
 
     name: str
@@ -76,9 +74,7 @@ class AccessToken(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
         return 0 < self.ends_wall_ms <= wall_ms
 
 
-class CreateAccessToken(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=22, gc=False
-):
+class CreateAccessToken(Record, frozen=True, tag=22):
     """Add a token. A name is free again once its token has ended."""
 
     name: str
@@ -88,9 +84,7 @@ class CreateAccessToken(
     ttl_ms: int = 0
 
 
-class RotateAccessToken(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=23, gc=False
-):
+class RotateAccessToken(Record, frozen=True, tag=23):
     """Replace a token by a new one with the same name, rights and lifetime."""
 
     name: str
@@ -99,17 +93,13 @@ class RotateAccessToken(
     """The time for which the old one is still valid."""
 
 
-class RevokeAccessToken(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=24, gc=False
-):
+class RevokeAccessToken(Record, frozen=True, tag=24):
     """End a token, and the one before its last rotation."""
 
     name: str
 
 
-class NoteAccessTokens(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=25, gc=False
-):
+class NoteAccessTokens(Record, frozen=True, tag=25):
     """Record that tokens were used."""
 
     names: tuple[str, ...]

@@ -1,14 +1,10 @@
 """The commands of the lock table, as the log has them.
 
 Everything that is not deterministic (time, secrets, identity) is an input here: the leader stamps
-the time, and the node that takes a request makes its secrets. Fields are encoded by position, so
-new ones are appended with a default and never reordered. A node that doesn't know a field refuses
-the bytes: if it ignored the field, its state would differ from that of other nodes.
+the time, and the node that takes a request makes its secrets.
 """
 
 from typing import ClassVar, Final
-
-import msgspec
 
 from gorilla.domain.access import (
     CreateAccessToken,
@@ -16,6 +12,7 @@ from gorilla.domain.access import (
     RevokeAccessToken,
     RotateAccessToken,
 )
+from gorilla.domain.structs import Record
 
 SHARED: Final = 0
 """Slots of a lock in shared mode: any number may hold it, as long as all of them share."""
@@ -24,9 +21,7 @@ ENTRY_VERSION: Final = 1
 """Version of the log entry format; an entry of a later version stops the node (never skipped)."""
 
 
-class Acquire(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1, gc=False
-):
+class Acquire(Record, frozen=True, tag=1):
     """Grant ``lock`` to ``holder``, queue for it, or refuse it."""
 
     lock: str
@@ -48,18 +43,14 @@ class Acquire(
     """The purpose, in the caller's words; others who wait for the lock see it."""
 
 
-class Release(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=2, gc=False
-):
+class Release(Record, frozen=True, tag=2):
     """End the lease of ``lock`` that carries ``secret``."""
 
     lock: str
     secret: str
 
 
-class Renew(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=3, gc=False
-):
+class Renew(Record, frozen=True, tag=3):
     """Extend the lease that carries ``secret``; from then on only ``new_secret`` proves it."""
 
     lock: str
@@ -70,9 +61,7 @@ class Renew(
     """If given, the lease must have this holder."""
 
 
-class AcquireAll(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=4, gc=False
-):
+class AcquireAll(Record, frozen=True, tag=4):
     """Grant all of ``locks`` to ``holder`` at once, or none. Fields as in :class:`Acquire`.
 
     The lease of the lock at position *n* carries the secret ``secret.n``; ``secret`` itself proves
@@ -91,9 +80,7 @@ class AcquireAll(
     reason: str = ""
 
 
-class Claim(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5, gc=False
-):
+class Claim(Record, frozen=True, tag=5):
     """Claim the locks of a waiter whose turn has come, as its caller is still there."""
 
     ticket: int
@@ -101,18 +88,14 @@ class Claim(
     """As in the command that queued."""
 
 
-class Leave(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6, gc=False
-):
+class Leave(Record, frozen=True, tag=6):
     """Leave the queue: the caller hung up."""
 
     ticket: int
     secret: str
 
 
-class OpenSession(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=7, gc=False
-):
+class OpenSession(Record, frozen=True, tag=7):
     """Open a session, whose leases last for as long as it is kept alive."""
 
     session: str
@@ -122,25 +105,19 @@ class OpenSession(
     metadata: bytes = b"[]"
 
 
-class KeepSession(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=8, gc=False
-):
+class KeepSession(Record, frozen=True, tag=8):
     """Extend a session by its ttl from now on."""
 
     session: str
 
 
-class EndSession(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=9, gc=False
-):
+class EndSession(Record, frozen=True, tag=9):
     """End a session: its leases are released, its waiters leave."""
 
     session: str
 
 
-class Force(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=10, gc=False
-):
+class Force(Record, frozen=True, tag=10):
     """End every lease of ``lock``, whoever holds it."""
 
     lock: str
@@ -149,9 +126,7 @@ class Force(
     """The operator, for the record."""
 
 
-class AskRelease(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=11, gc=False
-):
+class AskRelease(Record, frozen=True, tag=11):
     """Ask the holders of ``lock`` to release it; they see that when they next look or renew."""
 
     lock: str
@@ -159,17 +134,13 @@ class AskRelease(
     reason: str = ""
 
 
-class ReleaseAll(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=12, gc=False
-):
+class ReleaseAll(Record, frozen=True, tag=12):
     """End the remaining leases that :class:`AcquireAll` granted under ``secret``."""
 
     secret: str
 
 
-class RenewAll(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=13, gc=False
-):
+class RenewAll(Record, frozen=True, tag=13):
     """Extend all the leases that ``secret`` proves, or none; then only ``new_secret`` does."""
 
     secret: str
@@ -178,7 +149,7 @@ class RenewAll(
     holder: str | None = None
 
 
-class Policy(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class Policy(Record, frozen=True):
     """Rules for locks whose names start with ``prefix``; only the longest matching prefix counts.
 
     0 means no rule, and an empty ``owners`` allows everybody.
@@ -214,9 +185,7 @@ class Policy(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields
         return self.gap_ms >= 0
 
 
-class SetPolicy(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=14, gc=False
-):
+class SetPolicy(Record, frozen=True, tag=14):
     """Set ``policy``, which replaces an earlier one of the same prefix."""
 
     policy: Policy
@@ -237,17 +206,13 @@ class SetNoReusePolicy(SetPolicy, frozen=True, tag=40, gc=False):
     policy: NoReusePolicy
 
 
-class DropPolicy(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=15, gc=False
-):
+class DropPolicy(Record, frozen=True, tag=15):
     """Remove the policy of ``prefix``."""
 
     prefix: str
 
 
-class NoteMembers(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=16, gc=False
-):
+class NoteMembers(Record, frozen=True, tag=16):
     """Record the new members of the cluster, for those who watch events."""
 
     index: int
@@ -257,9 +222,7 @@ class NoteMembers(
     """Their names, in order."""
 
 
-class TakeBack(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=18, gc=False
-):
+class TakeBack(Record, frozen=True, tag=18):
     """End a grant whose caller had gone, unless its owner has asked again since.
 
     In that case the owner was told of the lease, and it stays.
@@ -270,9 +233,7 @@ class TakeBack(
     secret: str
 
 
-class ReleaseFailed(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=19, gc=False
-):
+class ReleaseFailed(Record, frozen=True, tag=19):
     """End a lease after work that failed; under some policies the run then does not count."""
 
     lock: str
@@ -280,9 +241,7 @@ class ReleaseFailed(
     secret: str
 
 
-class ForceOne(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=20, gc=False
-):
+class ForceOne(Record, frozen=True, tag=20):
     """End the lease of ``lock`` that carries ``fencing_token``, and no other."""
 
     lock: str
@@ -292,9 +251,7 @@ class ForceOne(
     """The operator, for the record."""
 
 
-class LiftGap(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=21, gc=False
-):
+class LiftGap(Record, frozen=True, tag=21):
     """End the gap of ``lock`` early, so that it can be granted again."""
 
     lock: str
@@ -331,9 +288,7 @@ Plain = (
 )
 
 
-class Once(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=17, gc=False
-):
+class Once(Record, frozen=True, tag=17):
     """Do ``command`` once under ``key``; if it was done before, repeat its outcome.
 
     Unlike the numbers of an origin, the key is chosen by the client. So it is valid at every node,
@@ -350,7 +305,7 @@ class Once(
 Command = Plain | Once
 
 
-class Stamp(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class Stamp(Record, frozen=True):
     """The leader's stamp on an entry. ``now_ms`` is cluster time; ``wall_ms`` is for display."""
 
     term: int
@@ -359,7 +314,7 @@ class Stamp(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     """Milliseconds since 1970 (UTC) on the leader's wall clock; nothing is decided by it."""
 
 
-class Batch(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Batch(Record, frozen=True, gc=True):
     """Commands of one origin (a node process), each with its number.
 
     An origin numbers its commands 1, 2, 3, … and may propose one again after a failover: the
@@ -375,7 +330,7 @@ class Batch(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     commands: tuple[tuple[int, Command], ...]
 
 
-class Entry(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Entry(Record, frozen=True, gc=True):
     """A log entry: a stamp, and the batches of all origins. One without batches is a pulse."""
 
     version: int

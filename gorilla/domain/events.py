@@ -10,9 +10,10 @@ from enum import StrEnum
 import msgspec
 
 from gorilla.domain.holders import SEPARATOR, owner_of
+from gorilla.domain.structs import Record
 
 
-class Link(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class Link(Record, frozen=True):
     """One link: ``waiter`` waits for ``lock``, which ``holder`` has or comes before it for."""
 
     waiter: str

@@ -5,6 +5,7 @@ from enum import StrEnum
 import msgspec
 
 from gorilla.domain.events import Link, WaitEndReason
+from gorilla.domain.structs import Record
 
 
 class Clash(StrEnum):
@@ -29,9 +30,7 @@ class Rule(StrEnum):
     HOLDERS = "holders_max"
 
 
-class ReleaseRequest(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False
-):
+class ReleaseRequest(Record, frozen=True):
     """A request to the holder of a lease to release it."""
 
     by: str
@@ -39,7 +38,7 @@ class ReleaseRequest(
     wall_ms: int
 
 
-class Lease(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class Lease(Record, frozen=True):
     """The right of ``holder`` to ``lock`` until ``expires_at_ms``. Replaced, never changed."""
 
     lock: str
@@ -74,9 +73,7 @@ class Lease(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     """Whether its holder certainly knows of it, because it was told again or has extended it."""
 
 
-class Granted(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=1, gc=False
-):
+class Granted(Record, frozen=True, tag=1):
     """The caller has the lease: a new grant, or (``is_new`` false) the one it already had."""
 
     lease: Lease
@@ -84,26 +81,20 @@ class Granted(
     is_new: bool
 
 
-class Renewed(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=2, gc=False
-):
+class Renewed(Record, frozen=True, tag=2):
     """The lease was renewed, under its new secret."""
 
     lease: Lease
     remaining_ms: int
 
 
-class Released(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=3, gc=False
-):
+class Released(Record, frozen=True, tag=3):
     """The lease has ended; ``fencing_token`` is the one it carried."""
 
     fencing_token: int
 
 
-class Held(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=4, gc=False
-):
+class Held(Record, frozen=True, tag=4):
     """Refused: another holder has the lock. With several holders, the one that ends first."""
 
     holder: str
@@ -114,56 +105,42 @@ class Held(
     """The lock, if several were asked for."""
 
 
-class NotFound(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=5, gc=False
-):
+class NotFound(Record, frozen=True, tag=5):
     """Refused: the secret belongs to no live lease of that lock."""
 
 
-class NotHolder(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=6, gc=False
-):
+class NotHolder(Record, frozen=True, tag=6):
     """Refused: the caller named a holder, and the lease has another one."""
 
     holder: str
 
 
-class TtlTooShort(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=7, gc=False
-):
+class TtlTooShort(Record, frozen=True, tag=7):
     """Refused: a renewal may not end earlier than the lease already does."""
 
     remaining_ms: int
 
 
-class Full(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=8, gc=False
-):
+class Full(Record, frozen=True, tag=8):
     """Refused: a bound of ``limits`` is reached. ``bound`` is its name, in lower case."""
 
     bound: str
 
 
-class Recovering(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=9, gc=False
-):
+class Recovering(Record, frozen=True, tag=9):
     """Refused: after a restore no new grant is made before a lost one must have ended."""
 
     remaining_ms: int
 
 
-class Forgotten(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=10, gc=False
-):
+class Forgotten(Record, frozen=True, tag=10):
     """Not applied: the table no longer knows the origin, so it may have applied the command before.
 
     This is never presented as a refusal, since the effect of an earlier copy is unknown.
     """
 
 
-class GrantedAll(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=11, gc=False
-):
+class GrantedAll(Record, frozen=True, tag=11):
     """The caller has all of the leases, in the order of the request."""
 
     leases: tuple[Lease, ...]
@@ -172,9 +149,7 @@ class GrantedAll(
     is_new: bool
 
 
-class Queued(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=12, gc=False
-):
+class Queued(Record, frozen=True, tag=12):
     """The caller waits from now on; a :class:`Turn` with this ticket tells how the wait goes on."""
 
     ticket: int
@@ -182,18 +157,14 @@ class Queued(
     """Place in the queue, from 1; with several locks the largest."""
 
 
-class Deadlock(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=13, gc=False
-):
+class Deadlock(Record, frozen=True, tag=13):
     """Refused: a wait would close this cycle of owners that wait for each other."""
 
     cycle: tuple[Link, ...]
     """The links from the caller back to the caller."""
 
 
-class Mismatch(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=14, gc=False
-):
+class Mismatch(Record, frozen=True, tag=14):
     """Refused: the request clashes with the lock as it is held or queued for."""
 
     lock: str
@@ -202,9 +173,7 @@ class Mismatch(
     """The slots of those that hold the lock or queue for it."""
 
 
-class PolicyRefused(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=15, gc=False
-):
+class PolicyRefused(Record, frozen=True, tag=15):
     """Refused by the policy of a prefix."""
 
     prefix: str
@@ -213,16 +182,14 @@ class PolicyRefused(
     """The limit of the rule: a number of holders, or milliseconds."""
 
 
-class Cooling(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=16, gc=False
-):
+class Cooling(Record, frozen=True, tag=16):
     """Refused: the lock is within the gap that its policy sets before the next grant."""
 
     lock: str
     remaining_ms: int
 
 
-class Session(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class Session(Record, frozen=True):
     """A session: its leases last for as long as it is kept alive. Replaced, never changed."""
 
     id: str
@@ -238,69 +205,51 @@ class Session(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     expires_wall_ms: int
 
 
-class SessionAlive(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=17, gc=False
-):
+class SessionAlive(Record, frozen=True, tag=17):
     """The session is alive, and ends after ``remaining_ms`` unless it is kept."""
 
     session: Session
     remaining_ms: int
 
 
-class SessionNotFound(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=18, gc=False
-):
+class SessionNotFound(Record, frozen=True, tag=18):
     """Refused: the session never existed, was ended, or expired; everything in it is gone."""
 
 
-class SessionEnded(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=19, gc=False
-):
+class SessionEnded(Record, frozen=True, tag=19):
     """The session has ended, with ``released`` leases."""
 
     released: int
 
 
-class Revoked(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=20, gc=False
-):
+class Revoked(Record, frozen=True, tag=20):
     """The leases of these holders have ended (none: the lock was free)."""
 
     holders: tuple[str, ...]
     fencing_tokens: tuple[int, ...]
 
 
-class ReleaseRequested(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=21, gc=False
-):
+class ReleaseRequested(Record, frozen=True, tag=21):
     """These holders were asked for a release (none: the lock is free)."""
 
     holders: tuple[str, ...]
 
 
-class KeyConflict(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=22, gc=False
-):
+class KeyConflict(Record, frozen=True, tag=22):
     """Refused: the idempotency key was used for another request."""
 
 
-class Gone(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=23, gc=False
-):
+class Gone(Record, frozen=True, tag=23):
     """The wait with this ticket is over."""
 
 
-class ReleasedAll(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=24, gc=False
-):
+class ReleasedAll(Record, frozen=True, tag=24):
     """The leases with these fencing tokens have ended."""
 
     fencing_tokens: tuple[int, ...]
 
 
-class RenewedAll(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=25, gc=False
-):
+class RenewedAll(Record, frozen=True, tag=25):
     """The leases were renewed, under new secrets."""
 
     leases: tuple[Lease, ...]
@@ -308,26 +257,20 @@ class RenewedAll(
     """Time left of the lease that ends first."""
 
 
-class Reserved(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=28, gc=False
-):
+class Reserved(Record, frozen=True, tag=28):
     """Refused: no holder blocks ``lock``, but ``holder`` queued for it before."""
 
     lock: str
     holder: str
 
 
-class TimedOut(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=29, gc=False
-):
+class TimedOut(Record, frozen=True, tag=29):
     """Refused: the wait ended before its turn came."""
 
     waited_ms: int
 
 
-class Done(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=26, gc=False
-):
+class Done(Record, frozen=True, tag=26):
     """The command was done; ``changed`` is false if the state was already so."""
 
     changed: bool = True
@@ -365,9 +308,7 @@ Fresh = (
 )
 
 
-class Replayed(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=27, gc=False
-):
+class Replayed(Record, frozen=True, tag=27):
     """The outcome of the first command with this idempotency key; nothing was done now.
 
     A lease in it is as it was then; ``remaining_ms`` is the time left of it now (0: none).

@@ -77,157 +77,157 @@ class TableReader:
     wall_offset_ms: int
     """Wall time minus cluster time, as last stamped; for display only."""
 
-    def __init__(self, book: WorkingState) -> None:
-        """Read from ``book``."""
-        self._book = book
-        self.access = book.access
+    def __init__(self, state: WorkingState) -> None:
+        """Read from ``state``."""
+        self._state = state
+        self.access = state.access
         """The access tokens; for reading only."""
-        self.usage = book.usage
+        self.usage = state.usage
         """What each identity has; for reading only."""
-        self.policy_index = book.policies
+        self.policy_index = state.policies
         """The policies by prefix; for reading only."""
 
     @property
     def term(self) -> int:
         """The largest term that stamped an entry."""
-        return self._book.term
+        return self._state.term
 
     @property
     def now_ms(self) -> int:
         """Cluster time of the last entry."""
-        return self._book.now_ms
+        return self._state.now_ms
 
     @property
     def is_new(self) -> bool:
         """Whether no leader has stamped an entry yet, and the state was not restored."""
-        return not (self._book.term or self._book.now_ms)
+        return not (self._state.term or self._state.now_ms)
 
     @property
     def cluster_version(self) -> int:
         """The feature level in use (see ``versions``); it only grows."""
-        return self._book.cluster_version
+        return self._state.cluster_version
 
     @property
     def fencing_counter(self) -> int:
         """The largest fencing token ever given."""
-        return self._book.fencing_counter
+        return self._state.fencing_counter
 
     @property
     def event_counter(self) -> int:
         """The number of the last event."""
-        return self._book.event_counter
+        return self._state.event_counter
 
     @property
     def hold_until_ms(self) -> int:
         """Cluster time before which no new grant is made after a restore."""
-        return self._book.hold_until_ms
+        return self._state.hold_until_ms
 
     @property
     def held(self) -> int:
         """Number of leases."""
-        return self._book.records.held
+        return self._state.records.held
 
     @property
     def waiters(self) -> Waiters:
         """All waiters; for reading only."""
-        return self._book.waiters
+        return self._state.waiters
 
     @property
     def graph(self) -> WaitGraph:
         """The graph of holders and waiters, for searches."""
-        return self._book.graph
+        return self._state.graph
 
     @property
     def session_count(self) -> int:
         """Number of open sessions."""
-        return len(self._book.sessions)
+        return len(self._state.sessions)
 
     @property
     def key_count(self) -> int:
         """Number of idempotency keys that are remembered."""
-        return len(self._book.keys)
+        return len(self._state.keys)
 
     @property
     def gap_count(self) -> int:
         """Number of gaps that run."""
-        return len(self._book.gaps)
+        return len(self._state.gaps)
 
     @property
     def members(self) -> tuple[str, ...]:
         """Names of the members as they were recorded last, in order."""
-        return self._book.members
+        return self._state.members
 
     @property
     def recent_events(self) -> Sequence[Event]:
         """The latest events, the oldest first; at most ``Bounds.events``."""
-        return self._book.recent_events
+        return self._state.recent_events
 
     @property
     def policies(self) -> list[Policy]:
         """The policies in order of their prefixes."""
-        return list(self._book.policies)
+        return list(self._state.policies)
 
     def policy_of(self, lock: str) -> Policy:
         """Return the policy that applies to ``lock``; if none does, an empty one without prefix."""
-        return self._book.policies.of(lock)
+        return self._state.policies.of(lock)
 
     def lease(self, lock: str) -> Lease | None:
         """Return the lease of ``lock`` that was granted first, or None when it is free."""
-        holders = self._book.records.holders(lock)
+        holders = self._state.records.holders(lock)
         return holders[0] if holders else None
 
     def holders(self, lock: str) -> tuple[Lease, ...]:
         """Return the leases of ``lock`` in order of their grants."""
-        return self._book.records.holders(lock)
+        return self._state.records.holders(lock)
 
     def most_holders(self, lock: str) -> int:
         """Return the most holders that ``lock`` may have, whatever they ask for."""
-        return self._book.holders_max(lock)
+        return self._state.holders_max(lock)
 
     def ends_ms(self, lease: Lease) -> int:
         """Return the cluster time at which a lease ends, by itself or with its session."""
-        return self._book.ends_ms(lease)
+        return self._state.ends_ms(lease)
 
     def cooling_until_ms(self, lock: str) -> int:
         """Return the cluster time before which ``lock`` is not granted again; 0: none."""
-        return self._book.gaps.until_ms(lock)
+        return self._state.gaps.until_ms(lock)
 
     def find(self, lock: str, secret: str) -> Lease | None:
         """Return the lease of ``lock`` that ``secret`` proves, or None."""
-        return held_locks.find(self._book, lock, secret)
+        return held_locks.find(self._state, lock, secret)
 
     def group(self, secret: str) -> list[Lease]:
         """Return the leases of the group with this secret, in order of their tokens."""
-        return self._book.grouped(secret)
+        return self._state.grouped(secret)
 
     def session(self, session_id: str) -> Session | None:
         """Return the session that ``session_id`` proves, or None."""
-        return self._book.sessions.get(session_id)
+        return self._state.sessions.get(session_id)
 
     def first_sessions(self, count: int) -> list[tuple[Session, int]]:
         """Return the first ``count`` sessions, each with the number of its leases."""
-        sessions = self._book.sessions
+        sessions = self._state.sessions
         return [(one, sessions.lease_count(one.number)) for one in sessions.first(count)]
 
     def session_locks(self, session: Session) -> list[str]:
         """Return the names of the locks that a session holds."""
-        return [lock for _, lock in self._book.sessions.leases(session.number)]
+        return [lock for _, lock in self._state.sessions.leases(session.number)]
 
     def session_leases(self, session: Session) -> list[Lease]:
         """Return the leases of a session, in order of their grants."""
         found = []
-        for token, lock in self._book.sessions.leases(session.number):
+        for token, lock in self._state.sessions.leases(session.number):
             found += [lease for lease in self.holders(lock) if lease.fencing_token == token]
         return found
 
     def wait(self, ticket: int, secret: str) -> Waiter | None:
         """Return the waiter with this ticket and secret, or None."""
-        waiter = self._book.waiters.get(ticket)
+        waiter = self._state.waiters.get(ticket)
         return None if waiter is None or waiter.secret != secret else waiter
 
     def has_turn(self, waiter: Waiter) -> bool:
         """Return whether a claim of ``waiter`` would be granted: no new policy prevents it."""
-        return bool(waiter.claim_by_ms) and self._book.is_next(waiter)
+        return bool(waiter.claim_by_ms) and self._state.is_next(waiter)
 
     def leases(self, prefix: str = "", after: str = "", limit: int = 100) -> list[Lease]:
         """Return up to ``limit`` leases in order of lock names.
@@ -238,14 +238,14 @@ class TableReader:
             limit: The most leases, except that the last lock's leases are always complete.
 
         """
-        return _whole_locks(self._book.records.leases(prefix, after), max(0, limit))
+        return _whole_locks(self._state.records.leases(prefix, after), max(0, limit))
 
     def names(self, prefix: str = "", after: str = "", limit: int = 100) -> list[str]:
         """Return the names of up to ``limit`` held locks in order; arguments as in :meth:`leases`.
 
         This is many times faster than :meth:`leases`, which has to find each record.
         """
-        return list(islice(self._book.records.names(prefix, after), limit))
+        return list(islice(self._state.records.names(prefix, after), limit))
 
     def part(self, number: int) -> list[Lease]:
         """Return the leases of a part of the table, 0 to ``leases.PARTS`` - 1.
@@ -253,15 +253,15 @@ class TableReader:
         Part by part, in no particular order, is the fastest way through all leases. A lock is in
         the same part for as long as the process lives, also of a state that replaces this one.
         """
-        return self._book.records.part(number)
+        return self._state.records.part(number)
 
     def count(self, prefix: str = "") -> int:
         """Return how many held locks start with ``prefix``, without going through them."""
-        return self._book.records.count(prefix)
+        return self._state.records.count(prefix)
 
     def largest_fencing_token(self, lock: str) -> int | None:
         """Return the largest number ever granted for ``lock``; None when it isn't remembered."""
-        return self._book.records.largest_fencing_token(lock)
+        return self._state.records.largest_fencing_token(lock)
 
 
 def _whole_locks(leases: Iterable[Lease], limit: int) -> list[Lease]:
@@ -347,32 +347,32 @@ class LockTable(TableReader):
 
     def freeze(self) -> FrozenTable:
         """Copy the state by reference; later changes to the table don't reach the copy."""
-        book = self._book
+        state = self._state
         return FrozenTable(
             marks=Marks(
-                book.term,
-                book.now_ms,
+                state.term,
+                state.now_ms,
                 self.wall_offset_ms,
-                book.fencing_counter,
-                book.event_counter,
-                book.hold_until_ms,
+                state.fencing_counter,
+                state.event_counter,
+                state.hold_until_ms,
                 self.chain,
                 self.cluster_version,
-                book.members_index,
-                book.session_counter,
-                book.members,
+                state.members_index,
+                state.session_counter,
+                state.members,
             ),
-            records=book.records.freeze(),
-            fencing_tokens=book.records.copy_fencing_tokens(),
+            records=state.records.freeze(),
+            fencing_tokens=state.records.copy_fencing_tokens(),
             origins=self._origins.copy_origins(),
-            waiters=book.waiters.copy_waiters(),
-            sessions=book.sessions.copy_sessions(),
-            keys=book.keys.copy_records(),
-            policies=list(book.policies),
-            cooling=book.gaps.copy_current(),
-            gap_changes=book.gaps.copy_aside(),
-            events=list(book.recent_events),
-            access=list(book.access),
+            waiters=state.waiters.copy_waiters(),
+            sessions=state.sessions.copy_sessions(),
+            keys=state.keys.copy_records(),
+            policies=list(state.policies),
+            cooling=state.gaps.copy_current(),
+            gap_changes=state.gaps.copy_aside(),
+            events=list(state.recent_events),
+            access=list(state.access),
         )
 
     def digest(self) -> str:
@@ -381,10 +381,10 @@ class LockTable(TableReader):
 
     def next_expiry_ms(self) -> int | None:
         """Return the cluster time of the next expiry, of whatever kind, or None."""
-        book = self._book
-        due_ms = expiry.next_due_ms(book)
-        if book.waiters:
-            due_ms = min(due_ms, *map(self._lost_ms, book.waiters.origins()))
+        state = self._state
+        due_ms = expiry.next_due_ms(state)
+        if state.waiters:
+            due_ms = min(due_ms, *map(self._lost_ms, state.waiters.origins()))
         return None if due_ms == limits.NEVER_MS else due_ms
 
     def next_cleanup_ms(self) -> int | None:
@@ -392,10 +392,10 @@ class LockTable(TableReader):
 
         Unlike an expiry, this changes no answer, so reads don't wait for it.
         """
-        book = self._book
-        if book.gaps.aside:
-            return book.now_ms
-        old_ms = book.keys.next_old_ms() if book.keys.is_portioned else None
+        state = self._state
+        if state.gaps.aside:
+            return state.now_ms
+        old_ms = state.keys.next_old_ms() if state.keys.is_portioned else None
         return None if old_ms is None else old_ms + limits.KEY_CLEANUP_DELAY_MS
 
     def unconfirmed(self, origin: str) -> int:
@@ -411,53 +411,53 @@ class LockTable(TableReader):
             entry: Well-formed; its values may break any limit.
 
         """
-        book = self._book
+        state = self._state
         self._advance(entry.stamp)
         if entry.raises_to > self.cluster_version:
             self._raise_to(entry.raises_to)
         outcomes: list[tuple[str, int, Outcome]] = []
         for batch in entry.batches:
             self._apply_batch(batch, outcomes)
-        if book.waiters:
+        if state.waiters:
             self._drop_lost()
-        events = book.take_events()
+        events = state.take_events()
         # Without a raise, the digest is the same as in releases before the cluster version existed.
         raised = (self.cluster_version,) if entry.raises_to else ()
-        caused = _encoder.encode((self.chain, book.term, book.now_ms, outcomes, events, *raised))
+        caused = _encoder.encode((self.chain, state.term, state.now_ms, outcomes, events, *raised))
         self.chain = blake2b(caused, digest_size=_CHAIN_BYTES).digest()
-        return Applied(outcomes, events, book.take_turns())
+        return Applied(outcomes, events, state.take_turns())
 
     def _raise_to(self, cluster_version: int) -> None:
-        book = self._book
-        before, book.cluster_version = book.cluster_version, cluster_version
-        book.keys.is_portioned = cluster_version >= KEY_EXPIRY_LEVEL
+        state = self._state
+        before, state.cluster_version = state.cluster_version, cluster_version
+        state.keys.is_portioned = cluster_version >= KEY_EXPIRY_LEVEL
         if before < REPAIR_LEVEL <= cluster_version:
-            gaps.follow_from_now_on(book)
-            book.wake()
+            gaps.follow_from_now_on(state)
+            state.wake()
 
     def _advance(self, stamp: Stamp) -> None:
         """Advance cluster time, and end what is due before anything else happens."""
-        book = self._book
-        book.term = max(book.term, stamp.term)
-        if stamp.now_ms > book.now_ms:
-            book.now_ms = min(stamp.now_ms, limits.CLUSTER_MS_MAX)
-        book.wall_ms = max(0, min(stamp.wall_ms, limits.WALL_MS_MAX))
-        self.wall_offset_ms = book.wall_ms - book.now_ms
-        expiry.end_due(book)
-        self._origins.forget_idle(book.now_ms)
+        state = self._state
+        state.term = max(state.term, stamp.term)
+        if stamp.now_ms > state.now_ms:
+            state.now_ms = min(stamp.now_ms, limits.CLUSTER_MS_MAX)
+        state.wall_ms = max(0, min(stamp.wall_ms, limits.WALL_MS_MAX))
+        self.wall_offset_ms = state.wall_ms - state.now_ms
+        expiry.end_due(state)
+        self._origins.forget_idle(state.now_ms)
 
     def _drop_lost(self) -> None:
         """End the waits of nodes without a heartbeat for too long, as they may be dead."""
-        book = self._book
+        state = self._state
         # If some are left, the next entry is due at once.
         most = self.bounds.entry_ends if self.cluster_version >= BOUNDED_LEVEL else None
-        for origin in book.waiters.origins():
-            if self._lost_ms(origin) <= book.now_ms:
-                waiters = book.waiters.of_origin(origin, most)
+        for origin in state.waiters.origins():
+            if self._lost_ms(origin) <= state.now_ms:
+                waiters = state.waiters.of_origin(origin, most)
                 for waiter in waiters:
-                    book.leave(waiter, WaitEndReason.NODE_LOST)
+                    state.leave(waiter, WaitEndReason.NODE_LOST)
                 most = None if most is None else most - len(waiters)
-        book.wake()
+        state.wake()
 
     def _lost_ms(self, origin: str) -> int:
         """Return the cluster time at which ``origin`` counts as lost without a heartbeat."""
@@ -466,7 +466,7 @@ class LockTable(TableReader):
 
     def _apply_batch(self, batch: Batch, outcomes: list[tuple[str, int, Outcome]]) -> None:
         """Apply each command that was not applied before, and append the outcomes of all."""
-        name, origin = batch.origin, self._origins.enter(batch, self._book.now_ms)
+        name, origin = batch.origin, self._origins.enter(batch, self._state.now_ms)
         if origin is None:
             outcomes.extend((name, number, FORGOTTEN) for number, _ in batch.commands)
             return
@@ -479,18 +479,18 @@ class LockTable(TableReader):
                 if len(remembered) >= self.bounds.outcomes_per_origin:
                     outcomes.append((name, number, FORGOTTEN))
                     continue
-                if self._book.overdue is not None:
-                    self._book.overdue.end_before(command)
+                if self._state.overdue is not None:
+                    self._state.overdue.end_before(command)
                 outcome = remembered[number] = self._execute(command, name)
-                self._book.wake()
+                self._state.wake()
             outcomes.append((name, number, outcome))
 
     def _execute(self, command: Command, origin: str) -> Outcome:
         if isinstance(command, Acquire):
-            return acquire.acquire(self._book, command, origin)
+            return acquire.acquire(self._state, command, origin)
         if isinstance(command, Once):
             return idempotency.once(
-                self._book, command, lambda plain, retry: self._rule(plain, origin, retry)
+                self._state, command, lambda plain, retry: self._rule(plain, origin, retry)
             )
         return self._rule(command, origin, NO_RETRY)
 
@@ -498,54 +498,54 @@ class LockTable(TableReader):
         self, command: Plain, origin: str, retry: Retry
     ) -> Fresh:
         if isinstance(command, Acquire):
-            return acquire.acquire(self._book, command, origin, retry)
+            return acquire.acquire(self._state, command, origin, retry)
         if isinstance(command, AcquireAll):
-            return acquire.acquire_all(self._book, command, origin, retry)
-        book = self._book
+            return acquire.acquire_all(self._state, command, origin, retry)
+        state = self._state
         match command:
             case Release():
-                return held_locks.release(book, command)
+                return held_locks.release(state, command)
             case Renew():
-                return held_locks.renew(book, command)
+                return held_locks.renew(state, command)
             case Claim():
-                return acquire.claim(book, command)
+                return acquire.claim(state, command)
             case Leave():
-                return acquire.leave(book, command)
+                return acquire.leave(state, command)
             case KeepSession():
-                return sessions.keep_session(book, command)
+                return sessions.keep_session(state, command)
             case OpenSession():
-                return sessions.open_session(book, command)
+                return sessions.open_session(state, command)
             case EndSession():
-                return sessions.end_session(book, command)
+                return sessions.end_session(state, command)
             case ReleaseAll():
-                return held_locks.release_all(book, command)
+                return held_locks.release_all(state, command)
             case RenewAll():
-                return held_locks.renew_all(book, command)
+                return held_locks.renew_all(state, command)
             case Force():
-                return held_locks.force(book, command)
+                return held_locks.force(state, command)
             case AskRelease():
-                return held_locks.ask_release(book, command)
+                return held_locks.ask_release(state, command)
             case SetPolicy():
-                return administration.set_policy(book, command)
+                return administration.set_policy(state, command)
             case DropPolicy():
-                return administration.drop_policy(book, command)
+                return administration.drop_policy(state, command)
             case NoteMembers():
-                return administration.note_members(book, command)
+                return administration.note_members(state, command)
             case TakeBack():
-                return held_locks.take_back(book, command)
+                return held_locks.take_back(state, command)
             case ReleaseFailed():
-                return held_locks.release_failed(book, command)
+                return held_locks.release_failed(state, command)
             case ForceOne():
-                return held_locks.force_one(book, command)
+                return held_locks.force_one(state, command)
             case LiftGap():
-                return gaps.lift(book, command)
+                return gaps.lift(state, command)
             case CreateAccessToken():
-                return administration.create_token(book, command)
+                return administration.create_token(state, command)
             case RotateAccessToken():
-                return administration.rotate_token(book, command)
+                return administration.rotate_token(state, command)
             case RevokeAccessToken():
-                return administration.revoke_token(book, command)
+                return administration.revoke_token(state, command)
             case NoteAccessTokens():
-                return administration.note_tokens(book, command)
+                return administration.note_tokens(state, command)
             case _:
                 assert_never(command)

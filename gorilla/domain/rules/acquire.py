@@ -48,24 +48,24 @@ NO_RETRY: Final[Retry] = ("", b"")
 _BLOCKERS_SHOWN: Final = 10
 
 
-def acquire(book: WorkingState, command: Acquire, origin: str, retry: Retry = NO_RETRY) -> Fresh:
+def acquire(state: WorkingState, command: Acquire, origin: str, retry: Retry = NO_RETRY) -> Fresh:
     """Grant a lock, queue for it, or return the refusal."""
     lock = command.lock
-    plain = not (command.session or book.policies or book.gaps.current.due_ms)
-    if plain and book.records.get(lock) is None and not book.waiters.queue(lock):
-        return book.refusal() or grant_plain(book, command)
-    return _ask(book, command, (lock,), origin, retry)
+    plain = not (command.session or state.policies or state.gaps.current.due_ms)
+    if plain and state.records.get(lock) is None and not state.waiters.queue(lock):
+        return state.refusal() or grant_plain(state, command)
+    return _ask(state, command, (lock,), origin, retry)
 
 
 def acquire_all(
-    book: WorkingState, command: AcquireAll, origin: str, retry: Retry = NO_RETRY
+    state: WorkingState, command: AcquireAll, origin: str, retry: Retry = NO_RETRY
 ) -> Fresh:
     """Grant several locks together, queue for them, or return the refusal."""
-    return _ask(book, command, command.locks, origin, retry)
+    return _ask(state, command, command.locks, origin, retry)
 
 
 def _ask(
-    book: WorkingState,
+    state: WorkingState,
     command: Acquire | AcquireAll,
     locks: tuple[str, ...],
     origin: str,
@@ -73,7 +73,7 @@ def _ask(
 ) -> Fresh:
     session = 0
     if command.session:
-        known = book.sessions.get(command.session)
+        known = state.sessions.get(command.session)
         if known is None:
             return SessionNotFound()
         if known.holder != command.holder and known.holder != with_instance(command.holder, ""):
@@ -81,7 +81,7 @@ def _ask(
         session = known.number
     wait_ms = max(0, min(command.wait_ms, limits.WAIT_MS_MAX))
     for lock in locks:
-        wait_ms = lowered(wait_ms, book.policies.of(lock).wait_ms_max)
+        wait_ms = lowered(wait_ms, state.policies.of(lock).wait_ms_max)
     asked = Waiter(
         0,
         origin,
@@ -94,66 +94,66 @@ def _ask(
         command.metadata,
         command.reason,
         isinstance(command, AcquireAll),
-        book.now_ms,
-        book.wall_ms,
-        book.now_ms + wait_ms,
+        state.now_ms,
+        state.wall_ms,
+        state.now_ms + wait_ms,
         0,
         *retry,
     )
     return (
-        policy_refusal(book, asked)
-        or _renew_own(book, asked)
-        or _clash(book, asked)
-        or _serve(book, asked, may_wait=wait_ms > 0)
+        policy_refusal(state, asked)
+        or _renew_own(state, asked)
+        or _clash(state, asked)
+        or _serve(state, asked, may_wait=wait_ms > 0)
     )
 
 
-def _renew_own(book: WorkingState, asked: Waiter) -> Fresh | None:
+def _renew_own(state: WorkingState, asked: Waiter) -> Fresh | None:
     """Return the leases that the caller already holds as a new answer; None when it holds none."""
     own = []
     for lock in asked.locks:
-        record = book.records.get(lock)
+        record = state.records.get(lock)
         lease = None if record is None else record.lease_of(*asked.party)
         if lease is not None:
             own.append(lease)
     if not own:
         return None
-    refusal = _reuse_refusal(book, asked, own) or _differs(book, asked, own)
+    refusal = _reuse_refusal(state, asked, own) or _differs(state, asked, own)
     if refusal is not None:
         return refusal
-    leases = tuple(_marked_known(book, _longer(book, lease, asked.ttl_ms)) for lease in own)
-    left_ms = min(map(book.remaining_ms, leases))
+    leases = tuple(_marked_known(state, _longer(state, lease, asked.ttl_ms)) for lease in own)
+    left_ms = min(map(state.remaining_ms, leases))
     if asked.is_group:
         return GrantedAll(leases, left_ms, is_new=False)
     return Granted(leases[0], left_ms, is_new=False)
 
 
-def _reuse_refusal(book: WorkingState, asked: Waiter, own: list[Lease]) -> Held | None:
+def _reuse_refusal(state: WorkingState, asked: Waiter, own: list[Lease]) -> Held | None:
     """Refuse a request that has no instance because its node did not know the policy yet."""
-    if book.policies.forbid_reuse and not instance_of(asked.holder):
+    if state.policies.forbid_reuse and not instance_of(asked.holder):
         for lease in own:
-            if not book.policies.of(lease.lock).reuse:
-                return held_refusal(book, lease, lease.lock if asked.is_group else "")
+            if not state.policies.of(lease.lock).reuse:
+                return held_refusal(state, lease, lease.lock if asked.is_group else "")
     return None
 
 
-def _differs(book: WorkingState, asked: Waiter, own: list[Lease]) -> Mismatch | None:
+def _differs(state: WorkingState, asked: Waiter, own: list[Lease]) -> Mismatch | None:
     """Return the difference between the caller's own leases and its request, or None."""
     for lease in own:
         if lease.slots != asked.slots:
             return Mismatch(lease.lock, _clash_of(lease.slots, asked.slots), lease.slots)
     if len(own) < len(asked.locks):
         return Mismatch(own[0].lock, Clash.PARTLY_HELD, own[0].slots)
-    if asked.is_group and not _is_one_group(book, own):
+    if asked.is_group and not _is_one_group(state, own):
         return Mismatch(own[0].lock, Clash.HELD_APART, own[0].slots)
     return None
 
 
-def _is_one_group(book: WorkingState, own: list[Lease]) -> bool:
+def _is_one_group(state: WorkingState, own: list[Lease]) -> bool:
     """Return whether these leases are exactly one group, so that they end together."""
     group = own[0].group
     return bool(group) and {lease.lock for lease in own} == {
-        lease.lock for lease in book.grouped(group)
+        lease.lock for lease in state.grouped(group)
     }
 
 
@@ -165,36 +165,36 @@ def _clash_of(held: int, asked: int) -> Clash:
     return Clash.SLOTS
 
 
-def _longer(book: WorkingState, own: Lease, ttl_ms: int) -> Lease:
+def _longer(state: WorkingState, own: Lease, ttl_ms: int) -> Lease:
     """Return the holder's own lease, extended to ``ttl_ms`` from now if it would end earlier.
 
     0 means as long as its session, unless a policy limits the lifetime.
     """
-    if not ttl_ms and own.session and not book.policies.of(own.lock).lifetime_ms_max:
-        return with_its_session(book, own)
-    if not ttl_ms or deadline_ms(book.now_ms, clamped_ttl(ttl_ms)) <= own.expires_at_ms:
+    if not ttl_ms and own.session and not state.policies.of(own.lock).lifetime_ms_max:
+        return with_its_session(state, own)
+    if not ttl_ms or deadline_ms(state.now_ms, clamped_ttl(ttl_ms)) <= own.expires_at_ms:
         return own
-    if is_over(book, own, ttl_ms):
+    if is_over(state, own, ttl_ms):
         return own
-    return extended(book, own, own.secret, ttl_ms, restored=own.restored, group=own.group)
+    return extended(state, own, own.secret, ttl_ms, restored=own.restored, group=own.group)
 
 
-def _marked_known(book: WorkingState, own: Lease) -> Lease:
+def _marked_known(state: WorkingState, own: Lease) -> Lease:
     """Mark a lease as known to its owner, so that :class:`TakeBack` no longer ends it."""
     if own.is_known:
         return own
     lease = replace(own, is_known=True)
-    book.replace(own, lease)
+    state.replace(own, lease)
     return lease
 
 
-def _clash(book: WorkingState, asked: Waiter) -> Mismatch | None:
+def _clash(state: WorkingState, asked: Waiter) -> Mismatch | None:
     """Return the mismatch with the slots of other holders or waiters, or None."""
     for lock in asked.locks:
-        holders = book.records.holders(lock)
+        holders = state.records.holders(lock)
         slots = holders[0].slots if holders else None
         if slots is None:
-            queued = book.waiters.queue(lock).values()
+            queued = state.waiters.queue(lock).values()
             others = (each.slots for each in queued if each.party != asked.party)
             slots = next(others, asked.slots)
         if max(slots, EXCLUSIVE) != max(asked.slots, EXCLUSIVE):
@@ -202,24 +202,24 @@ def _clash(book: WorkingState, asked: Waiter) -> Mismatch | None:
     return None
 
 
-def _serve(book: WorkingState, asked: Waiter, *, may_wait: bool) -> Fresh:
+def _serve(state: WorkingState, asked: Waiter, *, may_wait: bool) -> Fresh:
     """Grant the request if nothing blocks it, or else queue or refuse it."""
-    earlier = book.waiters.of_party_at(asked.party, asked.locks) if book.waiters else []
+    earlier = state.waiters.of_party_at(asked.party, asked.locks) if state.waiters else []
     same = next((wait for wait in earlier if _is_same(wait, asked)), None)
     if same is not None:
-        return _take_place(book, same, asked, may_wait=may_wait)
+        return _take_place(state, same, asked, may_wait=may_wait)
     if may_wait:
         # The newer request counts; the owner's earlier waits must not block it.
-        _leave_all(book, earlier)
+        _leave_all(state, earlier)
         earlier = []
-    blocked = _first_block(book, asked)
+    blocked = _first_block(state, asked)
     if blocked is not None:
-        return _queue(book, asked) if may_wait else blocked
-    refusal = no_room(book, asked)
+        return _queue(state, asked) if may_wait else blocked
+    refusal = no_room(state, asked)
     if refusal is not None:
         return refusal
-    _leave_all(book, earlier)
-    return grant(book, asked)
+    _leave_all(state, earlier)
+    return grant(state, asked)
 
 
 def _is_same(wait: Waiter, asked: Waiter) -> bool:
@@ -227,32 +227,32 @@ def _is_same(wait: Waiter, asked: Waiter) -> bool:
     return wanted == (asked.locks, asked.slots, asked.is_group)
 
 
-def _leave_all(book: WorkingState, waits: Iterable[Waiter]) -> None:
+def _leave_all(state: WorkingState, waits: Iterable[Waiter]) -> None:
     for wait in waits:
-        book.leave(wait, WaitEndReason.REPLACED)
+        state.leave(wait, WaitEndReason.REPLACED)
 
 
-def _first_block(book: WorkingState, asked: Waiter) -> Fresh | None:
+def _first_block(state: WorkingState, asked: Waiter) -> Fresh | None:
     for lock in asked.locks:
-        blocked = _blocked(book, asked, lock)
+        blocked = _blocked(state, asked, lock)
         if blocked is not None:
             return blocked
     return None
 
 
-def _take_place(book: WorkingState, wait: Waiter, asked: Waiter, *, may_wait: bool) -> Fresh:
+def _take_place(state: WorkingState, wait: Waiter, asked: Waiter, *, may_wait: bool) -> Fresh:
     """Give a repeated request the place of its owner's earlier wait, even at another node."""
-    has_turn = bool(wait.claim_by_ms) and book.is_next(wait)
+    has_turn = bool(wait.claim_by_ms) and state.is_next(wait)
     if not (has_turn or may_wait):
-        blocked = _first_block(book, asked)
+        blocked = _first_block(state, asked)
         assert blocked is not None
         return blocked
-    book.turns.append(Turn(wait.origin, wait.ticket, wait.secret, WaitEndReason.REPLACED))
+    state.turns.append(Turn(wait.origin, wait.ticket, wait.secret, WaitEndReason.REPLACED))
     if wait.key and wait.key != asked.key:
         # The place now belongs to the newer request. A late copy of the earlier one must neither
         # take it back, nor be granted the locks after their owner has released them.
-        outcome = TimedOut(book.now_ms - wait.since_ms)
-        book.keys.finish_wait(wait.key, wait.fingerprint, wait.ticket, outcome, book.now_ms)
+        outcome = TimedOut(state.now_ms - wait.since_ms)
+        state.keys.finish_wait(wait.key, wait.fingerprint, wait.ticket, outcome, state.now_ms)
     taken = replace(
         asked,
         ticket=wait.ticket,
@@ -260,23 +260,23 @@ def _take_place(book: WorkingState, wait: Waiter, asked: Waiter, *, may_wait: bo
         since_wall_ms=wait.since_wall_ms,
         claim_by_ms=wait.claim_by_ms,
     )
-    book.update(taken)
+    state.update(taken)
     if wait.claim_by_ms:
-        return claim(book, Claim(taken.ticket, taken.secret))
-    return Queued(taken.ticket, position(book, taken))
+        return claim(state, Claim(taken.ticket, taken.secret))
+    return Queued(taken.ticket, position(state, taken))
 
 
-def _blocked(book: WorkingState, asked: Waiter, lock: str) -> Held | Reserved | Cooling | None:
+def _blocked(state: WorkingState, asked: Waiter, lock: str) -> Held | Reserved | Cooling | None:
     """Return what blocks a newcomer at ``lock``, or None."""
-    if book.is_cooling(lock):
-        return Cooling(lock, book.gaps.until_ms(lock) - book.now_ms)
-    holders, most = book.records.holders(lock), book.holders_max(lock)
+    if state.is_cooling(lock):
+        return Cooling(lock, state.gaps.until_ms(lock) - state.now_ms)
+    holders, most = state.records.holders(lock), state.holders_max(lock)
     before = len(holders)
     alone = bool(holders) and holders[0].slots == EXCLUSIVE
     if is_blocked(asked.slots, before, most, before_alone=alone):
-        first = min(holders, key=book.ends_ms)
-        return held_refusal(book, first, lock if asked.is_group else "")
-    queue = book.waiters.queue(lock)
+        first = min(holders, key=state.ends_ms)
+        return held_refusal(state, first, lock if asked.is_group else "")
+    queue = state.waiters.queue(lock)
     if not queue:
         return None
     alone = alone or any(waiter.slots == EXCLUSIVE for waiter in queue.values())
@@ -285,128 +285,128 @@ def _blocked(book: WorkingState, asked: Waiter, lock: str) -> Held | Reserved | 
     return None
 
 
-def _queue(book: WorkingState, asked: Waiter) -> Fresh:
+def _queue(state: WorkingState, asked: Waiter) -> Fresh:
     """Queue a request, or return the refusal."""
-    refusal = book.refusal()
+    refusal = state.refusal()
     if refusal is not None:
         return refusal
-    if book.is_full(lambda: len(book.waiters) >= book.bounds.waiters):
+    if state.is_full(lambda: len(state.waiters) >= state.bounds.waiters):
         return Full("waiters_max")
-    if any(len(book.waiters.queue(lock)) >= book.bounds.waiters_per_lock for lock in asked.locks):
+    if any(len(state.waiters.queue(lock)) >= state.bounds.waiters_per_lock for lock in asked.locks):
         return Full("waiters_per_lock_max")
-    waiter = replace(asked, ticket=book.event_counter + 1)
+    waiter = replace(asked, ticket=state.event_counter + 1)
     try:
-        cycle = _line_up(book, waiter)
+        cycle = _line_up(state, waiter)
     except SearchTooLargeError:
         cycle = ()
     if cycle is not None:
-        if book.waiters.get(waiter.ticket) is not None:
-            book.dequeue(waiter)
+        if state.waiters.get(waiter.ticket) is not None:
+            state.dequeue(waiter)
         return Deadlock(cycle) if cycle else Full("deadlock_steps_max")
     for lock in waiter.locks:
-        _record_queued(book, waiter, lock)
+        _record_queued(state, waiter, lock)
     # It is the last in the queue.
-    return Queued(waiter.ticket, max(len(book.waiters.queue(lock)) for lock in waiter.locks))
+    return Queued(waiter.ticket, max(len(state.waiters.queue(lock)) for lock in waiter.locks))
 
 
-def _line_up(book: WorkingState, waiter: Waiter) -> tuple[Link, ...] | None:
+def _line_up(state: WorkingState, waiter: Waiter) -> tuple[Link, ...] | None:
     """Add ``waiter`` at the end of its queues, or return the cycle that it would close.
 
     Raises:
         SearchTooLargeError: The search for a cycle exceeds its bound.
 
     """
-    is_waited_for = book.is_waited_for(waiter.party)
-    if book.cluster_version < BOUNDED_LEVEL:
-        book.enqueue(waiter)
+    is_waited_for = state.is_waited_for(waiter.party)
+    if state.cluster_version < BOUNDED_LEVEL:
+        state.enqueue(waiter)
         if not is_waited_for:
             return None
-        return book.graph.cycle(waiter.party, Steps(book.bounds.deadlock_steps))
-    wait_for = book.wait_for
+        return state.graph.cycle(waiter.party, Steps(state.bounds.deadlock_steps))
+    wait_for = state.wait_for
     before = wait_for.in_the_way(waiter)
     cycle = wait_for.way_round(waiter, before) if is_waited_for else None
-    if cycle is not None and book.overdue is not None:
+    if cycle is not None and state.overdue is not None:
         if not cycle:
             # The search does not see which waits and leases are overdue, so it can't decide.
             raise SearchTooLargeError
-        if book.overdue.end_at(link.lock for link in cycle):
-            return _line_up(book, waiter)
+        if state.overdue.end_at(link.lock for link in cycle):
+            return _line_up(state, waiter)
     if cycle:
         return cycle
-    book.enqueue(waiter)
+    state.enqueue(waiter)
     if cycle is not None and (cycle := wait_for.searched(waiter.party)) is not None:
         return cycle
     wait_for.queued(waiter, before)
     return None
 
 
-def _record_queued(book: WorkingState, waiter: Waiter, lock: str) -> None:
+def _record_queued(state: WorkingState, waiter: Waiter, lock: str) -> None:
     blockers: dict[str, Party] = {}
-    for party, _ in in_the_way(book.graph, waiter, lock):
+    for party, _ in in_the_way(state.graph, waiter, lock):
         owner = party[0]
         blockers.setdefault(owner_of(owner) if SEPARATOR in owner else owner, party)
         if len(blockers) >= _BLOCKERS_SHOWN:
             break
     first = next(iter(blockers.values()), None)
-    book.record(
+    state.record(
         QueuedEvent(
-            *book.number(lock, waiter.holder),
+            *state.number(lock, waiter.holder),
             waiter.ticket,
             waiter.slots,
             # It is the last in the queue.
-            len(book.waiters.queue(lock)),
+            len(state.waiters.queue(lock)),
             waiter.until_ms - waiter.since_ms,
             tuple(blockers),
             waiter.reason,
-            _hold_of(book, book.records.holders(lock)),
-            () if first is None else chain(book.graph, first),
+            _hold_of(state, state.records.holders(lock)),
+            () if first is None else chain(state.graph, first),
         )
     )
 
 
-def _hold_of(book: WorkingState, holders: Sequence[Lease]) -> HoldRecord | None:
+def _hold_of(state: WorkingState, holders: Sequence[Lease]) -> HoldRecord | None:
     if not holders:
         return None
-    lease = min(holders, key=book.ends_ms)
-    until_wall_ms = book.wall_ms + book.remaining_ms(lease)
+    lease = min(holders, key=state.ends_ms)
+    until_wall_ms = state.wall_ms + state.remaining_ms(lease)
     return HoldRecord(owner_of(lease.holder), lease.created_wall_ms, until_wall_ms, lease.reason)
 
 
-def claim(book: WorkingState, command: Claim) -> Fresh:
+def claim(state: WorkingState, command: Claim) -> Fresh:
     """Grant the locks of a waiter whose turn has come, unless the turn has passed."""
-    waiter = book.waiters.get(command.ticket)
+    waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
         return Gone()
-    if any(map(book.is_cooling, waiter.locks)) or not book.is_next(waiter):
+    if any(map(state.is_cooling, waiter.locks)) or not state.is_next(waiter):
         # Only a new policy can block it after its turn came.
-        book.update(replace(waiter, claim_by_ms=0))
-        return Queued(waiter.ticket, position(book, waiter))
-    refusal = policy_refusal(book, waiter) or no_room(book, waiter)
+        state.update(replace(waiter, claim_by_ms=0))
+        return Queued(waiter.ticket, position(state, waiter))
+    refusal = policy_refusal(state, waiter) or no_room(state, waiter)
     if refusal is not None:
-        book.leave(waiter, WaitEndReason.REFUSED)
+        state.leave(waiter, WaitEndReason.REFUSED)
         return refusal
-    book.dequeue(waiter)
-    outcome = grant(book, waiter)
+    state.dequeue(waiter)
+    outcome = grant(state, waiter)
     if waiter.key:
-        book.keys.finish_wait(waiter.key, waiter.fingerprint, waiter.ticket, outcome, book.now_ms)
+        state.keys.finish_wait(waiter.key, waiter.fingerprint, waiter.ticket, outcome, state.now_ms)
     return outcome
 
 
-def leave(book: WorkingState, command: Leave) -> Fresh:
+def leave(state: WorkingState, command: Leave) -> Fresh:
     """End a wait whose caller hung up."""
-    waiter = book.waiters.get(command.ticket)
+    waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
         return Gone()
-    book.leave(waiter, WaitEndReason.HUNG_UP)
+    state.leave(waiter, WaitEndReason.HUNG_UP)
     return Done()
 
 
-def policy_refusal(book: WorkingState, asked: Waiter) -> PolicyRefused | None:
+def policy_refusal(state: WorkingState, asked: Waiter) -> PolicyRefused | None:
     """Return the refusal of a request by a policy, or None."""
-    if not book.policies:
+    if not state.policies:
         return None
     for lock in asked.locks:
-        policy = book.policies.of(lock)
+        policy = state.policies.of(lock)
         if not matches(policy.owners, owner_of(asked.holder)):
             return PolicyRefused(policy.prefix, Rule.OWNERS)
         if policy.holders_max and asked.slots > policy.holders_max:
@@ -414,31 +414,31 @@ def policy_refusal(book: WorkingState, asked: Waiter) -> PolicyRefused | None:
     return None
 
 
-def no_room(book: WorkingState, asked: Waiter) -> Recovering | Full | None:
+def no_room(state: WorkingState, asked: Waiter) -> Recovering | Full | None:
     """Return the refusal of a request by a bound, or None."""
-    refusal = book.refusal(len(asked.locks))
+    refusal = state.refusal(len(asked.locks))
     if refusal is None and asked.session:
-        most = book.bounds.session_leases - len(asked.locks)
-        if book.overdue is not None and book.sessions.lease_count(asked.session) > most:
-            book.overdue.end_at(lock for _, lock in book.sessions.leases(asked.session))
-        if book.sessions.lease_count(asked.session) > most:
+        most = state.bounds.session_leases - len(asked.locks)
+        if state.overdue is not None and state.sessions.lease_count(asked.session) > most:
+            state.overdue.end_at(lock for _, lock in state.sessions.leases(asked.session))
+        if state.sessions.lease_count(asked.session) > most:
             return Full("session_leases_max")
-    if refusal is None and book.policies and book.cluster_version >= BOUNDED_GAPS_LEVEL:
-        begun = sum(bool(book.policies.of(lock).gap_ms) for lock in asked.locks)
-        if begun and book.is_full(lambda: len(book.gaps) + begun > book.bounds.gaps):
+    if refusal is None and state.policies and state.cluster_version >= BOUNDED_GAPS_LEVEL:
+        begun = sum(bool(state.policies.of(lock).gap_ms) for lock in asked.locks)
+        if begun and state.is_full(lambda: len(state.gaps) + begun > state.bounds.gaps):
             return Full("gaps_max")
     return refusal
 
 
-def grant_plain(book: WorkingState, command: Acquire) -> Granted:
+def grant_plain(state: WorkingState, command: Acquire) -> Granted:
     """Grant a free lock that no policy or session concerns: the path of almost every request."""
-    book.fencing_counter += 1
-    ttl_ms, now_ms, wall_ms = clamped_ttl(command.ttl_ms), book.now_ms, book.wall_ms
+    state.fencing_counter += 1
+    ttl_ms, now_ms, wall_ms = clamped_ttl(command.ttl_ms), state.now_ms, state.wall_ms
     lease = Lease(
         command.lock,
         command.holder,
         command.secret,
-        book.fencing_counter,
+        state.fencing_counter,
         ttl_ms,
         deadline_ms(now_ms, ttl_ms),
         command.metadata,
@@ -453,42 +453,44 @@ def grant_plain(book: WorkingState, command: Acquire) -> Granted:
         0,
         command.reason,
     )
-    book.begin(lease)
-    fields = book.number(command.lock, command.holder)
-    book.record(Acquired(*fields, lease.fencing_token, ttl_ms, command.slots, 0, 0, command.reason))
+    state.begin(lease)
+    fields = state.number(command.lock, command.holder)
+    state.record(
+        Acquired(*fields, lease.fencing_token, ttl_ms, command.slots, 0, 0, command.reason)
+    )
     return Granted(lease, ttl_ms, is_new=True)
 
 
-def grant(book: WorkingState, asked: Waiter) -> Granted | GrantedAll:
+def grant(state: WorkingState, asked: Waiter) -> Granted | GrantedAll:
     """Grant a request that nothing blocks or refuses."""
     group = asked.secret if asked.is_group else ""
     secrets = (
         [f"{group}.{n}" for n in range(len(asked.locks))] if asked.is_group else [asked.secret]
     )
     leases = tuple(
-        _grant_one(book, asked, lock, secret, group)
+        _grant_one(state, asked, lock, secret, group)
         for lock, secret in zip(asked.locks, secrets, strict=True)
     )
-    left_ms = min(map(book.remaining_ms, leases))
+    left_ms = min(map(state.remaining_ms, leases))
     if asked.is_group:
         return GrantedAll(leases, left_ms, is_new=True)
     return Granted(leases[0], left_ms, is_new=True)
 
 
-def _grant_one(book: WorkingState, asked: Waiter, lock: str, secret: str, group: str) -> Lease:
-    policy = book.policies.of(lock) if book.policies else NO_POLICY
-    now_ms, wall_ms = book.now_ms, book.wall_ms
+def _grant_one(state: WorkingState, asked: Waiter, lock: str, secret: str, group: str) -> Lease:
+    policy = state.policies.of(lock) if state.policies else NO_POLICY
+    now_ms, wall_ms = state.now_ms, state.wall_ms
     ttl_ms = policy.lifetime_ms_max
     if asked.ttl_ms or not asked.session:
         ttl_ms = lowered(lowered(clamped_ttl(asked.ttl_ms), policy.ttl_ms_max), ttl_ms)
     if ttl_ms:
         expires_at_ms, expires_wall_ms = deadline_ms(now_ms, ttl_ms), wall_ms + ttl_ms
     else:
-        session = book.sessions.numbered(asked.session)
+        session = state.sessions.numbered(asked.session)
         expires_at_ms = limits.NEVER_MS
         expires_wall_ms = wall_ms + remaining_ms(now_ms, session.expires_at_ms)
-    book.fencing_counter += 1
-    token = book.fencing_counter
+    state.fencing_counter += 1
+    token = state.fencing_counter
     # A request that queued has waited, however short that was.
     waited_ms = max(1, now_ms - asked.since_ms) if asked.ticket else 0
     lease = Lease(
@@ -510,9 +512,9 @@ def _grant_one(book: WorkingState, asked: Waiter, lock: str, secret: str, group:
         waited_ms,
         asked.reason,
     )
-    book.begin(lease)
-    fields = book.number(lock, asked.holder)
-    book.record(
+    state.begin(lease)
+    fields = state.number(lock, asked.holder)
+    state.record(
         Acquired(
             *fields,
             token,
@@ -525,7 +527,7 @@ def _grant_one(book: WorkingState, asked: Waiter, lock: str, secret: str, group:
         )
     )
     if policy.gap_ms:
-        book.cool(lock, now_ms + policy.least_gap_ms)
+        state.cool(lock, now_ms + policy.least_gap_ms)
     return lease
 
 
@@ -534,6 +536,6 @@ def clamped_ttl(ttl_ms: int) -> int:
     return max(1, min(ttl_ms, limits.TTL_MS_MAX))
 
 
-def position(book: WorkingState, waiter: Waiter) -> int:
+def position(state: WorkingState, waiter: Waiter) -> int:
     """Return the place of a waiter in its queue, from 1; with several queues the largest."""
-    return max(book.waiters.position(lock, waiter.ticket) for lock in waiter.locks)
+    return max(state.waiters.position(lock, waiter.ticket) for lock in waiter.locks)

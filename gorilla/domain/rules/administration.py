@@ -30,51 +30,51 @@ from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import FORMER_SECRETS_LEVEL
 
 
-def set_policy(book: WorkingState, command: SetPolicy) -> Fresh:
+def set_policy(state: WorkingState, command: SetPolicy) -> Fresh:
     """Set the policy of a prefix; present leases stay as they were granted."""
     policy = command.policy
-    known = book.policies.get(policy.prefix)
+    known = state.policies.get(policy.prefix)
     if known == policy:
         return Done(changed=False)
-    if known is None and len(book.policies) >= book.bounds.policies:
+    if known is None and len(state.policies) >= state.bounds.policies:
         return Full("policies_max")
-    if (refusal := gaps.no_room_for_change(book)) is not None:
+    if (refusal := gaps.no_room_for_change(state)) is not None:
         return refusal
-    before_ms = gaps.least_ms(book, policy.prefix)
-    book.rule(policy, policy.prefix)
-    gaps.follow(book, policy.prefix, before_ms)
+    before_ms = gaps.least_ms(state, policy.prefix)
+    state.rule(policy, policy.prefix)
+    gaps.follow(state, policy.prefix, before_ms)
     return Done()
 
 
-def drop_policy(book: WorkingState, command: DropPolicy) -> Fresh:
+def drop_policy(state: WorkingState, command: DropPolicy) -> Fresh:
     """Remove a policy."""
-    if book.policies.get(command.prefix) is None:
+    if state.policies.get(command.prefix) is None:
         return NotFound()
-    if (refusal := gaps.no_room_for_change(book)) is not None:
+    if (refusal := gaps.no_room_for_change(state)) is not None:
         return refusal
-    before_ms = gaps.least_ms(book, command.prefix)
-    book.rule(None, command.prefix)
-    gaps.follow(book, command.prefix, before_ms)
+    before_ms = gaps.least_ms(state, command.prefix)
+    state.rule(None, command.prefix)
+    gaps.follow(state, command.prefix, before_ms)
     return Done()
 
 
-def note_members(book: WorkingState, command: NoteMembers) -> Fresh:
+def note_members(state: WorkingState, command: NoteMembers) -> Fresh:
     """Record the new members of the cluster."""
-    if command.index <= book.members_index or command.members == book.members:
+    if command.index <= state.members_index or command.members == state.members:
         return Done(changed=False)
-    is_first = not book.members
-    book.members_index = command.index
-    book.members = command.members
+    is_first = not state.members
+    state.members_index = command.index
+    state.members = command.members
     if is_first:
         # The cluster has just been formed, or restored: nothing changed.
         return Done()
-    book.event_counter += 1
-    fields = (book.event_counter, book.now_ms, book.wall_ms)
-    book.record(MembersChanged(*fields, command.members))
+    state.event_counter += 1
+    fields = (state.event_counter, state.now_ms, state.wall_ms)
+    state.record(MembersChanged(*fields, command.members))
     return Done()
 
 
-def create_token(book: WorkingState, command: CreateAccessToken) -> Fresh:
+def create_token(state: WorkingState, command: CreateAccessToken) -> Fresh:
     """Add a token.
 
     Returns:
@@ -82,14 +82,14 @@ def create_token(book: WorkingState, command: CreateAccessToken) -> Fresh:
         command succeeds again, so it is safe to ask once more after a lost answer.
 
     """
-    tokens, known = book.access, book.access.get(command.name)
+    tokens, known = state.access, state.access.get(command.name)
     same = tokens.find(command.digest)
     if same is not None and same is not known:
         return Done(changed=False)
-    if known is not None and not known.is_over(book.wall_ms):
+    if known is not None and not known.is_over(state.wall_ms):
         return Done(changed=known.digest == command.digest and known.grants == command.grants)
-    if known is None and len(tokens) >= book.bounds.access_tokens:
-        over = tokens.first_over(book.wall_ms)
+    if known is None and len(tokens) >= state.bounds.access_tokens:
+        over = tokens.first_over(state.wall_ms)
         if over is None:
             return Full("access_tokens_max")
         tokens.drop(over.name)
@@ -99,65 +99,65 @@ def create_token(book: WorkingState, command: CreateAccessToken) -> Fresh:
             command.digest,
             command.grants,
             command.by,
-            book.wall_ms,
+            state.wall_ms,
             command.ttl_ms,
-            _end_of(book.wall_ms, command.ttl_ms),
-            former=() if known is None else _former(book, known, but=command.digest),
+            _end_of(state.wall_ms, command.ttl_ms),
+            former=() if known is None else _former(state, known, but=command.digest),
         )
     )
     return Done()
 
 
-def rotate_token(book: WorkingState, command: RotateAccessToken) -> Fresh:
+def rotate_token(state: WorkingState, command: RotateAccessToken) -> Fresh:
     """Replace a token. A repeated command changes nothing, so the overlap does not grow."""
-    known = book.access.get(command.name)
+    known = state.access.get(command.name)
     if known is None or (
-        known.is_over(book.wall_ms) and book.cluster_version < FORMER_SECRETS_LEVEL
+        known.is_over(state.wall_ms) and state.cluster_version < FORMER_SECRETS_LEVEL
     ):
         return NotFound()
-    if book.access.find(command.digest) is not None:
+    if state.access.find(command.digest) is not None:
         return Done(changed=False)
-    old_ends_ms = book.wall_ms + command.overlap_ms
+    old_ends_ms = state.wall_ms + command.overlap_ms
     if known.ends_wall_ms:
         old_ends_ms = min(old_ends_ms, known.ends_wall_ms)
     old_digest = known.digest if command.overlap_ms else b""
-    book.access.set(
+    state.access.set(
         replace(
             known,
             digest=command.digest,
-            ends_wall_ms=_end_of(book.wall_ms, known.ttl_ms),
+            ends_wall_ms=_end_of(state.wall_ms, known.ttl_ms),
             old_digest=old_digest,
             old_ends_wall_ms=old_ends_ms if command.overlap_ms else 0,
-            former=_former(book, known, but=old_digest),
+            former=_former(state, known, but=old_digest),
         )
     )
     return Done()
 
 
-def revoke_token(book: WorkingState, command: RevokeAccessToken) -> Fresh:
+def revoke_token(state: WorkingState, command: RevokeAccessToken) -> Fresh:
     """End a token."""
-    if book.access.get(command.name) is None:
+    if state.access.get(command.name) is None:
         return NotFound()
-    book.access.drop(command.name)
+    state.access.drop(command.name)
     return Done()
 
 
-def note_tokens(book: WorkingState, command: NoteAccessTokens) -> Fresh:
+def note_tokens(state: WorkingState, command: NoteAccessTokens) -> Fresh:
     """Record that tokens were used."""
     for name in command.names:
-        known = book.access.get(name)
-        if known is not None and known.used_wall_ms < book.wall_ms:
-            book.access.note(replace(known, used_wall_ms=book.wall_ms))
+        known = state.access.get(name)
+        if known is not None and known.used_wall_ms < state.wall_ms:
+            state.access.note(replace(known, used_wall_ms=state.wall_ms))
     return Done()
 
 
 def _former(
-    book: WorkingState, replaced: AccessToken, *, but: bytes
+    state: WorkingState, replaced: AccessToken, *, but: bytes
 ) -> tuple[tuple[bytes, int], ...]:
     """Return the secrets of a replaced record that are in their grace period, all ``but`` one."""
-    if book.cluster_version < FORMER_SECRETS_LEVEL:
+    if state.cluster_version < FORMER_SECRETS_LEVEL:
         return ()
-    now_ms = book.wall_ms
+    now_ms = state.wall_ms
     secrets = (
         *replaced.former,
         (replaced.old_digest, min(now_ms, replaced.old_ends_wall_ms)),

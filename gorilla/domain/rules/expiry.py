@@ -28,73 +28,73 @@ from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import BOUNDED_LEVEL
 
 
-def end_due(book: WorkingState) -> None:
-    """End what is due; if that is too much for one entry, keep the rest as ``book.overdue``."""
-    is_bounded = book.cluster_version >= BOUNDED_LEVEL
-    most = book.bounds.entry_ends if is_bounded else 0
+def end_due(state: WorkingState) -> None:
+    """End what is due; if that is too much for one entry, keep the rest as ``state.overdue``."""
+    is_bounded = state.cluster_version >= BOUNDED_LEVEL
+    most = state.bounds.entry_ends if is_bounded else 0
     ended = 0
-    while (not most or ended < most) and _end_next_lease(book):
+    while (not most or ended < most) and _end_next_lease(state):
         ended += 1
     ended = 0
-    while (not most or ended < most) and (places := _end_next_timer(book)):
+    while (not most or ended < most) and (places := _end_next_timer(state)):
         ended += places
-    if book.gaps.aside:
-        gaps.adjust_some(book)
-    if book.keys.is_portioned:
-        book.keys.forget_old(book.now_ms, most)
-    if is_bounded and is_any_due(book):
-        book.overdue = Overdue(book)
-    book.wake()
+    if state.gaps.aside:
+        gaps.adjust_some(state)
+    if state.keys.is_portioned:
+        state.keys.forget_old(state.now_ms, most)
+    if is_bounded and is_any_due(state):
+        state.overdue = _Overdue(state)
+    state.wake()
 
 
-def is_any_due(book: WorkingState) -> bool:
+def is_any_due(state: WorkingState) -> bool:
     """Return whether something is due that has not been ended."""
-    return next_due_ms(book) <= book.now_ms
+    return next_due_ms(state) <= state.now_ms
 
 
-def next_due_ms(book: WorkingState) -> int:
+def next_due_ms(state: WorkingState) -> int:
     """Return the cluster time at which the next lease, wait, session or gap ends, or NEVER_MS."""
-    first_ms, gap_ends = NEVER_MS, book.gaps.current
+    first_ms, gap_ends = NEVER_MS, state.gaps.current
     gap_ms = gap_ends.next_ms() if gap_ends.due_ms else None
-    for due_ms in (book.expiry.next_ms(), book.timers.next_ms(), gap_ms):
+    for due_ms in (state.expiry.next_ms(), state.timers.next_ms(), gap_ms):
         if due_ms is not None and due_ms < first_ms:
             first_ms = due_ms
     return first_ms
 
 
-def _end_next_lease(book: WorkingState) -> bool:
-    lease = book.expiry.pop_due(book.now_ms)
+def _end_next_lease(state: WorkingState) -> bool:
+    lease = state.expiry.pop_due(state.now_ms)
     if lease is None:
         return False
-    book.forget(lease)
-    book.record_end(lease, expired=True)
+    state.forget(lease)
+    state.record_end(lease, expired=True)
     return True
 
 
-def _end_next_timer(book: WorkingState) -> int:
+def _end_next_timer(state: WorkingState) -> int:
     """End the next wait, session or gap that is due; return the number of things ended."""
-    if book.gaps.current.due_ms and _end_next_gap(book):
+    if state.gaps.current.due_ms and _end_next_gap(state):
         return 1
-    key = book.timers.pop_due(book.now_ms)
+    key = state.timers.pop_due(state.now_ms)
     if key is None:
         return 0
     kind, what = key
     if kind == timers.SESSION:
-        session = book.sessions.numbered(what)
-        return 1 + book.end_session(session, WaitEndReason.SESSION_ENDED, expired=True)
-    waiter = book.waiters.get(what)
+        session = state.sessions.numbered(what)
+        return 1 + state.end_session(session, WaitEndReason.SESSION_ENDED, expired=True)
+    waiter = state.waiters.get(what)
     assert waiter is not None
-    book.leave(waiter, _why_over(waiter))
+    state.leave(waiter, _why_over(waiter))
     return 1
 
 
-def _end_next_gap(book: WorkingState) -> bool:
+def _end_next_gap(state: WorkingState) -> bool:
     """End the next gap that is due, unless a wait or session is due as early."""
-    other_ms = book.timers.next_ms()
-    latest_ms = book.now_ms if other_ms is None else min(book.now_ms, other_ms - 1)
-    lock = book.gaps.current.pop_due(latest_ms)
+    other_ms = state.timers.next_ms()
+    latest_ms = state.now_ms if other_ms is None else min(state.now_ms, other_ms - 1)
+    lock = state.gaps.current.pop_due(latest_ms)
     if lock is not None:
-        book.touch(lock)
+        state.touch(lock)
     return lock is not None
 
 
@@ -102,41 +102,41 @@ def _why_over(waiter: Waiter) -> WaitEndReason:
     return WaitEndReason.UNCLAIMED if waiter.claim_by_ms else WaitEndReason.TIMEOUT
 
 
-class Overdue:
+class _Overdue:
     """The due items that one entry left over: they end as soon as a command concerns them."""
 
-    def __init__(self, book: WorkingState) -> None:
-        """Serve one entry of ``book``, during which its time stands still."""
-        self._book = book
+    def __init__(self, state: WorkingState) -> None:
+        """Serve one entry of ``state``, during which its time stands still."""
+        self._state = state
         self._looked_at: set[str] = set()
-        self._more = book.bounds.entry_ends
+        self._more = state.bounds.entry_ends
         """Number of items that this entry may still end to make room."""
 
     def end_before(self, command: Command) -> None:
         """End everything overdue that ``command`` concerns."""
         plain = command.command if isinstance(command, Once) else command
         if isinstance(plain, Acquire | AcquireAll | KeepSession | EndSession | OpenSession):
-            self._end_session(self._book.sessions.get(plain.session))
+            self._end_session(self._state.sessions.get(plain.session))
         self.end_at(self._locks_of(plain))
-        self._book.wake()
+        self._state.wake()
 
     def _locks_of(self, command: Command) -> Iterable[str]:
-        book = self._book
+        state = self._state
         if isinstance(command, Claim | Leave):
-            waiter = book.waiters.get(command.ticket)
+            waiter = state.waiters.get(command.ticket)
             return () if waiter is None else waiter.locks
         if isinstance(command, EndSession):
-            session = book.sessions.get(command.session)
-            return () if session is None else dict(book.sessions.leases(session.number)).values()
+            session = state.sessions.get(command.session)
+            return () if session is None else dict(state.sessions.leases(session.number)).values()
         if isinstance(command, AcquireAll):
             # Locks that were granted together are also repeated together.
-            held = [lease for lock in command.locks for lease in book.records.holders(lock)]
+            held = [lease for lock in command.locks for lease in state.records.holders(lock)]
             groups = {lease.group: None for lease in held if lease.group}
-            return [*command.locks, *(x.lock for group in groups for x in book.grouped(group))]
+            return [*command.locks, *(x.lock for group in groups for x in state.grouped(group))]
         lock = getattr(command, "lock", "")
         if lock:
             return (lock,)
-        return [lease.lock for lease in book.grouped(getattr(command, "secret", ""))]
+        return [lease.lock for lease in state.grouped(getattr(command, "secret", ""))]
 
     def end_at(self, locks: Iterable[str]) -> bool:
         """End everything overdue at ``locks``; return whether there was anything."""
@@ -148,30 +148,30 @@ class Overdue:
         return ended
 
     def _end_at(self, lock: str) -> bool:
-        book = self._book
-        before = book.event_counter
-        for lease in book.records.holders(lock):
-            if lease.expires_at_ms <= book.now_ms:
-                book.end(lease)
-                book.record_end(lease, expired=True)
-        if not book.is_cooling(lock):
-            book.cool(lock, book.now_ms)
-        for waiter in [x for x in book.waiters.queue(lock).values() if x.due_ms <= book.now_ms]:
-            book.leave(waiter, _why_over(waiter))
-        sessions = {lease.session for lease in book.records.holders(lock)}
-        sessions |= {waiter.session for waiter in book.waiters.queue(lock).values()}
+        state = self._state
+        before = state.event_counter
+        for lease in state.records.holders(lock):
+            if lease.expires_at_ms <= state.now_ms:
+                state.end(lease)
+                state.record_end(lease, expired=True)
+        if not state.is_cooling(lock):
+            state.cool(lock, state.now_ms)
+        for waiter in [x for x in state.waiters.queue(lock).values() if x.due_ms <= state.now_ms]:
+            state.leave(waiter, _why_over(waiter))
+        sessions = {lease.session for lease in state.records.holders(lock)}
+        sessions |= {waiter.session for waiter in state.waiters.queue(lock).values()}
         for number in sorted(sessions - {0}):
-            self._end_session(book.sessions.numbered(number))
-        return book.event_counter > before
+            self._end_session(state.sessions.numbered(number))
+        return state.event_counter > before
 
     def _end_session(self, session: Session | None) -> None:
         """End a session with everything in it, if it is overdue."""
-        if session is not None and session.expires_at_ms <= self._book.now_ms:
-            self._book.end_session(session, WaitEndReason.SESSION_ENDED, expired=True)
+        if session is not None and session.expires_at_ms <= self._state.now_ms:
+            self._state.end_session(session, WaitEndReason.SESSION_ENDED, expired=True)
 
     def makes_room(self, is_full: Callable[[], bool]) -> bool:
         """End overdue leases and timers until a bound has room; return whether it has."""
         while self._more > 0 and is_full():
-            ended = _end_next_lease(self._book) or _end_next_timer(self._book)
+            ended = _end_next_lease(self._state) or _end_next_timer(self._state)
             self._more = self._more - ended if ended else 0
         return not is_full()

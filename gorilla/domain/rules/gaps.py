@@ -14,76 +14,76 @@ from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import BOUNDED_GAPS_LEVEL, REPAIR_LEVEL
 
 
-def least_ms(book: WorkingState, prefix: str) -> int:
+def least_ms(state: WorkingState, prefix: str) -> int:
     """Return the gap of locks under ``prefix`` that have no policy of a longer prefix."""
-    return book.policies.of(prefix).least_gap_ms
+    return state.policies.of(prefix).least_gap_ms
 
 
-def follow(book: WorkingState, prefix: str, before_ms: int) -> None:
+def follow(state: WorkingState, prefix: str, before_ms: int) -> None:
     """Adjust the present gaps under ``prefix`` to a changed policy.
 
     Args:
-        book: The state, in which the policy of ``prefix`` has just been set or dropped.
+        state: The state, in which the policy of ``prefix`` has just been set or dropped.
         prefix: The prefix of the policy.
         before_ms: The result of :func:`least_ms` before the change.
 
     """
-    longer_ms = least_ms(book, prefix) - before_ms
-    if not longer_ms or book.cluster_version < REPAIR_LEVEL:
+    longer_ms = least_ms(state, prefix) - before_ms
+    if not longer_ms or state.cluster_version < REPAIR_LEVEL:
         return
-    others = (policy.prefix for policy in book.policies if policy.prefix != prefix)
+    others = (policy.prefix for policy in state.policies if policy.prefix != prefix)
     exempt = tuple(other for other in others if other.startswith(prefix))
-    change = GapChange(book.now_ms, prefix, exempt, longer_ms)
-    if book.cluster_version < BOUNDED_GAPS_LEVEL:
-        moved = [gap for gap in book.gaps.current.due_ms.items() if change.moves(*gap)]
+    change = GapChange(state.now_ms, prefix, exempt, longer_ms)
+    if state.cluster_version < BOUNDED_GAPS_LEVEL:
+        moved = [gap for gap in state.gaps.current.due_ms.items() if change.moves(*gap)]
         # Sorted, so that waiters get their turns in an order that a reloaded state has too.
         for lock, until_ms in sorted(moved):
-            book.cool(lock, until_ms + longer_ms)
-    elif book.gaps:
-        book.gaps.put_aside(change)
+            state.cool(lock, until_ms + longer_ms)
+    elif state.gaps:
+        state.gaps.put_aside(change)
         # The gap of a lock with waiters is always current: its end gives them their turn.
-        for lock in book.waiters.queued_locks():
-            book.adjust_gap(lock)
-        adjust_some(book)
+        for lock in state.waiters.queued_locks():
+            state.adjust_gap(lock)
+        adjust_some(state)
 
 
-def adjust_some(book: WorkingState) -> None:
+def adjust_some(state: WorkingState) -> None:
     """Let a portion of the gaps follow the changes that they have missed."""
-    left = book.bounds.entry_ends
-    while (lock := book.gaps.next_aside()) is not None and left:
-        book.adjust_gap(lock)
+    left = state.bounds.entry_ends
+    while (lock := state.gaps.next_aside()) is not None and left:
+        state.adjust_gap(lock)
         left -= 1
 
 
-def no_room_for_change(book: WorkingState) -> Full | None:
+def no_room_for_change(state: WorkingState) -> Full | None:
     """Return the refusal of a change of policies while too many are pending, or None."""
-    return Full("gap_changes_max") if len(book.gaps.aside) >= book.bounds.gap_changes else None
+    return Full("gap_changes_max") if len(state.gaps.aside) >= state.bounds.gap_changes else None
 
 
-def follow_from_now_on(book: WorkingState) -> None:
+def follow_from_now_on(state: WorkingState) -> None:
     """Shorten gaps that began at cluster version 1 to the length that the policies set now.
 
     If the policy has changed since, the start of a gap is unknown, so none gets longer.
     """
-    for lock, until_ms in sorted(book.gaps.current.due_ms.items()):
-        book.cool(lock, min(until_ms, book.now_ms + book.policies.of(lock).least_gap_ms))
+    for lock, until_ms in sorted(state.gaps.current.due_ms.items()):
+        state.cool(lock, min(until_ms, state.now_ms + state.policies.of(lock).least_gap_ms))
 
 
-def lift(book: WorkingState, command: LiftGap) -> Fresh:
+def lift(state: WorkingState, command: LiftGap) -> Fresh:
     """End the gap of one lock and record that; the policy still applies to the next grant."""
-    if not book.is_cooling(command.lock):
+    if not state.is_cooling(command.lock):
         return NotFound()
-    if book.fencing_counter >= book.bounds.fencing_token:
+    if state.fencing_counter >= state.bounds.fencing_token:
         return Full("fencing_token_max")
-    book.cool(command.lock, book.now_ms)
-    book.fencing_counter += 1
-    fields = book.number(command.lock, command.by)
-    book.record(GapLifted(*fields, book.fencing_counter, command.reason))
+    state.cool(command.lock, state.now_ms)
+    state.fencing_counter += 1
+    fields = state.number(command.lock, command.by)
+    state.record(GapLifted(*fields, state.fencing_counter, command.reason))
     return Done()
 
 
-def excuse(book: WorkingState, lease: Lease) -> None:
+def excuse(state: WorkingState, lease: Lease) -> None:
     """End the gap that ``lease`` began, if its policy does not count failed work."""
-    is_latest = book.records.largest_fencing_token(lease.lock) == lease.fencing_token
-    if is_latest and not book.policies.of(lease.lock).failures_count:
-        book.cool(lease.lock, book.now_ms)
+    is_latest = state.records.largest_fencing_token(lease.lock) == lease.fencing_token
+    if is_latest and not state.policies.of(lease.lock).failures_count:
+        state.cool(lease.lock, state.now_ms)

@@ -39,149 +39,149 @@ from gorilla.domain.state.working_state import WorkingState
 _NOT_FOUND = NotFound()
 
 
-def find(book: WorkingState, lock: str, secret: str) -> Lease | None:
+def find(state: WorkingState, lock: str, secret: str) -> Lease | None:
     """Return the lease of ``lock`` that ``secret`` proves, or None."""
-    record = book.records.get(lock)
+    record = state.records.get(lock)
     return None if record is None else record.lease_with(secret)
 
 
-def release(book: WorkingState, command: Release) -> Fresh:
+def release(state: WorkingState, command: Release) -> Fresh:
     """Release a lease for its holder."""
-    lease = find(book, command.lock, command.secret)
+    lease = find(state, command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
-    book.end(lease)
-    book.record_end(lease, expired=False)
+    state.end(lease)
+    state.record_end(lease, expired=False)
     return Released(lease.fencing_token)
 
 
-def release_all(book: WorkingState, command: ReleaseAll) -> Fresh:
+def release_all(state: WorkingState, command: ReleaseAll) -> Fresh:
     """Release the remaining leases of a group."""
-    return _end_all(book, book.grouped(command.secret))
+    return _end_all(state, state.grouped(command.secret))
 
 
-def release_failed(book: WorkingState, command: ReleaseFailed) -> Fresh:
+def release_failed(state: WorkingState, command: ReleaseFailed) -> Fresh:
     """Release a lease, or the rest of a group, after work that failed."""
     if not command.lock:
-        leases = book.grouped(command.secret)
-        outcome = _end_all(book, leases)
+        leases = state.grouped(command.secret)
+        outcome = _end_all(state, leases)
     else:
-        lease = find(book, command.lock, command.secret)
+        lease = find(state, command.lock, command.secret)
         leases = [] if lease is None else [lease]
-        outcome = release(book, Release(command.lock, command.secret))
+        outcome = release(state, Release(command.lock, command.secret))
     for lease in leases:
-        gaps.excuse(book, lease)
+        gaps.excuse(state, lease)
     return outcome
 
 
-def take_back(book: WorkingState, command: TakeBack) -> Fresh:
+def take_back(state: WorkingState, command: TakeBack) -> Fresh:
     """End a grant whose caller had gone, except for leases that their owner has heard of since."""
     if command.lock:
-        lease = find(book, command.lock, command.secret)
+        lease = find(state, command.lock, command.secret)
         leases = [] if lease is None else [lease]
     else:
-        leases = book.grouped(command.secret)
-    return _end_all(book, [lease for lease in leases if not lease.is_known])
+        leases = state.grouped(command.secret)
+    return _end_all(state, [lease for lease in leases if not lease.is_known])
 
 
-def _end_all(book: WorkingState, leases: list[Lease]) -> Fresh:
+def _end_all(state: WorkingState, leases: list[Lease]) -> Fresh:
     if not leases:
         return _NOT_FOUND
     for lease in leases:
-        book.end(lease)
-        book.record_end(lease, expired=False)
+        state.end(lease)
+        state.record_end(lease, expired=False)
     return ReleasedAll(tuple(lease.fencing_token for lease in leases))
 
 
-def renew(book: WorkingState, command: Renew) -> Fresh:
+def renew(state: WorkingState, command: Renew) -> Fresh:
     """Renew a lease for its holder."""
-    lease = find(book, command.lock, command.secret)
+    lease = find(state, command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
-    refusal = _renewal_refusal(book, lease, command.ttl_ms, command.holder)
+    refusal = _renewal_refusal(state, lease, command.ttl_ms, command.holder)
     if refusal is not None:
         return refusal
-    if is_over(book, lease, command.ttl_ms):
+    if is_over(state, lease, command.ttl_ms):
         return _NOT_FOUND
     secret, group = command.new_secret, lease.group
-    lease = extended(book, lease, secret, command.ttl_ms, restored=False, group=group)
-    return Renewed(lease, book.remaining_ms(lease))
+    lease = extended(state, lease, secret, command.ttl_ms, restored=False, group=group)
+    return Renewed(lease, state.remaining_ms(lease))
 
 
-def renew_all(book: WorkingState, command: RenewAll) -> Fresh:
+def renew_all(state: WorkingState, command: RenewAll) -> Fresh:
     """Renew the remaining leases of a group: all of them, or none."""
-    leases = book.grouped(command.secret)
+    leases = state.grouped(command.secret)
     if not leases:
         return _NOT_FOUND
     for lease in leases:
-        refusal = _renewal_refusal(book, lease, command.ttl_ms, command.holder)
+        refusal = _renewal_refusal(state, lease, command.ttl_ms, command.holder)
         if refusal is not None:
             return refusal
-    leases = [lease for lease in leases if not is_over(book, lease, command.ttl_ms)]
+    leases = [lease for lease in leases if not is_over(state, lease, command.ttl_ms)]
     if not leases:
         return _NOT_FOUND
     group = command.new_secret
     renewed = tuple(
-        extended(book, lease, f"{group}.{n}", command.ttl_ms, restored=False, group=group)
+        extended(state, lease, f"{group}.{n}", command.ttl_ms, restored=False, group=group)
         for n, lease in enumerate(leases)
     )
-    return RenewedAll(renewed, min(map(book.remaining_ms, renewed)))
+    return RenewedAll(renewed, min(map(state.remaining_ms, renewed)))
 
 
-def force(book: WorkingState, command: Force) -> Fresh:
+def force(state: WorkingState, command: Force) -> Fresh:
     """End every lease of a lock, whoever holds it."""
-    leases = book.records.holders(command.lock)
+    leases = state.records.holders(command.lock)
     for lease in leases:
-        book.end(lease)
-        book.record_forced(lease, command.reason, command.by)
+        state.end(lease)
+        state.record_forced(lease, command.reason, command.by)
     return Revoked(
         tuple(owner_of(lease.holder) for lease in leases),
         tuple(lease.fencing_token for lease in leases),
     )
 
 
-def force_one(book: WorkingState, command: ForceOne) -> Fresh:
+def force_one(state: WorkingState, command: ForceOne) -> Fresh:
     """End the lease with one fencing token; if it is gone, return the present holder."""
-    leases = book.records.holders(command.lock)
+    leases = state.records.holders(command.lock)
     for lease in leases:
         if lease.fencing_token == command.fencing_token:
-            book.end(lease)
-            book.record_forced(lease, command.reason, command.by)
+            state.end(lease)
+            state.record_forced(lease, command.reason, command.by)
             return Revoked((owner_of(lease.holder),), (lease.fencing_token,))
-    return held_refusal(book, leases[-1]) if leases else Revoked((), ())
+    return held_refusal(state, leases[-1]) if leases else Revoked((), ())
 
 
-def held_refusal(book: WorkingState, lease: Lease, named: str = "") -> Held:
+def held_refusal(state: WorkingState, lease: Lease, named: str = "") -> Held:
     """Return a refusal because of ``lease``; ``named`` is its lock if several were asked for."""
-    left_ms = book.remaining_ms(lease)
+    left_ms = state.remaining_ms(lease)
     wall_ms = lease.expires_wall_ms
-    if book.ends_ms(lease) != lease.expires_at_ms:
-        wall_ms = book.wall_ms + left_ms
+    if state.ends_ms(lease) != lease.expires_at_ms:
+        wall_ms = state.wall_ms + left_ms
     return Held(owner_of(lease.holder), lease.fencing_token, wall_ms, left_ms, named)
 
 
-def ask_release(book: WorkingState, command: AskRelease) -> Fresh:
+def ask_release(state: WorkingState, command: AskRelease) -> Fresh:
     """Ask the holders of a lock to release it: record the request in their leases."""
-    leases = book.records.holders(command.lock)
-    wish = ReleaseRequest(command.by, command.reason, book.wall_ms)
+    leases = state.records.holders(command.lock)
+    wish = ReleaseRequest(command.by, command.reason, state.wall_ms)
     for lease in leases:
-        book.replace(lease, msgspec.structs.replace(lease, wish=wish))
-        fields = (*book.number(lease.lock, lease.holder), lease.fencing_token)
-        book.record(ReleaseAsked(*fields, command.by, command.reason))
+        state.replace(lease, msgspec.structs.replace(lease, wish=wish))
+        fields = (*state.number(lease.lock, lease.holder), lease.fencing_token)
+        state.record(ReleaseAsked(*fields, command.by, command.reason))
     return ReleaseRequested(tuple(owner_of(lease.holder) for lease in leases))
 
 
-def is_over(book: WorkingState, lease: Lease, ttl_ms: int) -> bool:
+def is_over(state: WorkingState, lease: Lease, ttl_ms: int) -> bool:
     """Return whether a lease is over for its holder and can't be extended at all.
 
     The cluster keeps a lease a little longer than promised. In that time, a policy that limits its
     lifetime may leave nothing to extend it by. A ttl of 0 would mean as long as its session.
     """
-    return lease.expires_at_ms != limits.NEVER_MS and not _effective_ttl(book, lease, ttl_ms)
+    return lease.expires_at_ms != limits.NEVER_MS and not _effective_ttl(state, lease, ttl_ms)
 
 
 def extended(
-    book: WorkingState, old: Lease, secret: str, ttl_ms: int, *, restored: bool, group: str
+    state: WorkingState, old: Lease, secret: str, ttl_ms: int, *, restored: bool, group: str
 ) -> Lease:
     """Replace ``old`` by a lease that runs for ``ttl_ms`` from now, and never ends earlier.
 
@@ -189,12 +189,12 @@ def extended(
     """
     if old.expires_at_ms == limits.NEVER_MS:
         ttl_ms, expires_at_ms = 0, limits.NEVER_MS
-        expires_wall_ms = book.wall_ms + book.remaining_ms(old)
+        expires_wall_ms = state.wall_ms + state.remaining_ms(old)
     else:
-        ttl_ms = _effective_ttl(book, old, ttl_ms)
+        ttl_ms = _effective_ttl(state, old, ttl_ms)
         # With equal remaining times, rounding may make the new deadline earlier.
-        expires_at_ms = max(old.expires_at_ms, deadline_ms(book.now_ms, ttl_ms))
-        expires_wall_ms = book.wall_ms + ttl_ms
+        expires_at_ms = max(old.expires_at_ms, deadline_ms(state.now_ms, ttl_ms))
+        expires_wall_ms = state.wall_ms + ttl_ms
     lease = Lease(
         old.lock,
         old.holder,
@@ -204,7 +204,7 @@ def extended(
         expires_at_ms,
         old.metadata,
         old.created_wall_ms,
-        book.wall_ms,
+        state.wall_ms,
         expires_wall_ms,
         restored,
         old.slots,
@@ -217,54 +217,54 @@ def extended(
         # A holder that extends a lease knows of it.
         True,  # noqa: FBT003
     )
-    book.replace(old, lease)
-    fields = book.number(lease.lock, lease.holder)
-    book.record(Extended(*fields, lease.fencing_token, ttl_ms))
+    state.replace(old, lease)
+    fields = state.number(lease.lock, lease.holder)
+    state.record(Extended(*fields, lease.fencing_token, ttl_ms))
     return lease
 
 
-def with_its_session(book: WorkingState, old: Lease) -> Lease:
+def with_its_session(state: WorkingState, old: Lease) -> Lease:
     """Make a lease last as long as its session, whatever timeout it had."""
     if old.expires_at_ms == limits.NEVER_MS:
         return old
-    left_ms = remaining_ms(book.now_ms, book.sessions.numbered(old.session).expires_at_ms)
+    left_ms = remaining_ms(state.now_ms, state.sessions.numbered(old.session).expires_at_ms)
     lease = msgspec.structs.replace(
         old,
         ttl_ms=0,
         expires_at_ms=limits.NEVER_MS,
-        updated_wall_ms=book.wall_ms,
-        expires_wall_ms=book.wall_ms + left_ms,
+        updated_wall_ms=state.wall_ms,
+        expires_wall_ms=state.wall_ms + left_ms,
     )
-    book.replace(old, lease)
-    fields = book.number(lease.lock, lease.holder)
-    book.record(Extended(*fields, lease.fencing_token, 0))
+    state.replace(old, lease)
+    fields = state.number(lease.lock, lease.holder)
+    state.record(Extended(*fields, lease.fencing_token, 0))
     return lease
 
 
 def _renewal_refusal(
-    book: WorkingState, lease: Lease, ttl_ms: int, holder: str | None
+    state: WorkingState, lease: Lease, ttl_ms: int, holder: str | None
 ) -> NotHolder | TtlTooShort | None:
     if holder is not None and holder not in {lease.holder, owner_of(lease.holder)}:
         return NotHolder(lease.holder)
     if lease.expires_at_ms == limits.NEVER_MS:
         return None
-    left_ms = remaining_ms(book.now_ms, lease.expires_at_ms)
+    left_ms = remaining_ms(state.now_ms, lease.expires_at_ms)
     return TtlTooShort(left_ms) if ttl_ms < left_ms else None
 
 
-def _effective_ttl(book: WorkingState, lease: Lease, ttl_ms: int) -> int:
+def _effective_ttl(state: WorkingState, lease: Lease, ttl_ms: int) -> int:
     """Return the time for which a lease with a timeout would run from now if it were extended."""
-    asked_ms = _allowed_ttl(book, lease, max(1, min(ttl_ms, limits.TTL_MS_MAX)))
-    return max(asked_ms, remaining_ms(book.now_ms, lease.expires_at_ms))
+    asked_ms = _allowed_ttl(state, lease, max(1, min(ttl_ms, limits.TTL_MS_MAX)))
+    return max(asked_ms, remaining_ms(state.now_ms, lease.expires_at_ms))
 
 
-def _allowed_ttl(book: WorkingState, lease: Lease, ttl_ms: int) -> int:
+def _allowed_ttl(state: WorkingState, lease: Lease, ttl_ms: int) -> int:
     """Lower a ttl to what the lock's policy allows, counted from the lease's grant."""
-    if not book.policies:
+    if not state.policies:
         return ttl_ms
-    policy = book.policies.of(lease.lock)
+    policy = state.policies.of(lease.lock)
     ttl_ms = lowered(ttl_ms, policy.ttl_ms_max)
     if policy.lifetime_ms_max:
         last_ms = deadline_ms(lease.granted_ms, policy.lifetime_ms_max)
-        ttl_ms = min(ttl_ms, remaining_ms(book.now_ms, last_ms))
+        ttl_ms = min(ttl_ms, remaining_ms(state.now_ms, last_ms))
     return ttl_ms

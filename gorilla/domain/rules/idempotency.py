@@ -36,17 +36,17 @@ from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import OWN_KEYS_LEVEL
 
 
-def once(book: WorkingState, command: Once, execute: Callable[[Plain, Retry], Fresh]) -> Outcome:
+def once(state: WorkingState, command: Once, execute: Callable[[Plain, Retry], Fresh]) -> Outcome:
     """Do a command once for its idempotency key; if the key was used before, repeat the outcome."""
     key = command.key
-    if command.fingerprint[REQUEST_BYTES:] and book.cluster_version >= OWN_KEYS_LEVEL:
-        key = _key_of_identity(book, command)
-    known = book.keys.find(key, book.now_ms)
+    if command.fingerprint[REQUEST_BYTES:] and state.cluster_version >= OWN_KEYS_LEVEL:
+        key = _key_of_identity(state, command)
+    known = state.keys.find(key, state.now_ms)
     if known is not None and not is_same_request(known.fingerprint, command.fingerprint):
         return KeyConflict()
     if known is not None and not isinstance(known.outcome, Queued):
-        return Replayed(_as_of_now(book, known.outcome))
-    full = book.keys.full() if known is None else None
+        return Replayed(_as_of_now(state, known.outcome))
+    full = state.keys.full() if known is None else None
     if full is not None:
         return full
     # A request that waits, or waited in vain, is done again; if it still has its place, it keeps
@@ -57,12 +57,12 @@ def once(book: WorkingState, command: Once, execute: Callable[[Plain, Retry], Fr
         asked = command.command
         size = granted_bytes(asked, len(asked.locks) if isinstance(asked, AcquireAll) else 1)
     elif known is not None:
-        _end_wait(book, known)
-    book.keys.keep(key, command.fingerprint, outcome, book.now_ms, granted_bytes=size)
+        _end_wait(state, known)
+    state.keys.keep(key, command.fingerprint, outcome, state.now_ms, granted_bytes=size)
     return outcome
 
 
-def _key_of_identity(book: WorkingState, command: Once) -> str:
+def _key_of_identity(state: WorkingState, command: Once) -> str:
     """Return the key under which the request of an identity is remembered.
 
     It is the plain key unless another identity has that. So a retry still finds its first attempt
@@ -71,22 +71,22 @@ def _key_of_identity(book: WorkingState, command: Once) -> str:
     """
     identity = command.fingerprint[REQUEST_BYTES:]
     own = f"{command.key}{SEPARATOR}{identity.hex()}"
-    if book.keys.find(own, book.now_ms) is not None:
+    if state.keys.find(own, state.now_ms) is not None:
         return own
-    plain = book.keys.find(command.key, book.now_ms)
+    plain = state.keys.find(command.key, state.now_ms)
     is_taken = plain is not None and plain.fingerprint[REQUEST_BYTES:] not in {b"", identity}
     return own if is_taken else command.key
 
 
-def _end_wait(book: WorkingState, known: KeyRecord) -> None:
+def _end_wait(state: WorkingState, known: KeyRecord) -> None:
     """End the wait of a request that was refused when repeated: a key has only one answer."""
     assert isinstance(known.outcome, Queued)
-    wait = book.waiters.get(known.outcome.ticket)
+    wait = state.waiters.get(known.outcome.ticket)
     if wait is not None and wait.key == known.key:
-        book.leave(wait, WaitEndReason.REPLACED)
+        state.leave(wait, WaitEndReason.REPLACED)
 
 
-def _as_of_now(book: WorkingState, outcome: Fresh) -> Fresh:
+def _as_of_now(state: WorkingState, outcome: Fresh) -> Fresh:
     """Return an earlier outcome with the time that is left of it now."""
     match outcome:
         case Granted(lease) | Renewed(lease):
@@ -94,11 +94,11 @@ def _as_of_now(book: WorkingState, outcome: Fresh) -> Fresh:
         case GrantedAll(several) | RenewedAll(several):
             leases = list(several)
         case SessionAlive(session):
-            kept = book.sessions.get(session.id)
-            left_ms = 0 if kept is None else remaining_ms(book.now_ms, kept.expires_at_ms)
+            kept = state.sessions.get(session.id)
+            left_ms = 0 if kept is None else remaining_ms(state.now_ms, kept.expires_at_ms)
             return msgspec.structs.replace(outcome, remaining_ms=left_ms)
         case _:
             return outcome
-    alive = [find(book, lease.lock, lease.secret) for lease in leases]
-    left = [0 if lease is None else book.remaining_ms(lease) for lease in alive]
+    alive = [find(state, lease.lock, lease.secret) for lease in leases]
+    left = [0 if lease is None else state.remaining_ms(lease) for lease in alive]
     return msgspec.structs.replace(outcome, remaining_ms=min(left))

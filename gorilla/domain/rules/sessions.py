@@ -20,35 +20,35 @@ from gorilla.domain.state import timers
 from gorilla.domain.state.working_state import Used, WorkingState
 
 
-def open_session(book: WorkingState, command: OpenSession) -> Fresh:
+def open_session(state: WorkingState, command: OpenSession) -> Fresh:
     """Open a session."""
-    known = book.sessions.get(command.session)
+    known = state.sessions.get(command.session)
     if known is not None:
-        return SessionAlive(known, remaining_ms(book.now_ms, known.expires_at_ms))
-    if book.is_full(lambda: len(book.sessions) >= book.bounds.sessions):
+        return SessionAlive(known, remaining_ms(state.now_ms, known.expires_at_ms))
+    if state.is_full(lambda: len(state.sessions) >= state.bounds.sessions):
         return Full("sessions_max")
-    book.session_counter += 1
+    state.session_counter += 1
     session = Session(
         command.session,
-        book.session_counter,
+        state.session_counter,
         command.holder,
         command.ttl_ms,
-        deadline_ms(book.now_ms, command.ttl_ms),
+        deadline_ms(state.now_ms, command.ttl_ms),
         command.metadata,
-        book.wall_ms,
-        book.wall_ms,
-        book.wall_ms + command.ttl_ms,
+        state.wall_ms,
+        state.wall_ms,
+        state.wall_ms + command.ttl_ms,
     )
-    book.sessions.add(session)
+    state.sessions.add(session)
     if SEPARATOR in session.holder:
-        book.usage.count(Used.SESSIONS, session.holder, 1)
-    book.timers.set((timers.SESSION, session.number), session.expires_at_ms)
+        state.usage.count(Used.SESSIONS, session.holder, 1)
+    state.timers.set((timers.SESSION, session.number), session.expires_at_ms)
     return SessionAlive(session, session.ttl_ms)
 
 
-def keep_session(book: WorkingState, command: KeepSession) -> Fresh:
+def keep_session(state: WorkingState, command: KeepSession) -> Fresh:
     """Extend a session, and with it everything in it: no lease is touched."""
-    old = book.sessions.get(command.session)
+    old = state.sessions.get(command.session)
     if old is None:
         return SessionNotFound()
     session = Session(
@@ -56,20 +56,20 @@ def keep_session(book: WorkingState, command: KeepSession) -> Fresh:
         old.number,
         old.holder,
         old.ttl_ms,
-        deadline_ms(book.now_ms, old.ttl_ms),
+        deadline_ms(state.now_ms, old.ttl_ms),
         old.metadata,
         old.created_wall_ms,
-        book.wall_ms,
-        book.wall_ms + old.ttl_ms,
+        state.wall_ms,
+        state.wall_ms + old.ttl_ms,
     )
-    book.sessions.replace(session)
-    book.timers.set((timers.SESSION, session.number), session.expires_at_ms)
+    state.sessions.replace(session)
+    state.timers.set((timers.SESSION, session.number), session.expires_at_ms)
     return SessionAlive(session, session.ttl_ms)
 
 
-def end_session(book: WorkingState, command: EndSession) -> Fresh:
+def end_session(state: WorkingState, command: EndSession) -> Fresh:
     """End a session, and everything in it."""
-    session = book.sessions.get(command.session)
+    session = state.sessions.get(command.session)
     if session is None:
         return SessionNotFound()
-    return SessionEnded(book.end_session(session, WaitEndReason.SESSION_ENDED, expired=False))
+    return SessionEnded(state.end_session(session, WaitEndReason.SESSION_ENDED, expired=False))

@@ -8,6 +8,7 @@ import msgspec
 
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Forgotten, Fresh, Full, Queued, Recovering
+from gorilla.domain.structs import Record
 
 NOT_KEPT = (Forgotten, Full, Recovering)
 """Outcomes that are not remembered: nothing was done, and the same request may be tried again."""
@@ -21,7 +22,7 @@ _GRANT_BYTES: Final = 256
 """Encoded size of a grant, beside the fields of its request."""
 
 
-class KeyRecord(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class KeyRecord(Record, frozen=True, gc=True):
     """The record of a key."""
 
     key: str

@@ -7,10 +7,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from heapq import heapify, heappop, heappush
 from typing import Final
 
-import msgspec
-
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Lease
+from gorilla.domain.structs import Record
 
 BLOCK_NAMES_MAX: Final = 1_024
 _PENDING_MAX: Final = 4_096
@@ -135,9 +134,7 @@ class LockNames:
         return self._blocks[at]
 
 
-class LockRecord(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False
-):
+class LockRecord(Record, frozen=True):
     """A lock that is held. Replaced, never changed, so a copy of the table copies references."""
 
     lock: str

@@ -40,6 +40,7 @@ from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.origins import Origin
 from gorilla.domain.state.timers import GapChange, GapEnds
 from gorilla.domain.state.waiters import Waiter
+from gorilla.domain.structs import Record
 
 SNAPSHOT_VERSION: Final = 3
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
@@ -59,7 +60,7 @@ class MalformedSnapshotError(FormatError):
     """The bytes are not a snapshot: damaged, cut, or of another origin. No part may be used."""
 
 
-class Marks(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class Marks(Record, frozen=True, gc=True):
     """The scalars of the state; `LockTable` describes each."""
 
     term: int
@@ -82,7 +83,7 @@ class _Preamble(msgspec.Struct, frozen=True, array_like=True):
     version: int
 
 
-class _Header(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class _Header(Record, frozen=True, gc=True):
     magic: str
     version: int
     marks: Marks
@@ -90,7 +91,7 @@ class _Header(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_field
     """Item counts of the sections. Later sections are missing in a snapshot of an earlier build."""
 
 
-class _OriginItem(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class _OriginItem(Record, frozen=True, gc=True):
     origin: str
     confirmed: int
     used_ms: int

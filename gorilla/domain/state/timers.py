@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable
 from heapq import heapify, heappop, heappush
 from typing import Final, Generic, TypeVar
 
-import msgspec
+from gorilla.domain.structs import Record
 
 WAIT: Final = 0
 SESSION: Final = 1
@@ -73,7 +73,7 @@ GapEnds = Collection[tuple[str, int]]
 """Locks, each with the cluster time at which its gap ends; in no order."""
 
 
-class GapChange(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+class GapChange(Record, frozen=True, gc=True):
     """What a change of a policy does to the gaps that run at its time."""
 
     at_ms: int

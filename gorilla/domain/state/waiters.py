@@ -10,10 +10,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, TypeVar
 
-import msgspec
-
 from gorilla.domain.commands import SHARED
 from gorilla.domain.outcomes import Lease
+from gorilla.domain.structs import Record
 
 
 class QueuePlaces:
@@ -68,7 +67,7 @@ Party = tuple[str, int]
 parties."""
 
 
-class Waiter(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+class Waiter(Record, frozen=True):
     """A request that waits. Replaced, never changed."""
 
     ticket: int

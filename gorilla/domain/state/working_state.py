@@ -7,13 +7,13 @@ indexes up to date and record every event.
 from collections import deque
 from collections.abc import Callable, Iterable
 from enum import StrEnum
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from msgspec.structs import replace
 
 from gorilla.domain import limits
 from gorilla.domain.access import AccessTokens
-from gorilla.domain.commands import Policy
+from gorilla.domain.commands import Command, Policy
 from gorilla.domain.events import Event, Expired, Forced, LeftEvent, ReleasedEvent, WaitEndReason
 from gorilla.domain.holders import SEPARATOR, identity_of
 from gorilla.domain.lease_clock import remaining_ms
@@ -30,9 +30,6 @@ from gorilla.domain.state.timers import RunningGaps, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
 from gorilla.domain.state.waiters import Party, Waiter, Waiters, first_in_line
 from gorilla.domain.versions import KEY_EXPIRY_LEVEL
-
-if TYPE_CHECKING:
-    from gorilla.domain.rules.expiry import Overdue
 
 
 class Used(StrEnum):
@@ -62,6 +59,14 @@ class Usage:
             self._counts[key] = count
         else:
             del self._counts[key]
+
+
+class Overdue(Protocol):
+    """What is due and was too much for one entry to end; ``rules.expiry`` ends it on demand."""
+
+    def end_before(self, command: Command) -> None: ...
+    def end_at(self, locks: Iterable[str]) -> bool: ...
+    def makes_room(self, is_full: Callable[[], bool]) -> bool: ...
 
 
 class WorkingState:

@@ -78,7 +78,7 @@ async def test_it_asks_every_member_and_says_which_are_missing():
         async with member(AccessMode.WARN, http, DEAD.partition("://")[2]) as first:
             await first.acquire(None, "here")
             # In a cluster, they have the same tokens.
-            second.node.replica.table._book.access.set(first.node.replica.table.access.get("root"))
+            second.node.replica.table._state.access.set(first.node.replica.table.access.get("root"))
             ran = await told(first, "-o", "json")
 
     (nobody,) = json.loads(ran.stdout)

@@ -128,7 +128,7 @@ def is_free(api: RunningApi) -> bool:
     table = api.node.replica.table
     return not (
         any(table.holders(name) for name in ("db", "other", "elections/db"))
-        or len(table._book.sessions)
+        or len(table._state.sessions)
         or len(table.waiters.queue("db"))
     )
 

@@ -97,7 +97,7 @@ class Replicas:
 
     def check_rules(self) -> None:
         """Check what must hold of any state, whatever the model says."""
-        book, frozen = self.table._book, self.table.freeze()
+        book, frozen = self.table._state, self.table.freeze()
         for record in frozen.records:
             slots = [lease.slots for lease in record.holders]
             assert len(slots) == 1 or SHARED in slots or 1 not in slots
@@ -153,7 +153,7 @@ def _lease(lease: Lease) -> tuple[Any, ...]:
 
 def check_indexes(table: LockTable) -> None:
     """Check that everything beside the state is what a reload would make of the state."""
-    assert walked(table._book) == walked(reloaded(table)._book)
+    assert walked(table._state) == walked(reloaded(table)._state)
 
 
 def walked(thing: Any) -> Any:

@@ -54,7 +54,7 @@ def stream(seed: int, table: LockTable, top: int, seen: Counter[str]) -> Iterato
         rises = table.cluster_version < top and chance.random() < 1 / 8
         raises_to = chance.randint(table.cluster_version + 1, top) if rises else 0
         entry = c.Entry(c.ENTRY_VERSION, c.Stamp(1, now_ms, wall_ms), tuple(batches), raises_to)
-        book = table._book
+        book = table._state
         seen["tie"] += book.timers.next_ms() in book.gaps.current.due_ms.values()
         applied = table.apply(entry)
         seen["overdue"] += expiry.is_any_due(book)

@@ -36,7 +36,7 @@ class ObservedTable(LockTable):
 
     @override
     def _execute(self, command: Command, origin: str) -> Outcome:
-        events = self._book.events
+        events = self._state.events
         self._note(None, "", None, len(events), events)
         outcome = super()._execute(command, origin)
         self._note(command, origin, outcome, len(events), events)

@@ -25,7 +25,7 @@ def holders(one: MemoryClient, lock: str = "db") -> list[str]:
 
 
 def waiting(one: MemoryClient, lock: str = "db") -> int:
-    return len(one.io.node.replica.table._book.waiters.queue(lock))
+    return len(one.io.node.replica.table._state.waiters.queue(lock))
 
 
 def tasks() -> set[asyncio.Task[Any]]:

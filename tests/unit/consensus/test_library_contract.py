@@ -139,7 +139,7 @@ def own_calls(our_class):
         receiver = ast.unparse(node.func.value)
         if receiver in ("self", "super()") and not is_common(node.func.attr):
             keywords = {keyword.arg: None for keyword in node.keywords}
-            if node.func.attr not in ("_on_apply", "_on_roster", "on_change"):
+            if node.func.attr not in ("_on_apply", "_on_roster", "on_change", "_send"):
                 yield node.func.attr, node.args, keywords
 
 

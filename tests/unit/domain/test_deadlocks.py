@@ -239,7 +239,7 @@ def test_an_owner_of_many_waits_is_looked_at_once(monkeypatch: pytest.MonkeyPatc
         return of_party(waiters, party)
 
     asking.all(wants("bob", "a"))
-    graph = asking.caller.table._book.graph
+    graph = asking.caller.table._state.graph
     monkeypatch.setattr(Waiters, "of_party", counting)
 
     assert graph.cycle(("bob", 0), Steps(10 * waits)) is None

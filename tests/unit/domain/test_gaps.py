@@ -77,13 +77,13 @@ def test_a_policy_that_leaves_gaps_as_long_as_they_are_looks_at_none(caller: Cal
         items = None  # type: ignore[assignment]
 
     ran(caller)
-    current = caller.table._book.gaps.current
+    current = caller.table._state.gaps.current
     current.due_ms = Unseen(current.due_ms)
 
     caller.ask(1, SetPolicy(Policy("db", gap_ms=60_000, owners=("ann",))))
     caller.ask(2, SetPolicy(Policy("other")))
 
-    assert caller.table._book.gaps.current is current
+    assert caller.table._state.gaps.current is current
     assert caller.table.cooling_until_ms("db") == 60_000
 
 

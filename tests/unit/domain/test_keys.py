@@ -97,14 +97,14 @@ def test_who_waits_is_counted_for_what_it_may_be_given():
     several = AcquireAll(("db", "x"), "bob", 1_000, "g-bob", metadata, wait_ms=WAIT_MS)
     queued = asking.ask(several, "k1")
     assert isinstance(queued, Queued)
-    counted = asking.table._book.keys.bytes_kept
+    counted = asking.table._state.keys.bytes_kept
 
     assert asking.ask(wants("cay", "y"), "k2") == Full("idempotency_keys_bytes_max")
     copy = reloaded(asking.table)
-    assert copy._book.keys.bytes_kept == counted
+    assert copy._state.keys.bytes_kept == counted
     asking.ask(Release("db", "s-ann-db"))
     assert isinstance(asking.ask(Claim(queued.ticket, "g-bob")), GrantedAll)
-    assert 2 * len(metadata) < asking.table._book.keys.bytes_kept <= counted
+    assert 2 * len(metadata) < asking.table._state.keys.bytes_kept <= counted
 
 
 @pytest.mark.parametrize("then", ["claimed", "timed out"])

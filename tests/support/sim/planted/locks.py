@@ -36,7 +36,7 @@ def fencing_lost_at_snapshot() -> AbstractContextManager[None]:
     ) -> LockTable:
         loaded: LockTable = original(cls, chunks, bounds, **more)
         left = [lease.fencing_token for lease in loaded.leases()]
-        loaded._book.fencing_counter = max(left, default=0)
+        loaded._state.fencing_counter = max(left, default=0)
         return loaded
 
     original = LockTable.load.__func__  # type: ignore[attr-defined]  # a classmethod has one

@@ -24,7 +24,7 @@ def policies_lost_at_snapshot() -> AbstractContextManager[None]:
 def extended_past_its_lifetime() -> AbstractContextManager[None]:
     """Extend what is held for as long as is asked for, whatever the policy says."""
 
-    def allowed_ttl(_book: Any, _lease: Any, ttl_ms: int) -> int:
+    def allowed_ttl(_state: Any, _lease: Any, ttl_ms: int) -> int:
         return ttl_ms
 
     return replaced(holding, _allowed_ttl=allowed_ttl)

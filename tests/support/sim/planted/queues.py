@@ -100,7 +100,7 @@ def hang_up_forgotten() -> AbstractContextManager[None]:
 
     original = Waits._on_turns
     return both(
-        replaced(acquire, leave=lambda _book, _command: Done()),
+        replaced(acquire, leave=lambda _state, _command: Done()),
         replaced(Waits, _on_turns=on_turns),
     )
 

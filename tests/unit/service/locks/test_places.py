@@ -251,7 +251,7 @@ async def test_a_place_lost_with_a_state_that_was_taken_over_is_not_told_as_kept
     call = asyncio.ensure_future(asked(node, "bob"))
     await turns(8)
     (waiter,) = node.replica.table.waiters.queue("db").values()
-    node.replica.table._book.dequeue(waiter)
+    node.replica.table._state.dequeue(waiter)
 
     ended = await call
 
