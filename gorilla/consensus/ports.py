@@ -6,6 +6,9 @@ from typing import Any, Protocol
 Message = dict[str, Any]
 """A peer message: ``type`` names it, the other values are what msgpack carries."""
 
+SendMessage = Callable[[str, Message], None]
+"""Queues a message for the peer with this id."""
+
 
 class AppendFile(Protocol):
     """A file that only grows. What was written is durable after :meth:`sync`, not before."""

@@ -155,7 +155,7 @@ class Formation:
         self._links[info.id] = PeerLink(info)
         self._troubles.pop(info.name, None)
         if self.identity.formed:
-            return [self._tell(info.id)]
+            return [self._state_for(info.id)]
         state = State(names=self._names, promised_to=self.identity.promised_to)
         return [Send(info.id, encode(state))]
 
@@ -270,7 +270,7 @@ class Formation:
             genesis=self._genesis,
             level=min([FEATURE_LEVEL, *(link.info.level for link in links)]),
         )
-        return [Save(self.identity), *map(self._tell, self._links), Join(self.identity)]
+        return [Save(self.identity), *map(self._state_for, self._links), Join(self.identity)]
 
     def _why_absent(self, name: str) -> str | None:
         """Return why the coordinator can't ask this member for its promise."""
@@ -309,7 +309,7 @@ class Formation:
     def _answer(self, link: PeerLink, ask: Ask) -> list[Action]:
         peer = link.info.id
         if self.identity.formed:
-            return [self._tell(peer)]
+            return [self._state_for(peer)]
         if link.info.name != self._names[0] or ask.names != self._names:
             text = lists_differ(self._names, ask.names)
             return [Send(peer, encode(Objection(text)))]
@@ -395,7 +395,7 @@ class Formation:
         """Tell those that have no cluster; the others come back as links between members."""
         for peer, link in self._links.items():
             if peer != but:
-                yield Close(peer) if link.formed else self._tell(peer)
+                yield Close(peer) if link.formed else self._state_for(peer)
 
     # Joining: a member invites, a newcomer accepts.
 
@@ -435,7 +435,7 @@ class Formation:
 
     # A formed node: tells others of its cluster.
 
-    def _tell(self, peer: str) -> Action:
+    def _state_for(self, peer: str) -> Action:
         assert self.identity.cluster_id is not None
         me = self.identity
         formed = Formed(self.identity.cluster_id, me.members, me.genesis, me.joining, me.level)

@@ -18,19 +18,19 @@ class Draining:
 
     def __init__(
         self,
-        tell: Callable[[str, Message], None],
+        send: Callable[[str, Message], None],
         others: set[str],
         on_change: Callable[[bool], None],
     ) -> None:
         """Begin undrained.
 
         Args:
-            tell: Sends a message to a member.
+            send: Sends a message to a member.
             others: Gets the ids of the linked members that drain.
             on_change: Told when this node begins or ends to drain.
 
         """
-        self._tell = tell
+        self._send = send
         self._linked: set[str] = set()
         self._on_change = on_change
         self.mine = False
@@ -48,7 +48,7 @@ class Draining:
 
     def ask(self, peer: str, *, draining: bool) -> None:
         """Tell a member to begin or to end draining."""
-        self._tell(peer, {"type": DRAIN, "on": draining})
+        self._send(peer, {"type": DRAIN, "on": draining})
 
     def connected(self, peer: str) -> None:
         """There is a new link: its other end knows nothing yet."""
@@ -70,4 +70,4 @@ class Draining:
         (self.others.add if message["on"] else self.others.discard)(peer)
 
     def _say(self, peer: str) -> None:
-        self._tell(peer, {"type": DRAINING, "on": self.mine})
+        self._send(peer, {"type": DRAINING, "on": self.mine})

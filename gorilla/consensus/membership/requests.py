@@ -80,7 +80,7 @@ class ClusterChanges:
         self._numbers = rng.getrandbits(48)
         self._waiting: dict[int, tuple[str, Change, asyncio.Future[Answer | None]]] = {}
         self._serving: set[asyncio.Task[None]] = set()
-        self.draining = Draining(engine.tell, engine.roster.drained, self._drained)
+        self.draining = Draining(engine.send, engine.roster.drained, self._drained)
         self._on_drain = on_drain
         self._leading = LeaderChanges(engine, driver, access, self.draining, self._loop)
         driver.subscribe(
@@ -151,7 +151,7 @@ class ClusterChanges:
         number = self._numbers
         answer: asyncio.Future[Answer | None] = self._loop.create_future()
         self._waiting[number] = (leader, asked.change, answer)
-        self._engine.tell(leader, {"type": ASK, "id": number, "asked": encode(asked)})
+        self._engine.send(leader, {"type": ASK, "id": number, "asked": encode(asked)})
         self._driver.wake()
         try:
             async with asyncio.timeout_at(deadline_s):
@@ -185,7 +185,7 @@ class ClusterChanges:
         self._answer(peer, number, await self._leading.make(asked))
 
     def _answer(self, peer: str, number: int, answer: Answer) -> None:
-        self._engine.tell(peer, {"type": ANSWER, "id": number, "answer": encode(answer)})
+        self._engine.send(peer, {"type": ANSWER, "id": number, "answer": encode(answer)})
         self._driver.wake()
 
     def _answered(self, _peer: str, message: Message) -> None:

@@ -10,10 +10,10 @@ the others.
 """
 
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
-from gorilla.consensus.ports import Message
+from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.clock import RunningClock
 from gorilla.consensus.raft.guards import LogView, heard_since, is_majority, is_up_to_date
 from gorilla.consensus.raft.library import RaftCore
@@ -28,8 +28,6 @@ BEHIND_PATIENCE_S: Final = 1.5
 AGAIN_S: Final = (0.25, 0.5)
 """Delay before the next pre-vote while that connection is gone: minimum, maximum (seconds)."""
 
-Tell = Callable[[str, Message], None]
-
 
 class Election:
     """Campaign control of one node."""
@@ -41,15 +39,15 @@ class Election:
         log: LogView,
         rng: random.Random,
         settings: EngineSettings,
-        tell: Tell,
+        send: SendMessage,
     ) -> None:
-        """Control ``core``; messages go out through ``tell``."""
+        """Control ``core``; messages go out through ``send``."""
         self._core = core
         self._clock = clock
         self._log = log
         self._rng = rng
         self._timeout_s = settings.election_s_min
-        self._tell = tell
+        self._send = send
         self._leader_heard_at = float("-inf")
         self._leader_lost = False
         self._again_at = float("inf")
@@ -154,7 +152,7 @@ class Election:
         self._core.election_deadline = now + self._core.draw_election_timeout()
         self._hurry(now)
         for peer in peers:
-            self._tell(
+            self._send(
                 peer,
                 {
                     "type": "prevote",
@@ -187,7 +185,7 @@ class Election:
         )
         if granted and peer > self._core.selfNode.id:
             self._granted = None
-        self._tell(
+        self._send(
             peer,
             {
                 "type": "prevoted",

@@ -83,7 +83,7 @@ class Engine:
         self.now = self._now = RunningClock(monotonic)
         self._rng, self._cluster_id = random, cluster_id
         self._outbox = Outbox(wire, journal)
-        self.tell = self._tell = self._outbox.put
+        self.send = self._send = self._outbox.put
         self._subscribed: dict[str, Callable[[str, Message], None]] = {}
         self._links = Links(monotonic)
         self._reads = PendingReads(random.getrandbits(48))
@@ -131,15 +131,15 @@ class Engine:
             self._core.election_deadline = 0.0  # nobody to ask
 
     def _build_sides(self, store: SnapshotStore, offload: Offload) -> None:
-        settings, core, tell = self._settings, self._core, self._tell
-        self._election = Election(core, self._now, self.journal, self._rng, settings, tell)
+        settings, core, send = self._settings, self._core, self._send
+        self._election = Election(core, self._now, self.journal, self._rng, settings, send)
         self._leading = LeaderSide(
             core,
             self._transport,
             self._election,
-            Shipper(store, tell, settings.heartbeat_s, offload),
+            Shipper(store, send, settings.heartbeat_s, offload),
             self._replica,
-            tell,
+            send,
             CommitNotes(settings.heartbeat_s),
         )
         self._following = FollowerSide(
@@ -150,7 +150,7 @@ class Engine:
             store,
             offload,
             roster=self._log_roster,
-            tell=tell,
+            send=send,
             to_library=self._transport.deliver,
         )
         self.roster = RosterSide(
@@ -160,7 +160,7 @@ class Engine:
             self._voters,
             self._leading,
             self._links,
-            tell=self._tell,
+            send=self._send,
         )
         self._inbox = Inbox(
             self._core,
@@ -172,7 +172,7 @@ class Engine:
             voters=self._voters,
             learners=self.roster.learners,
             others=self._subscribed,
-            tell=self._tell,
+            send=self._send,
             to_library=self._transport.deliver,
             on_refused=self._replica.refused,
         )
@@ -222,7 +222,7 @@ class Engine:
         leader = self.known_leader(now)
         if leader is None or leader not in self._links:
             return False
-        self._tell(leader, {"type": "offer", "id": offer, "batch": batch})
+        self._send(leader, {"type": "offer", "id": offer, "batch": batch})
         return True
 
     def is_patient(self) -> bool:
@@ -336,7 +336,7 @@ class Engine:
                 number = reads.take(now)
                 self._leading.rounds.ask(lambda point: reads.answered(number, point))
             elif leader is not None and leader in self._links and leader != self.me.id:
-                self._tell(leader, {"type": "read", "id": reads.take(now)})
+                self._send(leader, {"type": "read", "id": reads.take(now)})
         self._leading.send_soon(now)
 
     def _close_reads(self, now: float) -> None:
@@ -362,7 +362,7 @@ class Engine:
         else:
             return  # the library's own forwarding is not used (H17, H28)
         if stamped is not None:
-            self._tell(peer, stamped)
+            self._send(peer, stamped)
 
     def _apply(self, index: int, payload: bytes) -> None:
         commands = self._replica.apply(index, payload)

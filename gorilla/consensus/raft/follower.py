@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from gorilla.consensus.codec import MEMBERSHIP, MemberNode, UnreadableEntryError, check_command
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.ports import Message, Offload
+from gorilla.consensus.ports import Message, Offload, SendMessage
 from gorilla.consensus.raft.compaction import Compactor, Position
 from gorilla.consensus.raft.guards import (
     Conflict,
@@ -23,7 +23,6 @@ from gorilla.service.ports import Replica
 
 log = logging.getLogger(__name__)
 
-Tell = Callable[[str, Message], None]
 ToLibrary = Callable[[MemberNode, Message], None]
 
 
@@ -40,18 +39,18 @@ class FollowerSide:
         offload: Offload,
         *,
         roster: RosterLog,
-        tell: Tell,
+        send: SendMessage,
         to_library: ToLibrary,
     ) -> None:
-        """Work on ``core``; answers go out through ``tell``."""
+        """Work on ``core``; answers go out through ``send``."""
         self._core = core
         self._journal = journal
         self._compactor = compactor
         self._replica = replica
         self._roster = roster
-        self._tell = tell
+        self._send = send
         self._to_library = to_library
-        self._installer = Installer(store, offload, tell, replica.decode, self._install)
+        self._installer = Installer(store, offload, send, replica.decode, self._install)
         self._offload = offload
         self._echo = 0
         self._ack_cap: int | None = None
@@ -155,7 +154,7 @@ class FollowerSide:
 
     def _tell_position(self, peer: str, index: int) -> None:
         """Tell the leader up to where the logs are known to be equal (H11)."""
-        self._tell(
+        self._send(
             peer,
             {
                 "type": "next_node_idx",

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 
 from gorilla.consensus.codec import MemberNode
 from gorilla.consensus.journal.losses import is_lossy
-from gorilla.consensus.ports import Message
+from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.election import Election
 from gorilla.consensus.raft.follower import FollowerSide
 from gorilla.consensus.raft.guards import VoteBox, learn_term
@@ -18,7 +18,6 @@ from gorilla.service.ports import Member, ReadPoint
 
 log = logging.getLogger(__name__)
 
-Tell = Callable[[str, Message], None]
 ToLibrary = Callable[[MemberNode, Message], None]
 Handler = Callable[[MemberNode, Message], None]
 
@@ -38,11 +37,11 @@ class Inbox:
         voters: Voters,
         learners: Mapping[str, Member],
         others: Mapping[str, Callable[[str, Message], None]],
-        tell: Tell,
+        send: SendMessage,
         to_library: ToLibrary,
         on_refused: Callable[[int], None],
     ) -> None:
-        """Answer through ``tell``, hand what passes the guards to ``to_library``."""
+        """Answer through ``send``, hand what passes the guards to ``to_library``."""
         self._core = core
         self._election = election
         self._leading = leading
@@ -52,12 +51,12 @@ class Inbox:
         self._voters = voters
         self._learners = learners
         self._others = others
-        self._tell = tell
+        self._send = send
         self._to_library = to_library
         self._on_refused = on_refused
         self._votes = VoteBox()
         self._frames = voters.frames
-        self._relearning = Relearning(core, leading, voters.frames, tell)
+        self._relearning = Relearning(core, leading, voters.frames, send)
         self._handlers: dict[str, Handler] = {
             "append_entries": self._append,
             "install": self._install,
@@ -102,7 +101,7 @@ class Inbox:
         term = self._core.raftCurrentTerm
         if message["term"] >= term:
             return False
-        self._tell(peer.id, {"type": "stale", "term": term})
+        self._send(peer.id, {"type": "stale", "term": term})
         return True
 
     def _from_leader(self, peer: MemberNode, message: Message) -> bool:
@@ -189,7 +188,7 @@ class Inbox:
 
         def confirm(point: ReadPoint | None) -> None:
             answer = None if point is None else [point.index, point.now_ms]
-            self._tell(peer.id, {"type": "read_reply", "id": number, "point": answer})
+            self._send(peer.id, {"type": "read_reply", "id": number, "point": answer})
 
         if self._leading.is_open:
             self._leading.rounds.ask(confirm)

@@ -8,7 +8,7 @@ from typing import Final
 import msgspec
 
 from gorilla.consensus.codec import MemberNode
-from gorilla.consensus.ports import Message
+from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.election import Election
 from gorilla.consensus.raft.guards import AckLedger
 from gorilla.consensus.raft.library import FailStopError, GuardedTransport, RaftCore
@@ -125,7 +125,7 @@ class _Follower(msgspec.Struct):
 
     awaited: deque[int] = msgspec.field(default_factory=deque)
     """Indices of entries with commands of its callers, in order."""
-    told: int = -1
+    notified: int = -1
     """The largest commit index that it was told."""
     asked_s: float = float("-inf")
     """Time of the last append to it that wanted an answer (the leader's clock)."""
@@ -181,7 +181,7 @@ class CommitNotes:
             one = self._followers[peer] = _Follower()
         commit = append["commit_index"]
         if not (is_asked or append["entries"]) and now - one.asked_s < self._answer_s:
-            if commit <= one.told:
+            if commit <= one.notified:
                 return False
             if not self._is_urgent(one, commit):
                 if one.late_s is None:
@@ -191,15 +191,15 @@ class CommitNotes:
             append["quiet"] = True
         else:
             one.asked_s = now
-        self._tell(one, commit)
+        self._send(one, commit)
         return True
 
     def _is_urgent(self, one: _Follower, commit: int) -> bool:
         is_awaited = bool(one.awaited) and one.awaited[0] <= commit
-        return is_awaited or one.told < self._urgent <= commit
+        return is_awaited or one.notified < self._urgent <= commit
 
-    def _tell(self, one: _Follower, commit: int) -> None:
-        one.told = max(one.told, commit)
+    def _send(self, one: _Follower, commit: int) -> None:
+        one.notified = max(one.notified, commit)
         one.late_s = None
         while one.awaited and one.awaited[0] <= commit:
             one.awaited.popleft()
@@ -210,7 +210,6 @@ log = logging.getLogger(__name__)
 TURN_BYTES_MAX: Final = 8 * 1024 * 1024
 """Approximate bytes sent to one follower in one turn: a link with too much unsent data is cut."""
 
-Tell = Callable[[str, Message], None]
 NodeOf = Callable[[str], MemberNode]
 
 
@@ -224,15 +223,15 @@ class LeaderSide:
         election: Election,
         shipper: Shipper,
         replica: Replica,
-        tell: Tell,
+        send: SendMessage,
         notes: CommitNotes,
     ) -> None:
-        """Work on ``core``; answers go out through ``tell``."""
+        """Work on ``core``; answers go out through ``send``."""
         self._core = core
         self._transport = transport
         self._election = election
         self._replica = replica
-        self._tell = tell
+        self._send = send
         self._parked: set[str] = set()
         self._turn_bytes: dict[str, int] = {}
         self._paused: dict[str, MemberNode] = {}
@@ -437,7 +436,7 @@ class LeaderSide:
         if source is None:
             self._replica.refused(number)
         else:
-            self._tell(source, {"type": "refused", "id": number})
+            self._send(source, {"type": "refused", "id": number})
 
     @property
     def _is_under_way(self) -> bool:

@@ -28,7 +28,7 @@ class Outbox:
         self._wire = wire
         self._journal = journal
         self._messages: list[tuple[str, Message]] = []
-        self._untold: dict[str, int] = {}
+        self._until_stamps: dict[str, int] = {}
 
     def __len__(self) -> int:
         """Return how many messages wait for the turn's end."""
@@ -36,7 +36,7 @@ class Outbox:
 
     def greet(self, peer: str) -> None:
         """Tell ``peer`` with the next append what is remembered of it: its connection is new."""
-        self._untold.pop(peer, None)
+        self._until_stamps.pop(peer, None)
 
     def put(self, peer: str, message: Message) -> None:
         """Keep a message for ``peer``."""
@@ -71,8 +71,8 @@ class Outbox:
         if kind in ANSWERS:
             message["stamp"] = frames.stamp
         elif kind == "append_entries":
-            left = self._untold.get(peer, 0)
-            self._untold[peer] = left - 1 if left else APPENDS_BETWEEN
+            left = self._until_stamps.get(peer, 0)
+            self._until_stamps[peer] = left - 1 if left else APPENDS_BETWEEN
             if not left:
                 message["stamps"] = frames.stamps()
         elif kind in MEMORIES:

@@ -6,31 +6,28 @@ majority without any such member has. See docs/adr/0018 for why that is enough.
 """
 
 import logging
-from collections.abc import Callable
 from typing import Final
 
 from gorilla.consensus.codec import MemberNode
 from gorilla.consensus.journal.losses import SyncedFrames, life_of
-from gorilla.consensus.ports import Message
+from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import RaftCore
 
 log = logging.getLogger(__name__)
-
-Tell = Callable[[str, Message], None]
 
 
 class Relearning:
     """Judges the acknowledgements of members whose disks lost data."""
 
     def __init__(
-        self, core: RaftCore, leading: LeaderSide, frames: SyncedFrames, tell: Tell
+        self, core: RaftCore, leading: LeaderSide, frames: SyncedFrames, send: SendMessage
     ) -> None:
-        """Limit what ``core`` counts; members are notified through ``tell``."""
+        """Limit what ``core`` counts; members are notified through ``send``."""
         self._core = core
         self._leading = leading
         self._frames: Final = frames
-        self._tell = tell
+        self._send = send
         self._begun: dict[str, tuple[int, int, int]] = {}
         """By member: term, the life of its journal, and the log's last index at that time."""
 
@@ -71,4 +68,4 @@ class Relearning:
         term, life, since = self._begun[peer.id]
         core = self._core
         if min(core.raftCommitIndex, self._leading.ledger.match(peer.id)) > since:
-            self._tell(peer.id, {"type": "relearned", "term": term, "life": life})
+            self._send(peer.id, {"type": "relearned", "term": term, "life": life})

@@ -1,11 +1,10 @@
 """A node's part in membership changes: proposals, learners and removed members."""
 
-from collections.abc import Callable
 from typing import Final
 
 from gorilla.consensus.codec import RosterChange
 from gorilla.consensus.journal import Journal
-from gorilla.consensus.ports import Message
+from gorilla.consensus.ports import SendMessage
 from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.links import Links
@@ -20,8 +19,6 @@ from gorilla.consensus.raft.roster import (
     check_newcomer,
 )
 from gorilla.service.ports import Member
-
-Tell = Callable[[str, Message], None]
 
 DRAINED_PATIENCE_S: Final = 3.0
 """Extra time that a drained node waits before it asks for an election (seconds).
@@ -42,16 +39,16 @@ class RosterSide:
         leading: LeaderSide,
         links: Links,
         *,
-        tell: Tell,
+        send: SendMessage,
     ) -> None:
-        """Work on ``core``; removed members are notified through ``tell``."""
+        """Work on ``core``; removed members are notified through ``send``."""
         self._core = core
         self._journal = journal
         self._roster = roster
         self._voters = voters
         self._leading = leading
         self._links = links
-        self._tell = tell
+        self._send = send
         self.learners: dict[str, Member] = {}
         """Learners by id: they get the log from this leader, but count in no majority."""
 
@@ -198,4 +195,4 @@ class RosterSide:
             return
         if change.member.id == self._voters.me.id:
             raise RemovedError(f"this node was removed from the cluster (log index {index})")
-        self._tell(change.member.id, {"type": "removed", "index": index})
+        self._send(change.member.id, {"type": "removed", "index": index})

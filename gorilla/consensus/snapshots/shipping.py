@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from gorilla.consensus.ports import Message, Offload
+from gorilla.consensus.ports import Message, Offload, SendMessage
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotMeta
 from gorilla.consensus.snapshots.store import (
     Snapshot,
@@ -23,8 +23,6 @@ log = logging.getLogger(__name__)
 
 CHUNK_BYTES: Final = 256 * 1024
 WINDOW_BYTES: Final = 4 * CHUNK_BYTES
-
-Tell = Callable[[str, Message], None]
 
 
 class _Transfer:
@@ -39,14 +37,14 @@ class Shipper:
     """The leader's side: sends its newest snapshot to followers that need one."""
 
     def __init__(
-        self, store: SnapshotStore, tell: Tell, heartbeat_s: float, offload: Offload
+        self, store: SnapshotStore, send: SendMessage, heartbeat_s: float, offload: Offload
     ) -> None:
-        """Send from ``store`` through ``tell``, at least every ``heartbeat_s`` seconds.
+        """Send from ``store`` through ``send``, at least every ``heartbeat_s`` seconds.
 
         ``offload`` runs the verification of a file that may be damaged.
         """
         self._store = store
-        self._tell = tell
+        self._send = send
         self._heartbeat_s = heartbeat_s
         self._offload = offload
         self._is_doubted = False
@@ -90,15 +88,15 @@ class Shipper:
         limit = min(transfer.snapshot.size, transfer.acked + WINDOW_BYTES)
         while transfer.sent < limit:
             size = min(CHUNK_BYTES, limit - transfer.sent)
-            self._send(peer, transfer, term, transfer.snapshot.read(transfer.sent, size))
+            self._send_piece(peer, transfer, term, transfer.snapshot.read(transfer.sent, size))
             transfer.sent += size
             transfer.told_at = now
         if now - transfer.told_at >= self._heartbeat_s:
-            self._send(peer, transfer, term, b"")
+            self._send_piece(peer, transfer, term, b"")
             transfer.told_at = now
 
-    def _send(self, peer: str, transfer: _Transfer, term: int, data: bytes) -> None:
-        self._tell(
+    def _send_piece(self, peer: str, transfer: _Transfer, term: int, data: bytes) -> None:
+        self._send(
             peer,
             {
                 "type": "install",
@@ -154,7 +152,7 @@ class Installer:
         self,
         store: SnapshotStore,
         offload: Offload,
-        tell: Tell,
+        send: SendMessage,
         decode: Callable[[Iterator[bytes]], object],
         install: Callable[[SnapshotMeta, SnapshotReceiver, object], None],
     ) -> None:
@@ -163,14 +161,14 @@ class Installer:
         Args:
             store: The local snapshots.
             offload: Runs ``decode`` and the verification.
-            tell: Answers the sender.
+            send: Answers the sender.
             decode: Makes a state of a snapshot's chunks; called beside the loop.
             install: Gets a verified snapshot, to publish or to abort, and its decoded state.
 
         """
         self._store = store
         self._offload = offload
-        self._tell = tell
+        self._send = send
         self._decode = decode
         self._install = install
         self._receiver: SnapshotReceiver | None = None
@@ -205,7 +203,7 @@ class Installer:
 
     def _answer(self, peer: str, message: Message, *, again: bool) -> None:
         is_this = (peer, message["index"], message["total"]) == self._source
-        self._tell(
+        self._send(
             peer,
             {
                 "type": "installing",

@@ -308,8 +308,8 @@ async def test_what_this_release_does_not_understand_is_refused_and_stops_nobody
     leader, node = await town.leader(), await town.follower()
     answers = []
     node.engine.subscribe({"changed": lambda peer, message: answers.append(message)})
-    node.engine.tell(leader.member.id, {"type": "change", "id": 7, "asked": b"\x81\xa1x\x01"})
-    node.engine.tell(leader.member.id, {"type": "change-of-2031", "id": 8})
+    node.engine.send(leader.member.id, {"type": "change", "id": 7, "asked": b"\x81\xa1x\x01"})
+    node.engine.send(leader.member.id, {"type": "change-of-2031", "id": 8})
     node.driver.wake()
 
     await town.until(lambda: answers)
