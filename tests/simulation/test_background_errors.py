@@ -3,7 +3,7 @@
 import logging
 
 from gorilla.consensus.peers.network import LinkRegistry
-from gorilla.daemon.node import metrics as background_errors, process as daemon
+from gorilla.daemon.node import metrics, process as daemon
 from gorilla.daemon.node.services import Services
 from gorilla.service.events import MemberRecorder
 from tests.support.sim.patching import replaced
@@ -38,14 +38,14 @@ def test_failing_work_goes_on_and_shows_in_the_log_the_metrics_and_the_doctors_f
             time.run(time.now + 10)
 
         for work in ("heartbeat of peer links", "record of the members"):
-            errors = node._metrics.registry.get_sample_value(
+            errors = node._registry.get_sample_value(
                 "gorilla_background_errors_total", {"work": work}
             )
             assert errors >= 9
             assert caplog.text.count(f"background work failed and is tried again: {work}") == 1
         assert "ValueError: unforeseen" in caplog.text
         assert grades(cluster) == ["bad"]
-        with replaced(background_errors, FAILING_S=20):
+        with replaced(metrics, FAILING_S=20):
             time.run(time.now + 21)
             assert grades(cluster) == []
 

@@ -1,16 +1,12 @@
-"""Log lines and metrics."""
+"""Log lines."""
 
 import io
 import json
 import logging
-import re
 
 import pytest
-from prometheus_client import generate_latest
 
-from gorilla.api.http.metrics import RequestMetrics
-from gorilla.observability import Metrics, request_in_log, set_up_logging
-from tools.docs.metrics import page
+from gorilla.observability import request_in_log, set_up_logging
 
 log = logging.getLogger("gorilla.test")
 
@@ -78,39 +74,6 @@ def test_lines_below_the_level_are_not_written_and_libraries_stay_quiet():
     logging.getLogger("aiohttp.access").info("GET /")
 
     assert out.getvalue() == ""
-
-
-def test_metrics_of_two_nodes_in_one_process_do_not_meet():
-    first, second = Metrics("n1", "0.1.0"), Metrics("n2", "0.1.0")
-
-    first.locks_held.set(3)
-
-    assert b"gorilla_locks_held 3.0" in generate_latest(first.registry)
-    assert b"gorilla_locks_held 0.0" in generate_latest(second.registry)
-    assert b'gorilla_node_info{node="n2",version="0.1.0"} 1.0' in generate_latest(second.registry)
-
-
-def test_the_metrics_of_requests_stand_in_the_reference_page_and_meet_no_others():
-    metrics, requests = Metrics("n1", "0.1.0"), RequestMetrics()
-    requests.observe("/api/v1/locks", "GET", 200, 0.001)
-    metrics.registry.register(requests)
-
-    exposed = generate_latest(metrics.registry).decode()
-    families = [line.split()[2] for line in exposed.splitlines() if line.startswith("# TYPE")]
-
-    assert len(families) == len(set(families))
-    ours = {n for n in families if n.startswith("gorilla_") and not n.endswith("_created")}
-    assert ours == set(re.findall(r"(?m)^\| `(gorilla_\w+)` \|", page()))
-
-
-def test_the_clocks_are_shown_as_they_are_when_somebody_looks():
-    metrics, now_s = Metrics(), 5.0
-    metrics.show_clocks(lambda: 1_000 + now_s, lambda: now_s)
-
-    now_s = 7.5
-
-    assert b"gorilla_clock_wall_seconds 1007.5" in generate_latest(metrics.registry)
-    assert b"gorilla_clock_steady_seconds 7.5" in generate_latest(metrics.registry)
 
 
 def test_a_line_that_names_its_term_does_not_name_it_again():

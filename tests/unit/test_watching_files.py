@@ -3,27 +3,28 @@
 import pytest
 
 from gorilla.api.http.metrics import RequestMetrics
-from gorilla.observability import Metrics
+from tests.support.daemon.parts import NodeParts
 from tests.support.deploy.alerting import panels, rules, used_metrics
 from tests.support.tree import ROOT
 from tests.test_tidy import anchors_of
 
 
-def shown_metrics() -> set[str]:
-    metrics, requests = Metrics("n1", "0.1.0"), RequestMetrics()
+async def shown_metrics() -> set[str]:
+    requests = RequestMetrics()
     requests.observe("/api/v1/locks", "GET", 200, 0.001)
-    metrics.registry.register(requests)
-    return {sample.name for family in metrics.registry.collect() for sample in family.samples}
+    async with NodeParts() as node:
+        node.registry.register(requests)
+        return {sample.name for family in node.registry.collect() for sample in family.samples}
 
 
 @pytest.mark.parametrize(
     "expressions", [[rule["expr"] for rule in rules()], list(panels().values())]
 )
-def test_every_metric_that_is_watched_exists(expressions):
+async def test_every_metric_that_is_watched_exists(expressions):
     used = used_metrics(expressions)
 
     assert len(used) > 10
-    assert used - {"up"} <= shown_metrics()
+    assert used - {"up"} <= await shown_metrics()
 
 
 def test_every_alert_leads_to_its_section_of_the_page_on_alerts():

@@ -2,15 +2,13 @@
 
 from typing import Final
 
-from prometheus_client import Counter, Gauge, Histogram
-
-from gorilla.observability import Metrics
+from gorilla.daemon.node.metrics import METRICS
 from tools.docs.markdown import page_of, table
 
 HEAD: Final = """\
 # Metrics
 
-`make docs` writes this page from `gorilla/observability.py`; change it there.
+`make docs` writes this page from `gorilla/daemon/node/metrics.py`; change it there.
 
 `GET /metrics` on every node returns these metrics in the text format of Prometheus. It also returns
 the `process_…` metrics (memory, processor, open files). There are [alerts and a
@@ -29,21 +27,13 @@ OF_REQUESTS: Final = (
 
 def page() -> str:
     """Return ``docs/reference/metrics.md``."""
-    metrics = Metrics()
-    declared = [m for m in vars(metrics).values() if isinstance(m, Counter | Gauge | Histogram)]
-    labels = {next(iter(m.describe())).name: _labels_of(m) for m in declared}
     rows = [
         (
-            f"`{f.name}{'_total' if f.type == 'counter' else ''}`",
-            f.type,
-            labels[f.name],
-            f.documentation,
+            f"`gorilla_{one.name}{'_total' if one.kind == 'counter' else ''}`",
+            one.kind,
+            ", ".join(one.labels),
+            one.help,
         )
-        for f in metrics.registry.collect()
-        if f.name.startswith("gorilla_")
+        for one in METRICS
     ]
     return page_of([HEAD, table(("metric", "type", "labels", "meaning"), [*OF_REQUESTS, *rows])])
-
-
-def _labels_of(metric: Counter | Gauge | Histogram) -> str:
-    return ", ".join(metric._labelnames)  # noqa: SLF001 - there is no public way to ask

@@ -1,171 +1,34 @@
-"""Copies the state of a node's parts into its metrics once a second."""
+"""The metrics of a node: each is declared once, and read when somebody asks for it.
+
+Their names are a contract and never change. The API adds its two metrics of requests to the same
+registry. ``make docs`` writes the reference page from :data:`METRICS`.
+"""
 
 import asyncio
 import logging
 import math
+import os
+from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable
-from typing import Any, Final
+from collections.abc import Callable, Mapping
+from itertools import accumulate
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
+from prometheus_client import CollectorRegistry, Metric, ProcessCollector
+from prometheus_client.registry import Collector
+from typing_extensions import override
 
 from gorilla.api.http.streams import Ended
 from gorilla.api.http.tls import TlsCounts
-from gorilla.consensus.journal import Journal
 from gorilla.daemon.node.services import Services
-from gorilla.observability import Metrics
-from gorilla.service.background import WORK, Recurring
+from gorilla.domain.table import LockTable
+from gorilla.service.background import WORK
+from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.history.writer import HistoryHealth
-from gorilla.service.ports import Consensus, Role
-from gorilla.service.time import SystemClock
+from gorilla.service.ports import Clock, Consensus, ConsensusView, Role
+from gorilla.service.snapshots.writer import SnapshotHealth
 from gorilla.wire.access import is_expiring
-
-PERIOD_S = 1.0
-
-
-class Gauges:
-    """The metrics that are copied every second, rather than counted at each request."""
-
-    def __init__(
-        self,
-        metrics: Metrics,
-        consensus: Consensus,
-        services: Services,
-        connections: Callable[[], int],
-        free_bytes: Callable[[], int],
-    ) -> None:
-        """Read from these parts."""
-        self._metrics = metrics
-        self._consensus = consensus
-        self._services = services
-        self._connections = connections
-        self._free_bytes = free_bytes
-        self._journal: Journal | None = None
-        self._stored = 0
-        self._failed = 0
-        self._written = HistoryHealth(configured=False)
-        self._tls = TlsCounts()
-        self._streams_ended: dict[Ended, int] = dict.fromkeys(Ended, 0)
-        self._refused: Counter[tuple[str, bool]] = Counter()
-        self._acts: Counter[tuple[str, bool]] = Counter()
-        self._audit_lost = 0
-        self._copying = Recurring(asyncio.get_running_loop(), "metrics", self._copy, PERIOD_S)
-        # There may be thousands of tokens: they are counted only when somebody asks.
-        metrics.access_tokens_expiring.set_function(self._expiring_tokens)
-
-    def watch_journal(self, journal: Journal) -> None:
-        """Also report the size of the journal."""
-        self._journal = journal
-
-    def start(self) -> None:
-        """Copy now, and again every second."""
-        self._copying.start_now()
-
-    def stop(self) -> None:
-        """Stop copying."""
-        self._copying.stop()
-
-    def count_candidacy(self, role: Role, _term: int) -> None:
-        """Count an election in which this node is a candidate."""
-        if role is Role.CANDIDATE:
-            self._metrics.elections.inc()
-
-    def _copy(self) -> None:
-        metrics, view = self._metrics, self._consensus.view()
-        metrics.term.set(view.term)
-        metrics.commit_index.set(view.commit_index)
-        metrics.applied_index.set(view.applied_index)
-        metrics.is_leader.set(view.role is Role.LEADER)
-        metrics.has_leader.set(view.leader is not None)
-        metrics.disk_losses.set(view.disk_losses)
-        metrics.members.set(len(view.progress) + 1)
-        metrics.peers_connected.set(sum(one.connected for one in view.progress))
-        metrics.proposals_pending.set(self._services.proposals.pending)
-        table = self._services.replica.table
-        metrics.locks_held.set(table.held)
-        metrics.waiters.set(len(table.waiters))
-        metrics.waiting_here.set(len(self._services.locks.waits))
-        metrics.sessions.set(table.session_count)
-        metrics.gaps.set(table.gap_count)
-        metrics.idempotency_keys.set(table.key_count)
-        metrics.connections.set(self._connections())
-        if self._journal is not None:
-            metrics.journal_bytes.set(self._journal.bytes_on_disk)
-        self._copy_free_bytes()
-        self._copy_certificate()
-        self._copy_events()
-        self._copy_snapshots()
-        self._copy_history()
-        self._copy_access()
-
-    def _copy_free_bytes(self) -> None:
-        try:
-            free = float(self._free_bytes())
-        except OSError:
-            free = math.nan  # a failing disk stops the node at the journal, not here
-        self._metrics.data_free_bytes.set(free)
-
-    def _copy_certificate(self) -> None:
-        certificate, metrics, before = self._services.certificate, self._metrics, self._tls
-        if certificate is None:
-            return
-        health = certificate.health()
-        metrics.certificate_end.set(health.ends_at.timestamp())
-        metrics.certificate_refused.set(health.refused_since is not None)
-        self._tls = now = msgspec.structs.replace(certificate.tls.counts)
-        metrics.plain_connections.inc(now.plain - before.plain)
-        metrics.handshake_failures.inc(now.failed - before.failed)
-
-    def _copy_events(self) -> None:
-        events, feed = self._services.events, self._services.feed
-        self._metrics.event_number.set(events.last_number)
-        self._metrics.events_kept.set(events.last_number + 1 - events.first_number)
-        self._metrics.event_streams.set(feed.watching)
-        for why, before in self._streams_ended.items():
-            ended = self._streams_ended[why] = feed.counts.ended[why]
-            self._metrics.event_streams_ended.labels(why.value).inc(ended - before)
-
-    def _copy_snapshots(self) -> None:
-        health, metrics = self._services.keeper.health(), self._metrics
-        if health.age_s is not None:
-            metrics.snapshot_age_seconds.set(health.age_s)
-        metrics.snapshot_failing.set(health.failing_since is not None)
-        metrics.snapshots_stored.inc(health.stored_total - self._stored)
-        metrics.snapshot_failures.inc(health.failed_total - self._failed)
-        self._stored, self._failed = health.stored_total, health.failed_total
-
-    def _copy_access(self) -> None:
-        metrics, trail = self._metrics, self._services.history.audit.trail
-        metrics.access_exposed.set(self._services.access.is_exposed)
-        refused, acts = self._services.access.refusals.total.copy(), trail.acts.copy()
-        for (operation, is_enforced), count in (refused - self._refused).items():
-            kind = "refused" if is_enforced else "warned"
-            metrics.access_refusals.labels(operation, kind).inc(count)
-        for (operation, is_done), count in (acts - self._acts).items():
-            metrics.access_acts.labels(operation, "done" if is_done else "failed").inc(count)
-        metrics.audit_records_lost.inc(trail.lost - self._audit_lost)
-        self._refused, self._acts, self._audit_lost = refused, acts, trail.lost
-
-    def _expiring_tokens(self) -> int:
-        now_ms = SystemClock().wall_ms()
-        return sum(
-            is_expiring((token.ends_wall_ms - now_ms) / 1e3, token.ttl_ms / 1e3)
-            for token in self._services.replica.table.access
-        )
-
-    def _copy_history(self) -> None:
-        health, metrics, before = (
-            self._services.history.writer.health(),
-            self._metrics,
-            self._written,
-        )
-        metrics.history_behind.set(math.nan if health.behind is None else health.behind)
-        metrics.history_failing.set(health.failing_since is not None)
-        metrics.history_events_written.inc(health.written_total - before.written_total)
-        metrics.history_failures.inc(health.failed_total - before.failed_total)
-        metrics.history_gaps.inc(health.gaps_total - before.gaps_total)
-        self._written = health
-
 
 log = logging.getLogger(__name__)
 
@@ -179,24 +42,24 @@ OTHER: Final = "other"
 """Stands for what does not recur, such as the callbacks of one connection. A client may cause
 these, so they raise no alarm."""
 
+SYNC_BUCKETS_S: Final = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0)
+
+
+# -- what no other part counts
+
 
 class BackgroundErrors:
-    """The exception handler of a node's event loop."""
+    """The exception handler of a node's event loop: logs and counts errors that no caller gets."""
 
-    def __init__(self, metrics: Metrics, monotonic: Callable[[], float]) -> None:
-        """Count in ``metrics``."""
-        self._metrics = metrics
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self.counts: Final = Counter({OTHER: 0})
         self._monotonic = monotonic
         self._failed_s: dict[str, float] = {}
         self._logged_s: dict[str, float] = {}
-        metrics.background_errors.labels(OTHER)
-        # Asked for when it is read: the task that copies the other gauges may be the failing one.
-        metrics.background_failing.set_function(self._count_failing)
 
     def __call__(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Log and count an error."""
         work = context.get(WORK, OTHER)
-        self._metrics.background_errors.labels(work).inc()
+        self.counts[work] += 1
         if work == OTHER:
             loop.default_exception_handler(context)
             return
@@ -206,6 +69,441 @@ class BackgroundErrors:
             error = context["exception"]
             log.error("background work failed and is tried again: %s", work, exc_info=error)
 
-    def _count_failing(self) -> int:
+    def count_failing(self) -> int:
         now_s = self._monotonic()
         return sum(now_s - failed_s < FAILING_S for failed_s in self._failed_s.values())
+
+
+class Histogram:
+    """Durations by bucket. Unlike the library's it takes no lock: every write waits for it."""
+
+    def __init__(self, bounds_s: tuple[float, ...]) -> None:
+        self.bounds_s: Final = bounds_s
+        self.counts: Final = [0] * (len(bounds_s) + 1)
+        self.sum_s = 0.0
+
+    def observe(self, seconds: float) -> None:
+        self.counts[bisect_left(self.bounds_s, seconds)] += 1
+        self.sum_s += seconds
+
+
+class RaftCounts:
+    """The elections in which a node was a candidate, and the syncs of its journal."""
+
+    def __init__(self) -> None:
+        self.elections = 0
+        self.syncs: Final = Histogram(SYNC_BUCKETS_S)
+
+
+# -- the declarations
+
+
+class Sources(msgspec.Struct, frozen=True, kw_only=True):
+    """The parts of a node that its metrics are read from."""
+
+    name: str
+    version: str
+    clock: Clock
+    consensus: Consensus
+    services: Services
+    raft: RaftCounts
+    errors: BackgroundErrors
+    connections: Callable[[], int]
+    journal_bytes: Callable[[], int]
+    free_bytes: Callable[[], int]
+
+    @property
+    def view(self) -> ConsensusView:
+        return self.consensus.view()
+
+    @property
+    def table(self) -> LockTable:
+        return self.services.replica.table
+
+    @property
+    def snapshots(self) -> SnapshotHealth:
+        return self.services.keeper.health()
+
+    @property
+    def history(self) -> HistoryHealth:
+        return self.services.history.writer.health()
+
+    @property
+    def certificate(self) -> CertificateHealth | None:
+        certificate = self.services.certificate
+        return None if certificate is None else certificate.health()
+
+    @property
+    def tls_counts(self) -> TlsCounts:
+        certificate = self.services.certificate
+        return TlsCounts() if certificate is None else certificate.tls.counts
+
+
+Value: TypeAlias = float | Mapping[tuple[str, ...], float] | Histogram | None
+"""One number, a number for each combination of labels, a histogram, or None for NaN."""
+
+
+class Declaration(NamedTuple):
+    kind: str
+    name: str
+    """Without ``gorilla_`` before it, and without ``_total`` behind it."""
+    help: str
+    read: Callable[[Sources], Value]
+    labels: tuple[str, ...] = ()
+
+
+def _free_bytes(node: Sources) -> int | None:
+    try:
+        return node.free_bytes()
+    except OSError:
+        return None  # a failing disk stops the node at the journal, not here
+
+
+def _expiring_tokens(node: Sources) -> int:
+    now_ms = node.clock.wall_ms()
+    return sum(
+        is_expiring((token.ends_wall_ms - now_ms) / 1e3, token.ttl_ms / 1e3)
+        for token in node.table.access
+    )
+
+
+def _by_outcome(counts: Counter[tuple[str, bool]], yes: str, no: str) -> Value:
+    return {(operation, yes if flag else no): count for (operation, flag), count in counts.items()}
+
+
+METRICS: Final = (
+    Declaration(
+        "gauge", "http_connections", "Open connections of clients.", lambda node: node.connections()
+    ),
+    Declaration(
+        "gauge",
+        "proposals_pending",
+        "Commands from this node that have no outcome yet.",
+        lambda node: node.services.proposals.pending,
+    ),
+    Declaration(
+        "gauge",
+        "tls_certificate_end_seconds",
+        "End of this node's certificate, in seconds since 1970; NaN without TLS.",
+        lambda node: node.certificate.ends_at.timestamp() if node.certificate else None,
+    ),
+    Declaration(
+        "gauge",
+        "tls_certificate_refused",
+        "1 while the present certificate files can't be used (the alarm), else 0.",
+        lambda node: bool(node.certificate and node.certificate.refused_since),
+    ),
+    Declaration(
+        "counter",
+        "http_plain_connections",
+        "Connections without TLS, counted where there is TLS.",
+        lambda node: node.tls_counts.plain,
+    ),
+    Declaration(
+        "counter",
+        "tls_handshake_failures",
+        "Handshakes with clients that failed.",
+        lambda node: node.tls_counts.failed,
+    ),
+    Declaration("gauge", "raft_term", "Current term.", lambda node: node.view.term),
+    Declaration(
+        "gauge",
+        "raft_commit_index",
+        "Last committed entry that this node knows.",
+        lambda node: node.view.commit_index,
+    ),
+    Declaration(
+        "gauge",
+        "raft_applied_index",
+        "Last entry that this node has applied.",
+        lambda node: node.view.applied_index,
+    ),
+    Declaration(
+        "gauge",
+        "raft_is_leader",
+        "1 on the leader, 0 on the other nodes.",
+        lambda node: node.view.role is Role.LEADER,
+    ),
+    Declaration(
+        "gauge",
+        "raft_has_leader",
+        "1 while this node knows a leader, otherwise 0.",
+        lambda node: node.view.leader is not None,
+    ),
+    Declaration(
+        "gauge",
+        "raft_peers_connected",
+        "Other members that this node is connected to.",
+        lambda node: sum(peer.connected for peer in node.view.progress),
+    ),
+    Declaration(
+        "gauge",
+        "raft_members",
+        "Members of the cluster, this one included, as far as it knows.",
+        lambda node: len(node.view.progress) + 1,
+    ),
+    Declaration(
+        "counter",
+        "raft_elections",
+        "Elections in which this node was a candidate.",
+        lambda node: node.raft.elections,
+    ),
+    Declaration(
+        "counter",
+        "journal_syncs",
+        "How often the journal was synced to disk.",
+        lambda node: sum(node.raft.syncs.counts),
+    ),
+    Declaration(
+        "histogram",
+        "journal_sync_seconds",
+        "Duration of one fdatasync.",
+        lambda node: node.raft.syncs,
+    ),
+    Declaration(
+        "gauge", "journal_bytes", "Size of the journal on disk.", lambda node: node.journal_bytes()
+    ),
+    Declaration(
+        "gauge",
+        "disk_losses",
+        "How often the disk lost data that it had confirmed. If this is not 0, check the disk.",
+        lambda node: node.view.disk_losses,
+    ),
+    Declaration(
+        "gauge",
+        "data_free_bytes",
+        "Free space on the file system of the data directory; NaN while it is unknown.",
+        _free_bytes,
+    ),
+    Declaration(
+        "gauge",
+        "clock_wall_seconds",
+        "This machine's time of day, in seconds since 1970.",
+        lambda node: node.clock.wall_ms() / 1_000,
+    ),
+    Declaration(
+        "gauge",
+        "clock_steady_seconds",
+        "The clock by which leases end. In a second, it must advance by a second, to within a "
+        "thousandth.",
+        lambda node: node.clock.monotonic(),
+    ),
+    Declaration(
+        "gauge",
+        "locks_held",
+        "Locks that are held, in this node's copy of the lock table.",
+        lambda node: node.table.held,
+    ),
+    Declaration(
+        "gauge",
+        "waiters",
+        "Requests that wait for locks, in this node's copy of the lock table.",
+        lambda node: len(node.table.waiters),
+    ),
+    Declaration(
+        "gauge",
+        "waiting_here",
+        "Requests that wait for locks on this node.",
+        lambda node: len(node.services.locks.waits),
+    ),
+    Declaration(
+        "gauge",
+        "sessions",
+        "Sessions in this node's copy of the lock table.",
+        lambda node: node.table.session_count,
+    ),
+    Declaration(
+        "gauge",
+        "running_gaps",
+        "Running gaps between grants, in this node's copy of the lock table.",
+        lambda node: node.table.gap_count,
+    ),
+    Declaration(
+        "gauge",
+        "idempotency_keys",
+        "Idempotency keys in this node's copy of the lock table.",
+        lambda node: node.table.key_count,
+    ),
+    Declaration(
+        "gauge",
+        "event_number",
+        "Number of the last event that this node has applied.",
+        lambda node: node.services.events.last_number,
+    ),
+    Declaration(
+        "gauge",
+        "events_kept",
+        "Events that this node keeps for clients that resume.",
+        lambda node: node.services.events.last_number + 1 - node.services.events.first_number,
+    ),
+    Declaration(
+        "gauge",
+        "event_streams",
+        "Clients that watch events on this node.",
+        lambda node: node.services.feed.watching,
+    ),
+    Declaration(
+        "counter",
+        "event_streams_ended",
+        "Event streams that ended, by reason: gone (the client left), slow or behind (the node "
+        "cut it off), stopped (the node stopped).",
+        lambda node: {(why.value,): node.services.feed.counts.ended[why] for why in Ended},
+        labels=("reason",),
+    ),
+    Declaration(
+        "gauge",
+        "snapshot_age_seconds",
+        "Age of the newest snapshot in PostgreSQL; it grows while nothing changes. NaN while none"
+        " is known.",
+        lambda node: node.snapshots.age_s,
+    ),
+    Declaration(
+        "gauge",
+        "snapshot_failing",
+        "1 while snapshots can't be stored (alarm), otherwise 0.",
+        lambda node: node.snapshots.failing_since is not None,
+    ),
+    Declaration(
+        "counter",
+        "snapshots_stored",
+        "Snapshots that this node stored.",
+        lambda node: node.snapshots.stored_total,
+    ),
+    Declaration(
+        "counter",
+        "snapshot_failures",
+        "Failed attempts to store a snapshot.",
+        lambda node: node.snapshots.failed_total,
+    ),
+    Declaration(
+        "gauge",
+        "history_behind",
+        "Events that are not in the history yet, as far as this node knows; NaN while it does not"
+        " know.",
+        lambda node: node.history.behind,
+    ),
+    Declaration(
+        "gauge",
+        "history_failing",
+        "1 while this node can't write the history (alarm), otherwise 0.",
+        lambda node: node.history.failing_since is not None,
+    ),
+    Declaration(
+        "counter",
+        "history_events_written",
+        "Events that this node wrote to the history.",
+        lambda node: node.history.written_total,
+    ),
+    Declaration(
+        "counter",
+        "history_failures",
+        "Failed attempts to write the history.",
+        lambda node: node.history.failed_total,
+    ),
+    Declaration(
+        "counter",
+        "history_gaps",
+        "Gaps that this node had to leave in the history.",
+        lambda node: node.history.gaps_total,
+    ),
+    Declaration(
+        "gauge",
+        "access_exposed",
+        "1 while other machines can reach the API and nobody is asked who they are (the alarm), "
+        "else 0.",
+        lambda node: node.services.access.is_exposed,
+    ),
+    Declaration(
+        "gauge",
+        "access_tokens_expiring",
+        "Access tokens in their last 7 days and in the last quarter of their lifetime.",
+        _expiring_tokens,
+    ),
+    Declaration(
+        "counter",
+        "access_refusals",
+        "Requests without the right to what they asked for: refused, or served all the same "
+        "(warned).",
+        lambda node: _by_outcome(node.services.access.refusals.total, "refused", "warned"),
+        labels=("operation", "kind"),
+    ),
+    Declaration(
+        "counter",
+        "access_acts",
+        "Uses of the rights break and operate: done, or failed.",
+        lambda node: _by_outcome(node.services.history.audit.trail.acts, "done", "failed"),
+        labels=("operation", "outcome"),
+    ),
+    Declaration(
+        "counter",
+        "audit_records_lost",
+        "Records of the audit trail that were dropped: the database was down for too long, or "
+        "there is none.",
+        lambda node: node.services.history.audit.trail.lost,
+    ),
+    Declaration(
+        "counter",
+        "background_errors",
+        "Unexpected errors outside of requests, by the work that failed; recurring work is tried "
+        "again.",
+        lambda node: {(work,): count for work, count in node.errors.counts.items()},
+        labels=("work",),
+    ),
+    Declaration(
+        "gauge",
+        "background_failing",
+        "Kinds of recurring work that failed in the last ten minutes (the alarm).",
+        lambda node: node.errors.count_failing(),
+    ),
+    Declaration(
+        "gauge",
+        "node_info",
+        "Always 1; the labels are the name of the node and its version.",
+        lambda node: {(node.name, node.version): 1},
+        labels=("node", "version"),
+    ),
+)
+
+
+# -- reading them
+
+
+def register_metrics(registry: CollectorRegistry, node: Sources) -> None:
+    """Add the metrics of ``node`` and of its process to ``registry``."""
+    ProcessCollector(registry=registry)
+    # The library's own switch, which it applies only to the metrics that it counts itself.
+    is_off = os.environ.get("PROMETHEUS_DISABLE_CREATED_SERIES", "").lower() in {"true", "1", "t"}
+    created_s = None if is_off else node.clock.wall_ms() / 1_000
+    for declared in METRICS:
+        # A collector for each, so that whoever asks for a few does not pay for all.
+        registry.register(_Collector(declared, node, created_s))
+
+
+class _Collector(Collector):
+    def __init__(self, declared: Declaration, node: Sources, created_s: float | None) -> None:
+        self._declared = declared
+        self._node = node
+        self._created_s = None if declared.kind == "gauge" else created_s
+
+    def describe(self) -> list[Metric]:
+        return [Metric(f"gorilla_{self._declared.name}", self._declared.help, self._declared.kind)]
+
+    @override
+    def collect(self) -> list[Metric]:
+        (metric,) = self.describe()
+        value = self._declared.read(self._node)
+        series = value.items() if isinstance(value, Mapping) else [((), value)]
+        for label_values, one in series:
+            labels = dict(zip(self._declared.labels, label_values, strict=True))
+            if isinstance(one, Histogram):
+                bounds = (*map(str, one.bounds_s), "+Inf")
+                for bound, count in zip(bounds, accumulate(one.counts), strict=True):
+                    metric.add_sample(f"{metric.name}_bucket", labels | {"le": bound}, count)
+                metric.add_sample(f"{metric.name}_count", labels, sum(one.counts))
+                metric.add_sample(f"{metric.name}_sum", labels, one.sum_s)
+            else:
+                name = f"{metric.name}_total" if metric.type == "counter" else metric.name
+                metric.add_sample(name, labels, math.nan if one is None else float(one))
+            if self._created_s is not None:
+                metric.add_sample(f"{metric.name}_created", labels, self._created_s)
+        return [metric]

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import uvloop
+from prometheus_client import CollectorRegistry
 
 from gorilla.api.app import build_app
 from gorilla.api.dependencies import ApiDependencies
@@ -39,7 +40,7 @@ from gorilla.consensus.snapshots.store import SnapshotFailedError
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.node.access import AccessNotice
 from gorilla.daemon.node.local_operator import LocalOperator, find_key, make_key
-from gorilla.daemon.node.metrics import BackgroundErrors, Gauges
+from gorilla.daemon.node.metrics import BackgroundErrors, RaftCounts, Sources, register_metrics
 from gorilla.daemon.node.services import Services, build_services, http_limits
 from gorilla.daemon.node.startup import (
     StartLog,
@@ -53,10 +54,10 @@ from gorilla.daemon.node.startup import (
 from gorilla.daemon.node.tls import peer_options
 from gorilla.dashboard import dashboard_page
 from gorilla.domain.versions import ClusterVersionError
-from gorilla.observability import Metrics, NodeLog, set_up_logging
+from gorilla.observability import NodeLog, set_up_logging
 from gorilla.service.background import keep_running
 from gorilla.service.membership import MembershipService
-from gorilla.service.ports import Member, Role
+from gorilla.service.ports import Clock, Member, Role
 from gorilla.service.time import SystemClock
 
 log = logging.getLogger(__name__)
@@ -105,7 +106,9 @@ def run_node(config: ClusterConfig, node_name: str, notes: Sequence[str] = ()) -
         log.warning("%s", note)
     try:
         check_library()
-        return uvloop.run(NodeProcess(config, config.member(node_name), node_log).run())
+        return uvloop.run(
+            NodeProcess(config, config.member(node_name), SystemClock(), node_log).run()
+        )
     except RemovedError as error:
         raise CommandError(str(error), Exit.REMOVED) from error
     except STARTUP_FAILURES as error:
@@ -125,23 +128,24 @@ class NodeProcess:
     """The parts of one node, and their start and end."""
 
     def __init__(
-        self, config: ClusterConfig, member: MemberConfig, node_log: NodeLog | None = None
+        self, config: ClusterConfig, member: MemberConfig, clock: Clock, node_log: NodeLog
     ) -> None:
         """Compose ``member`` of the cluster that ``config`` describes; it logs to ``node_log``."""
         self._config = config
         self._member = member
         self._version = importlib.metadata.version("gorilla-lock")
-        self._clock = SystemClock()
-        self._metrics = Metrics(member.name, self._version)
-        self._metrics.show_clocks(lambda: self._clock.wall_ms() / 1_000, self._clock.monotonic)
-        self._log = node_log or NodeLog(member.name, config.log.level)
+        self._clock = clock
+        self._registry = CollectorRegistry()
+        self._raft_counts = RaftCounts()
+        self._errors = BackgroundErrors(self._clock.monotonic)
+        self._log = node_log
         self._stop = asyncio.Event()
         self._operator = LocalOperator(member.name, None, self._clock.wall_ms)
 
     async def run(self) -> int:
         """Run the node until it is told to stop."""
         loop = asyncio.get_running_loop()
-        loop.set_exception_handler(BackgroundErrors(self._metrics, self._clock.monotonic))
+        loop.set_exception_handler(self._errors)
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._stop.set)
         loop.add_signal_handler(signal.SIGUSR1, self._log.switch)
@@ -172,26 +176,35 @@ class NodeProcess:
         )
         network = self._network(me, identity)
         server = await self._serve(services, membership, disk)
-        gauges = Gauges(self._metrics, gate, services, lambda: server.connections, disk.free_bytes)
+        sources = Sources(
+            name=self._member.name,
+            version=self._version,
+            clock=self._clock,
+            consensus=gate,
+            services=services,
+            raft=self._raft_counts,
+            errors=self._errors,
+            connections=lambda: server.connections,
+            journal_bytes=lambda: 0 if journal is None else journal.bytes_on_disk,
+            free_bytes=disk.free_bytes,
+        )
+        register_metrics(self._registry, sources)
         start_log = StartLog(services.cluster.starting)
         try:
             # It exists before the cluster is formed: a formed node without a journal has lost it.
             journal = await asyncio.to_thread(
-                open_journal, reading, self._config, identity, self._metrics.observe_sync
+                open_journal, reading, self._config, identity, self._raft_counts.syncs.observe
             )
             await network.start()
             identity = await self._formed(identity, disk, network, services, gate)
             if self._stop.is_set():
                 return
             gate.read(identity.cluster_id or "", reading.percent)
-            driver, changes = await self._drive(
-                identity, reading, journal, services, network, gauges
-            )
+            driver, changes = await self._drive(identity, reading, journal, services, network)
             # A directory that is refused stays as it is.
             self._operator.key = make_key(disk)
             gate.open(driver)
             membership_gate.open(changes)
-            gauges.start()
             background = self._background(services, changes)
             await self._stop.wait()
             membership.stop()
@@ -201,7 +214,6 @@ class NodeProcess:
             log.info("stopping before all data was read")
         finally:
             start_log.stop()
-            gauges.stop()
             services.feed.end_all()
             # This does nothing if the node was stopped in order.
             await server.close(self._config.node.stop_deadline_s)
@@ -266,7 +278,6 @@ class NodeProcess:
         journal: Journal,
         services: Services,
         network: PeerNetwork,
-        gauges: Gauges,
     ) -> tuple[Driver, ClusterChanges]:
         assert identity.cluster_id is not None
         self._log.term = journal.getCurrentTerm()
@@ -279,7 +290,8 @@ class NodeProcess:
 
         def on_role(role: Role, term: int) -> None:
             self._log.term = term
-            gauges.count_candidacy(role, term)
+            if role is Role.CANDIDATE:
+                self._raft_counts.elections += 1
 
         def build(offload: Offload) -> Engine:
             assert identity.cluster_id is not None
@@ -307,7 +319,6 @@ class NodeProcess:
             heard_s=network.heard_s,
         )
         engine = driver.engine
-        gauges.watch_journal(journal)
         network.follow_roster(lambda: engine.roster.members, engine.roster.is_removed)
         changes = ClusterChanges(
             driver,
@@ -338,7 +349,7 @@ class NodeProcess:
                 audit=services.history.audit,
                 tokens=services.tokens,
                 cluster=services.cluster,
-                registry=self._metrics.registry,
+                registry=self._registry,
                 dashboard=dashboard_page(has_actions=self._config.http.page_actions),
                 snapshots=services.snapshots,
                 membership=membership,

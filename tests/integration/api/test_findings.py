@@ -7,12 +7,12 @@ from gorilla.diagnosis.examination import examine
 from gorilla.diagnosis.findings import Grade, Verdict
 from gorilla.diagnosis.node import FREE_BYTES_MIN, NodeReport
 from gorilla.domain.access import Right
-from gorilla.observability import Metrics
 from gorilla.wire.exposure import AccessHealthBody
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import running_api
 from tests.support.cli.cluster_views import certificate, view
 from tests.support.client.faces import FACES, face_of
+from tests.support.daemon.parts import NodeParts
 
 
 def told(diagnosis):
@@ -89,11 +89,14 @@ def test_a_healthy_node_finds_nothing_wrong():
 
 @pytest.mark.parametrize("kind", FACES)
 async def test_a_node_tells_its_findings_with_its_own_figures(kind):
-    metrics = Metrics()
-    metrics.data_free_bytes.set(FREE_BYTES_MIN - 1)
-    async with running_api(registry=metrics.registry) as api, face_of(kind, api.base_url) as face:
+    free = FREE_BYTES_MIN - 1
+    async with (
+        NodeParts(free_bytes=lambda: free) as parts,
+        running_api(registry=parts.registry) as api,
+        face_of(kind, api.base_url) as face,
+    ):
         full = await face(lambda c: c.cluster.findings())
-        metrics.data_free_bytes.set(1e12)
+        free = 10**12
         api.node.cluster.start_draining()
         drained = await face(lambda c: c.cluster.findings(api.base_url))
 

@@ -22,6 +22,7 @@ from gorilla.config.sections import ClusterSection, ConsensusSection
 from gorilla.config.values import Secret
 from gorilla.daemon.node import process as daemon, storage as history
 from gorilla.daemon.node.process import NodeProcess
+from gorilla.observability import NodeLog
 from tests.support.consensus.simdisk import SimDisk
 from tests.support.service.audit import MemoryAudit
 from tests.support.service.history import MemoryHistory
@@ -76,10 +77,9 @@ class VirtualNode(NodeProcess):
     def __init__(
         self, config: ClusterConfig, member: MemberConfig, machine: Machine, sync_s: float
     ) -> None:
-        super().__init__(config, member)
+        super().__init__(config, member, machine.clock, NodeLog(member.name, config.log.level))
         self.machine = machine
         self.disk = DataDirectory(machine, sync_s)
-        self._clock = machine.clock  # type: ignore[assignment]  # meets the same port
 
     @override
     def _disk(self) -> Any:

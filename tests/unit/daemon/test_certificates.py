@@ -5,32 +5,16 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from gorilla.config import load_config
-from gorilla.consensus.gate import ConsensusGate
-from gorilla.daemon.node.metrics import Gauges
-from gorilla.daemon.node.services import build_services
-from gorilla.observability import Metrics
-from gorilla.service.time import SystemClock
 from gorilla.tls.files import CertificateError
+from tests.support.daemon.parts import NodeParts
 from tests.support.security.certificates import Certificates
-from tests.support.service.membership import founder
 
 DAY_S = 24 * 3_600
 
 
-class Watched:
-    """The services of a node, and what they say of its certificate."""
-
-    def __init__(self, **settings: str) -> None:
-        config = load_config(None, {"GORILLA_MEMBERS": "n1=127.0.0.1:1/127.0.0.1:2", **settings})
-        gate, self.metrics = ConsensusGate(founder(1)), Metrics("n1", "1.0.0")
-        self.services = build_services(config, "n1", gate, SystemClock(), "1.0.0", print)
-        self.gauges = Gauges(self.metrics, gate, self.services, lambda: 0, lambda: 0)
-
+class Watched(NodeParts):
     def shown(self, name: str) -> float | None:
-        self.gauges.start()
-        self.gauges.stop()
-        return self.metrics.registry.get_sample_value(f"gorilla_tls_{name}")
+        return self.metric(f"tls_{name}")
 
     def look(self) -> None:
         """Look at the files, as the node does every few seconds."""

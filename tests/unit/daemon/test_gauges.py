@@ -3,40 +3,74 @@
 import asyncio
 import errno
 import math
+import re
 import shutil
+from types import SimpleNamespace
 
-from prometheus_client import generate_latest
-
-from gorilla.config import load_config
+from gorilla.api.http.metrics import RequestMetrics
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.consensus.gate import ConsensusGate
-from gorilla.daemon.node.metrics import Gauges
-from gorilla.daemon.node.services import build_services
 from gorilla.domain.access import AccessToken
-from gorilla.observability import Metrics
 from gorilla.service.access.rights import UnauthenticatedError
 from gorilla.service.audit.trail import DONE
 from gorilla.service.time import SystemClock
-from tests.support.service.membership import founder
+from tests.support.daemon.parts import NodeParts
+from tools.docs.metrics import page
 
 
-def free_shown(metrics):
-    return metrics.registry.get_sample_value("gorilla_data_free_bytes")
+async def test_metrics_of_two_nodes_in_one_process_do_not_meet():
+    async with NodeParts("n1") as first, NodeParts("n2") as second:
+        first.raft.elections = 3
+
+        assert "gorilla_raft_elections_total 3.0" in first.scrape()
+        assert "gorilla_raft_elections_total 0.0" in second.scrape()
+        assert 'gorilla_node_info{node="n2",version="1.0.0"} 1.0' in second.scrape()
 
 
-async def shown(free_bytes, prepare=lambda _services: None, read=free_shown):
-    """What is shown once the gauges have looked, twice."""
-    gate, metrics = ConsensusGate(founder(1)), Metrics("n1", "1.0.0")
-    config = load_config(None, {"GORILLA_MEMBERS": "n1=127.0.0.1:4001/127.0.0.1:4101"})
-    services = build_services(config, "n1", gate, SystemClock(), "1.0.0", print)
-    assert math.isnan(free_shown(metrics))
-    gauges = Gauges(metrics, gate, services, lambda: 0, free_bytes)
-    prepare(services)
-    for _ in range(2):
-        gauges.start()
-        gauges.stop()
-    await services.close()
-    return read(metrics)
+async def test_the_metrics_of_requests_stand_in_the_reference_page_and_meet_no_others():
+    requests = RequestMetrics()
+    requests.observe("/api/v1/locks", "GET", 200, 0.001)
+    async with NodeParts() as node:
+        node.registry.register(requests)
+        families = re.findall(r"(?m)^# TYPE (\S+)", node.scrape())
+
+    assert len(families) == len(set(families))
+    ours = {n for n in families if n.startswith("gorilla_") and not n.endswith("_created")}
+    assert ours == set(re.findall(r"(?m)^\| `(gorilla_\w+)` \|", page()))
+
+
+async def test_the_clocks_are_shown_as_they_are_when_somebody_looks():
+    now_s = 5.0
+    clock = SimpleNamespace(monotonic=lambda: now_s, wall_ms=lambda: int(1e6 + 1e3 * now_s))
+    async with NodeParts(clock=clock) as node:
+        now_s = 7.5
+
+        assert node.metric("clock_wall_seconds") == 1007.5
+        assert node.metric("clock_steady_seconds") == 7.5
+        assert node.metric("raft_elections_created") == 1005
+
+
+async def test_the_switch_of_the_library_leaves_the_created_series_out(monkeypatch):
+    monkeypatch.setenv("PROMETHEUS_DISABLE_CREATED_SERIES", "True")
+    async with NodeParts() as node:
+        assert "_created" not in node.scrape()
+
+
+async def test_a_sync_counts_in_every_bucket_that_it_does_not_exceed():
+    async with NodeParts() as node:
+        for seconds in (0.001, 0.25, 3):
+            node.raft.syncs.observe(seconds)
+
+        bounds = ("0.0005", "0.001", "0.5", "1.0", "+Inf")
+        counts = [node.metric("journal_sync_seconds_bucket", le=bound) for bound in bounds]
+        assert counts == [0, 1, 2, 2, 3]
+        assert node.metric("journal_sync_seconds_sum") == 3.251
+        assert node.metric("journal_sync_seconds_count") == node.metric("journal_syncs_total") == 3
+
+
+async def shown(free_bytes, prepare=lambda _services: None, read=None):
+    async with NodeParts(free_bytes=free_bytes) as node:
+        prepare(node.services)
+        return read(node) if read else node.metric("data_free_bytes")
 
 
 async def test_the_free_space_of_the_data_directory_is_shown(tmp_path):
@@ -72,19 +106,19 @@ async def test_refusals_and_acts_are_counted_by_operation_and_name_nobody():
                 "forceRelease", target="orders/7", outcome=outcome, request_id="", **act
             )
 
-    text = await shown(lambda: 0, prepare, lambda metrics: generate_latest(metrics.registry))
+    text = await shown(lambda: 0, prepare, NodeParts.scrape)
 
-    assert b'access_refusals_total{kind="refused",operation="acquireLock"} 2.0' in text
-    assert b'access_refusals_total{kind="warned",operation="acquireLock"} 1.0' in text
-    assert b'access_acts_total{operation="forceRelease",outcome="done"} 1.0' in text
-    assert b'access_acts_total{operation="forceRelease",outcome="failed"} 1.0' in text
-    for private in (b"anna-1", b"10.9.8.7", b"orders/7", b"secret reason"):
+    assert 'access_refusals_total{kind="refused",operation="acquireLock"} 2.0' in text
+    assert 'access_refusals_total{kind="warned",operation="acquireLock"} 1.0' in text
+    assert 'access_acts_total{operation="forceRelease",outcome="done"} 1.0' in text
+    assert 'access_acts_total{operation="forceRelease",outcome="failed"} 1.0' in text
+    for private in ("anna-1", "10.9.8.7", "orders/7", "secret reason"):
         assert private not in text
 
 
 async def test_a_node_that_everybody_can_use_raises_an_alarm():
-    def exposed(metrics):
-        return metrics.registry.get_sample_value("gorilla_access_exposed")
+    def exposed(node):
+        return node.metric("access_exposed")
 
     def reachable(services):
         services.access.is_public = True
@@ -94,9 +128,9 @@ async def test_a_node_that_everybody_can_use_raises_an_alarm():
 
 
 async def test_without_a_database_no_snapshot_seems_new_and_no_history_complete():
-    def read(metrics):
-        names = ("gorilla_snapshot_age_seconds", "gorilla_history_behind")
-        return [metrics.registry.get_sample_value(name) for name in names]
+    def read(node):
+        names = ("snapshot_age_seconds", "history_behind")
+        return [node.metric(name) for name in names]
 
     assert all(map(math.isnan, await shown(lambda: 0, read=read)))
 
@@ -113,7 +147,7 @@ async def test_tokens_that_expire_soon_are_counted():
             ends_ms = now_ms + left * day_ms
             access.set(AccessToken(name, name.encode(), (), "root", 0, ttl * day_ms, ends_ms))
 
-    def read(metrics):
-        return metrics.registry.get_sample_value("gorilla_access_tokens_expiring")
+    def read(node):
+        return node.metric("access_tokens_expiring")
 
     assert await shown(lambda: 0, prepare, read) == 1

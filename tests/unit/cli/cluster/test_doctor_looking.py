@@ -2,7 +2,6 @@
 
 import msgspec
 import pytest
-from prometheus_client import generate_latest
 
 from gorilla.cli.cluster.doctor import (
     _description,
@@ -17,15 +16,13 @@ from gorilla.cli.cluster.probe import _date_s
 from gorilla.client.core.ports import HttpAnswer
 from gorilla.client.errors import OutcomeUnknown, Refusal, RequestRefused, Unavailable
 from gorilla.diagnosis.findings import Check, ok, warning
-from gorilla.observability import Metrics
+from tests.support.daemon.parts import NodeParts
 
 
-def test_metrics_without_labels_are_read_and_others_left_out():
-    metrics = Metrics("n1", "1.0.0")
-    metrics.data_free_bytes.set(5e9)
-    metrics.observe_sync(0.25)
-
-    found = figures_of(generate_latest(metrics.registry).decode())
+async def test_metrics_without_labels_are_read_and_others_left_out():
+    async with NodeParts(free_bytes=lambda: 5 * 10**9) as node:
+        node.raft.syncs.observe(0.25)
+        found = figures_of(node.scrape())
 
     assert found["gorilla_data_free_bytes"] == 5e9
     assert found["gorilla_journal_sync_seconds_sum"] == 0.25
