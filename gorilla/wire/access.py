@@ -12,9 +12,11 @@ from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, Milliseconds, Seconds, Ti
 from gorilla.wire.fields import (
     NAME_CHARS_MAX,
     FieldRuleError,
+    ReadBy,
     each_of,
     prefix_of,
     string_of,
+    wait_ms_of,
 )
 from gorilla.wire.lock_requests import AskedSeconds
 from gorilla.wire.policies import OwnerOrPrefix, owner_or_prefix_of
@@ -36,6 +38,29 @@ RIGHTS: Final = ("look", "lock", "break", "operate")
 _TOKEN_NAME: Final = re.compile(TOKEN_NAME_PATTERN)
 _DIGEST: Final = re.compile(DIGEST_PATTERN)
 
+
+def token_name_of(text: str) -> str:
+    """Check the name of a token."""
+    if not _TOKEN_NAME.fullmatch(text):
+        raise FieldRuleError(
+            "must have 1 to 100 letters, digits, or . _ @ / + -, and begin with a letter or digit"
+        )
+    return text
+
+
+def given_token_name_of(raw: bytes) -> str:
+    """Read the name of a token."""
+    return token_name_of(string_of(raw))
+
+
+def digest_of(raw: bytes) -> bytes:
+    """Read the SHA-256 of a token."""
+    text = string_of(raw).lower()
+    if not _DIGEST.fullmatch(text):
+        raise FieldRuleError("must be a SHA-256 in hex: 64 characters of 0-9 and a-f")
+    return bytes.fromhex(text)
+
+
 RightName = Annotated[
     Literal["look", "lock", "break", "operate"],
     Meta(
@@ -51,6 +76,7 @@ TokenName = Annotated[
         description="1 to 100 letters, digits, and . _ @ / + - after the first character.",
         examples=["ci-shop"],
     ),
+    ReadBy(given_token_name_of),
 ]
 Prefix = Annotated[str, Meta(max_length=NAME_CHARS_MAX, pattern=NO_CONTROL_CHARACTERS)]
 Prefixes = Annotated[
@@ -79,6 +105,7 @@ Digest = Annotated[
         "leaves your machine. It must begin with gorilla_ and be hard to guess. Absent: the node "
         "makes one.",
     ),
+    ReadBy(digest_of),
 ]
 
 
@@ -90,7 +117,37 @@ class GrantBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True)
     owners: Owners | UnsetType = UNSET
 
 
-Grants = Annotated[tuple[GrantBody, ...], Meta(min_length=1, max_length=GRANTS_MAX)]
+def grants_of(raw: bytes) -> tuple[GrantBody, ...]:
+    """Read a list of grants."""
+    try:
+        grants = msgspec.json.decode(raw, type=tuple[GrantBody, ...])
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        with contextlib.suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            _check_texts(msgspec.json.decode(raw, type=tuple[_Texts, ...]))
+        raise FieldRuleError(f"must be a list of grants: {error}") from error
+    if not 1 <= len(grants) <= GRANTS_MAX:
+        raise FieldRuleError(f"must be 1 to {GRANTS_MAX} grants")
+    _check_texts(grants)
+    return grants
+
+
+class _Texts(msgspec.Struct, frozen=True):
+    """The texts of a grant, before their rules are checked."""
+
+    prefixes: tuple[str, ...] = ()
+    owners: tuple[str, ...] | UnsetType = UNSET
+
+
+def _check_texts(grants: Iterable[GrantBody | _Texts]) -> None:
+    for grant in grants:
+        each_of(grant.prefixes, prefix_of)
+        if grant.owners is not UNSET:
+            each_of(grant.owners, owner_or_prefix_of)
+
+
+Grants = Annotated[
+    tuple[GrantBody, ...], Meta(min_length=1, max_length=GRANTS_MAX), ReadBy(grants_of)
+]
 
 
 class CreateTokenBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -112,6 +169,7 @@ class RotateTokenBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields
         Annotated[
             Seconds,
             Meta(description="How long the old token stays valid (seconds). Absent: an hour."),
+            ReadBy(wait_ms_of),
         ]
         | UnsetType
     ) = UNSET
@@ -234,53 +292,3 @@ class CallerBody(WireBody, frozen=True, kw_only=True):
 def is_expiring(left_s: float, ttl_s: float) -> bool:
     """Return whether a token is in its last week, and in the last quarter of its lifetime."""
     return 0 < left_s <= min(NOTICE_S, ttl_s / 4)
-
-
-def token_name_of(text: str) -> str:
-    """Check the name of a token."""
-    if not _TOKEN_NAME.fullmatch(text):
-        raise FieldRuleError(
-            "must have 1 to 100 letters, digits, or . _ @ / + -, and begin with a letter or digit"
-        )
-    return text
-
-
-def given_token_name_of(raw: bytes) -> str:
-    """Read the name of a token."""
-    return token_name_of(string_of(raw))
-
-
-def digest_of(raw: bytes) -> bytes:
-    """Read the SHA-256 of a token."""
-    text = string_of(raw).lower()
-    if not _DIGEST.fullmatch(text):
-        raise FieldRuleError("must be a SHA-256 in hex: 64 characters of 0-9 and a-f")
-    return bytes.fromhex(text)
-
-
-def grants_of(raw: bytes) -> tuple[GrantBody, ...]:
-    """Read a list of grants."""
-    try:
-        grants = msgspec.json.decode(raw, type=tuple[GrantBody, ...])
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        with contextlib.suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            _check_texts(msgspec.json.decode(raw, type=tuple[_Texts, ...]))
-        raise FieldRuleError(f"must be a list of grants: {error}") from error
-    if not 1 <= len(grants) <= GRANTS_MAX:
-        raise FieldRuleError(f"must be 1 to {GRANTS_MAX} grants")
-    _check_texts(grants)
-    return grants
-
-
-class _Texts(msgspec.Struct, frozen=True):
-    """The texts of a grant, before their rules are checked."""
-
-    prefixes: tuple[str, ...] = ()
-    owners: tuple[str, ...] | UnsetType = UNSET
-
-
-def _check_texts(grants: Iterable[GrantBody | _Texts]) -> None:
-    for grant in grants:
-        each_of(grant.prefixes, prefix_of)
-        if grant.owners is not UNSET:
-            each_of(grant.owners, owner_or_prefix_of)

@@ -1,7 +1,7 @@
 """The bodies of requests and answers, as JSON shapes.
 
-The API document is generated from them, and clients encode requests with them. Requests are read
-by ``gorilla.wire.fields``, which names every bad field at once rather than the first.
+The API document is generated from them, and clients encode requests with them. A node reads each
+field of a request by the rule in its type (``ReadBy``), and names every bad field at once.
 """
 
 from typing import Annotated, Final, Literal
@@ -10,7 +10,7 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from gorilla import keep_old_names
-from gorilla.wire.fields import NAME_CHARS_MAX
+from gorilla.wire.fields import NAME_CHARS_MAX, ReadBy, owner_of, text_of
 
 HOLDERS_MAX: Final = 1_024
 """Largest ``limit`` of a lock."""
@@ -18,7 +18,7 @@ HOLDERS_MAX: Final = 1_024
 NO_CONTROL_CHARACTERS = r"^[^\u0000-\u001f\u007f-\u009f]*$"
 
 Name = Annotated[str, Meta(min_length=1, max_length=NAME_CHARS_MAX, pattern=NO_CONTROL_CHARACTERS)]
-Owner = Annotated[Name, Meta(description="Who holds the lock, or asks for it.")]
+Owner = Annotated[Name, Meta(description="Who holds the lock, or asks for it."), ReadBy(owner_of)]
 Resource = Annotated[Name, Meta(description="The name of the lock.")]
 HolderIdentity = Annotated[
     str, Meta(description="The identity that the owner proved; absent if access was not enforced.")
@@ -74,6 +74,7 @@ Reason = Annotated[
         pattern=NO_CONTROL_CHARACTERS,
         description="The purpose, in words. Everybody can see it.",
     ),
+    ReadBy(text_of),
 ]
 Repeated = Annotated[
     bool,

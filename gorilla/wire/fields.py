@@ -64,6 +64,12 @@ class FieldRuleError(ValueError):
     """A value breaks its field's rule; the message says what it must be."""
 
 
+class ReadBy(msgspec.Struct, frozen=True):
+    """In ``Annotated``: the rule by which a node reads a field of this type; the last counts."""
+
+    rule: Callable[[bytes], object]
+
+
 class Errors:
     """Collects the invalid fields of a request, so that one answer can name all of them."""
 

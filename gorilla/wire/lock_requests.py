@@ -23,13 +23,20 @@ from gorilla.wire.fields import (
     TOKEN_CHARS_MAX,
     Errors,
     FieldRuleError,
+    ReadBy,
+    bool_of,
     bounded_int,
     each_of,
     int_of,
+    kept_place_ms_of,
+    metadata_of,
     name_of,
     one_of,
+    optional_owner_of,
     printable,
     string_of,
+    timeout_ms_of,
+    wait_ms_of,
 )
 from gorilla.wire.names import composed
 
@@ -46,178 +53,6 @@ _KEPT_NUMBER: Final = rf"^([0-{KEPT_PLACE_S_MAX - 1}](\.[0-9]+)?|{KEPT_PLACE_S_M
 """The numbers in strings that the document allows, up to the longest time that a place is kept."""
 
 _NUMBER: Final = r"^(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]{1,2})?$"
-
-AskedSeconds = Annotated[
-    Annotated[int, Meta(ge=1)]
-    | Annotated[float, Meta(gt=0)]
-    | Annotated[str, Meta(pattern=_POSITIVE_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
-    Meta(
-        description="Seconds, more than 0; lowered to the cluster's maximum.",
-        examples=[30, 1.5, "30"],
-    ),
-]
-Wait = Annotated[
-    Annotated[int, Meta(ge=0)]
-    | Annotated[float, Meta(ge=0)]
-    | Annotated[str, Meta(pattern=_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
-    Meta(
-        description="Seconds to queue for the lock, first come, first served; 0: do not queue. "
-        "Lowered to the cluster's maximum. A client that hangs up leaves the queue.",
-        examples=[10],
-    ),
-]
-KeepPlace = Annotated[
-    Annotated[int, Meta(ge=0, le=KEPT_PLACE_S_MAX)]
-    | Annotated[float, Meta(ge=0, le=KEPT_PLACE_S_MAX)]
-    | Annotated[str, Meta(pattern=_KEPT_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
-    Meta(
-        description="Seconds for which the place in the queue is kept after a wait_timeout, so "
-        "that the same owner can ask again, at any node; 0: the place is given up. Only with wait.",
-        examples=[5],
-    ),
-]
-Reuse = Annotated[
-    bool,
-    Meta(
-        description="false: a hold or a wait of the same owner counts as somebody else's, so the "
-        "request is refused or queues behind it. A retry under the same Idempotency-Key still "
-        "succeeds. Default: true, unless a policy says otherwise. Needs cluster version 3.",
-    ),
-]
-AnyMetadata = Annotated[
-    Any,
-    Meta(
-        description="Any JSON value of at most 4 KiB and 32 levels. A list stays as it is; any "
-        "other value becomes a list with one item.",
-        examples=[["build", 7]],
-    ),
-]
-Secret = Annotated[
-    str, Meta(min_length=1, max_length=TOKEN_CHARS_MAX, pattern=NO_CONTROL_CHARACTERS)
-]
-SessionId = Annotated[
-    Secret,
-    Meta(description="Id of the owner's session, with which the lock ends."),
-]
-
-ONE_OF_TIMEOUT_AND_SESSION: Final[dict[str, object]] = {
-    "if": {"required": ["session"]},
-    "else": {"required": ["timeout"]},
-    "dependentRequired": {"keepPlace": ["wait"]},
-    "dependentSchemas": {
-        "limit": {
-            "if": {"required": ["mode"], "properties": {"mode": {"const": SHARED}}},
-            "then": {"properties": {"limit": {"maximum": 1}}},
-        }
-    },
-}
-"""The rules of requests for locks that their types can't express, as JSON Schema."""
-
-
-class AcquireBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Asks for a lock."""
-
-    owner: Owner
-    timeout: (
-        Annotated[AskedSeconds, Meta(description="May be left out when session is given.")]
-        | UnsetType
-    ) = UNSET
-    metadata: AnyMetadata = UNSET
-    wait: Wait | UnsetType = UNSET
-    keep_place: KeepPlace | UnsetType = UNSET
-    mode: Mode | UnsetType = UNSET
-    limit: (
-        Annotated[
-            Limit,
-            Meta(
-                description="How many may hold the lock at once (1: one). Everybody must give the "
-                "same limit while the lock is held or queued for. Not with mode shared."
-            ),
-        ]
-        | UnsetType
-    ) = UNSET
-    session: SessionId | UnsetType = UNSET
-    reason: Reason | UnsetType = UNSET
-    reuse: Reuse | UnsetType = UNSET
-
-
-class AcquireAllBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Asks for several locks at once: all of them, or none."""
-
-    resources: Annotated[
-        tuple[Resource, ...],
-        Meta(
-            min_length=1,
-            max_length=RESOURCES_MAX,
-            extra_json_schema={"uniqueItems": True},
-            description="The names of the locks, each only once.",
-        ),
-    ]
-    owner: Owner
-    timeout: (
-        Annotated[AskedSeconds, Meta(description="May be left out when session is given.")]
-        | UnsetType
-    ) = UNSET
-    metadata: AnyMetadata = UNSET
-    wait: Wait | UnsetType = UNSET
-    keep_place: KeepPlace | UnsetType = UNSET
-    mode: Mode | UnsetType = UNSET
-    limit: Limit | UnsetType = UNSET
-    session: SessionId | UnsetType = UNSET
-    reason: Reason | UnsetType = UNSET
-    reuse: Reuse | UnsetType = UNSET
-
-
-class ExtendBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Asks to extend a lock, or several that were granted together."""
-
-    timeout: AskedSeconds
-    owner: Owner | UnsetType | None = UNSET
-
-
-class GroupBody(WireBody, frozen=True, kw_only=True):
-    """Locks that were granted together, as their owner sees them."""
-
-    locks: Annotated[
-        tuple[LockBody, ...],
-        Meta(description="In the order of the request, even if only some of them are left."),
-    ]
-    group: Annotated[
-        str,
-        Meta(
-            min_length=1, description="The secret that proves all of them; extending replaces it."
-        ),
-    ]
-    repeated: Repeated | UnsetType = UNSET
-
-
-class AskReleaseBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Asks the holders of a lock to release it."""
-
-    owner: Annotated[Owner, Meta(description="The owner that asks.")]
-    reason: Reason | UnsetType = UNSET
-
-
-class LiftGapBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Frees a lock from the ``minGap`` of its policy until its next grant."""
-
-    owner: Annotated[Owner, Meta(description="Who does it, for the record.")]
-    reason: Annotated[Reason, Meta(description="The reason, for the record.")]
-
-
-class AskedHoldersBody(WireBody, frozen=True, kw_only=True):
-    """The holders that were asked to release the lock."""
-
-    holders: tuple[Owner, ...]
-
-
-class CheckFencingBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Asks whether a fencing token belongs to a current holder."""
-
-    fencing_token: Annotated[
-        int, Meta(ge=1, le=(1 << 53) - 1, description="The token that the protected system got.")
-    ]
-
 
 limit_of = int_of(1, HOLDERS_MAX)
 fencing_token_of = int_of(1, (1 << 53) - 1)
@@ -261,3 +96,179 @@ def slots_of(mode: str, limit: int, errors: Errors) -> int:
     if limit > 1:
         errors.add("limit", "must not be above 1 with mode shared, which has no limit")
     return 0
+
+
+AskedSeconds = Annotated[
+    Annotated[int, Meta(ge=1)]
+    | Annotated[float, Meta(gt=0)]
+    | Annotated[str, Meta(pattern=_POSITIVE_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
+    Meta(
+        description="Seconds, more than 0; lowered to the cluster's maximum.",
+        examples=[30, 1.5, "30"],
+    ),
+    ReadBy(timeout_ms_of),
+]
+Wait = Annotated[
+    Annotated[int, Meta(ge=0)]
+    | Annotated[float, Meta(ge=0)]
+    | Annotated[str, Meta(pattern=_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
+    Meta(
+        description="Seconds to queue for the lock, first come, first served; 0: do not queue. "
+        "Lowered to the cluster's maximum. A client that hangs up leaves the queue.",
+        examples=[10],
+    ),
+    ReadBy(wait_ms_of),
+]
+KeepPlace = Annotated[
+    Annotated[int, Meta(ge=0, le=KEPT_PLACE_S_MAX)]
+    | Annotated[float, Meta(ge=0, le=KEPT_PLACE_S_MAX)]
+    | Annotated[str, Meta(pattern=_KEPT_NUMBER, max_length=NUMBER_STRING_CHARS_MAX)],
+    Meta(
+        description="Seconds for which the place in the queue is kept after a wait_timeout, so "
+        "that the same owner can ask again, at any node; 0: the place is given up. Only with wait.",
+        examples=[5],
+    ),
+    ReadBy(kept_place_ms_of),
+]
+Reuse = Annotated[
+    bool,
+    Meta(
+        description="false: a hold or a wait of the same owner counts as somebody else's, so the "
+        "request is refused or queues behind it. A retry under the same Idempotency-Key still "
+        "succeeds. Default: true, unless a policy says otherwise. Needs cluster version 3.",
+    ),
+    ReadBy(bool_of),
+]
+AnyMetadata = Annotated[
+    Any,
+    Meta(
+        description="Any JSON value of at most 4 KiB and 32 levels. A list stays as it is; any "
+        "other value becomes a list with one item.",
+        examples=[["build", 7]],
+    ),
+    ReadBy(metadata_of),
+]
+Secret = Annotated[
+    str, Meta(min_length=1, max_length=TOKEN_CHARS_MAX, pattern=NO_CONTROL_CHARACTERS)
+]
+SessionId = Annotated[
+    Secret,
+    Meta(description="Id of the owner's session, with which the lock ends."),
+    ReadBy(session_of),
+]
+_AskedLimit = Annotated[Limit, ReadBy(limit_of)]
+
+ONE_OF_TIMEOUT_AND_SESSION: Final[dict[str, object]] = {
+    "if": {"required": ["session"]},
+    "else": {"required": ["timeout"]},
+    "dependentRequired": {"keepPlace": ["wait"]},
+    "dependentSchemas": {
+        "limit": {
+            "if": {"required": ["mode"], "properties": {"mode": {"const": SHARED}}},
+            "then": {"properties": {"limit": {"maximum": 1}}},
+        }
+    },
+}
+"""The rules of requests for locks that their types can't express, as JSON Schema."""
+
+
+class _LockRequest(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The fields of a request for one lock or for several."""
+
+    owner: Owner
+    timeout: (
+        Annotated[AskedSeconds, Meta(description="May be left out when session is given.")]
+        | UnsetType
+    ) = UNSET
+    metadata: AnyMetadata = UNSET
+    wait: Wait | UnsetType = UNSET
+    keep_place: KeepPlace | UnsetType = UNSET
+    mode: Annotated[Mode, ReadBy(mode_of)] | UnsetType = UNSET
+    limit: _AskedLimit | UnsetType = UNSET
+    session: SessionId | UnsetType = UNSET
+    reason: Reason | UnsetType = UNSET
+    reuse: Reuse | UnsetType = UNSET
+
+
+class AcquireBody(_LockRequest, frozen=True, kw_only=True):
+    """Asks for a lock."""
+
+    limit: (
+        Annotated[
+            _AskedLimit,
+            Meta(
+                description="How many may hold the lock at once (1: one). Everybody must give the "
+                "same limit while the lock is held or queued for. Not with mode shared."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+
+
+# Without kw_only, msgspec puts its own field before those that it inherits.
+class AcquireAllBody(_LockRequest, frozen=True):
+    """Asks for several locks at once: all of them, or none."""
+
+    resources: Annotated[
+        tuple[Resource, ...],
+        Meta(
+            min_length=1,
+            max_length=RESOURCES_MAX,
+            extra_json_schema={"uniqueItems": True},
+            description="The names of the locks, each only once.",
+        ),
+        ReadBy(resources_of),
+    ]
+
+
+class ExtendBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Asks to extend a lock, or several that were granted together."""
+
+    timeout: AskedSeconds
+    owner: Annotated[Owner, ReadBy(optional_owner_of)] | UnsetType | None = UNSET
+
+
+class GroupBody(WireBody, frozen=True, kw_only=True):
+    """Locks that were granted together, as their owner sees them."""
+
+    locks: Annotated[
+        tuple[LockBody, ...],
+        Meta(description="In the order of the request, even if only some of them are left."),
+    ]
+    group: Annotated[
+        str,
+        Meta(
+            min_length=1, description="The secret that proves all of them; extending replaces it."
+        ),
+    ]
+    repeated: Repeated | UnsetType = UNSET
+
+
+class AskReleaseBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Asks the holders of a lock to release it."""
+
+    owner: Annotated[Owner, Meta(description="The owner that asks.")]
+    reason: Reason | UnsetType = UNSET
+
+
+class LiftGapBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Frees a lock from the ``minGap`` of its policy until its next grant."""
+
+    owner: Annotated[Owner, Meta(description="Who does it, for the record.")]
+    reason: Annotated[Reason, Meta(description="The reason, for the record.")]
+
+
+class AskedHoldersBody(WireBody, frozen=True, kw_only=True):
+    """The holders that were asked to release the lock."""
+
+    holders: tuple[Owner, ...]
+
+
+class CheckFencingBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Asks whether a fencing token belongs to a current holder."""
+
+    fencing_token: Annotated[
+        int,
+        Meta(ge=1, le=(1 << 53) - 1, description="The token that the protected system got."),
+        ReadBy(fencing_token_of),
+    ]

@@ -8,7 +8,7 @@ from msgspec import UNSET, Meta, UnsetType
 
 from gorilla import keep_old_names
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, WireBody
-from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, name_of, one_of, string_of
+from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, ReadBy, name_of, one_of, string_of
 
 CHANGE_S_DEFAULT: Final = 30.0
 CHANGE_S_MIN: Final = 1.0
@@ -37,6 +37,38 @@ _SECONDS: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,20})?")
 
 _true_or_false = one_of("true", "false")
 
+
+def member_name_of(raw: bytes) -> str:
+    """Read the name of a new member."""
+    text = string_of(raw)
+    if not _MEMBER_NAME.fullmatch(text):
+        raise FieldRuleError(
+            "must be 1 to 63 letters, digits, - and _, with a letter or digit first and last"
+        )
+    return text
+
+
+def member_key_of(raw: bytes) -> str | None:
+    """Read a member's id or name; None stands for null."""
+    return None if raw == b"null" else name_of(string_of(raw))
+
+
+def flag_of(text: str) -> bool:
+    """Read a switch: ``true`` or ``false``."""
+    return _true_or_false(text) == "true"
+
+
+def seconds_of(low: float, high: float) -> Callable[[str], float]:
+    """Return the rule for seconds between two bounds, both included."""
+
+    def rule(text: str) -> float:
+        if _SECONDS.fullmatch(text) and low <= float(text) <= high:
+            return float(text)
+        raise FieldRuleError(f"must be a number of seconds from {low:g} to {high:g}")
+
+    return rule
+
+
 MemberName = Annotated[
     str,
     Meta(
@@ -44,6 +76,7 @@ MemberName = Annotated[
         description="1 to 63 letters, digits, - and _; it must begin and end with a letter or "
         "digit.",
     ),
+    ReadBy(member_name_of),
 ]
 MemberKey = Annotated[
     str,
@@ -53,6 +86,7 @@ MemberKey = Annotated[
         pattern=NO_CONTROL_CHARACTERS,
         description="A member's id or its name.",
     ),
+    ReadBy(member_key_of),
 ]
 HostPort = Annotated[
     str,
@@ -117,37 +151,6 @@ class ChangeReportBody(WireBody, frozen=True, kw_only=True):
     ]
     quorum: Annotated[int, Meta(ge=1, description="How many of them must be up.")]
     tolerates: Annotated[int, Meta(ge=0, description="How many of them may be down at once.")]
-
-
-def member_name_of(raw: bytes) -> str:
-    """Read the name of a new member."""
-    text = string_of(raw)
-    if not _MEMBER_NAME.fullmatch(text):
-        raise FieldRuleError(
-            "must be 1 to 63 letters, digits, - and _, with a letter or digit first and last"
-        )
-    return text
-
-
-def member_key_of(raw: bytes) -> str | None:
-    """Read a member's id or name; None stands for null."""
-    return None if raw == b"null" else name_of(string_of(raw))
-
-
-def flag_of(text: str) -> bool:
-    """Read a switch: ``true`` or ``false``."""
-    return _true_or_false(text) == "true"
-
-
-def seconds_of(low: float, high: float) -> Callable[[str], float]:
-    """Return the rule for seconds between two bounds, both included."""
-
-    def rule(text: str) -> float:
-        if _SECONDS.fullmatch(text) and low <= float(text) <= high:
-            return float(text)
-        raise FieldRuleError(f"must be a number of seconds from {low:g} to {high:g}")
-
-    return rule
 
 
 keep_old_names(__name__)

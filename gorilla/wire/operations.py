@@ -7,7 +7,7 @@ from msgspec import UNSET, Meta, UnsetType
 from typing_extensions import override
 
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, WireBody
-from gorilla.wire.fields import Body, Errors, FieldRuleError, one_of, printable, string_of
+from gorilla.wire.fields import Body, Errors, FieldRuleError, ReadBy, one_of, printable, string_of
 from gorilla.wire.idempotency import KEY_CHARS_MAX, KEY_PATTERN, key_of
 from gorilla.wire.problems import ProblemError
 
@@ -15,6 +15,21 @@ OPERATIONS_MAX: Final = 256
 """Most operations of one request: together they block the node's event loop for milliseconds."""
 
 METHODS: Final = ("DELETE", "GET", "POST", "PUT")
+
+_decode_list: Final = msgspec.json.Decoder(tuple[msgspec.Raw, ...]).decode
+
+
+def operations_of(raw: bytes) -> tuple[msgspec.Raw, ...]:
+    """Read a list of operations; :func:`read_operation` then reads each of them."""
+    try:
+        given = _decode_list(raw)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise FieldRuleError("must be a list of operations") from error
+    if not 1 <= len(given) <= OPERATIONS_MAX:
+        raise FieldRuleError(
+            f"must be 1 to {OPERATIONS_MAX} operations; send the others in further requests"
+        )
+    return given
 
 
 class OperationBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -65,6 +80,7 @@ class BatchBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True)
             max_length=OPERATIONS_MAX,
             description="Operations run at the same time, in any order.",
         ),
+        ReadBy(operations_of),
     ]
 
 
@@ -145,7 +161,6 @@ class _ErrorsOfOne(Errors):
         self._all.add(f"{self._name}.{field}", message)
 
 
-_decode_list: Final = msgspec.json.Decoder(tuple[msgspec.Raw, ...]).decode
 _method_of: Final = one_of(*METHODS)
 
 
@@ -161,19 +176,6 @@ def _object_of(raw: bytes) -> bytes:
     if not raw.startswith(b"{"):
         raise FieldRuleError("must be an object")
     return raw
-
-
-def operations_of(raw: bytes) -> tuple[msgspec.Raw, ...]:
-    """Read a list of operations; :func:`read_operation` then reads each of them."""
-    try:
-        given = _decode_list(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise FieldRuleError("must be a list of operations") from error
-    if not 1 <= len(given) <= OPERATIONS_MAX:
-        raise FieldRuleError(
-            f"must be 1 to {OPERATIONS_MAX} operations; send the others in further requests"
-        )
-    return given
 
 
 def read_operation(number: int, raw: msgspec.Raw, errors: Errors) -> Operation | None:

@@ -11,11 +11,31 @@ from gorilla.wire.bodies import (
     Seconds,
     WireBody,
 )
-from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, each_of, name_of
-from gorilla.wire.lock_requests import AskedSeconds
+from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, ReadBy, bool_of, each_of, name_of
+from gorilla.wire.lock_requests import AskedSeconds, limit_of
 
 OWNERS_MAX: Final = 64
 """Most owners that one policy may list."""
+
+
+def owners_of(raw: bytes) -> tuple[str, ...]:
+    """Read the owners that may acquire the locks of a policy."""
+    try:
+        names = msgspec.json.decode(raw, type=tuple[str, ...])
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise FieldRuleError("must be a list of strings") from error
+    if not 1 <= len(names) <= OWNERS_MAX:
+        raise FieldRuleError(f"must be 1 to {OWNERS_MAX} owners")
+    each_of(names, owner_or_prefix_of)
+    return names
+
+
+def owner_or_prefix_of(text: str) -> str:
+    """Check an owner, or the beginning of one that ends in ``*``."""
+    if "*" in text[:-1]:
+        raise FieldRuleError("may have a * only as its last character")
+    return name_of(text)
+
 
 Prefix = Annotated[
     str,
@@ -41,6 +61,7 @@ Owners = Annotated[
         description="Owners that may acquire the locks: names, or prefixes of names followed by *.",
         examples=[["deploy-*", "anna"]],
     ),
+    ReadBy(owners_of),
 ]
 Holders = Annotated[
     int,
@@ -49,6 +70,7 @@ Holders = Annotated[
         le=HOLDERS_MAX,
         description="How many may hold a lock at once, whatever limit they ask for.",
     ),
+    ReadBy(limit_of),
 ]
 
 
@@ -91,6 +113,7 @@ class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=T
                 description="false: a hold that was released as failed begins no minGap. Only with "
                 "minGap; default: true."
             ),
+            ReadBy(bool_of),
         ]
         | UnsetType
     ) = UNSET
@@ -99,6 +122,7 @@ class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=T
         Annotated[
             bool,
             Meta(description="false: every request counts as one with reuse false. Default: true."),
+            ReadBy(bool_of),
         ]
         | UnsetType
     ) = UNSET
@@ -128,22 +152,3 @@ class PolicyListBody(WireBody, frozen=True, kw_only=True):
     """Policies in the order of their prefixes."""
 
     policies: tuple[PolicyBody, ...]
-
-
-def owners_of(raw: bytes) -> tuple[str, ...]:
-    """Read the owners that may acquire the locks of a policy."""
-    try:
-        names = msgspec.json.decode(raw, type=tuple[str, ...])
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise FieldRuleError("must be a list of strings") from error
-    if not 1 <= len(names) <= OWNERS_MAX:
-        raise FieldRuleError(f"must be 1 to {OWNERS_MAX} owners")
-    each_of(names, owner_or_prefix_of)
-    return names
-
-
-def owner_or_prefix_of(text: str) -> str:
-    """Check an owner, or the beginning of one that ends in ``*``."""
-    if "*" in text[:-1]:
-        raise FieldRuleError("may have a * only as its last character")
-    return name_of(text)
