@@ -40,7 +40,7 @@ SILENT_EXCEPT = re.compile(r"except[^:\n]*:\s*(?:#[^\n]*)?\n?\s*(?:pass|\.\.\.)\
 
 ROOMS = {
     "api", "cli", "client", "config", "consensus", "daemon", "dashboard", "domain",
-    "module_path", "moved", "observability", "service", "storage", "text", "wire",
+    "module_path", "moved", "logs", "service", "storage", "text", "wire",
     "tls", "identity", "diagnosis", "extras", "shell",
 }  # fmt: skip
 

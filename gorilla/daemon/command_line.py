@@ -188,6 +188,6 @@ def _is_logging_json() -> bool:
     """Return whether this is a node whose log lines are JSON."""
     if not logging.getLogger().handlers:
         return False  # No node has set up its log.
-    from gorilla.observability import is_json  # noqa: PLC0415 - needs packages of an extra
+    from gorilla.logs import is_json  # noqa: PLC0415 - needs packages of an extra
 
     return is_json()

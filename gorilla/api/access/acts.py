@@ -18,7 +18,7 @@ from gorilla.api.problem_answers import problem_of
 from gorilla.api.requests import Call
 from gorilla.api.router import Handler, Route, decode_percent, parse_query
 from gorilla.domain.access import Right
-from gorilla.observability import request_in_log
+from gorilla.logs import request_in_log
 from gorilla.service.access.rights import ANYBODY, AccessError
 from gorilla.service.audit.trail import DONE, AuditTrail
 from gorilla.service.replication.keys import Key

@@ -9,7 +9,7 @@ import threading
 from gorilla.daemon.commands.ports import check_addresses_free
 from gorilla.daemon.commands.settings import Settings, add_config_options, add_node_option
 from gorilla.daemon.node.tracing import take_over
-from gorilla.observability import set_up_logging
+from gorilla.logs import set_up_logging
 
 
 def declare(command: argparse.ArgumentParser) -> None:

@@ -54,7 +54,7 @@ from gorilla.daemon.node.startup import (
 from gorilla.daemon.node.tls import peer_options
 from gorilla.dashboard import dashboard_page
 from gorilla.domain.versions import ClusterVersionError
-from gorilla.observability import NodeLog, set_up_logging
+from gorilla.logs import NodeLog, set_up_logging
 from gorilla.service.background import keep_running
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import Clock, Member, Role

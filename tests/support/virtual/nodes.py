@@ -22,7 +22,7 @@ from gorilla.config.sections import ClusterSection, ConsensusSection
 from gorilla.config.values import Secret
 from gorilla.daemon.node import process as daemon, storage as history
 from gorilla.daemon.node.process import NodeProcess
-from gorilla.observability import NodeLog
+from gorilla.logs import NodeLog
 from tests.support.consensus.simdisk import SimDisk
 from tests.support.service.audit import MemoryAudit
 from tests.support.service.history import MemoryHistory

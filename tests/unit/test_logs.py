@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from gorilla.observability import request_in_log, set_up_logging
+from gorilla.logs import request_in_log, set_up_logging
 
 log = logging.getLogger("gorilla.test")
 

@@ -1,5 +1,7 @@
-"""Scratch directories: nothing is left, no disk is filled, no port of a real cluster is taken."""
+"""The scratch directory, the scratch cluster and the time limit of a drill."""
 
+import asyncio
+import gc
 import os
 import subprocess
 import sys
@@ -8,10 +10,11 @@ import pytest
 
 from gorilla.daemon.commands.drill import scratch as scratch_cluster
 from gorilla.daemon.commands.drill.scratch import PREFIX, ScratchCluster, check_room, scratch
+from gorilla.daemon.commands.drill.time_limit import OverdueError, time_limit
 from gorilla.daemon.failures import CommandError, Exit
 
 
-def test_it_is_private_and_gone_after_the_block(tmp_path):
+def test_the_directory_is_private_and_gone_after_the_block(tmp_path):
     with scratch(tmp_path) as made:
         (made.directory / "file").write_text("x")
         mode = made.directory.stat().st_mode & 0o777
@@ -36,7 +39,7 @@ def test_what_an_earlier_trial_left_is_removed_and_what_one_uses_is_not(tmp_path
     assert {path.name for path in tmp_path.iterdir()} == {young.name, "other"}
 
 
-def test_it_stays_until_the_last_child_has_ended(tmp_path):
+def test_the_directory_stays_until_the_last_child_has_ended(tmp_path):
     with pytest.raises(KeyboardInterrupt), scratch(tmp_path) as made:
         child = subprocess.Popen(
             [sys.executable, "-c", "input(); open('seen', 'w')"],
@@ -84,3 +87,22 @@ def test_the_nodes_use_no_port_of_the_real_cluster(tmp_path, monkeypatch):
     assert len(ports) == 2
     assert not ports & taken
     assert config.database.url is None or not config.database.url
+
+
+def test_a_block_ends_when_its_time_is_up():
+    with pytest.raises(OverdueError), time_limit(0.01):
+        asyncio.run(asyncio.sleep(60))
+
+
+def test_a_task_that_is_interrupted_is_not_reported_as_a_fault(caplog):
+    async def interrupted():
+        raise KeyboardInterrupt
+
+    async def main():
+        await asyncio.gather(interrupted(), asyncio.sleep(60))
+
+    with pytest.raises(KeyboardInterrupt), time_limit(60):
+        asyncio.run(main())
+    gc.collect()
+
+    assert caplog.text == ""
