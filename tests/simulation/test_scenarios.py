@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.sim import scenarios
-from tests.support.sim.faults import Fault
+from tests.support.sim.faults.nemesis import Fault
 from tests.support.sim.mutants import hunt
 from tests.support.sim.scenarios import objection, shrink
 

@@ -17,7 +17,7 @@ from gorilla.domain.table import LockTable
 from tests.support.selection import long, sized
 from tests.support.sim.__main__ import main
 from tests.support.sim.mutants import MUTANTS, hunt
-from tests.support.sim.observed_table import ObservedTable
+from tests.support.sim.nodes.observed_table import ObservedTable
 from tests.support.sim.profiles import PROFILES
 from tests.support.sim.world import World
 

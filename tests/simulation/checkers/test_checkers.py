@@ -10,20 +10,20 @@ from typing import Any
 import pytest
 
 from tests.support.sim import checkers
-from tests.support.sim.checkers import (
+from tests.support.sim.checkers import mishaps, progress
+from tests.support.sim.checkers.locks import linearizable
+from tests.support.sim.checkers.raft import (
     acks,
     apply_order,
     digests,
     elections,
-    linearizable,
     logs,
     majority,
-    mishaps,
-    progress,
     rosters,
     votes,
 )
-from tests.support.sim.history import (
+from tests.support.sim.record.examples import Told, applied, objections
+from tests.support.sim.record.history import (
     Changed,
     Committed,
     Counted,
@@ -36,10 +36,9 @@ from tests.support.sim.history import (
     Result,
     Standing,
 )
-from tests.support.sim.observing import Observer
-from tests.support.sim.telling import Told, applied, objections
-from tests.support.sim.telling_queues import Log, acquire
-from tests.support.sim.votes import Voted
+from tests.support.sim.record.observing import Observer
+from tests.support.sim.record.queue_examples import Log, acquire
+from tests.support.sim.record.votes import Voted
 
 # Elections, logs, states
 

@@ -7,10 +7,10 @@ import pytest
 from gorilla.domain.commands import Policy, SetPolicy
 from gorilla.domain.events import Link
 from gorilla.domain.outcomes import Deadlock, Done, Queued
-from tests.support.sim.checkers import deadlocks
-from tests.support.sim.lock_log import SHARED
-from tests.support.sim.telling import objections
-from tests.support.sim.telling_queues import Log, acquire
+from tests.support.sim.checkers.queues import deadlocks
+from tests.support.sim.record.examples import objections
+from tests.support.sim.record.lock_log import SHARED
+from tests.support.sim.record.queue_examples import Log, acquire
 
 COUNTED = 2
 

@@ -11,13 +11,18 @@ from gorilla.api.http.answers import encode_json
 from gorilla.domain.commands import Claim, Renew
 from gorilla.domain.events import Expired, Extended, MembersChanged, ReleasedEvent
 from gorilla.domain.outcomes import Done, Released, Renewed
-from tests.support.sim.checkers import event_effects, event_logs, event_readers, event_streams
-from tests.support.sim.checkers.event_readers import SILENCE_S_MAX
-from tests.support.sim.happened import Happened
-from tests.support.sim.history import Asked, History, Loaded, Result, Step, Wish
-from tests.support.sim.telling import objections
-from tests.support.sim.telling_queues import Log, acquire, lease_of
-from tests.support.sim.watch_history import Line, LogKept, Readiness, Watch
+from tests.support.sim.checkers.events import (
+    event_effects,
+    event_logs,
+    event_readers,
+    event_streams,
+)
+from tests.support.sim.checkers.events.event_readers import SILENCE_S_MAX
+from tests.support.sim.record.examples import objections
+from tests.support.sim.record.expected_events import Happened
+from tests.support.sim.record.history import Asked, History, Loaded, Result, Step, Wish
+from tests.support.sim.record.queue_examples import Log, acquire, lease_of
+from tests.support.sim.record.watch_history import Line, LogKept, Readiness, Watch
 
 ANN, BOB = acquire("ann"), acquire("bob", "s")
 LATE = 9.0

@@ -19,10 +19,19 @@ from gorilla.service.history.records import (
     Hold,
 )
 from tests.support.service.history_events import WALL_MS, EventMaker
-from tests.support.sim.checkers import past, prompt, record, record_settled, record_writes
-from tests.support.sim.history import Ask, Asked, Committed, Effects, History, Result, Step, Wish
-from tests.support.sim.recorded import Reading, Write
-from tests.support.sim.telling import objections
+from tests.support.sim.checkers.history import past, prompt, record, record_settled, record_writes
+from tests.support.sim.record.examples import objections
+from tests.support.sim.record.history import (
+    Ask,
+    Asked,
+    Committed,
+    Effects,
+    History,
+    Result,
+    Step,
+    Wish,
+)
+from tests.support.sim.record.recorded import Reading, Write
 
 BEGUN = HistoryState(number=0, at_ms=WALL_MS, term=1, began_number=1, began_ms=None)
 

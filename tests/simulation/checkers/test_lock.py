@@ -1,8 +1,8 @@
 """The checkers of single promises about locks reject small histories that break them."""
 
-from tests.support.sim.checkers import acknowledged, definite, fencing, overlap
-from tests.support.sim.history import Kind, Result
-from tests.support.sim.telling import Told, applied, objections
+from tests.support.sim.checkers.locks import acknowledged, definite, fencing, overlap
+from tests.support.sim.record.examples import Told, applied, objections
+from tests.support.sim.record.history import Kind, Result
 
 # Fencing
 

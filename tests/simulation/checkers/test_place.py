@@ -3,11 +3,11 @@
 import pytest
 
 from gorilla.domain.events import WaitEndReason
-from tests.support.sim.checkers import left_behind, places
-from tests.support.sim.history import Ask, Result
-from tests.support.sim.lock_log import SHARED
-from tests.support.sim.telling import objections
-from tests.support.sim.telling_queues import Log, acquire
+from tests.support.sim.checkers.queues import left_behind, places
+from tests.support.sim.record.examples import objections
+from tests.support.sim.record.history import Ask, Result
+from tests.support.sim.record.lock_log import SHARED
+from tests.support.sim.record.queue_examples import Log, acquire
 
 ANN, BOB = acquire("ann"), acquire("bob")
 AGAIN = acquire("bob", secret="s-bob-2")

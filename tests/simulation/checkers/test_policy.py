@@ -24,9 +24,10 @@ from gorilla.domain.outcomes import (
     Replayed,
     Revoked,
 )
-from tests.support.sim.checkers import forcing, left_behind, policies
-from tests.support.sim.telling import objections
-from tests.support.sim.telling_queues import TTL_MS, Log, acquire, lease_of
+from tests.support.sim.checkers.locks import forcing, policies
+from tests.support.sim.checkers.queues import left_behind
+from tests.support.sim.record.examples import objections
+from tests.support.sim.record.queue_examples import TTL_MS, Log, acquire, lease_of
 
 ANN, BOB = acquire("ann"), acquire("bob")
 COUNTED = 2

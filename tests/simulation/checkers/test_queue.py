@@ -5,11 +5,12 @@ from typing import Any
 import pytest
 
 from gorilla.domain.events import Acquired, Forced, WaitEndReason
-from tests.support.sim.checkers import claims, modes, queue_order
-from tests.support.sim.history import Result, Step
-from tests.support.sim.lock_log import SHARED
-from tests.support.sim.telling import objections
-from tests.support.sim.telling_queues import Log, acquire
+from tests.support.sim.checkers.locks import modes
+from tests.support.sim.checkers.queues import claims, queue_order
+from tests.support.sim.record.examples import objections
+from tests.support.sim.record.history import Result, Step
+from tests.support.sim.record.lock_log import SHARED
+from tests.support.sim.record.queue_examples import Log, acquire
 
 COUNTED = 2
 ANN, BOB, CAY = acquire("ann"), acquire("bob"), acquire("cay")

@@ -4,20 +4,13 @@ import pytest
 
 from gorilla.domain.events import Acquired, WaitEndReason
 from gorilla.domain.outcomes import Queued, Replayed, TimedOut
-from tests.support.sim.checkers import (
-    ALL,
-    claims,
-    keys,
-    left_behind,
-    modes,
-    queue_order,
-    sessions,
-    several,
-)
-from tests.support.sim.history import Result, Step
+from tests.support.sim.checkers import ALL
+from tests.support.sim.checkers.locks import keys, modes, sessions, several
+from tests.support.sim.checkers.queues import claims, left_behind, queue_order
 from tests.support.sim.mutants import MUTANTS
-from tests.support.sim.telling import objections
-from tests.support.sim.telling_queues import Log, acquire
+from tests.support.sim.record.examples import objections
+from tests.support.sim.record.history import Result, Step
+from tests.support.sim.record.queue_examples import Log, acquire
 
 ANN, BOB, CAY = acquire("ann"), acquire("bob"), acquire("cay")
 

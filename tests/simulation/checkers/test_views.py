@@ -12,11 +12,11 @@ from gorilla.domain.outcomes import ReleaseRequest, ReleaseRequested, Renewed
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.locks.reads import LeasePage, LeaseView, LockView, WaiterView
 from gorilla.service.locks.repairs import NumberCheck
-from tests.support.sim.checkers import views
-from tests.support.sim.history import Look, Looked
-from tests.support.sim.lock_log import SHARED
-from tests.support.sim.telling import objections
-from tests.support.sim.telling_queues import Log, acquire, lease_of
+from tests.support.sim.checkers.locks import views
+from tests.support.sim.record.examples import objections
+from tests.support.sim.record.history import Look, Looked
+from tests.support.sim.record.lock_log import SHARED
+from tests.support.sim.record.queue_examples import Log, acquire, lease_of
 
 ANN, BOB = acquire("ann"), acquire("bob")
 HELD = LeaseView(lease_of(ANN, "r", 1), 500, 9_000, holders=1, waiting=1)

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from tests.support.chaos.workload import BALANCED, TOLD_NOTHING, Workload
-from tests.support.sim.history import Operation
+from tests.support.sim.record.history import Operation
 
 CUT_S = 0.1
 """A fault is in force so long after its start, for what nodes without a majority may answer."""

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 
 from tests.support.chaos.workload import CALL_S_MAX
-from tests.support.sim.checkers import acknowledged, fencing, linearizable, overlap
-from tests.support.sim.history import History, Kind, Operation, Result
+from tests.support.sim.checkers.locks import acknowledged, fencing, linearizable, overlap
+from tests.support.sim.record.history import History, Kind, Operation, Result
 
 CHECKERS = {
     "overlap": overlap.check,

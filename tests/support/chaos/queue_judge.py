@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Iterable, Iterator, Sequence
 
 from tests.support.chaos.queueing import Call
-from tests.support.sim.history import Kind, Operation, Result
+from tests.support.sim.record.history import Kind, Operation, Result
 
 BLAMED_S = 5.0
 """A fault that went so shortly before may be why there was no answer."""

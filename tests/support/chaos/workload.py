@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import aiohttp
 
-from tests.support.sim.history import Kind, Operation, Result
+from tests.support.sim.record.history import Kind, Operation, Result
 
 CALL_S_MAX = 7.0
 TIMEOUTS_S = (0.5, 1.0, 2.0, 4.0)

@@ -16,7 +16,6 @@ from dataclasses import dataclass
 
 from typing_extensions import override
 
-from tests.support.sim.history import Violation
 from tests.support.sim.planted import (
     consensus,
     deadlocks,
@@ -29,6 +28,7 @@ from tests.support.sim.planted import (
     views,
 )
 from tests.support.sim.profiles import PROFILES
+from tests.support.sim.record.history import Violation
 from tests.support.sim.world import Outcome, World
 
 Patch = Callable[[], AbstractContextManager[None]]

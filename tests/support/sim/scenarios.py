@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from tests.support.sim.faults import Fault
+from tests.support.sim.faults.nemesis import Fault
 from tests.support.sim.mutants import MUTANTS
 from tests.support.sim.profiles import PROFILES
 from tests.support.sim.world import Outcome, World

@@ -10,31 +10,26 @@ from gorilla.consensus.snapshots import shipping
 from gorilla.domain.versions import FIRST_LEVEL, ClusterVersionError
 from gorilla.service.ports import Member
 from gorilla.service.replication import proposals, replica
-from tests.support.sim import checkers, churn, upgrades
-from tests.support.sim.counter import Counter, nothing
-from tests.support.sim.faults import Fault, Nemesis, plan
-from tests.support.sim.history import (
-    Kind,
-    LogSeen,
-    Result,
-    Standing,
-    Violation,
-)
-from tests.support.sim.inspecting import Inspector
-from tests.support.sim.network import Network, Weather
-from tests.support.sim.node import SimNode
-from tests.support.sim.observed_table import ObservedTable
-from tests.support.sim.operator import Operator
-from tests.support.sim.parts import Machine, make_machines, make_member
+from tests.support.sim import checkers
+from tests.support.sim.clients.inspecting import Inspector
+from tests.support.sim.clients.policies import Ruler
+from tests.support.sim.clients.queueing import Queuer
+from tests.support.sim.clients.watching import Audience
+from tests.support.sim.clients.workload import Client, Request
+from tests.support.sim.faults import churn, upgrades
+from tests.support.sim.faults.nemesis import Fault, Nemesis, plan
+from tests.support.sim.faults.operator import Operator
+from tests.support.sim.machine.network import Network, Weather
+from tests.support.sim.machine.scheduler import RATE_PPM_MAX, NodeClock, Scheduler
+from tests.support.sim.machine.slewing import Slewing
+from tests.support.sim.nodes.history_writers import Recording
+from tests.support.sim.nodes.node import SimNode
+from tests.support.sim.nodes.observed_table import ObservedTable
+from tests.support.sim.nodes.parts import Machine, make_machines, make_member
+from tests.support.sim.nodes.transit import Counter, nothing
 from tests.support.sim.patching import replaced, without_collector
 from tests.support.sim.profiles import Profile
-from tests.support.sim.queueing import Queuer
-from tests.support.sim.recording import Recording
-from tests.support.sim.ruling import Ruler
-from tests.support.sim.scheduler import RATE_PPM_MAX, NodeClock, Scheduler
-from tests.support.sim.slewing import Slewing
-from tests.support.sim.watching import Audience
-from tests.support.sim.workload import Client, Request
+from tests.support.sim.record.history import Kind, LogSeen, Result, Standing, Violation
 
 WALL_MS = 1_700_000_000_000
 LOG_LOOK_S = 0.5

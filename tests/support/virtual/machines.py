@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 
 from typing_extensions import override
 
-from tests.support.sim.loop import NodeLoop
-from tests.support.sim.scheduler import NodeClock, Scheduler
+from tests.support.sim.machine.loop import NodeLoop
+from tests.support.sim.machine.scheduler import NodeClock, Scheduler
 from tests.support.virtual.sockets import Factory, Net, Transport, pair
 
 WALL_MS = 1_700_000_000_000

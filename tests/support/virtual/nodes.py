@@ -26,9 +26,9 @@ from gorilla.logs import NodeLog
 from tests.support.consensus.simdisk import SimDisk
 from tests.support.service.audit import MemoryAudit
 from tests.support.service.history import MemoryHistory
-from tests.support.sim import scheduler as sim_scheduler
+from tests.support.sim.machine import scheduler as sim_scheduler
+from tests.support.sim.machine.scheduler import Scheduler
 from tests.support.sim.patching import replaced
-from tests.support.sim.scheduler import Scheduler
 from tests.support.virtual.machines import Machine
 from tests.support.virtual.sockets import Net
 

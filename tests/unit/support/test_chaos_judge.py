@@ -11,7 +11,7 @@ from tests.support.chaos.machine import FOREIGN_AT_START_MAX, FOREIGN_MAX, LATE_
 from tests.support.chaos.report import Report, markdown
 from tests.support.chaos.round import Verdict
 from tests.support.chaos.workload import BALANCED, Workload
-from tests.support.sim.history import Kind, Operation, Result
+from tests.support.sim.record.history import Kind, Operation, Result
 
 IDLE = Business(load=0.1, foreign=0.0, late_s=0.0)
 

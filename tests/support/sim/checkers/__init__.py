@@ -2,45 +2,40 @@
 
 from collections.abc import Callable, Iterator
 
-from tests.support.sim.checkers import (
-    acknowledged,
-    acks,
-    apply_order,
-    claims,
-    deadlocks,
-    definite,
-    digests,
-    elections,
+from tests.support.sim.checkers import mishaps, progress
+from tests.support.sim.checkers.events import (
     event_effects,
     event_logs,
     event_readers,
     event_streams,
+)
+from tests.support.sim.checkers.history import past, prompt, record, record_settled, record_writes
+from tests.support.sim.checkers.locks import (
+    acknowledged,
+    definite,
     fencing,
     forcing,
     keys,
-    left_behind,
     linearizable,
-    logs,
-    majority,
-    mishaps,
     modes,
     overlap,
-    past,
-    places,
     policies,
-    progress,
-    prompt,
-    queue_order,
-    record,
-    record_settled,
-    record_writes,
-    rosters,
     sessions,
     several,
     views,
+)
+from tests.support.sim.checkers.queues import claims, deadlocks, left_behind, places, queue_order
+from tests.support.sim.checkers.raft import (
+    acks,
+    apply_order,
+    digests,
+    elections,
+    logs,
+    majority,
+    rosters,
     votes,
 )
-from tests.support.sim.history import History, Violation
+from tests.support.sim.record.history import History, Violation
 
 ALL: dict[str, Callable[[History], Iterator[str]]] = {
     "elections": elections.check,

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from tests.support.sim.history import History
+from tests.support.sim.record.history import History
 
 
 def check(history: History) -> Iterator[str]:

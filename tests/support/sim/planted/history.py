@@ -11,8 +11,8 @@ from gorilla.service.history.queries import Completeness
 from gorilla.service.history.records import HistoryGap, HistoryState, WriterTerm
 from gorilla.service.history.writer import HistoryWriter
 from tests.support.service.history import MemoryHistory
-from tests.support.sim import parts
-from tests.support.sim.parts import CLUSTER_ID
+from tests.support.sim.nodes import parts
+from tests.support.sim.nodes.parts import CLUSTER_ID
 from tests.support.sim.patching import both, replaced
 
 

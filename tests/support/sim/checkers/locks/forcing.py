@@ -1,0 +1,39 @@
+"""Who is made to let go is whom it was meant for.
+
+By the log: when one hold is to be ended by force, that one ends if it is there, and no other does.
+If it is over, whoever asked is told who has the lock instead, if anybody has it.
+"""
+
+from collections.abc import Iterator
+
+from gorilla.domain.commands import ForceOne
+from gorilla.domain.events import Forced
+from gorilla.domain.outcomes import Held, Revoked
+from tests.support.sim.record.history import History, Step
+from tests.support.sim.record.lock_log import State, plain, scenes
+
+
+def check(history: History) -> Iterator[str]:
+    """Yield every hold that was ended for another, and every answer that is not so."""
+    held: dict[str, set[int]] = {}
+    for scene in scenes(history):
+        if scene.event is None and scene.step is not None and scene.step.command is not None:
+            command = plain(scene.step.command)
+            if isinstance(command, ForceOne):
+                found = _objections(scene.state, command, scene.step, held.get(command.lock, set()))
+                yield from (f"at {scene.entry.index} {text}: {command}" for text in found)
+        if scene.event is None:
+            held = {lock: set(holds) for lock, holds in scene.state.held.items()}
+
+
+def _objections(state: State, command: ForceOne, step: Step, before: set[int]) -> Iterator[str]:
+    ended = [event.fencing_token for event in step.events if isinstance(event, Forced)]
+    match step.outcome:
+        case Revoked(fencing_tokens=tokens):
+            wanted = [command.fencing_token] if before else []
+            if not ended == list(tokens) == wanted:
+                yield f"ended {ended} of {before}, and told of {tokens}"
+        case Held(holder=holder, fencing_token=token):
+            there = [(one.holder, one.fencing) for one in state.holders(command.lock)]
+            if ended or command.fencing_token in before or (holder, token) not in there:
+                yield f"ended {ended} of {before}, and told of {holder} with {token}"

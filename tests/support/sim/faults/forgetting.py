@@ -1,0 +1,74 @@
+"""A disk that loses what it had confirmed: the end of a journal is gone, synced as it was."""
+
+import random
+from typing import TYPE_CHECKING
+
+from typing_extensions import override
+
+from gorilla.consensus.journal import CorruptJournalError
+from gorilla.consensus.journal.losses import SyncedFrames
+from gorilla.consensus.journal.records import HEADER_MAGIC, decode_frame
+from gorilla.consensus.journal.recovery import read_back
+from gorilla.consensus.journal.segments import segment_name, segment_numbers
+from tests.support.consensus.simdisk import SimDisk
+
+if TYPE_CHECKING:
+    from tests.support.sim.nodes.parts import Machine
+
+CUT_BYTES_MAX = 1_500
+
+
+class ObservedFrames(SyncedFrames):
+    """The real ones; a loss that there was not is a mishap of the run."""
+
+    def __init__(self, machine: "Machine") -> None:
+        self._machine = machine
+        disk = machine.disk
+        super().__init__(disk.files if machine.profile.forgets else disk.marks, machine.member_id)
+
+    @override
+    def _compare(self, stamp: int) -> None:
+        life = self.losses.life
+        super()._compare(stamp)
+        if self.losses.life != life and not self._machine.has_forgotten:
+            self._machine.history.mishaps.append(
+                f"{self._machine.member_id} takes its disk for one that lost something"
+            )
+
+    @override
+    def relearned(self) -> None:
+        super().relearned()
+        self._machine.has_forgotten = False
+
+
+def forget_end(machine: "Machine", rng: random.Random) -> bool:
+    """Cut the end off the journal of a machine without a process; returns whether it could be.
+
+    A node refuses to start where files are missing by what is left: such a cut is not made.
+    """
+    files = machine.disk.files
+    name = segment_name(segment_numbers(files)[-1])
+    data = files.read(name)
+    header = decode_frame(HEADER_MAGIC, data, 0)
+    if header is None or header.end >= len(data):
+        return False
+    at = rng.randrange(max(header.end, len(data) - CUT_BYTES_MAX), len(data))
+    if not _is_readable(files, machine.member_id, {name: data[:at]}):
+        return False
+    files.truncate(name, at)
+    machine.has_forgotten = True
+    # It can't know its votes any more. What counts is that no harm comes of it.
+    votes = machine.history.votes
+    votes[:] = [vote for vote in votes if vote.node != machine.member_id]
+    return True
+
+
+def _is_readable(files: SimDisk, node: str, changed: dict[str, bytes]) -> bool:
+    copy = SimDisk()
+    for name in files.names():
+        copy.append(name).write(changed.get(name, files.read(name)))
+    try:
+        read_back(copy, node, must_exist=True)
+    except CorruptJournalError:
+        return False
+    return True
