@@ -10,8 +10,8 @@ from benchmarks.started import say, started_nodes
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import until
 from tests.support.storage.postgres import execute
+from tests.support.waiting import until
 
 CATCH_UP_S_MAX = 120.0
 ANSWER_S_MAX = 30.0

@@ -23,7 +23,7 @@ from benchmarks.calm.callers import (
 from benchmarks.calm.watching import Watch
 from benchmarks.overload.crowd import Crowd
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import until
+from tests.support.waiting import until
 
 RIVALS: Final = 10
 WANTED: Final = 1_000

@@ -10,8 +10,8 @@ from benchmarks.calm.watching import Watch
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import until
 from tests.support.storage.postgres import FAST, execute, reachable_directory
+from tests.support.waiting import until
 
 CLIENTS: Final = 16
 SECONDS: Final = 20.0

@@ -7,7 +7,8 @@ from typing import Final
 from benchmarks.__main__ import load
 from benchmarks.calm.watching import Watch
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import call, until
+from tests.support.cluster.real_cluster import call
+from tests.support.waiting import until
 
 ENDING: Final = 100_000
 ENDING_S: Final = 20

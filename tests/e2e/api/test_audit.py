@@ -8,7 +8,8 @@ import urllib.error
 import urllib.request
 
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, until
+from tests.support.cluster.real_cluster import acquire, call
+from tests.support.waiting import until
 
 TOKEN = "gorilla_" + secrets.token_urlsafe(18)
 

@@ -8,7 +8,8 @@ import pytest
 
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.cluster.nodes import STOP_S_MAX, Nodes
-from tests.support.cluster.real_cluster import acquire, running_nodes, until
+from tests.support.cluster.real_cluster import acquire, running_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

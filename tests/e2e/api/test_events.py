@@ -13,7 +13,8 @@ import pytest
 
 from tests.support.api.streams import Parser, StreamEvent
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, running_balancer, running_nodes, until
+from tests.support.cluster.real_cluster import acquire, call, running_balancer, running_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -17,9 +17,10 @@ import pytest
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import CALL_S_MAX, acquire, call, running_nodes, until
+from tests.support.cluster.real_cluster import CALL_S_MAX, acquire, call, running_nodes
 from tests.support.selection import pause_s
 from tests.support.storage.postgres import FAST, execute, reachable_directory
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -4,7 +4,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.support.cluster.real_cluster import call, running_nodes, until
+from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

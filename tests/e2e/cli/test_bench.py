@@ -12,7 +12,8 @@ import pytest
 from gorilla.cli import bench as runner
 from tests.support.cli.invoking import DEAD, at_terminal, gorilla, started
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, until
+from tests.support.cluster.real_cluster import acquire, call
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

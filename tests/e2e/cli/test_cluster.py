@@ -10,7 +10,8 @@ import pytest
 from gorilla.diagnosis.members import SILENT_S_MAX
 from tests.support.cli.invoking import Terminal, at_terminal, gorilla
 from tests.support.cluster.growing import EXIT_REMOVED, GrowingNodes
-from tests.support.cluster.real_cluster import call, until
+from tests.support.cluster.real_cluster import call
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

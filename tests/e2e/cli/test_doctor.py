@@ -10,9 +10,10 @@ from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cli.invoking import DEAD, at_terminal, gorilla
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import call, running_balancer, running_nodes, until
+from tests.support.cluster.real_cluster import call, running_balancer, running_nodes
 from tests.support.network.tls import TlsBalancer, make_certificate
 from tests.support.storage.postgres import FAST, reachable_directory
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -12,7 +12,8 @@ from gorilla.storage import migrating
 from tests.support.cli.invoking import Terminal, started
 from tests.support.cli.shell import Shell
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import running_nodes, until
+from tests.support.cluster.real_cluster import running_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

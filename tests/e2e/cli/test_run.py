@@ -11,11 +11,12 @@ import threading
 
 import pytest
 
-from tests.support.cli.guarded import beating, beats, is_alive, until
+from tests.support.cli.guarded import beating, beats, is_alive
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cli.terminals import CTRL_C, Terminal
 from tests.support.cluster.real_cluster import acquire, call, running_nodes
-from tests.support.network.tunnel import State, Tunnels
+from tests.support.network.lines import Lines, State
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -211,7 +212,7 @@ def test_a_lock_that_was_lost_shortly_before_the_command_ended_is_told(gorilla):
 
 
 def test_a_release_that_nobody_confirms_is_told_with_the_time_that_is_left(nodes, gorilla):
-    tunnels = Tunnels(list(nodes.http.values()))
+    tunnels = Lines(nodes.http)
     script = "touch begun; while ! [ -e go ]; do sleep 0.02; done; exit 3"
     words = ["run", "unsure", "--timeout", "30", "--", "sh", "-c", script]
     run = gorilla.start(*words, urls=tunnels.urls)
@@ -349,7 +350,7 @@ def test_a_command_that_ends_is_started_again_only_where_that_is_asked_for(goril
 
 
 def test_a_candidate_waits_for_a_cluster_that_is_not_there_yet(nodes, gorilla):
-    tunnels = Tunnels(list(nodes.http.values()))
+    tunnels = Lines(nodes.http)
     tunnels.set(State.SHUT)
     run = gorilla.start("elect", "early", "--deadline", "1", "--", "true", urls=tunnels.urls)
     with contextlib.suppress(subprocess.TimeoutExpired):

@@ -10,12 +10,13 @@ import time
 import pytest
 
 from gorilla.cli.run.processes import below
-from tests.support.cli.guarded import beating, beats, is_alive, until
+from tests.support.cli.guarded import beating, beats, is_alive
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cli.terminals import Terminal
 from tests.support.cluster.real_cluster import running_nodes
 from tests.support.hunts.run_safety import running_safety
-from tests.support.network.tunnel import State, Tunnels
+from tests.support.network.lines import Lines, State
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -112,12 +113,12 @@ def test_signals_at_whatever_moment_leave_no_process_and_no_lock(gorilla):
 
 
 def test_signals_while_the_lock_is_released_do_not_keep_it(nodes, gorilla):
-    tunnels = Tunnels(list(nodes.http.values()))
+    tunnels = Lines(nodes.http)
     script = "touch begun; while ! [ -e go ]; do sleep 0.02; done"
     words = ["run", "released", "--deadline", "20", "--", "sh", "-c", script]
     run = gorilla.start(*words, urls=tunnels.urls)
     until((gorilla.directory / "begun").exists, "the command runs")
-    tunnels.set(State.SILENT)
+    tunnels.set(State.DROPPING)
     (gorilla.directory / "go").touch()
     with pytest.raises(subprocess.TimeoutExpired):
         run.wait(1.5)

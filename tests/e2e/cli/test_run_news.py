@@ -11,8 +11,9 @@ import urllib.request
 import pytest
 
 from tests.support.cli.invoking import clean
-from tests.support.cluster.real_cluster import call, running_nodes, until
-from tests.support.network.tunnel import State, Tunnels
+from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.network.lines import Lines, State
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -146,7 +147,7 @@ def test_what_happens_to_others_is_no_news(nodes, run, tmp_path):
 
 
 def test_a_stream_that_breaks_ends_nothing_and_goes_on_where_it_was(nodes, run):
-    tunnels = Tunnels(list(nodes.http.values()))
+    tunnels = Lines(nodes.http)
     one = run("run", "broken", "--", "sleep", "60", urls=tunnels.urls)
     until_followed(nodes, "broken")
 

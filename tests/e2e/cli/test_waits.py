@@ -6,7 +6,8 @@ import pytest
 
 from tests.support.cli.invoking import started
 from tests.support.cli.shell import Shell
-from tests.support.cluster.real_cluster import running_nodes, until
+from tests.support.cluster.real_cluster import running_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

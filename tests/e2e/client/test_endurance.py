@@ -11,11 +11,12 @@ import pytest
 import uvloop
 
 from gorilla.client import AsyncClient, LockHeld
-from tests.support.client.cluster import Place, cluster, eventually, extended, face, new_name, place
+from tests.support.client.cluster import Place, cluster, extended, face, new_name, place
 from tests.support.hunts.double_holds import Certain, falling, hunt, overlaps
 from tests.support.hunts.interrupts import hunt as hunt_interrupts
 from tests.support.hunts.soak import FACES, leaks
 from tests.support.selection import sized
+from tests.support.waiting import eventually
 
 __all__ = ["cluster", "face", "place"]
 pytestmark = pytest.mark.e2e

@@ -14,7 +14,6 @@ from tests.support.client.cluster import (
     Place,
     Program,
     cluster,
-    eventually,
     extended,
     face,
     new_name,
@@ -22,6 +21,7 @@ from tests.support.client.cluster import (
     program,
     running_program,
 )
+from tests.support.waiting import eventually
 
 __all__ = ["cluster", "face", "place", "program"]
 pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]

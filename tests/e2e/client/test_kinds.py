@@ -26,7 +26,6 @@ from tests.support.client.cluster import (
     Place,
     Program,
     cluster,
-    eventually,
     extended,
     face,
     new_name,
@@ -36,6 +35,7 @@ from tests.support.client.cluster import (
 )
 from tests.support.client.scripts import Script
 from tests.support.network.lines import State
+from tests.support.waiting import eventually
 
 __all__ = ["cluster", "face", "place", "program"]
 pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]

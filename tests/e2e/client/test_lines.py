@@ -15,7 +15,6 @@ from tests.support.client.cluster import (
     Place,
     Program,
     cluster,
-    eventually,
     extended,
     face,
     new_name,
@@ -24,6 +23,7 @@ from tests.support.client.cluster import (
     running_program,
 )
 from tests.support.network.lines import State
+from tests.support.waiting import eventually
 
 __all__ = ["cluster", "face", "place", "program"]
 pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]

@@ -18,7 +18,6 @@ from tests.support.client.cluster import (
     Place,
     Program,
     cluster,
-    eventually,
     face,
     new_name,
     place,
@@ -26,6 +25,7 @@ from tests.support.client.cluster import (
     running_program,
 )
 from tests.support.cluster.nodes import Balancer
+from tests.support.waiting import eventually
 
 __all__ = ["cluster", "face", "place", "program"]
 pytestmark = [pytest.mark.e2e, pytest.mark.in_turn("face")]

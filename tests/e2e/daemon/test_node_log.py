@@ -9,7 +9,8 @@ import sys
 
 import pytest
 
-from tests.support.cluster.real_cluster import acquire, call, running_nodes, until
+from tests.support.cluster.real_cluster import acquire, call, running_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import acquire
 from tests.support.storage.postgres import execute, with_parts
 from tests.support.storage.stored_snapshots import full_table, store, table_of
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -76,10 +76,7 @@ def rows(database):
 
 
 def wait_until(condition, what):
-    deadline_s = time.monotonic() + END_S_MAX
-    while not condition():
-        assert time.monotonic() < deadline_s, what
-        time.sleep(0.05)
+    until(condition, what, END_S_MAX)
 
 
 def using(directory, *words):

@@ -7,7 +7,8 @@ from http.client import HTTPConnection
 
 import pytest
 
-from tests.support.cluster.real_cluster import call, running_nodes, until
+from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -9,8 +9,9 @@ import pytest
 from opentelemetry.sdk.trace import TracerProvider
 
 from gorilla.client import AsyncClient, Client
-from tests.support.cluster.real_cluster import acquire, running_nodes, until
+from tests.support.cluster.real_cluster import acquire, running_nodes
 from tests.support.collector import running_collector
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

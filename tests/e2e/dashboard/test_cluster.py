@@ -7,9 +7,9 @@ import pytest
 
 from gorilla.client import Client
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import until
 from tests.support.dashboard.browser import browser_page
 from tests.support.dashboard.cases import ask, faults, look, running_page
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -13,7 +13,7 @@ from gorilla.domain.limits import GAPS_MAX, KEYS_MAX, LOCKS_MAX, SESSIONS_MAX, W
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, running_nodes, until
+from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.deploy.alerting import (
     RULES,
     Change,
@@ -29,6 +29,7 @@ from tests.support.deploy.alerting import (
 from tests.support.docs.pages import blocks_of
 from tests.support.selection import sized
 from tests.support.storage.postgres import FAST, reachable_directory
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("promtool")]
 

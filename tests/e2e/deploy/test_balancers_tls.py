@@ -15,10 +15,11 @@ import pytest
 from gorilla.client import Client, Forbidden, Unauthenticated
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import call, until
+from tests.support.cluster.real_cluster import call
 from tests.support.network.balancers import HAPROXY, NGINX, Shipped
 from tests.support.security.certificates import Certificates
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

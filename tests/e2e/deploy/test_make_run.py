@@ -13,9 +13,9 @@ import pytest
 
 from tests.support.cli.invoking import process
 from tests.support.cluster.local_cluster import LocalCluster
-from tests.support.cluster.real_cluster import until
 from tests.support.security.certificates import Certificates
 from tests.support.storage.postgres import reachable_directory
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

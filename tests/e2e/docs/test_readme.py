@@ -9,11 +9,12 @@ import pytest
 
 from gorilla.client import Client
 from tests.support.cluster.local_cluster import LocalCluster, running_cluster
-from tests.support.cluster.real_cluster import call, until
+from tests.support.cluster.real_cluster import call
 from tests.support.docs.page_runs import PROGRAMS, is_as_told
 from tests.support.docs.pages import blocks_of
 from tests.support.storage.postgres import reachable_directory
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster.real_cluster import until
 from tests.support.machine.namespaces import need_network
 from tests.support.selection import sized
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("haproxy")]
 

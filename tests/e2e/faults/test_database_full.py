@@ -15,10 +15,11 @@ from gorilla.storage import migrating
 from tests.e2e.api.test_history import all_rows, is_complete
 from tests.e2e.faults.test_database_down import locks_in_newest, metric
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, running_nodes, until
+from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.machine.small_disk import SmallDisk
 from tests.support.storage.postgres import execute, reachable_directory
 from tests.support.storage.servers import Server, every_version
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

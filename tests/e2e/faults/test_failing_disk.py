@@ -10,8 +10,9 @@ import pytest
 
 from tests.support.chaos.native import Refuses, Shim, compiled
 from tests.support.cluster.nodes import STOP_S_MAX, Nodes
-from tests.support.cluster.real_cluster import acquire, call, until
+from tests.support.cluster.real_cluster import acquire, call
 from tests.support.selection import long
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

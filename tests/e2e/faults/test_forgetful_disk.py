@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from tests.support.cluster.real_cluster import acquire, call, running_nodes, until, until_equal
+from tests.support.cluster.real_cluster import acquire, call, running_nodes, until_equal
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -16,7 +16,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster.nodes import STOP_S_MAX, Nodes
-from tests.support.cluster.real_cluster import acquire, call, until
+from tests.support.cluster.real_cluster import acquire, call
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

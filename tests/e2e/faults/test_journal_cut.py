@@ -19,10 +19,11 @@ from gorilla.consensus.journal.records import (
     frame_seed,
 )
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, running_nodes, until, until_equal
+from tests.support.cluster.real_cluster import acquire, call, running_nodes, until_equal
 from tests.support.cluster.writers import Account, Session, Writers, lost, missing_from_lists
 from tests.support.consensus.journals import disk_with, open_journal
 from tests.support.selection import sized
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -10,8 +10,9 @@ import pytest
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.cli.invoking import process
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, until, until_equal
+from tests.support.cluster.real_cluster import acquire, call, until_equal
 from tests.support.storage.postgres import execute, with_parts
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

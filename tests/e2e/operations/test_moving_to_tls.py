@@ -9,8 +9,9 @@ import pytest
 from tests.support.cli.invoking import gorilla
 from tests.support.cluster.lock_load import lock_load
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import call, until, until_equal
+from tests.support.cluster.real_cluster import call, until_equal
 from tests.support.security.certificates import Certificates
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -12,7 +12,7 @@ import pytest
 from tests.support.cli.invoking import process
 from tests.support.cluster.lock_load import LockLoad, lock_load
 from tests.support.cluster.machines import HOSTS, INSTALLED, MEMBERS, Machines, gorillad, pasted
-from tests.support.cluster.real_cluster import until
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -5,9 +5,10 @@ import pytest
 from gorilla.client import Client
 from gorilla.domain.versions import ACCESS_LEVEL
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, until
+from tests.support.cluster.real_cluster import acquire, call
 from tests.support.releases.builds import released_build
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

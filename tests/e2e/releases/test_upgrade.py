@@ -14,10 +14,11 @@ from tests.support.cli.runs import Gorilla, ended
 from tests.support.cluster import forking
 from tests.support.cluster.clients import Clients
 from tests.support.cluster.nodes import START_S_MAX, Nodes
-from tests.support.cluster.real_cluster import acquire, call, until, until_equal
+from tests.support.cluster.real_cluster import acquire, call, until_equal
 from tests.support.releases.builds import RELEASES, released_build
 from tests.support.storage.postgres import execute
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 

@@ -19,7 +19,7 @@ from gorilla.wire.events import (
 )
 from tests.support.api.server import running_api, until
 from tests.support.client.faces import FACES, Face, face_of
-from tests.support.network.cut_line import CutLine, cut_line
+from tests.support.network.lines import Line, State, line_to
 from tests.support.service.node import Node
 
 
@@ -52,12 +52,12 @@ class Watch:
 
 
 @contextlib.asynccontextmanager
-async def followed(kind: str, **what: Any) -> AsyncIterator[tuple[Node, list[CutLine], Watch]]:
+async def followed(kind: str, **what: Any) -> AsyncIterator[tuple[Node, list[Line], Watch]]:
     """Two servers before one node, and a watch that begins at the first one."""
     node = Node()
     async with contextlib.AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(running_api(node)) for _ in range(2)]
-        lines = [await stack.enter_async_context(cut_line(api.port)) for api in apis]
+        lines = [await stack.enter_async_context(line_to(api.port)) for api in apis]
         face = await stack.enter_async_context(face_of(kind, *(line.url for line in lines)))
         face.client._requester.endpoints.good(lines[0].url)
         watch = Watch(face, **what)
@@ -103,7 +103,7 @@ async def test_a_connection_that_breaks_is_no_gap(kind):
         told = await watch.take(3)
         connections = lines[1].connections
 
-        lines[0].cut()
+        await lines[0].set(State.SHUT)
         await happens(watch.face, "c")
         told += await watch.take(3)
 
@@ -135,7 +135,7 @@ async def test_a_node_that_falls_silent_is_left(kind, monkeypatch):
     async with followed(kind, after=0) as (_node, lines, watch):
         await happens(watch.face, "a")
         told = await watch.take(2)
-        lines[0].hold()
+        await lines[0].set(State.SILENT)
         watch.face.client._requester.endpoints.good(lines[1].url)
         await happens(watch.face, "b")
         told += await watch.take(2)
@@ -148,7 +148,7 @@ async def test_a_stream_that_lives_is_not_left_though_nothing_happens(kind, monk
     limits = HttpLimits(heartbeat_s=0.2, sweep_s=0.1)
     async with (
         running_api(limits=limits) as api,
-        cut_line(api.port) as line,
+        line_to(api.port) as line,
         face_of(kind, line.url) as face,
     ):
         watch = Watch(face)
@@ -211,7 +211,7 @@ async def test_a_loop_that_an_exception_leaves_hangs_up(kind):
 
     async with (
         running_api() as api,
-        cut_line(api.port) as line,
+        line_to(api.port) as line,
         face_of(kind, line.url) as face,
     ):
         for _ in range(3):
@@ -227,7 +227,7 @@ async def test_closing_the_client_hangs_up_a_watch_that_nobody_reads(kind):
     loop = asyncio.get_running_loop()
     loop.set_debug(True)
     loop.set_exception_handler(lambda _loop, context: said.append(context["message"]))
-    async with running_api() as api, cut_line(api.port) as line:
+    async with running_api() as api, line_to(api.port) as line:
         face = Face(kind, line.url)
         watch = Watch(face, positions=True)
         await watch.next()

@@ -13,7 +13,7 @@ import pytest
 from gorilla.client import OutcomeUnknown, WaitTimeout
 from tests.support.api.server import RunningApi, running_api, until
 from tests.support.client.faces import FACES, Face, face_of
-from tests.support.network.cut_line import CutLine, cut_line
+from tests.support.network.lines import Line, State, line_to
 from tests.support.service.node import Node
 
 
@@ -25,7 +25,7 @@ def kind(request) -> str:
 class Two:
     """Two servers, a line to each, and a client that asks the first one first."""
 
-    def __init__(self, one: RunningApi, lines: tuple[CutLine, CutLine], face: Face) -> None:
+    def __init__(self, one: RunningApi, lines: tuple[Line, Line], face: Face) -> None:
         self.api = one
         self.first, self.second = lines
         self.face = face
@@ -40,7 +40,7 @@ async def two(kind: str, **options: float) -> AsyncIterator[Two]:
     node = Node()
     async with contextlib.AsyncExitStack() as stack:
         apis = [await stack.enter_async_context(running_api(node)) for _ in range(2)]
-        lines = [await stack.enter_async_context(cut_line(api.port)) for api in apis]
+        lines = [await stack.enter_async_context(line_to(api.port)) for api in apis]
         face = await stack.enter_async_context(face_of(kind, lines[0].url, lines[1].url, **options))
         face.client._requester.endpoints.good(lines[0].url)
         yield Two(apis[0], (lines[0], lines[1]), face)
@@ -66,7 +66,7 @@ async def test_a_wait_whose_connection_breaks_goes_on_elsewhere(kind):
         waiting = asyncio.create_task(asking)
         await until(lambda: setting.queue() == ["bert"])
 
-        setting.first.cut()
+        await setting.first.set(State.SHUT)
         await until(lambda: setting.second.connections > 0)
         await until(lambda: setting.queue() == ["bert"])
         await release(setting, token)
@@ -80,11 +80,11 @@ async def test_what_was_granted_while_nobody_could_hear_it_is_given_again(kind):
         asking = setting.face(lambda c: c.acquire("job", owner="bert", timeout=30, wait=30))
         waiting = asyncio.create_task(asking)
         await until(lambda: setting.queue() == ["bert"])
-        setting.first.hold()
+        await setting.first.set(State.SILENT)
         await release(setting, token)
         await until(lambda: setting.api.node.replica.table.fencing_counter == 2)
 
-        setting.first.cut()
+        await setting.first.set(State.SHUT)
         lock = await waiting
 
         assert (lock.owner, lock.fencing_token) == ("bert", 2)
@@ -98,7 +98,7 @@ async def test_a_wait_that_ran_out_while_nobody_could_hear_it_is_told_so_at_once
         started_s = time.monotonic()
         waiting = asyncio.create_task(asking)
         await until(lambda: setting.queue() == ["bert"])
-        setting.first.hold()
+        await setting.first.set(State.SILENT)
         await until(lambda: setting.queue() == [])
 
         with pytest.raises(WaitTimeout):
@@ -110,7 +110,7 @@ async def test_a_wait_that_ran_out_while_nobody_could_hear_it_is_told_so_at_once
 async def test_a_wait_that_nobody_got_is_waited_for_once_more_and_then_told_to_be_over(kind):
     async with two(kind, attempt_s=0.3) as setting:
         await held_by_anna(setting)
-        setting.first.hold()
+        await setting.first.set(State.SILENT)
 
         started_s = time.monotonic()
         with pytest.raises(WaitTimeout):
@@ -128,7 +128,7 @@ async def test_a_wait_that_is_asked_for_again_ends_with_the_deadline_at_the_late
         waiting = asyncio.create_task(asking)
         await until(lambda: setting.queue() == ["bert"])
         await until(lambda: time.monotonic() - started_s > 1.5)
-        setting.first.cut()
+        await setting.first.set(State.SHUT)
 
         with pytest.raises(OutcomeUnknown):
             await waiting

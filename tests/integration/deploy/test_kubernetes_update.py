@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.support.cluster.real_cluster import until
 from tests.support.deploy.containers import STATEFULSET
 from tests.support.deploy.kubernetes import ControlPlane, Machines, control_plane
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 

@@ -17,12 +17,12 @@ from gorilla.storage.tables import metadata
 from tests.integration.storage.test_snapshots import stored
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
-from tests.support.cluster.real_cluster import until
 from tests.support.network.tls import make_certificate
 from tests.support.service.history_cases import WHOLE, any_name_that_a_lock_may_have_can_be_kept
 from tests.support.service.history_events import EventMaker
 from tests.support.storage.postgres import execute
 from tests.support.storage.servers import Server, every_version, running
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.integration
 

@@ -26,6 +26,7 @@ from gorilla.cli.run.wrapper import Lease, Task, Wrapper
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import LockLost, LossReason
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 BEATING = Path(__file__).with_name("beating.py")
 LOST, NOT_STARTED = 79, 126
@@ -184,13 +185,6 @@ def running_with(word: object) -> list[int]:
             if str(word).encode() in path.read_bytes().split(b"\0"):
                 found.append(int(path.parent.name))
     return found
-
-
-def until(condition: Any, what: str, within_s: float = 20.0) -> None:
-    deadline_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline_s, f"not within {within_s} s: {what}"
-        time.sleep(0.005)
 
 
 if __name__ == "__main__":

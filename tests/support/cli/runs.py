@@ -6,9 +6,9 @@ import sys
 from pathlib import Path
 from typing import Any, Self
 
-from tests.support.cli.guarded import until
 from tests.support.cluster.real_cluster import call
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 
 class Gorilla:

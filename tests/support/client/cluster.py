@@ -6,7 +6,7 @@ import functools
 import secrets
 import signal
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import ModuleType
@@ -18,6 +18,7 @@ from gorilla.client import AsyncClient, Client
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.network.lines import Lines, State
+from tests.support.waiting import eventually
 
 FACES = ("blocking", "async")
 WITHIN_S = 20.0
@@ -117,23 +118,6 @@ class Place:
     def close(self) -> None:
         self.resume()
         self.lines.close()
-
-
-async def eventually(
-    condition: Callable[[], Awaitable[object]] | Callable[[], object],
-    what: str,
-    within_s: float = WITHIN_S,
-) -> None:
-    """Wait for what no event tells of."""
-    deadline_s = time.monotonic() + within_s
-    while True:
-        met = condition()
-        if isinstance(met, Awaitable):
-            met = await met
-        if met:
-            return
-        assert time.monotonic() < deadline_s, f"not within {within_s} s: {what}"
-        await asyncio.sleep(POLL_S)
 
 
 async def extended(held: Any, times: int = 1, within_s: float = 10.0) -> None:

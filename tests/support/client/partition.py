@@ -20,9 +20,10 @@ from typing_extensions import override
 from gorilla.client import AsyncClient, Client, LockLost
 from gorilla.client.core.clock import now_s
 from tests.support.chaos.network import CLIENTS, Network
-from tests.support.client.cluster import FACES, eventually, extended
+from tests.support.client.cluster import FACES, extended
 from tests.support.cluster.nodes import Nodes
 from tests.support.tree import ROOT
+from tests.support.waiting import eventually
 
 INSIDE = "GORILLA_PARTITION_INSIDE"
 HTTP, PEER = 4000, 4100

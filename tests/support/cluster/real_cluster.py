@@ -6,7 +6,7 @@ import json
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from email.message import Message
 from pathlib import Path
@@ -78,14 +78,6 @@ def acquire(url: str, resource: str, owner: str = "anna", timeout_s: float = 600
     reply = call(url, "POST", f"/api/v1/locks/{resource}", {"owner": owner, "timeout": timeout_s})
     assert reply.status == 200, reply
     return reply.body
-
-
-def until(condition: Callable[[], object], what: str, within_s: float = 30.0) -> None:
-    """Wait for what no event tells of."""
-    deadline_s = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < deadline_s, f"not within {within_s:.0f} s: {what}"
-        time.sleep(POLL_S)
 
 
 async def until_equal(nodes: Nodes, within_s: float = 15.0) -> None:

@@ -9,9 +9,10 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import call, until
+from tests.support.cluster.real_cluster import call
 from tests.support.dashboard.browser import Page, browser_page
 from tests.support.selection import sized
+from tests.support.waiting import until
 
 HOSTILE = '<b id="x">&"\'grüße/锁'
 HOSTILE_PATH = "%3Cb%20id=%22x%22%3E&%22'gr%C3%BC%C3%9Fe%2F%E9%94%81"

@@ -21,10 +21,11 @@ from typing import Any
 
 from gorilla.client import Client, GorillaError
 from tests.support.chaos.network import Network
-from tests.support.cluster.real_cluster import acquire, call, until
+from tests.support.cluster.real_cluster import acquire, call
 from tests.support.deploy.containers import Container, Image, of_compose, of_kubernetes
 from tests.support.deploy.installing import built_wheel, environment_with
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 INSIDE = "GORILLA_TEST_CONTAINERS"
 PORT = 4000

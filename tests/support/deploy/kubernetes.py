@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.cluster.local_cluster import free_ports
-from tests.support.cluster.real_cluster import until
 from tests.support.needs import program
 from tests.support.security.certificates import Certificates
+from tests.support.waiting import until
 
 START_S_MAX = 180.0
 CALL_S_MAX = 60.0

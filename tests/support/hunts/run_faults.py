@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from tests.support.machine.slewing import SLEWED_PPM
-from tests.support.network.tunnel import State
+from tests.support.network.lines import State
 
 if TYPE_CHECKING:
     from tests.support.hunts.run_safety import Stage
@@ -53,7 +53,7 @@ def kill_guard(stage: "Stage") -> None:
 
 @fault("wrapper cut off")
 def cut_off(stage: "Stage") -> None:
-    stage.tunnels.set(State.SILENT)
+    stage.tunnels.set(State.DROPPING)
 
 
 @fault("wrapper refused")
@@ -65,7 +65,7 @@ def refuse(stage: "Stage") -> None:
 def cut_off_with_stopped_guard(stage: "Stage") -> None:
     for victim in stage.victims:
         os.kill(victim.guard, signal.SIGSTOP)
-    stage.tunnels.set(State.SILENT)
+    stage.tunnels.set(State.DROPPING)
 
 
 @fault("wrapper paused")
@@ -111,4 +111,4 @@ def slew_clocks(stage: "Stage") -> None:
     ppm = stage.rng.choice([SLEWED_PPM, SLEWED_PPM, -SLEWED_PPM])
     stage.clocks.slew(ppm, -ppm)
     time.sleep(stage.lease_s)
-    stage.tunnels.set(State.SILENT)
+    stage.tunnels.set(State.DROPPING)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from gorilla.cli.run.processes import children_of
 from tests.support.hunts.run_faults import fault
-from tests.support.network.tunnel import State
+from tests.support.network.lines import State
 
 if TYPE_CHECKING:
     from tests.support.hunts.run_safety import Stage, Victim
@@ -68,4 +68,4 @@ def cancel_and_cut_off(stage: "Stage") -> None:
     time.sleep(stage.rng.uniform(0, 1))
     end_commands(stage)
     time.sleep(stage.rng.uniform(0, stage.lease_s))
-    stage.tunnels.set(State.SILENT)
+    stage.tunnels.set(State.DROPPING)

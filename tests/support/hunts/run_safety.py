@@ -26,13 +26,14 @@ from pathlib import Path
 from gorilla.cli.run.processes import children_of
 from gorilla.client import Client, ClosedError, Unavailable
 from gorilla.wire.events import ExpiredEventBody, ReleasedEventBody
-from tests.support.cli.guarded import beating, beats, is_alive, until
+from tests.support.cli.guarded import beating, beats, is_alive
 from tests.support.cluster.nodes import Nodes
 from tests.support.cluster.real_cluster import call, running_nodes
 from tests.support.hunts.run_faults import FAULTS, SURVIVABLE
 from tests.support.machine.slewing import Slewing, unslewed
-from tests.support.network.tunnel import State, Tunnels
+from tests.support.network.lines import Lines, State
 from tests.support.tree import ROOT
+from tests.support.waiting import until
 
 KINDS = {"plain": (), "stubborn": ("stubborn",), "tree": ("stubborn", "daemon", "nest")}
 PROCESSES = {"plain": 1, "stubborn": 1, "tree": 6}
@@ -223,7 +224,7 @@ class Stage:
     """Everything that a fault may strike."""
 
     nodes: Nodes
-    tunnels: Tunnels
+    tunnels: Lines
     rng: random.Random
     lease_s: float
     clocks: "Clocks"
@@ -262,7 +263,7 @@ class Safety:
     ) -> None:
         self.directory = directory
         self.program = program
-        self.tunnels = Tunnels(list(nodes.http.values()))
+        self.tunnels = Lines(nodes.http)
         self.stage = Stage(nodes, self.tunnels, rng, lease_s, clocks)
         self.urls = [nodes.url(name) for name in nodes.names]
         self._ends = Ends(self.urls)

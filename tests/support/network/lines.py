@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import threading
+from collections.abc import AsyncIterator
 from enum import StrEnum
 
 CHUNK_BYTES = 64 * 1024
@@ -15,6 +16,10 @@ class State(StrEnum):
     OPEN = "open"
     DEAD = "dead"
     """Connections are refused, those there were are reset: a node that was killed."""
+    SHUT = "shut"
+    """Connections are reset, and new ones as soon as they are taken."""
+    DROPPING = "dropping"
+    """What is sent is lost, but hang-ups arrive; its connections are reset when this ends."""
     SILENT = "silent"
     """Nothing arrives, not even that somebody hung up; later it does: a partition."""
     MUTE = "mute"
@@ -22,13 +27,15 @@ class State(StrEnum):
 
 
 class Line:
-    """A way to one node; it runs on the loop of :class:`Lines`."""
+    """A way to one port of this machine, from :func:`line_to` or :class:`Lines`."""
 
     def __init__(self, target: int) -> None:
         self.port = 0
         self.state = State.OPEN
         self.answers_held = 0
         """Pieces of answers that came while it was mute."""
+        self.connections = 0
+        """How many were made."""
         self._target = target
         self._changed = asyncio.Event()
         self._server: asyncio.Server | None = None
@@ -37,6 +44,11 @@ class Line:
     @property
     def url(self) -> str:
         return f"http://127.0.0.1:{self.port}"
+
+    @property
+    def is_used(self) -> bool:
+        """Whether a connection is open."""
+        return bool(self._tasks)
 
     async def open(self) -> None:
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", self.port)
@@ -47,6 +59,8 @@ class Line:
         self.answers_held = 0
         if state is State.DEAD and self._server is not None:
             await self.close()
+        elif state is not was and (state is State.SHUT or was is State.DROPPING):
+            await self._reset()
         if was is State.DEAD and state is not State.DEAD:
             await self.open()
         self._changed.set()
@@ -56,12 +70,19 @@ class Line:
         if self._server is not None:
             self._server.close()
             self._server = None
+        await self._reset()
+
+    async def _reset(self) -> None:
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.connections += 1
+        if self.state is State.SHUT:
+            writer.transport.abort()
+            return
         task = asyncio.current_task()
         assert task is not None
         self._tasks.add(task)
@@ -97,12 +118,24 @@ class Line:
                 await self._passable(is_answer=is_answer)
                 if not piece:
                     return
-                writer.write(piece)
-                await writer.drain()
+                if self.state is not State.DROPPING:
+                    writer.write(piece)
+                    await writer.drain()
 
     async def _passable(self, *, is_answer: bool) -> None:
         while self.state is State.SILENT or (is_answer and self.state is State.MUTE):
             await self._changed.wait()
+
+
+@contextlib.asynccontextmanager
+async def line_to(port: int) -> AsyncIterator[Line]:
+    """A line on the running loop."""
+    line = Line(port)
+    await line.open()
+    try:
+        yield line
+    finally:
+        await line.close()
 
 
 class Lines:
@@ -124,6 +157,10 @@ class Lines:
 
     def __getitem__(self, name: str) -> Line:
         return self._lines[name]
+
+    @property
+    def urls(self) -> list[str]:
+        return [line.url for line in self._lines.values()]
 
     def set(self, state: State, *names: str) -> None:
         """Change what becomes of what is sent; of all lines, when none is named."""

@@ -6,7 +6,7 @@ from pathlib import Path
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import until
+from tests.support.waiting import until
 
 _CONFIG = """\
 global

@@ -9,7 +9,8 @@ import signal
 import pytest
 
 from gorilla.client.core.clock import now_s
-from tests.support.cli.guarded import LOST, beating, beats, is_alive, running, until
+from tests.support.cli.guarded import LOST, beating, beats, is_alive, running
+from tests.support.waiting import until
 
 LEASE = {"timeout_s": 2.0, "kill_after_s": 0.4, "margin_s": 0.4}
 

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from gorilla.cli.run.processes import children_of
-from tests.support.cli.guarded import NOT_STARTED, beating, beats, is_alive, running, until
+from tests.support.cli.guarded import NOT_STARTED, beating, beats, is_alive, running
+from tests.support.waiting import until
 
 SIGNALS = [
     signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2,

@@ -12,7 +12,8 @@ from gorilla.cli.run import kernel, processes as process_tree
 from gorilla.cli.run.kernel import Signals, Watch
 from gorilla.cli.run.processes import below, children_of, parent_of
 from gorilla.client.core.clock import now_s
-from tests.support.cli.guarded import beating, beats, until
+from tests.support.cli.guarded import beating, beats
+from tests.support.waiting import until
 
 
 @pytest.fixture(params=["Linux", "any POSIX"])

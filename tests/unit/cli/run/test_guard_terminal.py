@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from gorilla.cli.run.wrapper import INSISTS_WITHIN_S
-from tests.support.cli.guarded import LOST, beating, beats, is_alive, until
+from tests.support.cli.guarded import LOST, beating, beats, is_alive
 from tests.support.cli.terminals import CTRL_C, CTRL_Z, Terminal
+from tests.support.waiting import until
 
 INTERRUPTED = 130
 

@@ -1,0 +1,34 @@
+"""Waits for a condition that no event announces, and fails the test at a deadline."""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+
+
+def until(condition: Callable[[], object], what: str, within_s: float = 30.0) -> None:
+    deadline_s = time.monotonic() + within_s
+    while True:
+        began_s = time.monotonic()
+        if condition():
+            return
+        time.sleep(_pause_s(began_s, deadline_s, f"not within {within_s:g} s: {what}"))
+
+
+async def eventually(
+    condition: Callable[[], object], what: str = "the condition", within_s: float = 20.0
+) -> None:
+    """As :func:`until`, on an event loop; ``condition`` may return an awaitable."""
+    deadline_s = time.monotonic() + within_s
+    while True:
+        began_s = time.monotonic()
+        met = condition()
+        if await met if isinstance(met, Awaitable) else met:
+            return
+        await asyncio.sleep(_pause_s(began_s, deadline_s, f"not within {within_s:g} s: {what}"))
+
+
+def _pause_s(began_s: float, deadline_s: float, failure: str) -> float:
+    """Return a pause after which a cheap condition is soon seen, and a dear one loads nobody."""
+    now_s = time.monotonic()
+    assert now_s < deadline_s, failure
+    return min(0.05, max(0.005, 10 * (now_s - began_s)))
