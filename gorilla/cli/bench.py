@@ -37,7 +37,7 @@ from gorilla.client.core.runner import run_now
 from gorilla.client.errors import GorillaError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
-from gorilla.client.transports.tokens import proving
+from gorilla.client.transports.tokens import with_tokens
 from gorilla.wire.lock_requests import AcquireBody
 
 if TYPE_CHECKING:
@@ -442,7 +442,7 @@ async def _by_tasks(running: _Run, settings: ClientSettings) -> None:
 
     for number in _ENDING:
         loop.add_signal_handler(number, end, number)
-    asked = proving(io, settings)
+    asked = with_tokens(io, settings)
     tasks = [asyncio.create_task(running.client(client, asked)) for client in running.clients]
     try:
         for pause_s in running.steps():
@@ -465,7 +465,7 @@ async def _by_tasks(running: _Run, settings: ClientSettings) -> None:
 
 def _by_threads(running: _Run, settings: ClientSettings) -> None:
     io = BlockingIo(settings)
-    asked = proving(io, settings)
+    asked = with_tokens(io, settings)
     threads = [
         threading.Thread(
             target=lambda client=client: run_now(running.client(client, asked)), daemon=True

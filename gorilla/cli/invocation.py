@@ -77,7 +77,7 @@ class Cli:
             context.find_root().call_on_close(close)
 
     def _made(self, changes: dict[str, object]) -> "Client":
-        from gorilla.cli.terminal.notices import AnnouncingClient  # noqa: PLC0415 - loads urllib3, help must be fast
+        from gorilla.cli.terminal.notices import AnnouncingClient  # noqa: PLC0415 - loads the client, help must be fast
 
         settings = self.settings
         fields: dict[str, Any] = {

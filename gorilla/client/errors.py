@@ -28,7 +28,6 @@ class GorillaError(Exception):
 
     @override
     def __repr__(self) -> str:
-        """Show the class and the message."""
         return f"{type(self).__name__}({str(self)!r})"
 
 
@@ -51,7 +50,6 @@ class RequestRefused(GorillaError):
     """The cluster refused; nothing was done. ``code`` says why, ``detail`` in words."""
 
     def __init__(self, refusal: Refusal) -> None:
-        """Take the contents of the answer."""
         super().__init__(refusal)
         self.refusal = refusal
 
@@ -96,7 +94,7 @@ class InvalidRequest(RequestRefused):
     @property
     def errors(self) -> tuple[FieldError, ...]:
         """Every invalid field, with the rule that it breaks."""
-        return _error_text(None if self.problem is None else self.problem.errors) or ()
+        return (self.problem.errors or ()) if self.problem else ()
 
 
 class Unauthenticated(RequestRefused):
@@ -109,7 +107,7 @@ class Forbidden(RequestRefused):
     @property
     def policy(self) -> BrokenRuleBody | None:
         """The rule and the policy that refused, if one did."""
-        return _error_text(None if self.problem is None else self.problem.policy)
+        return _or_none(self.problem.policy) if self.problem else None
 
 
 class NotFound(RequestRefused):
@@ -134,44 +132,44 @@ class Conflict(RequestRefused):
     @property
     def resource(self) -> str | None:
         """The one of several locks that is in conflict, if that is known."""
-        return _error_text(None if self.problem is None else self.problem.resource)
+        return _or_none(self.problem.resource) if self.problem else None
 
 
-class _InTheWay(Conflict):
+class _Contended(Conflict):
     """Another owner is in the way."""
 
     @property
     def holder(self) -> HolderBody | None:
         """The holder of the lock."""
-        return _error_text(None if self.problem is None else self.problem.holder)
+        return _or_none(self.problem.holder) if self.problem else None
 
     @property
     def explain(self) -> ExplanationBody | None:
         """The full explanation, if there is one."""
-        return _error_text(None if self.problem is None else self.problem.explain)
+        return _or_none(self.problem.explain) if self.problem else None
 
 
-class LockHeld(_InTheWay):
+class LockHeld(_Contended):
     """Another owner holds the lock, or queued for it before."""
 
     @property
     def reserved_for(self) -> str | None:
         """The owner that is first in the queue, if that is the reason."""
-        return _error_text(None if self.problem is None else self.problem.reserved_for)
+        return _or_none(self.problem.reserved_for) if self.problem else None
 
 
-class WaitTimeout(_InTheWay):
+class WaitTimeout(_Contended):
     """The lock did not become free while the request waited for it."""
 
     @property
     def waited_s(self) -> float | None:
         """How long it waited (seconds)."""
-        return _error_text(None if self.problem is None else self.problem.waited)
+        return _or_none(self.problem.waited) if self.problem else None
 
     @property
     def place(self) -> PlaceBody | None:
         """The place in the queue at the end, if that is known."""
-        return _error_text(None if self.problem is None else self.problem.place)
+        return _or_none(self.problem.place) if self.problem else None
 
 
 class Deadlock(Conflict):
@@ -180,7 +178,7 @@ class Deadlock(Conflict):
     @property
     def cycle(self) -> tuple[LinkBody, ...]:
         """The owners that wait for each other, from the caller round to the caller."""
-        return _error_text(None if self.problem is None else self.problem.cycle) or ()
+        return (self.problem.cycle or ()) if self.problem else ()
 
 
 class NotOwner(Conflict):
@@ -193,7 +191,7 @@ class TimeoutTooShort(Conflict):
     @property
     def remaining_s(self) -> float | None:
         """How much time it has left (seconds)."""
-        return _error_text(None if self.problem is None else self.problem.remaining)
+        return _or_none(self.problem.remaining) if self.problem else None
 
 
 class IdempotencyConflict(Conflict):
@@ -206,7 +204,7 @@ class ModeConflict(Conflict):
     @property
     def conflict(self) -> ConflictBody | None:
         """The difference."""
-        return _error_text(None if self.problem is None else self.problem.conflict)
+        return _or_none(self.problem.conflict) if self.problem else None
 
 
 class WaitReplaced(Conflict):
@@ -223,7 +221,7 @@ class PolicyRefused(Conflict):
     @property
     def policy(self) -> BrokenRuleBody | None:
         """The rule and the policy that refused."""
-        return _error_text(None if self.problem is None else self.problem.policy)
+        return _or_none(self.problem.policy) if self.problem else None
 
 
 class ChangeRefused(Conflict):
@@ -232,12 +230,12 @@ class ChangeRefused(Conflict):
     @property
     def reason(self) -> str | None:
         """The reason, for programs."""
-        return _error_text(None if self.problem is None else self.problem.reason)
+        return _or_none(self.problem.reason) if self.problem else None
 
     @property
     def checks(self) -> tuple[CheckBody, ...]:
         """The checks that were made."""
-        return _error_text(None if self.problem is None else self.problem.checks) or ()
+        return (self.problem.checks or ()) if self.problem else ()
 
 
 class QuotaExceeded(RequestRefused):
@@ -246,7 +244,7 @@ class QuotaExceeded(RequestRefused):
     @property
     def bound(self) -> str | None:
         """The name of the limit."""
-        return _error_text(None if self.problem is None else self.problem.bound)
+        return _or_none(self.problem.bound) if self.problem else None
 
 
 class RateLimited(RequestRefused):
@@ -275,7 +273,6 @@ class _NoAnswer(GorillaError):
     """
 
     def __init__(self, detail: str, refusal: Refusal | None = None, attempts: int = 0) -> None:
-        """Say what happened."""
         super().__init__(detail, refusal, attempts)
         self.detail = detail
         self.refusal = refusal
@@ -340,7 +337,6 @@ class LockLost(GorillaError):
     """A lock is no longer held: the work that it protects must stop."""
 
     def __init__(self, resource: str, fencing_token: int, reason: LossReason) -> None:
-        """Record the lock, its fencing token, and the reason."""
         super().__init__(resource, fencing_token, reason)
         self.resource = resource
         self.fencing_token = fencing_token
@@ -363,7 +359,6 @@ class AlreadyHeld(GorillaError):
     """
 
     def __init__(self, resource: str, owner: str) -> None:
-        """Record the lock and its owner."""
         super().__init__(resource, owner)
         self.resource = resource
         self.owner = owner
@@ -395,5 +390,5 @@ class ClosedError(GorillaError):
         return "the client is closed: create a new one"
 
 
-def _error_text(value: msgspec.UnsetType | T | None) -> T | None:
+def _or_none(value: msgspec.UnsetType | T | None) -> T | None:
     return None if isinstance(value, msgspec.UnsetType) else value

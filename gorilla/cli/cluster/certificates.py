@@ -13,7 +13,8 @@ from typing import Final
 
 from gorilla.cli.cluster.evidence import Certificate
 from gorilla.client.settings import ClientSettings
-from gorilla.client.transports.common import place_of, tls_of
+from gorilla.client.transports.common import split_endpoint
+from gorilla.client.transports.tls import tls_of
 from gorilla.text import bytes_in
 
 _SEQUENCE: Final = 0x30
@@ -150,7 +151,7 @@ def certificate_of_server(
 
 
 def _shown(url: str, context: ssl.SSLContext, timeout_s: float) -> bytes:
-    place = place_of(url)
+    place = split_endpoint(url)
     with (
         socket.create_connection((place.host, place.port), timeout_s) as plain,
         context.wrap_socket(plain, server_hostname=place.host) as secured,

@@ -27,8 +27,8 @@ from gorilla.client.core.runner import run_now
 from gorilla.client.errors import GorillaError, RequestRefused
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
-from gorilla.client.transports.common import place_of, reason_of
-from gorilla.client.transports.tokens import proving
+from gorilla.client.transports.common import reason_of, split_endpoint
+from gorilla.client.transports.tokens import with_tokens
 from gorilla.wire.cluster import ClusterBody
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class ClusterProbe:
         self.endpoints = settings.endpoints
         self.patience_s = settings.deadline_s
         self._io = BlockingIo(settings)
-        self._asked = proving(self._io, settings)
+        self._asked = with_tokens(self._io, settings)
         self._members = MemberRequests(settings, self._asked)
 
     def ask(self, url: str, timeout_s: float) -> Look:
@@ -321,7 +321,7 @@ def speaks_tls(url: str, timeout_s: float) -> bool:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE  # nothing is sent, and nothing believed
-    place = place_of(url)
+    place = split_endpoint(url)
     try:
         with (
             socket.create_connection((place.host, place.port), timeout_s) as plain,

@@ -11,7 +11,7 @@ from gorilla.client.calls import Call, cluster, groups, history, incidents, lock
 from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.history import HistoryQuery, Moment
 from gorilla.client.calls.locks import AcquireOptions, fields_of
-from gorilla.client.core.events import Following
+from gorilla.client.core.events import EventWatch
 from gorilla.client.core.pages import Cursor, each
 from gorilla.client.core.remarks import warn_if_repeated
 from gorilla.client.core.retry import Requester
@@ -33,7 +33,7 @@ class AsyncEvents:
     it returns a :class:`GapEventBody`. Only :meth:`close` may be called by another task.
     """
 
-    def __init__(self, following: Following) -> None:
+    def __init__(self, following: EventWatch) -> None:
         """Connect to nothing yet."""
         self._following = following
 
@@ -345,7 +345,7 @@ class AsyncPlainCalls:
 
         """
         return AsyncEvents(
-            Following(self._requester, prefix, owner, types, after, positions=positions)
+            EventWatch(self._requester, prefix, owner, types, after, positions=positions)
         )
 
     async def ready(self, endpoint: str | None = None, *, leader: bool = False) -> ReadyBody:

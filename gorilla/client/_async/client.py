@@ -18,7 +18,7 @@ from gorilla.client.core.ports import Io
 from gorilla.client.core.runtime import ClientBase
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.aiohttp import AsyncIo
-from gorilla.client.transports.tokens import proving
+from gorilla.client.transports.tokens import with_tokens
 
 
 class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
@@ -127,4 +127,4 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
 
 def _connect(settings: ClientSettings) -> tuple[AsyncIo, Io, BackgroundCleanup]:
     transport = AsyncIo(settings)
-    return transport, TaskGathering(proving(transport, settings)), BackgroundCleanup()
+    return transport, TaskGathering(with_tokens(transport, settings)), BackgroundCleanup()

@@ -12,7 +12,7 @@ from gorilla.client.calls import Call, cluster, groups, history, incidents, lock
 from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.history import HistoryQuery, Moment
 from gorilla.client.calls.locks import AcquireOptions, fields_of
-from gorilla.client.core.events import Following
+from gorilla.client.core.events import EventWatch
 from gorilla.client.core.pages import Cursor, each_now
 from gorilla.client.core.remarks import warn_if_repeated
 from gorilla.client.core.retry import Requester
@@ -35,7 +35,7 @@ class Events:
     it returns a :class:`GapEventBody`. Only :meth:`close` may be called by another thread.
     """
 
-    def __init__(self, following: Following) -> None:
+    def __init__(self, following: EventWatch) -> None:
         """Connect to nothing yet."""
         self._following = following
 
@@ -346,7 +346,7 @@ class PlainCalls:
                 to a number, for programs that store their position. ``last_id`` advances anyway.
 
         """
-        return Events(Following(self._requester, prefix, owner, types, after, positions=positions))
+        return Events(EventWatch(self._requester, prefix, owner, types, after, positions=positions))
 
     def ready(self, endpoint: str | None = None, *, leader: bool = False) -> ReadyBody:
         """Check that a node serves requests, and return the checks that it made.

@@ -13,7 +13,7 @@ from gorilla.client.core.ports import Io
 from gorilla.client.core.runtime import ClientBase
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.blocking import BlockingIo
-from gorilla.client.transports.tokens import proving
+from gorilla.client.transports.tokens import with_tokens
 
 
 class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
@@ -122,4 +122,4 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
 
 def _connect(settings: ClientSettings) -> tuple[BlockingIo, Io, Cleanup]:
     transport = BlockingIo(settings)
-    return transport, ThreadGathering(proving(transport, settings)), Cleanup()
+    return transport, ThreadGathering(with_tokens(transport, settings)), Cleanup()

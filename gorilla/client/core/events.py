@@ -5,11 +5,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 import msgspec
-from typing_extensions import override
 
 from gorilla.client.calls import Call
 from gorilla.client.calls.events import EVENT_STREAM, watch
-from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, Opened, Stream
+from gorilla.client.core.ports import AnswerLost, HttpAnswer, Stream
 from gorilla.client.core.retry import Requester, ask
 from gorilla.wire.events import PositionEventBody, StreamBody
 
@@ -43,7 +42,6 @@ class EventReader:
     """
 
     def __init__(self) -> None:
-        """Begin with nothing."""
         self.retry_s = 0.0
         self._rest = bytearray()
         self._id = 0
@@ -59,10 +57,10 @@ class EventReader:
         self._rest += data
         *lines, rest = self._rest.split(b"\n")
         self._rest = rest
-        told = [one for line in lines if (one := self._line(bytes(line))) is not None]
+        events = [one for line in lines if (one := self._line(bytes(line))) is not None]
         if len(self._rest) + sum(map(len, self._data)) > EVENT_BYTES_MAX:
             raise TooLargeError(f"an event has more than {EVENT_BYTES_MAX} bytes")
-        return told
+        return events
 
     def _line(self, line: bytes) -> ServerEvent | None:
         line = line.removesuffix(b"\r")
@@ -92,7 +90,7 @@ SILENCE_S: Final = 30.0
 """A stream without even a heartbeat for this long counts as broken (seconds)."""
 
 
-class Following:
+class EventWatch:
     """One watch, over any number of streams."""
 
     def __init__(
@@ -112,13 +110,13 @@ class Following:
         self.last_id = after
         self.is_closed = False
         self._requester = requester
-        self._what = (prefix, owner, types)
+        self._filters = (prefix, owner, types)
         self._positions = positions
-        self._told: deque[ServerEvent] = deque()
+        self._pending: deque[ServerEvent] = deque()
         self._reader = EventReader()
         self._stream: Stream | None = None
         self._endpoint = ""
-        self._fruitless = 0
+        self._streams_without_event = 0
         self._pause_s = 0.0
 
     async def next_event(self) -> StreamBody | None:
@@ -130,8 +128,8 @@ class Following:
 
         """
         while not self.is_closed:
-            if self._told:
-                event = self._take(self._told.popleft())
+            if self._pending:
+                event = self._take(self._pending.popleft())
                 if event is not None:
                     return event
             elif self._stream is None:
@@ -145,43 +143,53 @@ class Following:
         self.is_closed = True
         await self._hang_up()
 
-    def _take(self, told: ServerEvent) -> StreamBody | None:
+    def _take(self, received: ServerEvent) -> StreamBody | None:
         """Note the position, and return the event; None if it tells nothing else."""
-        is_known, self.last_id = told.number == self.last_id, told.number
-        if isinstance(told.event, PositionEventBody) and (is_known or not self._positions):
+        is_known, self.last_id = received.number == self.last_id, received.number
+        if isinstance(received.event, PositionEventBody) and (is_known or not self._positions):
             return None
-        return told.event
+        return received.event
 
     async def _connect(self) -> None:
         requester = self._requester
-        if self._fruitless:
-            self._pause_s = max(self._pause_s, requester.endpoints.pause_s(self._fruitless))
+        if self._streams_without_event:
+            self._pause_s = max(
+                self._pause_s, requester.endpoints.pause_s(self._streams_without_event)
+            )
         if self._pause_s:
             await requester.pause(self._pause_s)
         self._pause_s = 0.0
-        self._fruitless += 1
-        opening = _Opening(requester.io)
-        call = watch(*self._what, self.last_id)
-        settings = requester.settings
+        self._streams_without_event += 1
+        call = watch(*self._filters, self.last_id)
+        deadline_s, attempt_s = requester.settings.deadline_s, requester.settings.attempt_s
         answered = await ask(
-            opening, requester.endpoints, call, settings.deadline_s, settings.attempt_s
+            requester.io, requester.endpoints, call, deadline_s, attempt_s, send=self._open
         )
         self._reader = EventReader()
         self._endpoint = answered.endpoint
-        self._stream = opening.stream
         if self.is_closed:
             await self._hang_up()
+
+    async def _open(self, endpoint: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
+        """Make one attempt, and keep its stream."""
+        opened = await self._requester.io.open(endpoint, call, timeout_s)
+        kind = opened.answer.headers.get("content-type", "")
+        if opened.stream is not None and not kind.startswith(EVENT_STREAM):
+            await opened.stream.close()
+            raise AnswerLost(f"the answer is not an event stream, but {kind!r}")
+        self._stream = opened.stream
+        return opened.answer
 
     async def _read(self, stream: Stream) -> None:
         try:
             data = await stream.read(SILENCE_S)
-            told = self._reader.feed(data)
+            events = self._reader.feed(data)
         except (AnswerLost, TooLargeError):
             await self._leave()
             return
-        self._told.extend(told)
-        if any(not isinstance(one.event, PositionEventBody) for one in told):
-            self._fruitless = 0
+        self._pending.extend(events)
+        if any(not isinstance(one.event, PositionEventBody) for one in events):
+            self._streams_without_event = 0
         if not data:
             # The node ended it, and says when to come back, so that not everyone does at once.
             self._pause_s = self._reader.retry_s
@@ -196,33 +204,3 @@ class Following:
         stream, self._stream = self._stream, None
         if stream is not None:
             await stream.close()
-
-
-class _Opening(Io):
-    """An :class:`Io` that opens a stream when it is asked for an answer, and keeps the stream."""
-
-    def __init__(self, io: Io) -> None:
-        self.stream: Stream | None = None
-        self._io = io
-
-    @override
-    def now_s(self) -> float:
-        return self._io.now_s()
-
-    @override
-    async def pause(self, seconds: float) -> None:
-        await self._io.pause(seconds)
-
-    @override
-    async def send(self, endpoint: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
-        opened = await self._io.open(endpoint, call, timeout_s)
-        kind = opened.answer.headers.get("content-type", "")
-        if opened.stream is not None and not kind.startswith(EVENT_STREAM):
-            await opened.stream.close()
-            raise AnswerLost(f"the answer is not an event stream, but {kind!r}")
-        self.stream = opened.stream
-        return opened.answer
-
-    @override
-    async def open(self, endpoint: str, call: Call[Any], timeout_s: float) -> Opened:
-        return await self._io.open(endpoint, call, timeout_s)

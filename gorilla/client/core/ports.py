@@ -5,12 +5,11 @@ coroutine over it runs to its end at once (``gorilla.client.core.runner``).
 """
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-if TYPE_CHECKING:
-    from gorilla.client.calls import Call
+from gorilla.client.calls import Call
 
 T = TypeVar("T")
 
@@ -61,6 +60,15 @@ class Stream(Protocol):
         """Hang up; may be called again."""
 
 
+class Wakeup(Protocol):
+    """An event that happens once, and that one thread or task waits for."""
+
+    def set(self) -> None: ...
+
+    async def wait(self, timeout_s: float) -> None:
+        """Return when it has happened, or after ``timeout_s`` seconds."""
+
+
 class Io(Protocol):
     """The clock, the pauses and the requests of an attempt."""
 
@@ -75,7 +83,9 @@ class Io(Protocol):
 
         """
 
-    async def send(self, endpoint: str, call: "Call[Any]", timeout_s: float) -> HttpAnswer:
+    def wakeup(self) -> Wakeup: ...
+
+    async def send(self, endpoint: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
         """Send a request to one node, once: without redirects and retries.
 
         Args:
@@ -91,7 +101,7 @@ class Io(Protocol):
 
         """
 
-    async def open(self, endpoint: str, call: "Call[Any]", timeout_s: float) -> "Opened":
+    async def open(self, endpoint: str, call: Call[Any], timeout_s: float) -> "Opened":
         """Ask for a stream, as :meth:`send` asks for an answer.
 
         An answer other than 200 is read to its end, and has no stream.

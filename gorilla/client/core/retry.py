@@ -13,29 +13,95 @@ A 401 is the opinion of one node, whose time of day or settings may be wrong: ot
 
 A cluster remembers a limited number of keys. When there is no room left, writes go without a key
 for a while. After an attempt with an unknown outcome, only a success is definite then.
+
+:class:`Requester` is the way in, and :func:`ask` is the loop.
 """
 
 import logging
 import random
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, Generic, NoReturn, TypeVar
+from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import msgspec
 
+from gorilla.client.calls import Call
+from gorilla.client.core import limits
+from gorilla.client.core.limits import Limit, Limits, Permit
 from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, NotSent
 from gorilla.client.core.refusals import UNEXPECTED, raised, refusal_of, stranger, words_of
-from gorilla.client.errors import OutcomeUnknown, Refusal, Unavailable
+from gorilla.client.errors import (
+    Conflict,
+    CoolingDown,
+    LockHeld,
+    OutcomeUnknown,
+    Refusal,
+    Unavailable,
+    WaitTimeout,
+)
 from gorilla.client.settings import ATTEMPT_S, ClientSettings, endpoint_of
 from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.problems import ProblemCode
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
+T = TypeVar("T")
 
-    from gorilla.client.calls import Call
+log: Final = logging.getLogger("gorilla.client")
+
+LAST_S: Final = 0.5
+LAST_SHARE: Final = 0.1
+"""Time that a pause leaves for one more attempt: these seconds, at most this share of the total."""
+
+PAUSE_S_LEAST: Final = 0.001
+"""No pause is shorter: without one, and with nodes that refuse at once, time would stand still."""
+
+MENTIONED_S: Final = 0.1
+"""Errors say how long a call took if it was longer than this (seconds)."""
+
+FAULTS_MAX: Final = 3
+"""Attempts that may fail within nodes (``internal``) before the call is given up."""
+
+DENIALS_LEAST: Final = 3
+"""A 401 counts after this many, or one per endpoint: a load balancer has several nodes."""
+
+DENIALS: Final = "Gorilla-Denials"
+"""Header with the number of 401s so far, by which a load balancer can choose another node."""
+
+WAIT_S_MIN: Final = 0.001
+"""A wait that is over is sent with this length, so that it ends as a wait timeout (seconds)."""
+
+KEPT: Final = frozenset({
+    ProblemCode.LOCK_NOT_FOUND,
+    ProblemCode.SESSION_NOT_FOUND,
+    ProblemCode.NOT_FOUND,
+    ProblemCode.LOCK_HELD,
+    ProblemCode.NOT_OWNER,
+    ProblemCode.TIMEOUT_TOO_SHORT,
+    ProblemCode.WAIT_TIMEOUT,
+    ProblemCode.DEADLOCK,
+    ProblemCode.IDEMPOTENCY_CONFLICT,
+    ProblemCode.MODE_CONFLICT,
+    ProblemCode.COOLING_DOWN,
+    ProblemCode.POLICY_REFUSED,
+})  # fmt: skip
+"""Refusals by the lock table, which it remembers under the key: no attempt did anything else."""
+
+KEY_BOUNDS: Final = frozenset({"idempotency_keys_max", "idempotency_keys_bytes_max"})
+"""Limits on keys alone: a cluster that reached them, by very many writes, still takes writes."""
+
+LASTING: Final = frozenset({ProblemCode.ARCHIVE_UNAVAILABLE, ProblemCode.NOT_LEADER})
+"""Refusals that a node makes for itself, and would repeat: every node is asked once."""
+
+ANSWER_TIME_FACTOR: Final = 1.5
+"""An attempt needs this many times as long as its node took before."""
+
+SENDING_SHARE: Final = 0.2
+"""A call stops queueing in the client when only this share of its time is left."""
+
+POLL_S: Final = 1.0
+POLLS_PER_S: Final = 100
+"""Waits beyond the limit ask for their locks this often at most: each, and all together."""
 
 PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 1.0
@@ -48,6 +114,27 @@ PLACES_SPARED_S: Final = 30.0
 """How long requests don't ask to keep their place after a node did not know that (seconds)."""
 
 _DOUBLINGS_MAX: Final = 16
+
+Send = Callable[[str, Call[Any], float], Awaitable[HttpAnswer]]
+"""Makes one attempt, as :meth:`Io.send` does."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Answered(Generic[T]):
+    """A success.
+
+    Attributes:
+        value: The decoded answer.
+        sent_s: When the attempt that was answered was sent, on the client's own clock.
+        endpoint: The endpoint that answered.
+        replayed: Whether it repeats the answer to an earlier attempt.
+
+    """
+
+    value: T
+    sent_s: float
+    endpoint: str
+    replayed: bool = False
 
 
 class Endpoints:
@@ -122,106 +209,132 @@ class Endpoints:
         return Endpoints([endpoint_of(url)], self._rng)
 
 
-# The times that nodes took to answer that they did nothing.
-#
-# An attempt with less time left than a node takes to answer is not worth making: it would be given
-# up before its answer, and the outcome of the call would become unknown.
+class Requester:
+    """Sends a client's calls to its endpoints, with its deadlines."""
 
-SHARE: Final = 1.5
-"""An attempt needs this many times as long as its node took before."""
+    def __init__(
+        self,
+        io: Io,
+        endpoints: Endpoints,
+        settings: ClientSettings,
+        watch: Callable[[float], AbstractContextManager[object]] = nullcontext,
+    ) -> None:
+        """``watch`` is entered around each call, with how long that may wait (seconds)."""
+        self.io = io
+        self.settings = settings
+        self.endpoints = endpoints
+        self.watch = watch
+        self._limits = Limits(io)
 
+    def now_s(self) -> float:
+        """Return the client's own time (seconds)."""
+        return self.io.now_s()
 
-class AnswerTimes:
-    """The answer times of the endpoints for one call."""
+    async def pause(self, seconds: float) -> None:
+        """Let time pass.
 
-    def __init__(self) -> None:
-        """Know nothing yet."""
-        self._least_s: dict[str, float] = {}
+        Raises:
+            ClosedError: The client was closed meanwhile.
 
-    def note(self, endpoint: str, took_s: float) -> None:
-        """Note that an endpoint took ``took_s`` seconds to answer that it did nothing."""
-        self._least_s[endpoint] = min(took_s, self._least_s.get(endpoint, took_s))
+        """
+        await self.io.pause(seconds)
 
-    def wanted_s(self, endpoints: Iterable[str]) -> float:
-        """Return the least time that an attempt needs, at the quickest of these endpoints."""
-        return SHARE * min(self._least_s.get(endpoint, 0.0) for endpoint in endpoints)
+    async def ask(
+        self,
+        call: Call[T],
+        *,
+        deadline_s: float | None = None,
+        attempt_s: float | None = None,
+        endpoint: str | None = None,
+    ) -> Answered[T]:
+        """Ask until the answer is definite.
 
+        Args:
+            call: The call to send.
+            deadline_s: How long all of it may take (seconds), apart from the call's own wait; by
+                default what the settings say.
+            attempt_s: How long one attempt may take, likewise.
+            endpoint: Ask only this endpoint, once; it need not be one of the client's.
 
-T = TypeVar("T")
+        Raises:
+            RequestRefused: It was refused; nothing was done.
+            Unavailable: Nothing was done, and nothing will be.
+            OutcomeUnknown: It may have been done, or may be yet.
+            ValueError: ``endpoint`` is no URL.
 
-log: Final = logging.getLogger("gorilla.client")
+        """
+        endpoints = self.endpoints if endpoint is None else self.endpoints.only(endpoint)
+        deadline_s = self.settings.deadline_s if deadline_s is None else deadline_s
+        attempt_s = self.settings.attempt_s if attempt_s is None else attempt_s
+        once = endpoint is not None
+        with self.watch(call.wait_s):
+            if call.with_wait is not None and not once:
+                return await self._wait_for_lock(call, deadline_s, attempt_s)
+            # With the caller's own key, a wait can only be sent as it is.
+            is_wait = call.wait_s > 0 and call.key is not None
+            limit = self._limits.waits if is_wait else self._limits.of(call)
+            return await ask(
+                self.io, endpoints, call, deadline_s, attempt_s, once=once, limit=limit
+            )
 
-LAST_S: Final = 0.5
-LAST_SHARE: Final = 0.1
-"""Time that a pause leaves for one more attempt: these seconds, at most this share of the total."""
+    async def value(self, call: Call[T], endpoint: str | None = None) -> T:
+        """Return the decoded answer; as :meth:`ask`."""
+        return (await self.ask(call, endpoint=endpoint)).value
 
-PAUSE_S_LEAST: Final = 0.001
-"""No pause is shorter: without one, and with nodes that refuse at once, time would stand still."""
+    async def _wait_for_lock(
+        self, call: Call[T], deadline_s: float, attempt_s: float
+    ) -> Answered[T]:
+        """Ask for a lock with a wait, which takes a connection for as long as it lasts.
 
-TOLD_S: Final = 0.1
-"""Errors say how long a call took if it was longer than this (seconds)."""
+        When many wait already, it first asks without the wait: a free lock needs no connection of
+        its own. Beyond the limit of waits it goes on so, until one of them ends.
+        """
+        io, waits = self.io, self._limits.waits
+        wait_until_s = io.now_s() + call.wait_s
+        permit = Permit(wait_until_s + deadline_s)
 
-FAULTS_MAX: Final = 3
-"""Attempts that may fail within nodes (``internal``) before the call is given up."""
+        async def ask_with(wait_s: float, limit: Limit | None) -> Answered[T]:
+            left_s = permit.until_s - io.now_s() - wait_s
+            shorter = call.shortened(wait_s)
+            return await ask(io, self.endpoints, shorter, left_s, attempt_s, limit=limit)
 
-DENIALS_LEAST: Final = 3
-"""A 401 counts after this many, or one per endpoint: a load balancer has several nodes."""
-
-DENIALS: Final = "Gorilla-Denials"
-"""Header with the number of 401s so far, by which a load balancer can choose another node."""
-
-WAIT_S_MIN: Final = 0.001
-"""A wait that is over is sent with this length, so that it ends as a wait timeout (seconds)."""
-
-KEPT: Final = frozenset({
-    ProblemCode.LOCK_NOT_FOUND,
-    ProblemCode.SESSION_NOT_FOUND,
-    ProblemCode.NOT_FOUND,
-    ProblemCode.LOCK_HELD,
-    ProblemCode.NOT_OWNER,
-    ProblemCode.TIMEOUT_TOO_SHORT,
-    ProblemCode.WAIT_TIMEOUT,
-    ProblemCode.DEADLOCK,
-    ProblemCode.IDEMPOTENCY_CONFLICT,
-    ProblemCode.MODE_CONFLICT,
-    ProblemCode.COOLING_DOWN,
-    ProblemCode.POLICY_REFUSED,
-})  # fmt: skip
-"""Refusals by the lock table, which it remembers under the key: no attempt did anything else."""
-
-KEY_BOUNDS: Final = frozenset({"idempotency_keys_max", "idempotency_keys_bytes_max"})
-"""Limits on keys alone: a cluster that reached them, by very many writes, still takes writes."""
-
-LASTING: Final = frozenset({ProblemCode.ARCHIVE_UNAVAILABLE, ProblemCode.NOT_LEADER})
-"""Refusals that a node makes for itself, and would repeat: every node is asked once."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Answered(Generic[T]):
-    """A success.
-
-    Attributes:
-        value: The decoded answer.
-        sent_s: When the attempt that was answered was sent, on the client's own clock.
-        endpoint: The endpoint that answered.
-        replayed: Whether it repeats the answer to an earlier attempt.
-
-    """
-
-    value: T
-    sent_s: float
-    endpoint: str
-    replayed: bool = False
+        is_queued = False
+        try:
+            if self._limits.is_next_slice(call) or waits.granted < limits.REQUESTS_MAX:
+                waits.force(permit)
+                is_queued = True
+                return await ask(io, self.endpoints, call, deadline_s, attempt_s)
+            while not is_queued:
+                try:
+                    return await ask_with(0.0, self._limits.of(call))
+                except (LockHeld, CoolingDown):
+                    left_s = wait_until_s - io.now_s()
+                except Conflict:
+                    break  # only the call itself can tell what it is refused for
+                poll_s = min(left_s, POLL_S + waits.queued / POLLS_PER_S)
+                is_queued = left_s > 0 and await waits.acquire(permit, poll_s)
+                if not is_queued and poll_s == left_s:
+                    return await ask_with(WAIT_S_MIN, self._limits.of(call))
+            waits.force(permit)
+            return await ask_with(max(WAIT_S_MIN, wait_until_s - io.now_s()), None)
+        except WaitTimeout:
+            if is_queued:
+                self._limits.note_timeout(call)
+            raise
+        finally:
+            waits.release(permit)
 
 
 async def ask(
     io: Io,
-    endpoints: "Endpoints",
-    call: "Call[T]",
+    endpoints: Endpoints,
+    call: Call[T],
     deadline_s: float,
     attempt_s: float = ATTEMPT_S,
     *,
     once: bool = False,
+    limit: Limit | None = None,
+    send: Send | None = None,
 ) -> Answered[T]:
     """Ask until the answer is definite.
 
@@ -232,6 +345,8 @@ async def ask(
         deadline_s: How long all of it may take (seconds), apart from the call's own wait.
         attempt_s: How long one attempt may take, likewise.
         once: Ask every endpoint only once.
+        limit: The limit under which it queues for each round of the endpoints.
+        send: Makes the attempts instead of ``io``.
 
     Raises:
         RequestRefused: It was refused; nothing was done.
@@ -239,19 +354,26 @@ async def ask(
         OutcomeUnknown: It may have been done, or may be yet.
 
     """
-    asking = _Attempts(io, endpoints, call, deadline_s, attempt_s)
+    attempts = _Attempts(io, send or io.send, endpoints, call, deadline_s, attempt_s)
     rounds = 0
     while True:
         rounds += 1
-        for endpoint in endpoints.order():
-            answered = await asking.attempt(endpoint)
-            if answered is not None:
-                return answered
-            if asking.is_too_much:
-                break
-        if once or asking.is_lasting:
-            asking.give_up()
-        await asking.pause(endpoints.pause_s(rounds))
+        permit = Permit(attempts.until_s)
+        try:
+            if limit is not None and not limit.try_acquire(permit):
+                await attempts.queue(limit, permit)
+            for endpoint in endpoints.order():
+                answered = await attempts.attempt(endpoint)
+                if answered is not None:
+                    return answered
+                if attempts.is_throttled:
+                    break
+        finally:
+            if limit is not None:
+                limit.release(permit)
+        if once or attempts.is_lasting:
+            attempts.give_up()
+        await attempts.pause(endpoints.pause_s(rounds))
 
 
 class _Attempts(Generic[T]):
@@ -260,13 +382,15 @@ class _Attempts(Generic[T]):
     def __init__(
         self,
         io: Io,
-        endpoints: "Endpoints",
-        call: "Call[T]",
+        send: Send,
+        endpoints: Endpoints,
+        call: Call[T],
         deadline_s: float,
         attempt_s: float,
     ) -> None:
-        self.is_too_much = False
+        self.is_throttled = False
         self._io = io
+        self._send = send
         self._endpoints = endpoints
         self._call = call
         if call.bare is not None and endpoints.spares_keys(io.now_s()):
@@ -274,7 +398,8 @@ class _Attempts(Generic[T]):
         self._attempt_s = attempt_s
         self._wait_s = call.wait_s
         self._started_s = io.now_s()
-        self._until_s = self._started_s + deadline_s + call.wait_s
+        self.until_s = self._started_s + deadline_s + call.wait_s
+        self._deadline_s = deadline_s
         self._last_s = min(LAST_S, deadline_s * LAST_SHARE)
         self._attempts = 0
         self._faults = 0
@@ -293,12 +418,21 @@ class _Attempts(Generic[T]):
         """Whether every endpoint gave a refusal that it would repeat."""
         return len(self._lasting_at) == len(self._endpoints)
 
+    async def queue(self, limit: Limit, permit: Permit) -> None:
+        """Wait for the call's turn in the client, while an attempt would still have time."""
+        needed_s = self._wait_s + min(self._attempt_s, self._deadline_s * SENDING_SHARE)
+        left_s = self.until_s - self._io.now_s() - needed_s
+        if not await limit.acquire(permit, left_s, first=self._attempts > 0):
+            why = f"{limit.size} other requests of its kind were under way, which is the limit"
+            self._troubles["this client"] = why
+            self.give_up()
+
     async def attempt(self, endpoint: str) -> Answered[T] | None:
         """Ask one endpoint once; None: no definite answer, and it may be asked again."""
         now_s = self._io.now_s()
-        if now_s >= self._until_s and self._attempts:
+        if now_s >= self.until_s and self._attempts:
             self.give_up()
-        if self._until_s - now_s < self._least_s([endpoint]):
+        if self.until_s - now_s < self._least_s([endpoint]):
             return None  # its outcome would only be unknown
         wait_left_s = max(0.0, self._wait_s - (now_s - self._started_s))
         if self._attempts and not self._uncertain and self._wait_s:
@@ -307,9 +441,9 @@ class _Attempts(Generic[T]):
         self._attempts += 1
         # A repeated request may begin its wait anew there, and is answered after all of it.
         patience_s = self._wait_s if self._uncertain else wait_left_s
-        timeout_s = min(self._until_s - now_s, self._attempt_s + patience_s)
+        timeout_s = min(self.until_s - now_s, self._attempt_s + patience_s)
         try:
-            answer = await self._io.send(endpoint, self._call, timeout_s)
+            answer = await self._send(endpoint, self._call, timeout_s)
         except NotSent as error:
             self._failed(endpoint, str(error))
             return None
@@ -324,24 +458,24 @@ class _Attempts(Generic[T]):
 
     def _least_s(self, endpoints: list[str]) -> float:
         """Return how much time must be left for one more attempt at one of these endpoints."""
-        may_doubt = self._uncertain or not self._call.writes or self._call.insists
-        return 0.0 if may_doubt else self._times.wanted_s(endpoints)
+        may_be_unknown = self._uncertain or not self._call.writes or self._call.insists
+        return 0.0 if may_be_unknown else self._times.wanted_s(endpoints)
 
     async def pause(self, seconds: float) -> None:
         """Pause after a round of all endpoints: as long as they say, while there is time."""
         last_s = max(self._last_s, self._least_s(self._endpoints.order()))
-        left_s = self._until_s - self._io.now_s() - last_s
+        left_s = self.until_s - self._io.now_s() - last_s
         if left_s < PAUSE_S_LEAST:
             self.give_up()
         wanted_s = max(seconds, self._retry_after_s or 0.0)
         self._retry_after_s = None
-        self.is_too_much = False
+        self.is_throttled = False
         await self._io.pause(max(PAUSE_S_LEAST, min(wanted_s, left_s)))
 
     def give_up(self) -> NoReturn:
         """Raise the error for what is known by now."""
         took_s = self._io.now_s() - self._started_s
-        took = f" after {took_s:.1f} s" if took_s >= TOLD_S else ""
+        took = f" after {took_s:.1f} s" if took_s >= MENTIONED_S else ""
         trouble = "; ".join(f"{endpoint}: {why}" for endpoint, why in self._troubles.items())
         if self._uncertain and self._call.writes:
             raise OutcomeUnknown(
@@ -378,7 +512,7 @@ class _Attempts(Generic[T]):
         elif answer.status >= 500:  # noqa: PLR2004  whatever else failed there
             self._fault(endpoint, self._last)
         elif answer.status == 429:  # noqa: PLR2004  too much of something
-            self._too_much(endpoint, self._last)
+            self._throttled(endpoint, self._last)
         else:
             self._refuse(endpoint, self._last)
         return None
@@ -398,10 +532,10 @@ class _Attempts(Generic[T]):
         return True
 
     def _note_retry_after(self, refusal: Refusal) -> None:
-        told_s = refusal.retry_after_s
-        if told_s is not None:
+        asked_s = refusal.retry_after_s
+        if asked_s is not None:
             known_s = self._retry_after_s
-            self._retry_after_s = told_s if known_s is None else min(known_s, told_s)
+            self._retry_after_s = asked_s if known_s is None else min(known_s, asked_s)
 
     def _failed(self, endpoint: str, why: str) -> None:
         """Note that nothing was done there."""
@@ -424,11 +558,11 @@ class _Attempts(Generic[T]):
         if self._faults >= FAULTS_MAX:
             self.give_up()
 
-    def _too_much(self, endpoint: str, refusal: Refusal) -> None:
+    def _throttled(self, endpoint: str, refusal: Refusal) -> None:
         """Pause before any endpoint is asked again; give up if there is no time for that."""
-        self.is_too_much = True
+        self.is_throttled = True
         self._troubles[endpoint] = words_of(refusal)
-        left_s = self._until_s - self._io.now_s() - self._last_s
+        left_s = self.until_s - self._io.now_s() - self._last_s
         if (refusal.retry_after_s or 0.0) > left_s:
             self.give_up()
 
@@ -475,61 +609,20 @@ class _Attempts(Generic[T]):
         return refusal.status == 429 or refusal.code == ProblemCode.INTERNAL  # noqa: PLR2004
 
 
-class Requester:
-    """Sends a client's calls to its endpoints, with its deadlines."""
+class AnswerTimes:
+    """The times that the nodes took to answer one call that they did nothing.
 
-    def __init__(self, io: Io, endpoints: "Endpoints", settings: ClientSettings) -> None:
-        """Ask ``endpoints`` through ``io``, as patiently as ``settings`` say."""
-        self.io = io
-        self.settings = settings
-        self.endpoints = endpoints
-        self.watch: Callable[[float], AbstractContextManager[object]] = nullcontext
-        """Context manager around each call, given how long the call waits for a lock (seconds)."""
+    An attempt with less time left is not worth making: it would be given up before its answer, and
+    the outcome of the call would become unknown.
+    """
 
-    def now_s(self) -> float:
-        """Return the client's own time (seconds)."""
-        return self.io.now_s()
+    def __init__(self) -> None:
+        self._least_s: dict[str, float] = {}
 
-    async def pause(self, seconds: float) -> None:
-        """Let time pass.
+    def note(self, endpoint: str, took_s: float) -> None:
+        """Note that an endpoint took ``took_s`` seconds to answer that it did nothing."""
+        self._least_s[endpoint] = min(took_s, self._least_s.get(endpoint, took_s))
 
-        Raises:
-            ClosedError: The client was closed meanwhile.
-
-        """
-        await self.io.pause(seconds)
-
-    async def ask(
-        self,
-        call: "Call[T]",
-        *,
-        deadline_s: float | None = None,
-        attempt_s: float | None = None,
-        endpoint: str | None = None,
-    ) -> Answered[T]:
-        """Ask until the answer is definite.
-
-        Args:
-            call: The call to send.
-            deadline_s: How long all of it may take (seconds), apart from the call's own wait; by
-                default what the settings say.
-            attempt_s: How long one attempt may take, likewise.
-            endpoint: Ask only this endpoint, once; it need not be one of the client's.
-
-        Raises:
-            RequestRefused: It was refused; nothing was done.
-            Unavailable: Nothing was done, and nothing will be.
-            OutcomeUnknown: It may have been done, or may be yet.
-            ValueError: ``endpoint`` is no URL.
-
-        """
-        endpoints = self.endpoints if endpoint is None else self.endpoints.only(endpoint)
-        deadline_s = self.settings.deadline_s if deadline_s is None else deadline_s
-        attempt_s = self.settings.attempt_s if attempt_s is None else attempt_s
-        is_once = endpoint is not None
-        with self.watch(call.wait_s):
-            return await ask(self.io, endpoints, call, deadline_s, attempt_s, once=is_once)
-
-    async def value(self, call: "Call[T]", endpoint: str | None = None) -> T:
-        """Return the decoded answer; as :meth:`ask`."""
-        return (await self.ask(call, endpoint=endpoint)).value
+    def wanted_s(self, endpoints: Iterable[str]) -> float:
+        """Return the least time that an attempt needs, at the quickest of these endpoints."""
+        return ANSWER_TIME_FACTOR * min(self._least_s.get(endpoint, 0.0) for endpoint in endpoints)

@@ -1,1 +1,1 @@
-"""HTTP over aiohttp or urllib3, and the errors of both in the client's own terms."""
+"""One attempt over HTTP, blocking or with aiohttp, and its failures in the client's own terms."""

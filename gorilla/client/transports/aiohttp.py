@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import os
 import socket
+import ssl
 from collections.abc import AsyncGenerator, Callable
+from http import HTTPStatus
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 from weakref import WeakSet, finalize
 
 from aiohttp import (
@@ -22,6 +24,7 @@ from aiohttp import (
 from typing_extensions import override
 from yarl import URL
 
+from gorilla.client.calls import Call
 from gorilla.client.core import clock
 from gorilla.client.core.ports import (
     BODY_BYTES_MAX,
@@ -33,13 +36,18 @@ from gorilla.client.core.ports import (
     Opened,
     OtherLoop,
     Stream,
+    Wakeup,
 )
 from gorilla.client.errors import ClosedError, ForkedError
+from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import (
+    CLOSED,
     DEAD,
     HUNG_UP,
     KEPT_S,
-    PROBED_WAIT_S,
+    PIECE_BYTES,
+    TOO_LARGE,
+    first_probe_s,
     headers_of,
     reason_of,
     socket_options,
@@ -47,59 +55,62 @@ from gorilla.client.transports.common import (
 )
 from gorilla.client.transports.tls import TlsFiles
 
-if TYPE_CHECKING:
-    from gorilla.client.calls import Call
-    from gorilla.client.settings import ClientSettings
-
 T = TypeVar("T")
 
-_PIECE_BYTES: Final = 64 * 1024
 _FAILURES: Final = (ClientError, OSError, TimeoutError, ValueError)
 
 
 class Attempt:
-    """One request under way; ``is_sent`` once the node may have received any of it."""
+    """One request under way, which another task may abort.
 
-    def __init__(self) -> None:
-        """Begin without a connection."""
+    Attributes:
+        is_sent: Whether the node may have received any of it.
+        aborted: Why another task aborted it; None: none did.
+
+    """
+
+    def __init__(self, timeout_s: float) -> None:
+        self.timeout = asyncio.timeout(timeout_s)
         self.is_sent = False
+        self.aborted: str | None = None
+
+    def abort(self, why: str) -> None:
+        self.aborted = self.aborted or why
+        # It can't be changed if it has just run out, or was interrupted as it ended.
+        with contextlib.suppress(RuntimeError):
+            self.timeout.reschedule(0.0)
 
 
 class AsyncIo(Io):
-    """An :class:`Io` for one event loop: the one in which it is used first."""
+    """An :class:`Io` for one event loop: the one in which it is used first.
 
-    def __init__(self, settings: "ClientSettings") -> None:
-        """Connect to nothing yet.
+    Raises:
+        ValueError: A file of the settings can't be used.
 
-        Raises:
-            ValueError: A file of the settings can't be used.
+    """
 
-        """
+    def __init__(self, settings: ClientSettings) -> None:
         self._settings = settings
+        self._tls = TlsFiles(settings)
         self._pid = os.getpid()
         self._closing = asyncio.Event()
         self._is_waiting_over = False
-        self._waits: set[asyncio.Timeout] = set()
+        self._waits: set[Attempt] = set()
+        self._probers: dict[str, _Prober] = {}
         self._streams: WeakSet[_AsyncStream] = WeakSet()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._session: ClientSession | None = None
-        self._outdated: list[ClientSession] = []
-        """Sessions with earlier certificates, in which requests may still be under way."""
+        self._sessions: dict[ssl.SSLContext | None, ClientSession] = {}
+        """By TLS context. In those of earlier certificates, requests may still be under way."""
         self._under_way = 0
         self._loop_end: AsyncGenerator[None, None] | None = None
         self._is_loop_ending = False
-        self._tls: TlsFiles | None = None
-        if any(endpoint.startswith("https:") for endpoint in settings.endpoints):
-            self._tls = TlsFiles(settings, self._end_session)
 
     @override
     def now_s(self) -> float:
-        """Return the client's own time (seconds)."""
         return clock.now_s()
 
     @override
     async def pause(self, seconds: float) -> None:
-        """Pause for ``seconds``, or until the client is closed."""
         self.check()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
@@ -107,87 +118,20 @@ class AsyncIo(Io):
         self.check()
 
     @override
-    async def send(self, endpoint: str, call: "Call[Any]", timeout_s: float) -> HttpAnswer:
-        """Ask one node once."""
-        if call.wait_s <= PROBED_WAIT_S:
-            return await self._send(endpoint, call, timeout_s)
-        sending = asyncio.create_task(self._send(endpoint, call, timeout_s))
-        watching = asyncio.create_task(until_dead(self, endpoint))
-        try:
-            await asyncio.wait({sending, watching}, return_when=asyncio.FIRST_COMPLETED)
-            if sending.done():
-                return sending.result()
-            watching.result()
-            raise AnswerLost(DEAD)
-        finally:
-            sending.cancel()
-            watching.cancel()
-            await asyncio.gather(sending, watching, return_exceptions=True)
-
-    async def _send(self, endpoint: str, call: "Call[Any]", timeout_s: float) -> HttpAnswer:
-        self.check()
-        attempt = Attempt()
-        waiting = asyncio.timeout(timeout_s)
-        try:
-            self._under_way += 1
-            async with waiting:
-                if call.wait_s:
-                    self._waits.add(waiting)
-                    if self._is_waiting_over:
-                        raise ClosedError
-                tls = None if self._tls is None else self._tls.context
-                response = await self._request(endpoint, call, attempt, timeout_s)
-                async with response:
-                    answer = HttpAnswer(response.status, _lower(response), await _read(response))
-        except _FAILURES as error:
-            if call.wait_s and self._is_waiting_over:
-                raise ClosedError from error
-            raise self.failure(attempt, error) from error
-        finally:
-            self._waits.discard(waiting)
-            self._under_way -= 1
-            if self._is_loop_ending and not self._under_way:
-                await self._close_sessions()
-        if self._tls is not None and tls is not None:
-            self._tls.check(answer, tls)
-        return answer
-
-    def end_waits(self) -> None:
-        """End all waits for locks, since it is about to be closed. Everything else goes on."""
-        if os.getpid() != self._pid:
-            return
-        self._is_waiting_over = True
-        for waiting in self._waits:
-            # It can't be changed if it has just run out, or was interrupted as it ended.
-            with contextlib.suppress(RuntimeError):
-                waiting.reschedule(0.0)
-
-    @override
-    async def open(self, endpoint: str, call: "Call[Any]", timeout_s: float) -> Opened:
-        """Ask one node once for a stream."""
-        self.check()
-        attempt = Attempt()
-        tls = None if self._tls is None else self._tls.context
-        try:
-            async with asyncio.timeout(timeout_s):
-                response = await self._request(endpoint, call, attempt, timeout_s)
-                headers = _lower(response)
-                if response.status == 200:  # noqa: PLR2004  of HTTP
-                    stream = _AsyncStream(self, response, attempt)
-                    self._streams.add(stream)
-                    return Opened(HttpAnswer(response.status, headers, b""), stream)
-                async with response:
-                    answer = HttpAnswer(response.status, headers, await _read(response))
-        except _FAILURES as error:
-            raise self.failure(attempt, error) from error
-        if self._tls is not None and tls is not None:
-            self._tls.check(answer, tls)
-        return Opened(answer, None)
+    def wakeup(self) -> Wakeup:
+        return TaskWakeup()
 
     @override
     async def aside(self, work: Callable[[], T]) -> T:
-        """Call ``work`` in a thread."""
         return await asyncio.to_thread(work)
+
+    @override
+    async def send(self, endpoint: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
+        return (await self._exchange(endpoint, call, timeout_s, is_stream=False)).answer
+
+    @override
+    async def open(self, endpoint: str, call: Call[Any], timeout_s: float) -> Opened:
+        return await self._exchange(endpoint, call, timeout_s, is_stream=True)
 
     @property
     def is_outdated(self) -> bool:
@@ -228,6 +172,14 @@ class AsyncIo(Io):
                 "belong to that one: create a client in each loop"
             )
 
+    def end_waits(self) -> None:
+        """End all waits for locks, since it is about to be closed. Everything else goes on."""
+        if os.getpid() != self._pid:
+            return
+        self._is_waiting_over = True
+        for attempt in self._waits:
+            attempt.abort(CLOSED)
+
     async def close(self) -> None:
         """End what is under way, and close all connections; may be called again.
 
@@ -243,10 +195,88 @@ class AsyncIo(Io):
         if loop_end is not None and not self._is_loop_ending:
             await loop_end.aclose()
 
+    def failure(self, attempt: Attempt, error: Exception) -> Exception:
+        """Return the error that a failed attempt is raised as."""
+        if self._closing.is_set() or attempt.aborted == CLOSED:
+            return ClosedError()
+        self._tls.reload()
+        why = attempt.aborted or reason_of(error, is_sent=attempt.is_sent)
+        return AnswerLost(why) if attempt.is_sent else NotSent(why)
+
+    async def _exchange(
+        self, endpoint: str, call: Call[Any], timeout_s: float, *, is_stream: bool
+    ) -> Opened:
+        self.check()
+        attempt = Attempt(timeout_s)
+        probing = None
+        try:
+            self._under_way += 1
+            async with attempt.timeout:
+                if call.wait_s:
+                    self._waits.add(attempt)
+                    if self._is_waiting_over:
+                        raise ClosedError
+                if (probe_s := first_probe_s(call)) is not None:
+                    loop = asyncio.get_running_loop()
+                    probing = loop.call_later(probe_s, self._probe_for, endpoint, attempt)
+                tls = self._tls.context() if endpoint.startswith("https:") else None
+                response = await self._request(endpoint, call, attempt, tls)
+                headers = {name.lower(): value for name, value in response.headers.items()}
+                if is_stream and response.status == HTTPStatus.OK:
+                    stream = _AsyncStream(self, attempt, response)
+                    self._streams.add(stream)
+                    return Opened(HttpAnswer(response.status, headers, b""), stream)
+                async with response:
+                    answer = HttpAnswer(response.status, headers, await _read(response))
+        except _FAILURES as error:
+            raise self.failure(attempt, error) from error
+        finally:
+            self._under_way -= 1
+            self._waits.discard(attempt)
+            if probing is not None:
+                probing.cancel()
+                await self._stop_probing_for(endpoint, attempt)
+            if self._is_loop_ending and not self._under_way:
+                await self._close_sessions()
+        self._tls.check(answer, tls)
+        return Opened(answer, None)
+
+    async def _request(
+        self, endpoint: str, call: Call[Any], attempt: Attempt, tls: ssl.SSLContext | None
+    ) -> ClientResponse:
+        if self._loop_end is None:
+            self._loop_end = self._until_loop_ends()
+            await anext(self._loop_end)
+        session = self._sessions.get(tls)
+        if session is None:
+            session = self._sessions[tls] = _make_session(tls)
+        return await session.request(
+            call.method,
+            URL(endpoint + call.path, encoded=True),
+            data=call.body,
+            headers=headers_of(self._settings, call),
+            allow_redirects=False,
+            trace_request_ctx=attempt,
+        )
+
+    def _probe_for(self, endpoint: str, attempt: Attempt) -> None:
+        prober = self._probers.get(endpoint)
+        if prober is None or prober.task.done():
+            prober = self._probers[endpoint] = _Prober(self, endpoint)
+        prober.attempts.add(attempt)
+
+    async def _stop_probing_for(self, endpoint: str, attempt: Attempt) -> None:
+        prober = self._probers.get(endpoint)
+        if prober is not None and attempt in prober.attempts:
+            prober.attempts.remove(attempt)
+            if not prober.attempts:
+                del self._probers[endpoint]
+                prober.task.cancel()
+                await asyncio.wait([prober.task])
+
     async def _close_sessions(self) -> None:
-        self._end_session()
-        while self._outdated:
-            await self._outdated.pop().close()
+        while self._sessions:
+            await self._sessions.popitem()[1].close()
 
     async def _until_loop_ends(self) -> AsyncGenerator[None, None]:
         """Close the connections while their loop still can: at its end, it closes all generators.
@@ -260,61 +290,40 @@ class AsyncIo(Io):
             if not self._under_way and os.getpid() == self._pid:
                 await self._close_sessions()
 
-    async def _request(
-        self, endpoint: str, call: "Call[Any]", attempt: Attempt, timeout_s: float
-    ) -> ClientResponse:
-        if self._loop_end is None:
-            self._loop_end = self._until_loop_ends()
-            await anext(self._loop_end)
-        if self._tls is None and endpoint.startswith("https:"):  # only this call names it
-            self._tls = TlsFiles(self._settings, self._end_session)
-            self._end_session()
-        if self._session is None:
-            self._session = self._make_session()
-        return await self._session.request(
-            call.method,
-            URL(endpoint + call.path, encoded=True),
-            data=call.body,
-            headers=headers_of(self._settings, call),
-            allow_redirects=False,
-            timeout=ClientTimeout(total=None, sock_connect=min(timeout_s, CONNECT_S_MAX)),
-            trace_request_ctx=attempt,
-        )
 
-    def _end_session(self) -> None:
-        """Use other connections for the next requests."""
-        if self._session is not None:
-            self._outdated.append(self._session)
-        self._session = None
+class _Prober:
+    """A task that probes one node for all long waits there, until the last one is over."""
 
-    def _make_session(self) -> ClientSession:
-        tracing = TraceConfig()
-        tracing.on_request_headers_sent.append(_on_sending)
-        tls = True if self._tls is None else self._tls.context
-        connector = TCPConnector(
-            limit=0, keepalive_timeout=KEPT_S, ssl=tls, socket_factory=_socket_of
-        )
-        return ClientSession(
-            connector=connector,
-            cookie_jar=DummyCookieJar(),
-            auto_decompress=False,
-            trace_configs=[tracing],
-        )
+    def __init__(self, io: AsyncIo, endpoint: str) -> None:
+        self.attempts: set[Attempt] = set()
+        self.task = asyncio.create_task(self._run(io, endpoint))
 
-    def failure(self, attempt: Attempt, error: Exception) -> Exception:
-        """Return the error that a failed attempt is raised as."""
-        if self._closing.is_set():
-            return ClosedError()
-        if self._tls is not None:
-            self._tls.follow()
-        why = reason_of(error, is_sent=attempt.is_sent)
-        return AnswerLost(why) if attempt.is_sent else NotSent(why)
+    async def _run(self, io: AsyncIo, endpoint: str) -> None:
+        with contextlib.suppress(ClosedError, ForkedError):
+            await until_dead(io, endpoint, io.pause)
+            for attempt in self.attempts:
+                attempt.abort(DEAD)
+
+
+class TaskWakeup(Wakeup):
+    def __init__(self) -> None:
+        self._event = asyncio.Event()
+
+    @override
+    def set(self) -> None:
+        self._event.set()
+
+    @override
+    async def wait(self, timeout_s: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._event.wait()
 
 
 class _AsyncStream(Stream):
     """An answer without an end."""
 
-    def __init__(self, io: AsyncIo, response: ClientResponse, attempt: Attempt) -> None:
+    def __init__(self, io: AsyncIo, attempt: Attempt, response: ClientResponse) -> None:
         self._io = io
         self._response = response
         self._attempt = attempt
@@ -343,6 +352,22 @@ def _close_later(loop: asyncio.AbstractEventLoop, response: ClientResponse) -> N
         loop.call_soon_threadsafe(response.close)
 
 
+def _make_session(tls: ssl.SSLContext | None) -> ClientSession:
+    tracing = TraceConfig()
+    tracing.on_request_headers_sent.append(_on_sending)
+    # No limit here, where extensions would queue behind waits: see gorilla.client.core.limits.
+    connector = TCPConnector(
+        limit=0, keepalive_timeout=KEPT_S, ssl=tls or True, socket_factory=_socket_of
+    )
+    return ClientSession(
+        connector=connector,
+        cookie_jar=DummyCookieJar(),
+        auto_decompress=False,
+        timeout=ClientTimeout(total=None, sock_connect=CONNECT_S_MAX),
+        trace_configs=[tracing],
+    )
+
+
 async def _on_sending(
     _session: ClientSession, context: SimpleNamespace, _params: TraceRequestHeadersSentParams
 ) -> None:
@@ -369,12 +394,8 @@ def _socket_of(
 
 async def _read(response: ClientResponse) -> bytes:
     body = bytearray()
-    while piece := await response.content.read(_PIECE_BYTES):
+    while piece := await response.content.read(PIECE_BYTES):
         body += piece
         if len(body) > BODY_BYTES_MAX:
-            raise OSError(f"the answer has more than {BODY_BYTES_MAX} bytes")
+            raise OSError(TOO_LARGE)
     return bytes(body)
-
-
-def _lower(response: ClientResponse) -> dict[str, str]:
-    return {name.lower(): value for name, value in response.headers.items()}

@@ -1,24 +1,19 @@
-"""The common part of both transports: headers, TLS, and probes of a node during a long wait."""
+"""What both transports share: URLs, headers, socket options, probes, and words for failures."""
 
 import os
 import socket
 import ssl
 import sys
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import cache
-from importlib.metadata import PackageNotFoundError, version
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+from gorilla.client.calls import Call
 from gorilla.client.calls.cluster import health
-from gorilla.client.core.ports import AttemptFailed, Io
-from gorilla.text import bytes_in
+from gorilla.client.core.ports import BODY_BYTES_MAX, AttemptFailed, Io
+from gorilla.client.settings import ClientSettings
 from gorilla.wire.idempotency import HEADER
-
-if TYPE_CHECKING:
-    from gorilla.client.calls import Call
-    from gorilla.client.settings import ClientSettings
 
 PROBED_WAIT_S: Final = 10.0
 """During waits longer than this, the node is probed (seconds)."""
@@ -32,33 +27,40 @@ PROBES_FAILED: Final = 2
 KEPT_S: Final = 45.0
 """How long an idle connection is kept: shorter than nodes and the usual balancers keep it."""
 
+PIECE_BYTES: Final = 64 * 1024
+
+CLOSED: Final = "the client was closed"
+DEAD: Final = "the node stopped responding while the request waited there"
+HUNG_UP: Final = "it closed the connection without an answer"
+TOO_LARGE: Final = f"the answer has more than {BODY_BYTES_MAX} bytes"
+
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 3, "TCP_KEEPCNT": 3}
 _UNACKNOWLEDGED_MS: Final = 15_000
 
 
-class Place(NamedTuple):
-    """The parts of an endpoint's URL."""
-
+class EndpointUrl(NamedTuple):
     scheme: str
     host: str
     port: int
     path: str
     """The prefix of all paths; empty, or with a slash at its beginning."""
 
+    @property
+    def is_tls(self) -> bool:
+        return self.scheme == "https"
 
-def place_of(endpoint: str) -> Place:
-    """Split the URL of an endpoint into its parts."""
+
+def split_endpoint(endpoint: str) -> EndpointUrl:
     parts = urlsplit(endpoint)
     port = parts.port or (443 if parts.scheme == "https" else 80)
-    return Place(parts.scheme, parts.hostname or "", port, parts.path)
+    return EndpointUrl(parts.scheme, parts.hostname or "", port, parts.path)
 
 
-def headers_of(settings: "ClientSettings", call: "Call[Any]") -> dict[str, str]:
-    """Return the headers that a call is sent with."""
+def headers_of(settings: ClientSettings, call: Call[Any]) -> dict[str, str]:
     headers = {
         "Accept": call.accept,
         "Accept-Encoding": "identity",
-        "User-Agent": f"gorilla-client/{_version()}",
+        "User-Agent": _user_agent(),
         **(call.headers or {}),
     }
     if settings.token is not None:
@@ -71,76 +73,18 @@ def headers_of(settings: "ClientSettings", call: "Call[Any]") -> dict[str, str]:
     return headers
 
 
-def tls_of(settings: "ClientSettings") -> ssl.SSLContext:
-    """Return the TLS context: the CA certificates to trust, and the client's own certificate.
-
-    Raises:
-        ValueError: A file can't be used; the message begins with the field's name.
-
-    """
-    for field in ("ca_file", "cert_file", "key_file"):
-        if (name := getattr(settings, field)) is not None:
-            try:
-                bytes_in(Path(name))  # OpenSSL would read a file of any size
-            except OSError as error:
-                raise ValueError(f"{field}: {name} can't be read: {error.strerror}") from error
-    try:
-        context = ssl.create_default_context(cafile=settings.ca_file)
-    except (ssl.SSLError, OSError) as error:
-        raise ValueError(
-            f"ca_file: {settings.ca_file} has no usable certificates: {error}"
-        ) from error
-    if settings.cert_file is not None:
-        try:
-            context.load_cert_chain(settings.cert_file, settings.key_file)
-        except (ssl.SSLError, OSError) as error:
-            where = f"{settings.cert_file}, key_file: {settings.key_file}"
-            raise ValueError(f"cert_file: {where} can't be used: {error}") from error
-    return context
-
-
-def socket_options() -> list[tuple[int, int, int]]:
-    """Return the socket options; with them, a connection notices that the other machine is gone."""
-    options = [
-        (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
-        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-    ]
-    for name, value in {**_KEEPALIVE, "TCP_USER_TIMEOUT": _UNACKNOWLEDGED_MS}.items():
-        option = getattr(socket, name, None)
-        if option is not None:
-            options.append((socket.IPPROTO_TCP, option, value))
-    return options
-
-
-async def until_dead(io: Io, endpoint: str) -> None:
-    """Probe a node until it has not answered for a while: it is stopped, or its machine hangs.
-
-    The kernel keeps the connections of such a node open, so nothing else would show it.
-    """
-    failed = 0
-    while failed < PROBES_FAILED:
-        await io.pause(PROBE_AGAIN_S if failed else PROBE_EVERY_S)
-        try:
-            await io.send(endpoint, health(), PROBE_S)
-        except AttemptFailed:
-            failed += 1
-        else:
-            failed = 0
-
-
-DEAD: Final = "the node stopped responding while the request waited there"
-
-
 @cache
-def _version() -> str:
+def _user_agent() -> str:
+    from importlib.metadata import PackageNotFoundError, version  # noqa: PLC0415  slow to load
+
     try:
-        return version("gorilla-lock")
+        return f"gorilla-client/{version('gorilla-lock')}"
     except PackageNotFoundError:
-        return "0"
+        return "gorilla-client/0"
 
 
 def add_trace(headers: dict[str, str]) -> None:
-    """Add the active span of the program to ``headers``, if there is one.
+    """Add the active span of the program to ``headers``, if there is one (W3C Trace Context).
 
     OpenTelemetry is never imported here: a program without it has no span.
     """
@@ -158,7 +102,40 @@ def add_trace(headers: dict[str, str]) -> None:
             headers["tracestate"] = context.trace_state.to_header()
 
 
-HUNG_UP: Final = "it closed the connection without an answer"
+def socket_options() -> list[tuple[int, int, int]]:
+    """Return the socket options; with them, a connection notices that the other machine is gone."""
+    options = [
+        (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
+        (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
+    ]
+    for name, value in {**_KEEPALIVE, "TCP_USER_TIMEOUT": _UNACKNOWLEDGED_MS}.items():
+        option = getattr(socket, name, None)
+        if option is not None:
+            options.append((socket.IPPROTO_TCP, option, value))
+    return options
+
+
+def first_probe_s(call: Call[Any]) -> float | None:
+    """Return after how many seconds without an answer the node is probed; None: never."""
+    return PROBE_EVERY_S if call.wait_s > PROBED_WAIT_S else None
+
+
+async def until_dead(io: Io, endpoint: str, pause: Callable[[float], Awaitable[None]]) -> None:
+    """Probe a node until it has not answered for a while: it is stopped, or its machine hangs.
+
+    The kernel keeps the connections of such a node open, so nothing else would show it.
+    """
+    failed = 0
+    while True:
+        try:
+            await io.send(endpoint, health(), PROBE_S)
+        except AttemptFailed:
+            failed += 1
+            if failed >= PROBES_FAILED:
+                return
+        else:
+            failed = 0
+        await pause(PROBE_AGAIN_S if failed else PROBE_EVERY_S)
 
 
 def reason_of(error: BaseException, *, is_sent: bool) -> str:

@@ -1,226 +1,225 @@
-"""Connections of urllib3 that report the progress of an attempt; another thread may end them."""
+"""Connections of the blocking transport, and a pool of idle ones for each endpoint.
+
+``http.client`` writes the requests and parses the answers. Connecting, deadlines and reuse are done
+here: it has a timeout for each read, but none for an answer that drips.
+"""
 
 import contextlib
 import io
-import queue
 import socket
-import threading
-from contextvars import ContextVar
-from http.client import HTTPResponse
-from math import inf
-from typing import TYPE_CHECKING, Any
+import ssl
+from collections import deque
+from collections.abc import Mapping
+from http.client import HTTPS_PORT, HTTPConnection, HTTPResponse
+from typing import Final
+from weakref import finalize
 
 from typing_extensions import Buffer, override
-from urllib3 import HTTPConnectionPool, HTTPSConnectionPool
-from urllib3.connection import HTTPConnection, HTTPSConnection
-from urllib3.exceptions import NewConnectionError
 
 from gorilla.client.core import clock
 from gorilla.client.core.ports import CONNECT_S_MAX
-from gorilla.client.transports.dns import Names, connected
-from gorilla.client.transports.latches import Idle
+from gorilla.client.transports.common import KEPT_S, EndpointUrl, socket_options
+from gorilla.client.transports.dns import Resolver, connect
 
-if TYPE_CHECKING:
-    from urllib3._base_connection import BaseHTTPConnection
+CONNECTIONS_KEPT: Final = 256
+"""Idle connections that are kept for each endpoint."""
 
-current: ContextVar["Attempt | None"] = ContextVar("attempt", default=None)
-"""The attempt that this thread makes."""
-
-
-class Attempt:
-    """One request under way, which another thread may end.
-
-    Attributes:
-        is_sent: Whether the node may have received any of it.
-        is_requesting: Whether sending it has begun.
-        is_kept: Whether it goes on as a stream.
-        is_waiting: Whether its caller queues for a lock.
-        ended: Why another thread ended it; None: none did.
-        until_s: When its time is over, on the client's own clock.
-        names: Looks up addresses.
-
-    """
-
-    def __init__(self, names: Names | None = None) -> None:
-        """Begin without a connection."""
-        self.names = names or Names()
-        self.until_s = inf
-        self.is_sent = False
-        self.is_requesting = False
-        self.is_kept = False
-        self.is_waiting = False
-        self.ended: str | None = None
-        self._guard = threading.Lock()
-        self._socket: socket.socket | None = None
-
-    def connected(self, connection: HTTPConnection) -> None:
-        """Take the connection that it is sent over."""
-        with self._guard:
-            self._socket = connection.sock
-            if self.is_requesting:
-                self.is_sent = True
-            if self.ended is not None:
-                self._shut()
-
-    def end(self, why: str) -> None:
-        """End the wait of the thread that waits for the answer; may be called by any thread."""
-        with self._guard:
-            self.ended = self.ended or why
-            self._shut()
-
-    def finish(self) -> None:
-        """Forget the connection: it may serve another request now."""
-        with self._guard:
-            self._socket = None
-
-    def allow(self, seconds: float) -> None:
-        """Set how long it may go on from now."""
-        self.until_s = clock.now_s() + seconds
-
-    def left_s(self) -> float:
-        """Return how much of its time is left (seconds).
-
-        Raises:
-            TimeoutError: None is left.
-
-        """
-        left_s = self.until_s - clock.now_s()
-        if left_s <= 0:
-            raise TimeoutError("the attempt took too long")
-        return left_s
-
-    def _shut(self) -> None:
-        if self._socket is not None:
-            with contextlib.suppress(OSError):
-                # Not the method of the TLS socket, which would change the socket under its reader.
-                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+_EARLY_BYTES: Final = 4 * 1024
 
 
-class _Bounded(io.RawIOBase):
-    """A reader of a socket; all its reads together must end within the attempt's time."""
+class _DeadlineSocket:
+    """The socket as ``http.client`` sees it: all steps together end at ``until_s``."""
 
-    def __init__(self, place: socket.socket, attempt: Attempt) -> None:
-        self._place = place
-        self._attempt = attempt
-        self._raw = place.makefile("rb", buffering=0)
+    def __init__(self, raw: socket.socket) -> None:
+        self.raw = raw
+        self.until_s = 0.0
+        self.unsent = b""
+        self.unread = b""
+        self.is_reusable = True
+
+    def arm(self, at_most_s: float = float("inf")) -> socket.socket:
+        """Return the real socket, with the time that is left as its timeout."""
+        self.raw.settimeout(min(at_most_s, _left_s(self.until_s)))
+        return self.raw
+
+    def sendall(self, data: bytes) -> None:
+        # Head and body come apart; in one packet they wake the node only once.
+        self.unsent += data
+
+    def makefile(self, _mode: str) -> io.BufferedReader:
+        return io.BufferedReader(_Reader(self))
+
+    def close(self) -> None:
+        # Called as soon as an answer says that it is the last one: its body is yet to be read.
+        self.is_reusable = False
+
+
+class _Reader(io.RawIOBase):
+    def __init__(self, source: _DeadlineSocket) -> None:
+        self._source = source
 
     @override
     def readable(self) -> bool:
         return True
 
     @override
-    def readinto(self, buffer: Buffer, /) -> int | None:
-        left_s = self._attempt.left_s()
-        self._place.settimeout(None if left_s == inf else left_s)
-        return self._raw.readinto(buffer)
+    def readinto(self, buffer: Buffer, /) -> int:
+        source = self._source
+        if not source.unread:
+            return source.arm().recv_into(buffer)
+        view = memoryview(buffer)
+        piece, source.unread = source.unread[: len(view)], source.unread[len(view) :]
+        view[: len(piece)] = piece
+        return len(piece)
 
-    @override
+
+class Connection:
+    """One connection. One thread at a time uses it; any may :meth:`shut_down` it."""
+
+    def __init__(self, raw: socket.socket, url: EndpointUrl, tls: ssl.SSLContext | None) -> None:
+        self.tls = tls
+        self._socket = _DeadlineSocket(raw)
+        self._idle_since_s = 0.0
+        self._http = HTTPConnection(url.host.rstrip("."), url.port)
+        self._http.sock = self._socket
+        self._http.auto_open = False
+        self._http.set_debuglevel(0)  # whatever the program sets for all: paths have tokens
+        if tls is not None:
+            self._http.default_port = HTTPS_PORT
+        # A program may drop a stream without closing it.
+        self._dropped = finalize(self, raw.close)
+        self._dropped.atexit = False
+
+    def set_deadline(self, until_s: float) -> None:
+        """Set when all further steps must be over, on the client's own clock."""
+        self._socket.until_s = until_s
+
+    def prepare(
+        self, method: str, target: str, body: bytes | None, headers: Mapping[str, str]
+    ) -> None:
+        """Do all for a request that can fail without a byte being sent."""
+        self._http.request(method, target, body, headers)
+        self._socket.arm()
+
+    def send(self) -> None:
+        """Send the request that was prepared."""
+        data, self._socket.unsent = self._socket.unsent, b""
+        # A node may refuse a large body, and hang up, before all is sent: its answer is still read.
+        with contextlib.suppress(BrokenPipeError, ConnectionResetError):
+            self._socket.raw.sendall(data)
+
+    def is_answered_within(self, seconds: float) -> bool:
+        """Wait for the answer to begin, or the connection to end; return whether it did."""
+        try:
+            self._socket.unread = self._socket.arm(seconds).recv(_EARLY_BYTES)
+        except TimeoutError as error:
+            if error.errno is not None:  # the kernel gave the connection up
+                raise
+            return False
+        return True
+
+    def response(self) -> HTTPResponse:
+        """Read the head of the answer."""
+        return self._http.getresponse()
+
+    def rest(self) -> bool:
+        """Begin to be idle, after an answer was read to its end; return whether it may be kept."""
+        self._idle_since_s = clock.now_s()
+        return self._socket.is_reusable and not self._socket.unread
+
+    def is_stale(self) -> bool:
+        """Return whether it has been idle too long, or the other side has closed or written."""
+        if clock.now_s() - self._idle_since_s > KEPT_S:
+            return True
+        raw = self._socket.raw
+        try:
+            raw.settimeout(0)
+            raw.recv(1)
+        except OSError as error:
+            return not isinstance(error, BlockingIOError | ssl.SSLWantReadError)
+        return True
+
+    def shut_down(self) -> None:
+        """Make the thread that waits for it fail at once."""
+        with contextlib.suppress(OSError):
+            # Not the method of the TLS socket, which would change the socket under its reader.
+            socket.socket.shutdown(self._socket.raw, socket.SHUT_RDWR)
+
     def close(self) -> None:
-        self._raw.close()
-        super().close()
+        self._dropped.detach()
+        self._socket.raw.close()
 
 
-class _Response(HTTPResponse):
-    """An answer that is read within the attempt's time, from its first byte on."""
+class Pool:
+    """The idle connections to one endpoint, last in, first out.
 
-    def __init__(self, sock: socket.socket, *args: Any, **kwargs: Any) -> None:  # noqa: ANN401
-        super().__init__(sock, *args, **kwargs)
-        attempt = current.get()
-        if attempt is not None:
-            self.fp.close()
-            self.fp = io.BufferedReader(_Bounded(sock, attempt))
+    It has no lock, which an exception out of a signal handler could leave locked.
+    """
+
+    def __init__(self, url: EndpointUrl, resolver: Resolver) -> None:
+        self.url = url
+        self._resolver = resolver
+        self._idle: deque[Connection] = deque()
+        self._is_closed = False
+        finalize(self, _close_all, self._idle)  # also when the program ends
+
+    def take(self, tls: ssl.SSLContext | None, until_s: float) -> Connection:
+        """Return an idle connection that was made with ``tls``, or else a new one.
+
+        Raises:
+            OSError: There is none, or none in time.
+
+        """
+        while (connection := _pop(self._idle)) is not None:
+            if connection.tls is tls and not connection.is_stale():
+                return connection
+            connection.close()
+        return self._connect(tls, until_s)
+
+    def put(self, connection: Connection) -> None:
+        """Take back a connection whose answer was read to its end."""
+        if not connection.rest() or len(self._idle) >= CONNECTIONS_KEPT:
+            connection.close()
+            return
+        self._idle.append(connection)
+        if self._is_closed:
+            self.close()
+
+    def close(self) -> None:
+        """Close the idle connections, and the others when they are put back."""
+        self._is_closed = True
+        _close_all(self._idle)
+
+    def _connect(self, tls: ssl.SSLContext | None, until_s: float) -> Connection:
+        url = self.url
+        timeout_s = min(CONNECT_S_MAX, _left_s(until_s))
+        raw = connect(self._resolver, url.host, url.port, socket_options(), timeout_s)
+        try:
+            if tls is not None:
+                raw.settimeout(min(CONNECT_S_MAX, _left_s(until_s)))
+                name = url.host.rstrip(".").partition("%")[0]  # as certificates have it
+                raw = tls.wrap_socket(raw, server_hostname=name, do_handshake_on_connect=False)
+                raw.do_handshake()
+            return Connection(raw, url, tls)
+        except BaseException:
+            raw.close()
+            raise
 
 
-class _Connection(HTTPConnection):
-    """A connection that reports its progress to the attempt."""
-
-    response_class = _Response  # type: ignore[mutable-override]  # the library means it so
-
-    @override
-    def _new_conn(self) -> socket.socket:
-        return _connected(self)
-
-    @override
-    def connect(self) -> None:
-        super().connect()
-        _tell(self)
-
-    @override
-    def request(self, *args: Any, **kwargs: Any) -> None:
-        _begin(self)
-        super().request(*args, **kwargs)
-
-
-class _TlsConnection(HTTPSConnection):
-    """The same over TLS."""
-
-    response_class = _Response  # type: ignore[mutable-override]  # the library means it so
-
-    @override
-    def _new_conn(self) -> socket.socket:
-        return _connected(self)
-
-    @override
-    def connect(self) -> None:
-        super().connect()
-        _tell(self)
-
-    @override
-    def request(self, *args: Any, **kwargs: Any) -> None:
-        _begin(self)
-        super().request(*args, **kwargs)
-
-
-def _connected(connection: HTTPConnection) -> socket.socket:
-    attempt = current.get() or Attempt()
-    timeout_s = min(CONNECT_S_MAX, attempt.left_s())
-    options = list(connection.socket_options or ())
-    host = connection._dns_host  # noqa: SLF001  as it is told to the resolver
+def _pop(idle: deque[Connection]) -> Connection | None:
     try:
-        return connected(attempt.names, host, connection.port, options, timeout_s)
-    except ConnectionError as error:
-        # urllib3 ignores some of these, because an answer may still follow a request that was sent.
-        raise NewConnectionError(connection, str(error)) from error
+        return idle.pop()
+    except IndexError:
+        return None
 
 
-def _tell(connection: HTTPConnection) -> None:
-    attempt = current.get()
-    if attempt is not None:
-        attempt.connected(connection)
+def _close_all(idle: deque[Connection]) -> None:
+    while (connection := _pop(idle)) is not None:
+        connection.close()
 
 
-def _begin(connection: HTTPConnection) -> None:
-    attempt = current.get()
-    if attempt is not None:
-        attempt.is_requesting = True
-        if connection.sock is not None:
-            attempt.connected(connection)
-
-
-class _Quiet(HTTPConnectionPool):
-    """Connections to one endpoint; one for which there is no room is closed without a warning."""
-
-    QueueCls = Idle  # type: ignore[assignment]  # all that is asked of it
-
-    @override
-    def _put_conn(self, conn: "BaseHTTPConnection | None") -> None:
-        # A program needs no warning if it has more threads than there is room for.
-        pool = self.pool
-        if pool is not None:
-            with contextlib.suppress(queue.Full):
-                pool.put(conn, block=False)
-                return
-        if conn is not None:
-            conn.close()
-
-
-class Pool(_Quiet):
-    """Connections to one endpoint."""
-
-    ConnectionCls = _Connection  # type: ignore[mutable-override]  # likewise
-
-
-class TlsPool(_Quiet, HTTPSConnectionPool):
-    """Connections to one endpoint over TLS."""
-
-    ConnectionCls = _TlsConnection  # type: ignore[mutable-override]  # likewise
+def _left_s(until_s: float) -> float:
+    left_s = until_s - clock.now_s()
+    if left_s <= 0:
+        raise TimeoutError("the attempt took too long")
+    return left_s

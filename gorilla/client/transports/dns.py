@@ -6,6 +6,7 @@ extension of a lock can't wait for that.
 
 import socket
 import threading
+from collections.abc import Sequence
 from typing import Final
 
 from gorilla.client.core import clock
@@ -28,11 +29,10 @@ class _Lookup:
         self.error: OSError | None = None
 
 
-class Names:
+class Resolver:
     """The lookups of a client; there is only one at a time for each name."""
 
     def __init__(self) -> None:
-        """Begin with no lookup."""
         self._guard = threading.Lock()
         self._lookups: dict[tuple[str, int], _Lookup] = {}
 
@@ -46,7 +46,7 @@ class Names:
         """
         try:
             # An address needs no resolver.
-            return _ask(host, port, socket.AI_NUMERICHOST)
+            return _getaddrinfo(host, port, socket.AI_NUMERICHOST)
         except socket.gaierror:
             lookup = self._lookup(host, port)
         if not lookup.is_done.wait(timeout_s):
@@ -63,10 +63,10 @@ class Names:
                 return lookup
             lookup = self._lookups[key] = _Lookup()
         try:
-            asking = threading.Thread(
+            thread = threading.Thread(
                 target=self._run, args=(key, lookup), name="gorilla-names", daemon=True
             )
-            asking.start()
+            thread.start()
         except BaseException:
             self._forget(key)
             raise
@@ -74,7 +74,7 @@ class Names:
 
     def _run(self, key: tuple[str, int], lookup: _Lookup) -> None:
         try:
-            lookup.found = _ask(*key)
+            lookup.found = _getaddrinfo(*key)
         except OSError as error:
             lookup.error = error
         except UnicodeError as error:
@@ -88,8 +88,8 @@ class Names:
             self._lookups.pop(key, None)
 
 
-def connected(
-    names: Names, host: str, port: int, options: list[Option], timeout_s: float
+def connect(
+    resolver: Resolver, host: str, port: int, options: Sequence[Option], timeout_s: float
 ) -> socket.socket:
     """Connect to a host, at the first of its addresses that accepts the connection.
 
@@ -98,18 +98,18 @@ def connected(
 
     """
     until_s = clock.now_s() + timeout_s
-    addresses = names.addresses(host, port, timeout_s)
+    addresses = resolver.addresses(host, port, timeout_s)
     failure: OSError = socket.gaierror(socket.EAI_NONAME, "the name has no address")
     for number, address in enumerate(addresses):
         left_s = (until_s - clock.now_s()) / (len(addresses) - number)
         try:
-            return _connect(address, options, max(CONNECT_S_LEAST, left_s))
+            return _connect_to(address, options, max(CONNECT_S_LEAST, left_s))
         except OSError as error:
             failure = error
     raise failure
 
 
-def _connect(address: Address, options: list[Option], timeout_s: float) -> socket.socket:
+def _connect_to(address: Address, options: Sequence[Option], timeout_s: float) -> socket.socket:
     family, kind, protocol, _, place = address
     made = socket.socket(family, kind, protocol)
     try:
@@ -123,7 +123,7 @@ def _connect(address: Address, options: list[Option], timeout_s: float) -> socke
     return made
 
 
-def _ask(host: str, port: int, flags: int = 0) -> list[Address]:
+def _getaddrinfo(host: str, port: int, flags: int = 0) -> list[Address]:
     # The resolver may return an address that it can't write as text; no connection is possible.
     found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
     return [address for address in found if isinstance(address[4][0], str)]  # type: ignore[misc]

@@ -1,28 +1,21 @@
-"""An event and a pool for threads in which a signal handler may raise at any moment.
+"""An event for threads in which a signal handler may raise at any moment.
 
-``threading.Event`` and ``queue.Queue`` stay locked for ever if an exception comes just after they
-have taken their lock, in a function written in Python. The classes here take no such step.
+``threading.Event`` stays locked for ever if an exception comes just after it has taken its lock, in
+a function written in Python. A latch takes no such step.
 """
 
-import queue
 import threading
-from collections import deque
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
 class Latch:
     """An event that happens once, for threads that wait for it."""
 
     def __init__(self) -> None:
-        """Begin before the event."""
         self._is_set = False
         self._lock = threading.Lock()
         self._lock.acquire()
 
     def is_set(self) -> bool:
-        """Return whether it has happened."""
         return self._is_set
 
     def set(self) -> None:
@@ -37,39 +30,3 @@ class Latch:
             # Lets the next thread through that waits.
             self._lock.release()
         return self._is_set
-
-
-class Idle(Generic[T]):
-    """A pool of idle items, last in, first out, with the methods of a queue that urllib3 uses."""
-
-    def __init__(self, maxsize: int) -> None:
-        """Begin with room for ``maxsize``."""
-        self._most = maxsize
-        self._items: deque[T] = deque()
-
-    def get(self, block: bool = False, timeout: float | None = None) -> T:  # noqa: ARG002, FBT001, FBT002
-        """Take one out, without waiting.
-
-        Raises:
-            queue.Empty: There is none.
-
-        """
-        try:
-            return self._items.pop()
-        except IndexError:
-            raise queue.Empty from None
-
-    def put(self, item: T, block: bool = False, timeout: float | None = None) -> None:  # noqa: ARG002, FBT001, FBT002
-        """Put one back.
-
-        Raises:
-            queue.Full: There is no room.
-
-        """
-        if len(self._items) >= self._most:
-            raise queue.Full
-        self._items.append(item)
-
-    def qsize(self) -> int:
-        """Return how many there are."""
-        return len(self._items)

@@ -1,37 +1,61 @@
-"""Tokens that a client finds by itself: in a file, or from the runner of a CI job."""
+"""Tokens that a client finds by itself, in a file or at the runner of a CI job, and sends.
+
+A token that nobody chose is sent only once a node has asked for one, and only to the client's own
+endpoints. After a refusal for want of a valid token nothing was done, so the call is sent again.
+"""
 
 import base64
 import contextlib
 import logging
 import os
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
+from http import HTTPStatus
+from http.client import HTTPException
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
+from urllib.parse import quote, urlsplit
 
 import msgspec
 from typing_extensions import override
 
+from gorilla.client.calls import Call
 from gorilla.client.core import clock
-from gorilla.client.core.ports import HttpAnswer, Io, NotSent, Opened
+from gorilla.client.core.ports import HttpAnswer, Io, NotSent, Opened, Wakeup
 from gorilla.client.core.refusals import refusal_of
-from gorilla.client.transports.common import place_of
+from gorilla.client.settings import ClientSettings
+from gorilla.client.transports.common import split_endpoint
 from gorilla.text import NOT_A_NAME, is_content
 from gorilla.wire.problems import ProblemCode
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
-    from gorilla.client.calls import Call
-    from gorilla.client.settings import ClientSettings
-
-# Sends calls with a token that the client keeps up to date by itself.
-#
-# A token that nobody chose is sent only once a node has asked for one, and only to the client's own
-# endpoints. After a refusal for want of a valid token nothing was done, so the call is sent again.
-
 T = TypeVar("T")
+
+log: Final = logging.getLogger("gorilla.client")
+
+AUDIENCE: Final = "gorilla"
+"""The audience of the tokens that are asked for, if the settings name none."""
+
+RUNNER_VARIABLE: Final = "ACTIONS_ID_TOKEN_REQUEST_URL"
+"""Set by a runner that gives tokens to its jobs."""
+
+TOKEN_VARIABLE: Final = "ACTIONS_ID_TOKEN_REQUEST_TOKEN"  # noqa: S105  the name of a variable
+
+MOUNTED_FILE: Final = "/var/run/secrets/gorilla/token"
+"""Where a token is looked for that Kubernetes puts into a container."""
+
+FILE_BYTES_MAX: Final = 64 * 1024
+ANSWER_BYTES_MAX: Final = 64 * 1024
+
+LOOK_EVERY_S: Final = 5.0
+"""How long the content of a file counts before it is read again (seconds)."""
+
+AGAIN_S: Final = 5.0
+"""Pause after an attempt to get a token that failed (seconds)."""
+
+LIFETIME_S: Final = 300.0
+"""Assumed lifetime of a token that does not say it (seconds)."""
 
 LEFT_S_LEAST: Final = 0.05
 """A call with less time than this is not sent again at once (seconds)."""
@@ -47,18 +71,27 @@ class TokenUnavailable(Exception):  # noqa: N818 - it says what is the case
     """There is no token now; the message says why, and has no secret in it."""
 
 
-class Tokens(Protocol):
-    """The port to where tokens come from. Threads may share one."""
+class TokenSource(ABC):
+    """Where tokens come from. Threads may share one.
 
-    is_chosen: bool
-    """Whether to send a token before a node has asked for one."""
+    Attributes:
+        is_chosen: Whether to send a token before a node has asked for one.
+
+    """
+
+    def __init__(self, endpoints: Sequence[str], *, is_chosen: bool) -> None:
+        """Give tokens to ``endpoints``; without any, to all that the client is told to ask."""
+        self.is_chosen = is_chosen
+        self._origins = {split_endpoint(endpoint)[:3] for endpoint in endpoints}
 
     def may_go_to(self, endpoint: str) -> bool:
-        """Return whether an endpoint may get the token."""
+        return not self._origins or split_endpoint(endpoint)[:3] in self._origins
 
+    @abstractmethod
     def present(self) -> str | None:
         """Return the present token at once; None: there is none yet."""
 
+    @abstractmethod
     def other_than(self, refused: str | None, patience_s: float) -> str | None:
         """Return a token to use instead of ``refused``; None: there is no better one.
 
@@ -70,121 +103,9 @@ class Tokens(Protocol):
         """
 
 
-class ProvingIo(Io):
-    """An :class:`Io` that sends calls over another one, with a token where one is needed."""
-
-    def __init__(self, io: Io, tokens: Tokens) -> None:
-        """Send through ``io``, with the tokens of ``tokens``."""
-        self._io = io
-        self._tokens = tokens
-
-    @override
-    def now_s(self) -> float:
-        return self._io.now_s()
-
-    @override
-    async def pause(self, seconds: float) -> None:
-        await self._io.pause(seconds)
-
-    @override
-    async def send(self, endpoint: str, call: "Call[Any]", timeout_s: float) -> HttpAnswer:
-        return await self._proved(endpoint, call, timeout_s, self._io.send, lambda answer: answer)
-
-    @override
-    async def open(self, endpoint: str, call: "Call[Any]", timeout_s: float) -> Opened:
-        return await self._proved(
-            endpoint, call, timeout_s, self._io.open, lambda opened: opened.answer
-        )
-
-    async def _proved(
-        self,
-        endpoint: str,
-        call: "Call[Any]",
-        timeout_s: float,
-        ask: "Callable[[str, Call[Any], float], Awaitable[T]]",
-        answer_of: "Callable[[T], HttpAnswer]",
-    ) -> T:
-        """Ask with the present token, and again if a node wants another one."""
-        until_s = self.now_s() + timeout_s
-        token = await self._token(endpoint, timeout_s)
-        sent_s = self.now_s()
-        got = await ask(endpoint, _with(call, token), until_s - sent_s)
-        for _ in range(OTHERS_MAX):
-            if not self._is_asked_for(endpoint, answer_of(got)):
-                break
-            token = await self._other(call, token, sent_s, until_s)
-            if token is None:
-                break
-            sent_s = self.now_s()
-            got = await ask(endpoint, _with(call, token), until_s - sent_s)
-        return got
-
-    async def _token(self, endpoint: str, timeout_s: float) -> str | None:
-        if not self._tokens.may_go_to(endpoint):
-            return None
-        token = self._tokens.present()
-        if token is None and self._tokens.is_chosen:
-            try:
-                token = await self._io.aside(lambda: self._tokens.other_than(None, timeout_s / 2))
-            except TokenUnavailable:
-                return None  # if the node needs one, it says so
-        return token
-
-    def _is_asked_for(self, endpoint: str, answer: HttpAnswer) -> bool:
-        """Return whether a node wants a valid token, and may get one."""
-        if answer.status != 401 or not self._tokens.may_go_to(endpoint):  # noqa: PLR2004  of HTTP
-            return False
-        refusal = refusal_of(answer)
-        return refusal is not None and refusal.code == ProblemCode.UNAUTHENTICATED
-
-    async def _other(
-        self, call: "Call[Any]", refused: str | None, sent_s: float, until_s: float
-    ) -> str | None:
-        """Return a token with which to send a call again at once; None: there is no better one."""
-        refused_s = self.now_s()
-        patience_s = max(LEFT_S_LEAST, until_s - refused_s)
-        try:
-            other = await self._io.aside(lambda: self._tokens.other_than(refused, patience_s))
-        except TokenUnavailable as error:
-            raise NotSent(f"it needs a token, and there is none: {error}") from error
-        has_waited = call.wait_s > 0 and refused_s - sent_s > WAITED_S
-        if other is not None and (has_waited or until_s - self.now_s() < LEFT_S_LEAST):
-            raise NotSent("its token ended meanwhile; there is a new one")
-        return other
-
-
-def _with(call: "Call[Any]", token: str | None) -> "Call[Any]":
-    if token is None:
-        return call
-    headers = {**(call.headers or {}), "Authorization": f"Bearer {token}"}
-    return replace(call, headers=headers)
-
-
-log: Final = logging.getLogger("gorilla.client")
-
-AUDIENCE: Final = "gorilla"
-"""The audience of the tokens that are asked for, if the settings name none."""
-
-RUNNER_VARIABLE: Final = "ACTIONS_ID_TOKEN_REQUEST_URL"
-"""Set by a runner that gives tokens to its jobs."""
-
-MOUNTED_FILE: Final = "/var/run/secrets/gorilla/token"
-"""Where a token is looked for that Kubernetes puts into a container."""
-
-FILE_BYTES_MAX: Final = 64 * 1024
-LOOK_EVERY_S: Final = 5.0
-"""How long the content of a file counts before it is read again (seconds)."""
-
-AGAIN_S: Final = 5.0
-"""Pause after an attempt to get a token that failed (seconds)."""
-
-LIFETIME_S: Final = 300.0
-"""Assumed lifetime of a token that does not say it (seconds)."""
-
-
-def proving(
+def with_tokens(
     io: Io,
-    settings: "ClientSettings",
+    settings: ClientSettings,
     environment: Mapping[str, str] = os.environ,
     mounted: str = MOUNTED_FILE,
 ) -> Io:
@@ -200,49 +121,126 @@ def proving(
     if settings.token is not None:
         return io
     if settings.token_file is not None:
-        return ProvingIo(io, FileTokens(settings.token_file))
+        return TokenIo(io, FileTokens(settings.token_file))
     with contextlib.suppress(OSError):  # others may not be allowed to look there
         if Path(mounted).is_file():
-            return ProvingIo(io, FileTokens(mounted, settings.endpoints))
-    if not environment.get(RUNNER_VARIABLE):
-        return io
-    # Imported only here: hardly any program needs it, and all would start later.
-    from gorilla.client.transports.id_token import IdTokenRequest  # noqa: PLC0415
-
+            return TokenIo(io, FileTokens(mounted, settings.endpoints))
     request = IdTokenRequest.found(environment, settings.token_audience or AUDIENCE)
     if request is None:
         return io
     is_chosen = settings.token_audience is not None
-    return ProvingIo(io, RunnerTokens(request.token, settings.endpoints, is_chosen=is_chosen))
+    return TokenIo(io, RunnerTokens(request.token, settings.endpoints, is_chosen=is_chosen))
 
 
-class _Bound(Tokens):
-    """Tokens for some endpoints; without any, for all that the client is told to ask."""
+class TokenIo(Io):
+    """An :class:`Io` that sends calls over another one, with a token where one is needed."""
 
-    def __init__(self, endpoints: Sequence[str] = ()) -> None:
-        self._places = {place_of(endpoint)[:3] for endpoint in endpoints}
+    def __init__(self, io: Io, tokens: TokenSource) -> None:
+        self._io = io
+        self._tokens = tokens
 
     @override
-    def may_go_to(self, endpoint: str) -> bool:
-        return not self._places or place_of(endpoint)[:3] in self._places
+    def now_s(self) -> float:
+        return self._io.now_s()
+
+    @override
+    async def pause(self, seconds: float) -> None:
+        await self._io.pause(seconds)
+
+    @override
+    def wakeup(self) -> Wakeup:
+        return self._io.wakeup()
+
+    @override
+    async def send(self, endpoint: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
+        return await self._with_token(
+            endpoint, call, timeout_s, self._io.send, lambda answer: answer
+        )
+
+    @override
+    async def open(self, endpoint: str, call: Call[Any], timeout_s: float) -> Opened:
+        return await self._with_token(
+            endpoint, call, timeout_s, self._io.open, lambda opened: opened.answer
+        )
+
+    async def _with_token(
+        self,
+        endpoint: str,
+        call: Call[Any],
+        timeout_s: float,
+        ask: Callable[[str, Call[Any], float], Awaitable[T]],
+        answer_of: Callable[[T], HttpAnswer],
+    ) -> T:
+        """Ask with the present token, and again if a node wants another one."""
+        until_s = self.now_s() + timeout_s
+        token = await self._token(endpoint, timeout_s)
+        sent_s = self.now_s()
+        got = await ask(endpoint, _authorized(call, token), until_s - sent_s)
+        for _ in range(OTHERS_MAX):
+            if not self._is_asked_for(endpoint, answer_of(got)):
+                break
+            token = await self._other(call, token, sent_s, until_s)
+            if token is None:
+                break
+            sent_s = self.now_s()
+            got = await ask(endpoint, _authorized(call, token), until_s - sent_s)
+        return got
+
+    async def _token(self, endpoint: str, timeout_s: float) -> str | None:
+        if not self._tokens.may_go_to(endpoint):
+            return None
+        token = self._tokens.present()
+        if token is None and self._tokens.is_chosen:
+            try:
+                token = await self._io.aside(lambda: self._tokens.other_than(None, timeout_s / 2))
+            except TokenUnavailable:
+                return None  # if the node needs one, it says so
+        return token
+
+    def _is_asked_for(self, endpoint: str, answer: HttpAnswer) -> bool:
+        """Return whether a node wants a valid token, and may get one."""
+        if answer.status != HTTPStatus.UNAUTHORIZED or not self._tokens.may_go_to(endpoint):
+            return False
+        refusal = refusal_of(answer)
+        return refusal is not None and refusal.code == ProblemCode.UNAUTHENTICATED
+
+    async def _other(
+        self, call: Call[Any], refused: str | None, sent_s: float, until_s: float
+    ) -> str | None:
+        """Return a token with which to send a call again at once; None: there is no better one."""
+        refused_s = self.now_s()
+        patience_s = max(LEFT_S_LEAST, until_s - refused_s)
+        try:
+            other = await self._io.aside(lambda: self._tokens.other_than(refused, patience_s))
+        except TokenUnavailable as error:
+            raise NotSent(f"it needs a token, and there is none: {error}") from error
+        has_waited = call.wait_s > 0 and refused_s - sent_s > WAITED_S
+        if other is not None and (has_waited or until_s - self.now_s() < LEFT_S_LEAST):
+            raise NotSent("its token ended meanwhile; there is a new one")
+        return other
 
 
-class FileTokens(_Bound):
+def _authorized(call: Call[Any], token: str | None) -> Call[Any]:
+    if token is None:
+        return call
+    headers = {**(call.headers or {}), "Authorization": f"Bearer {token}"}
+    return replace(call, headers=headers)
+
+
+class FileTokens(TokenSource):
     """A token in a file that somebody else renews, as Kubernetes does."""
-
-    is_chosen = True
 
     def __init__(self, path: str, endpoints: Sequence[str] = ()) -> None:
         """Read ``path`` on demand; the token may go to ``endpoints``, or anywhere without any."""
-        super().__init__(endpoints)
+        super().__init__(endpoints, is_chosen=True)
         self._path = path
         self._token: str | None = None
-        self._look_s = float("-inf")
+        self._read_again_s = float("-inf")
 
     @override
     def present(self) -> str | None:
-        if clock.now_s() >= self._look_s:
-            self._look_s = clock.now_s() + LOOK_EVERY_S
+        if clock.now_s() >= self._read_again_s:
+            self._read_again_s = clock.now_s() + LOOK_EVERY_S
             # What was read before may still be valid.
             with contextlib.suppress(TokenUnavailable):
                 self._token = self._read()
@@ -268,13 +266,13 @@ class FileTokens(_Bound):
         return words[0]
 
 
-class _Held(NamedTuple):
+class _Fetched(NamedTuple):
     token: str
     renew_s: float
     """When to get the next one, on the client's own clock."""
 
 
-class RunnerTokens(_Bound):
+class RunnerTokens(TokenSource):
     """Tokens that live for minutes. The next one is fetched when half of that time is over."""
 
     def __init__(
@@ -294,12 +292,11 @@ class RunnerTokens(_Bound):
             now_s: The client's own clock.
 
         """
-        super().__init__(endpoints)
-        self.is_chosen = is_chosen
+        super().__init__(endpoints, is_chosen=is_chosen)
         self._fetch = fetch
         self._now_s = now_s
         self._fetching = threading.Lock()
-        self._held: _Held | None = None
+        self._held: _Fetched | None = None
         self._failure: tuple[str, float] = ("", float("-inf"))
         self._is_renewing = False
 
@@ -332,7 +329,7 @@ class RunnerTokens(_Bound):
         finally:
             self._fetching.release()
 
-    def _is_due(self, held: _Held) -> bool:
+    def _is_due(self, held: _Fetched) -> bool:
         return self._now_s() >= held.renew_s
 
     def _renew(self) -> None:
@@ -345,7 +342,7 @@ class RunnerTokens(_Bound):
         finally:
             self._is_renewing = False
 
-    def _fetched(self, patience_s: float) -> _Held:
+    def _fetched(self, patience_s: float) -> _Fetched:
         why, again_s = self._failure
         asked_s = self._now_s()
         if asked_s < again_s:
@@ -355,7 +352,7 @@ class RunnerTokens(_Bound):
         except TokenUnavailable as error:
             self._failure = (str(error), self._now_s() + AGAIN_S)
             raise
-        self._held = held = _Held(token, asked_s + lifetime_s(token) / 2)
+        self._held = held = _Fetched(token, asked_s + lifetime_s(token) / 2)
         return held
 
 
@@ -373,3 +370,72 @@ def lifetime_s(token: str) -> float:
     except (IndexError, ValueError, msgspec.MsgspecError):
         return LIFETIME_S
     return max(0.0, times.exp - times.iat)
+
+
+class _RunnerAnswer(msgspec.Struct):
+    value: str
+
+
+class IdTokenRequest(NamedTuple):
+    """Asks the runner of GitHub Actions, or of a system with the same interface, for tokens."""
+
+    url: str
+    secret: str
+
+    @classmethod
+    def found(cls, environment: Mapping[str, str], audience: str) -> "IdTokenRequest | None":
+        """Return the request that the runner offers in its variables, or None."""
+        url, secret = environment.get(RUNNER_VARIABLE, ""), environment.get(TOKEN_VARIABLE, "")
+        if urlsplit(url).scheme not in {"http", "https"} or not secret:
+            return None
+        joint = "&" if "?" in url else "?"
+        return cls(f"{url}{joint}audience={quote(audience, safe='')}", secret)
+
+    def token(self, timeout_s: float) -> str:
+        """Return a new token.
+
+        Raises:
+            TokenUnavailable: The runner's service gives none within ``timeout_s``.
+
+        """
+        from urllib.error import HTTPError, URLError  # noqa: PLC0415  see below
+
+        headers = {"Authorization": f"Bearer {self.secret}", "Accept": "application/json"}
+        try:
+            content = self._fetch(headers, clock.now_s() + timeout_s, timeout_s)
+            token = msgspec.json.decode(content, type=_RunnerAnswer).value
+        except HTTPError as error:
+            error.close()
+            raise TokenUnavailable(f"the CI service answers {error.code}") from None
+        except URLError as error:
+            raise TokenUnavailable(f"the CI service can't be asked: {error.reason}") from None
+        except (OSError, HTTPException, ValueError, msgspec.MsgspecError) as error:
+            why = type(error).__name__
+            raise TokenUnavailable(f"the CI service can't be asked: {why}") from None
+        if not (token and token.isascii() and token.isprintable()):
+            raise TokenUnavailable("the CI service gives no valid token")
+        return token
+
+    def _fetch(self, headers: dict[str, str], until_s: float, timeout_s: float) -> bytes:
+        from urllib import request as urllib  # noqa: PLC0415  slow to load, and rarely needed
+
+        # This honours the proxies of the environment, and trusts the system's authorities: those
+        # of the cluster may be others. It follows no redirect: the secret is for the runner alone.
+        opener = urllib.OpenerDirector()
+        for handler in (
+            urllib.ProxyHandler(),
+            urllib.HTTPHandler(),
+            urllib.HTTPSHandler(),
+            urllib.UnknownHandler(),
+            urllib.HTTPErrorProcessor(),
+            urllib.HTTPDefaultErrorHandler(),
+        ):
+            opener.add_handler(handler)
+        request = urllib.Request(self.url, headers=headers)  # noqa: S310  checked above
+        with opener.open(request, timeout=timeout_s) as answer:
+            content = bytearray()
+            while piece := answer.read1(ANSWER_BYTES_MAX):
+                content += piece
+                if len(content) > ANSWER_BYTES_MAX or clock.now_s() > until_s:
+                    raise TimeoutError
+        return bytes(content)

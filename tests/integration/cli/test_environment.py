@@ -41,7 +41,7 @@ def job(tmp_path):
     """A directory of modules that a job uses, some named as those of others."""
     for name in ("secrets", "random", "signal", "typing"):
         (tmp_path / f"{name}.py").write_text(BROKEN)
-    for name in ("urllib3", "click", "msgspec"):
+    for name in ("yaml", "click", "msgspec"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "__init__.py").write_text(BROKEN)
     return tmp_path
@@ -60,9 +60,9 @@ def test_the_modules_of_a_job_are_none_of_gorillas(url, job):
 
 
 def test_what_a_sitecustomize_of_the_job_loaded_is_not_used(url, job):
-    for name in ("urllib3", "secrets"):
+    for name in ("msgspec", "secrets"):
         (job / name / "__init__.py" if (job / name).is_dir() else job / f"{name}.py").write_text("")
-    (job / "sitecustomize.py").write_text("import secrets, urllib3")
+    (job / "sitecustomize.py").write_text("import secrets, msgspec")
 
     ended = ran(url, "run", "site", "--no-wait", "--", "true", PYTHONPATH=str(job))
 

@@ -2,6 +2,8 @@
 
 import asyncio
 import errno
+import http.client
+import logging
 import os
 import socket
 import ssl
@@ -10,11 +12,9 @@ import time
 
 import pytest
 
-from gorilla.client import OutcomeUnknown, Unavailable, UnexpectedAnswer
+from gorilla.client import MemberNotFound, OutcomeUnknown, Unavailable, UnexpectedAnswer
 from gorilla.client.core.ports import BODY_BYTES_MAX
 from gorilla.client.transports import (
-    aiohttp as http_aiohttp,
-    blocking as http_urllib3,
     common as transport,
 )
 from tests.support.client.faces import FACES, face_of
@@ -66,7 +66,7 @@ async def test_a_connection_that_breaks_off_as_it_is_made_is_told_as_nothing_don
         raise OSError(number, os.strerror(number))
 
     # As where a node ends with the connection in the queue of its port.
-    monkeypatch.setattr("gorilla.client.transports.dns._connect", broken_off)
+    monkeypatch.setattr("gorilla.client.transports.dns._connect_to", broken_off)
     async with face_of("blocking", "http://127.0.0.1:4000", deadline_s=0.3) as face:
         with pytest.raises(Unavailable):
             await face(lambda c: c.release("a", "t"))
@@ -283,6 +283,54 @@ async def test_many_requests_at_once_have_a_connection_each(kind):
     assert len(locks) == len(node.requests) == 12
 
 
+async def test_a_kept_connection_that_the_node_has_closed_is_not_used():
+    closed = asyncio.Event()
+
+    async def answers_and_closes(writer: asyncio.StreamWriter) -> bool:
+        writer.write(OK)
+        writer.close()
+        await writer.wait_closed()
+        closed.set()
+        return False
+
+    async with (
+        stub(answers_and_closes, refuses("member_not_found")) as node,
+        face_of("blocking", node.url) as face,
+    ):
+        await face(lambda c: c.release("a", "t"))
+        await closed.wait()
+        with pytest.raises(MemberNotFound):  # it is never repeated
+            await face(lambda c: c.cluster.remove("n4"))
+
+    assert [request.connection for request in node.requests] == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("answer", "connections"),
+    [
+        (b"Transfer-Encoding: chunked\r\n\r\n2\r\nup\r\n2\r\n 1\r\n0\r\n\r\n", 1),
+        (b"Connection: close\r\nContent-Length: 4\r\n\r\nup 1", 2),
+    ],
+    ids=["in chunks", "the last one"],
+)
+async def test_a_connection_is_kept_after_an_answer_unless_that_says_otherwise(
+    kind, answer, connections
+):
+    async with stub(says(b"HTTP/1.1 200 OK\r\n" + answer)) as node, face_of(kind, node.url) as face:
+        assert [await face(lambda c: c.metrics()) for _ in range(2)] == ["up 1"] * 2
+
+    assert node.connections == connections
+
+
+async def test_no_token_is_logged_or_printed_at_any_level(kind, caplog, capsys, monkeypatch):
+    monkeypatch.setattr(http.client.HTTPConnection, "debuglevel", 1)
+    caplog.set_level(logging.DEBUG)
+    async with stub(hangs_up, says(OK)) as node, face_of(kind, node.url, token="hush") as face:
+        await face(lambda c: c.release("a", "hush"))
+
+    assert "hush" not in caplog.text + "".join(capsys.readouterr())
+
+
 # During a long wait
 
 
@@ -291,8 +339,7 @@ def quick_probes(monkeypatch):
     monkeypatch.setattr(transport, "PROBE_EVERY_S", 0.2)
     monkeypatch.setattr(transport, "PROBE_AGAIN_S", 0.1)
     monkeypatch.setattr(transport, "PROBE_S", 0.2)
-    monkeypatch.setattr(http_urllib3, "PROBED_WAIT_S", 1.0)
-    monkeypatch.setattr(http_aiohttp, "PROBED_WAIT_S", 1.0)
+    monkeypatch.setattr(transport, "PROBED_WAIT_S", 1.0)
 
 
 async def test_a_node_that_stands_still_during_a_wait_is_left_for_another_one(kind, quick_probes):
@@ -319,6 +366,21 @@ async def test_a_node_that_lives_is_waited_for(kind, quick_probes):
         await face(lambda c: c.acquire("a", owner="o", timeout=30, wait=60))
 
     assert len(node.requests) == 1
+
+
+async def test_all_waits_at_a_node_share_its_probes(kind, quick_probes):
+    async def grants_late(writer: asyncio.StreamWriter) -> bool:
+        while node.probes < 3:
+            await asyncio.sleep(0.01)
+        return await GRANTED(writer)
+
+    async with stub(grants_late) as node, face_of(kind, node.url) as face:
+        started_s = time.monotonic()
+        waits = [face(lambda c: c.acquire("a", owner="o", timeout=30, wait=60)) for _ in range(4)]
+        await asyncio.gather(*waits)
+
+        assert node.probes <= 1 + (time.monotonic() - started_s) / transport.PROBE_AGAIN_S
+        assert time.monotonic() - started_s >= 2 * transport.PROBE_EVERY_S
 
 
 async def test_a_short_wait_is_not_watched_over(kind, quick_probes):

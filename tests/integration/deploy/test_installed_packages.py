@@ -99,7 +99,7 @@ async def test_the_client_alone_takes_locks_with_three_packages(client_alone: In
         "print(*sorted(one.name for one in distributions()))",
     )  # fmt: skip
 
-    assert packages[1].split() == ["gorilla-lock", "msgspec", "typing_extensions", "urllib3"]
+    assert packages[1].split() == ["gorilla-lock", "msgspec", "typing_extensions"]
     assert await client_alone.ask("python", "-c", LOCK) == (0, "installed 1\n", "")
 
 

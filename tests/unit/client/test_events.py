@@ -12,7 +12,7 @@ from gorilla.client.core.events import (
     EVENT_BYTES_MAX,
     SILENCE_S,
     EventReader,
-    Following,
+    EventWatch,
     TooLargeError,
 )
 from gorilla.client.core.retry import Endpoints, Requester
@@ -49,17 +49,17 @@ def following(
     nodes: tuple[str, ...] = (A,),
     *,
     positions: bool = False,
-) -> Following:
+) -> EventWatch:
     settings = ClientSettings(endpoints=nodes)
     requester = Requester(io, Endpoints(nodes, random.Random(7)), settings)
-    return Following(requester, "p", None, ("extended", "acquired"), after, positions=positions)
+    return EventWatch(requester, "p", None, ("extended", "acquired"), after, positions=positions)
 
 
 def numbers(events: list[StreamBody]) -> list[int]:
     return [event.to if isinstance(event, GapEventBody) else event.number for event in events]
 
 
-def take(watch: Following, count: int) -> list[StreamBody]:
+def take(watch: EventWatch, count: int) -> list[StreamBody]:
     events = Events(watch)
     return [next(events) for _ in range(count)]
 

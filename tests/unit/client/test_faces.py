@@ -18,7 +18,7 @@ from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncLock
 from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots
 from gorilla.client._sync.calls import Events
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock
-from gorilla.client.core.events import Following
+from gorilla.client.core.events import EventWatch
 from gorilla.extras import install_command
 from tools.faces import CLIENT, GENERATED, blocking, said
 
@@ -112,7 +112,7 @@ def test_importing_the_client_loads_no_package_of_the_server():
     )
 
     assert done.stderr == ""
-    assert "urllib3" in done.stdout.split()
+    assert "msgspec" in done.stdout.split()
     assert SERVER_PACKAGES & set(done.stdout.split()) == set()
 
 
@@ -153,7 +153,7 @@ def test_a_client_is_not_copied_and_says_what_to_pass_on(face):
 @pytest.mark.parametrize("face", [Events, AsyncEvents])
 def test_a_watch_is_not_copied(face):
     client = Client("http://127.0.0.1:1")
-    watch = face(Following(client._requester, None, None, None, 7))
+    watch = face(EventWatch(client._requester, None, None, None, 7))
 
     with pytest.raises(TypeError, match="pass its last_id"):
         pickle.dumps(watch)

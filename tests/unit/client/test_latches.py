@@ -1,14 +1,11 @@
 """What threads wait for while a signal handler may raise."""
 
-import queue
 import re
 import threading
 from pathlib import Path
 
-import pytest
-
 import gorilla.client
-from gorilla.client.transports.latches import Idle, Latch
+from gorilla.client.transports.latches import Latch
 
 UNSAFE = re.compile(r"threading\.(Event|Barrier|Semaphore)\(|queue\.\w*Queue\(|Condition\(\)")
 
@@ -29,18 +26,6 @@ def test_a_latch_lets_everybody_through_once_it_is_set():
         thread.join(10)
     assert passed == [True] * 4
     assert latch.wait(1e12)
-
-
-def test_what_is_idle_comes_back_last_in_first_out_and_has_a_bound():
-    idle: Idle[int] = Idle(2)
-    idle.put(1)
-    idle.put(2)
-    with pytest.raises(queue.Full):
-        idle.put(3)
-    assert idle.qsize() == 2
-    assert [idle.get(), idle.get()] == [2, 1]
-    with pytest.raises(queue.Empty):
-        idle.get()
 
 
 def test_no_thread_waits_on_what_stays_locked_after_an_interruption():

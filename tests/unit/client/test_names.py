@@ -1,4 +1,4 @@
-"""Names are looked up, and connected to, within a bound, however long the resolver takes."""
+"""Names are looked up, and connect to, within a bound, however long the resolver takes."""
 
 import socket
 import threading
@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from gorilla.client.transports.dns import Names, connected
+from gorilla.client.transports.dns import Resolver as Names, connect
 
 
 class Resolver:
@@ -93,7 +93,7 @@ def test_the_next_address_is_tried_when_one_refuses(resolver):
     resolver.addresses = ["127.0.0.2", "127.0.0.1"]
     resolver.may_answer.set()
     with listening() as port:
-        made = connected(Names(), "node.example", port, [], 5)
+        made = connect(Names(), "node.example", port, [], 5)
         assert made.getpeername() == ("127.0.0.1", port)
         made.close()
 
@@ -115,7 +115,7 @@ def test_addresses_share_the_time_that_there_is(resolver):
                 one.connect_ex((address, port))
                 filling.append(one)
         began_s = time.monotonic()
-        made = connected(Names(), "node.example", port, [], 0.9)
+        made = connect(Names(), "node.example", port, [], 0.9)
 
         assert made.getpeername() == ("127.0.0.1", port)
         assert 0.3 <= time.monotonic() - began_s < 3
@@ -127,4 +127,4 @@ def test_when_no_address_can_be_connected_to_the_last_error_is_told(resolver):
     resolver.addresses = ["127.0.0.2", "127.0.0.3"]
     resolver.may_answer.set()
     with listening() as port, pytest.raises(ConnectionRefusedError):
-        connected(Names(), "node.example", port, [], 5)
+        connect(Names(), "node.example", port, [], 5)

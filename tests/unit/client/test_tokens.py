@@ -8,13 +8,13 @@ import pytest
 
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports import tokens as transport
-from gorilla.client.transports.id_token import IdTokenRequest
 from gorilla.client.transports.tokens import (
     FileTokens,
+    IdTokenRequest,
     RunnerTokens,
     TokenUnavailable,
     lifetime_s,
-    proving,
+    with_tokens,
 )
 
 ENDPOINT = "https://locks.example:4000"
@@ -137,7 +137,7 @@ def test_an_unreadable_file_leaves_the_token_that_was_read_before(tmp_path, monk
     assert tokens.present() == "first"
     path.unlink()
     monkeypatch.setattr(transport, "LOOK_EVERY_S", 0.0)
-    tokens._look_s = 0.0
+    tokens._read_again_s = 0.0
 
     assert tokens.present() == "first"
 
@@ -165,7 +165,7 @@ def test_a_client_with_a_token_looks_for_no_other(tmp_path):
     io = object()
 
     def kind(environment, mounted="/nowhere", **settings):
-        made = proving(io, ClientSettings(**settings), environment, str(mounted))  # type: ignore[arg-type]
+        made = with_tokens(io, ClientSettings(**settings), environment, str(mounted))  # type: ignore[arg-type]
         return None if made is io else type(made._tokens)
 
     assert kind(environment, mounted, token="mine") is None

@@ -56,7 +56,7 @@ def test_a_request_after_the_end_of_its_span_says_nothing():
 def test_the_client_does_not_import_opentelemetry():
     asked = (
         "import sys, gorilla.client.transports.blocking, gorilla.client.transports.aiohttp\n"
-        "from gorilla.client.transports.traces import add_trace\n"
+        "from gorilla.client.transports.common import add_trace\n"
         "add_trace({})\n"
         "sys.exit(any(name.startswith('opentelemetry') for name in sys.modules))"
     )

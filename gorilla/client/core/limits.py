@@ -1,0 +1,144 @@
+"""Bounds the requests that a client has under way, and so its connections.
+
+The others queue in the client, in the order in which they came. Each method of HTTP has its own
+limit, so acquires (POST), extensions (PUT), releases (DELETE) and reads (GET) never queue behind
+each other. Requests that wait for a lock count apart from all of them.
+"""
+
+import contextlib
+import resource
+import threading
+from collections import OrderedDict, defaultdict
+from typing import Any, Final
+
+from gorilla.client.calls import Call
+from gorilla.client.core.ports import Io, Wakeup
+from gorilla.wire.fields import KEPT_PLACE_S_MAX
+
+REQUESTS_MAX: Final = 100
+"""Requests of one method that are under way at once."""
+
+WAITS_MAX: Final = 2_048
+"""Requests that wait for locks at once: half of the connections that a node takes by default."""
+
+_BATCH: Final = "/api/v1/batch"
+
+
+class Permit:
+    """The claim of one call to a share of a :class:`Limit`; void after ``until_s``."""
+
+    __slots__ = ("is_wanted", "until_s", "wakeup")
+
+    def __init__(self, until_s: float) -> None:
+        self.until_s = until_s
+        self.is_wanted = True
+        self.wakeup: Wakeup | None = None
+
+
+class Limit:
+    """A fair semaphore, for threads or for tasks.
+
+    A signal handler may raise, or use the client, at any line. So there is no lock, for which a few
+    threads too many may get through; and a permit that was never released ends by itself.
+    """
+
+    def __init__(self, io: Io, size: int) -> None:
+        self.size = size
+        self._io = io
+        self._granted: set[Permit] = set()
+        self._queue: OrderedDict[Permit, Wakeup] = OrderedDict()
+
+    @property
+    def granted(self) -> int:
+        return len(self._granted)
+
+    @property
+    def queued(self) -> int:
+        return len(self._queue)
+
+    def try_acquire(self, permit: Permit) -> bool:
+        is_free = len(self._granted) < self.size and not self._queue
+        if is_free:
+            self._granted.add(permit)
+        return is_free
+
+    def force(self, permit: Permit) -> None:
+        """Grant it, even beyond the limit."""
+        self._queue.pop(permit, None)
+        self._granted.add(permit)
+
+    async def acquire(self, permit: Permit, timeout_s: float, *, first: bool = False) -> bool:
+        """Queue for it, and return whether it was granted in time; if not, it keeps its place."""
+        if permit.wakeup is None:
+            if not self._queue:
+                self._drop_void()
+            self._queue[permit] = permit.wakeup = self._io.wakeup()
+            if first:
+                with contextlib.suppress(KeyError):  # granted already
+                    self._queue.move_to_end(permit, last=False)
+        self._grant_next()
+        if permit not in self._granted:
+            await permit.wakeup.wait(timeout_s)
+        if permit not in self._granted:
+            self._drop_void()
+            self._grant_next()
+        return permit in self._granted
+
+    def release(self, permit: Permit) -> None:
+        """Give it back, or leave the queue."""
+        permit.is_wanted = False
+        self._granted.discard(permit)
+        if self._queue:
+            self._queue.pop(permit, None)
+            self._grant_next()
+
+    def _grant_next(self) -> None:
+        while len(self._granted) < self.size:
+            try:
+                permit, wakeup = self._queue.popitem(last=False)
+            except KeyError:
+                return
+            self._granted.add(permit)
+            if permit.is_wanted:
+                wakeup.set()
+            else:  # its thread gave up just now
+                self._granted.discard(permit)
+
+    def _drop_void(self) -> None:
+        now_s = self._io.now_s()
+        self._granted -= {permit for permit in self._granted.copy() if permit.until_s < now_s}
+
+
+class Limits:
+    """The limits of one client.
+
+    Attributes:
+        waits: Of the requests that wait for a lock. They get at most half of the files that the
+            process may open: there must be some left to extend with.
+
+    """
+
+    def __init__(self, io: Io) -> None:
+        self._io = io
+        self._by_method: defaultdict[str, Limit] = defaultdict(lambda: Limit(io, REQUESTS_MAX))
+        files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        is_ample = files == resource.RLIM_INFINITY or files >= 2 * WAITS_MAX
+        self.waits = Limit(io, WAITS_MAX if is_ample else max(REQUESTS_MAX, files // 2))
+        self._last_wait = threading.local()
+
+    def of(self, call: Call[Any]) -> Limit:
+        """Return the limit of a call that does not wait for a lock; batches extend."""
+        return self._by_method["PUT" if call.path == _BATCH else call.method]
+
+    def note_timeout(self, call: Call[Any]) -> None:
+        """Note that a wait in the cluster's queue is over, for :meth:`is_next_slice`."""
+        self._last_wait.ended = (call.path, self._io.now_s())
+
+    def is_next_slice(self, call: Call[Any]) -> bool:
+        """Return whether a call goes on with the wait that this thread or task has just ended.
+
+        The cluster keeps its place only for seconds, so it must not queue in the client. No other
+        task runs between two slices.
+        """
+        path, ended_s = vars(self._last_wait).pop("ended", ("", 0.0))
+        return bool(path == call.path and self._io.now_s() - ended_s < KEPT_PLACE_S_MAX)

@@ -1,0 +1,236 @@
+"""Many calls at once, with both faces: few connections, and nobody is starved."""
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from gorilla.client import AsyncClient, Client, ClosedError, Unavailable, WaitTimeout
+from gorilla.client.core import limits, retry
+from tests.support.api.server import running_api, until
+from tests.support.client.faces import FACES, Face, face_of
+from tests.support.client.stub_server import OK, Act, says, stub
+
+REQUESTS, WAITS = 3, 5
+PATIENT = {"attempt_s": 30.0, "deadline_s": 60.0}
+
+
+@pytest.fixture(params=FACES)
+async def kind(request, monkeypatch) -> str:
+    """A face, with small limits and enough threads."""
+    monkeypatch.setattr(limits, "REQUESTS_MAX", REQUESTS)
+    monkeypatch.setattr(limits, "WAITS_MAX", WAITS)
+    monkeypatch.setattr(retry, "POLL_S", 0.05)
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(64))
+    return request.param
+
+
+class UnderWay:
+    """Counts the requests of a client that are under way, each of which has a connection."""
+
+    def __init__(self, client: Any) -> None:
+        self.most = 0
+        self.sent: list[Any] = []
+        self._now: list[Any] = []
+        self._send = client._io.send
+        client._io.send = self.send
+
+    async def send(self, endpoint: str, call: Any, timeout_s: float) -> Any:
+        self.sent.append(call)
+        self._now.append(None)
+        self.most = max(self.most, len(self._now))
+        try:
+            return await self._send(endpoint, call, timeout_s)
+        finally:
+            self._now.pop()
+
+
+def after(event: asyncio.Event) -> Act:
+    async def act(writer: asyncio.StreamWriter) -> bool:
+        await event.wait()
+        return await says(OK)(writer)
+
+    return act
+
+
+def started(face: Face, ask: Callable[[Any], Any]) -> "asyncio.Task[Any]":
+    return asyncio.create_task(face(ask))
+
+
+def acquires(name: str, owner: str = "o", **options: Any) -> Callable[[Any], Any]:
+    return lambda client: client.acquire(name, owner=owner, timeout=600, **options)
+
+
+def queued(face: Face) -> int:
+    return face.client._requester._limits.waits.queued
+
+
+async def waiters(other: AsyncClient, name: str, count: int) -> list[str]:
+    """Wait until so many stand in the cluster's queue, and return their owners."""
+    async with asyncio.timeout(30):
+        while len(found := (await other.show(name)).waiters) != count:
+            await asyncio.sleep(0.01)
+    return [one.owner for one in found]
+
+
+async def test_calls_beyond_the_limit_queue_in_the_client_and_share_its_connections(kind):
+    may_answer = asyncio.Event()
+    async with stub(after(may_answer)) as node, face_of(kind, node.url, **PATIENT) as face:
+        calls = [started(face, lambda c: c.release("a", "t")) for _ in range(20)]
+        limit = face.client._requester._limits._by_method["DELETE"]
+        await until(lambda: limit.queued + len(node.requests) == 20)
+        may_answer.set()
+        await asyncio.gather(*calls)
+
+    assert len(node.requests) == 20
+    assert node.connections <= REQUESTS + 1  # two threads may pass at the same instant
+
+
+async def test_a_call_whose_turn_does_not_come_was_not_sent_and_says_why(kind):
+    may_answer = asyncio.Event()
+    async with stub(after(may_answer)) as node, face_of(kind, node.url, **PATIENT) as face:
+        before = [started(face, lambda c: c.release("a", "t")) for _ in range(REQUESTS)]
+        await until(lambda: len(node.requests) == REQUESTS)
+        face.client._requester.settings = type(face.client.settings)(deadline_s=0.2)
+
+        with pytest.raises(Unavailable, match="this client: 3 other requests") as caught:
+            await face(lambda c: c.release("late", "t"))
+        may_answer.set()
+        await asyncio.gather(*before)
+
+    assert caught.value.attempts == 0
+    assert len(node.requests) == REQUESTS
+
+
+async def test_acquires_that_get_no_answer_delay_no_release(kind):
+    never = asyncio.Event()
+    acts = [*[after(never)] * REQUESTS, says(OK)]
+    async with stub(*acts) as node, face_of(kind, node.url, **PATIENT) as face:
+        stuck = [started(face, acquires("a")) for _ in range(REQUESTS)]
+        await until(lambda: len(node.requests) == REQUESTS)
+        stuck += [started(face, acquires("a")) for _ in range(5)]
+
+        await face(lambda c: c.release("b", "t"))
+
+        await face(lambda c: c.hang_up())
+        ends = await asyncio.gather(*stuck, return_exceptions=True)
+    assert {type(end) for end in ends} == {ClosedError}
+
+
+@pytest.mark.parametrize("wait", [0, 60])
+async def test_free_locks_are_all_granted_over_few_connections(kind, wait, caplog):
+    async with running_api() as api, face_of(kind, api.base_url, **PATIENT) as face:
+        under_way = UnderWay(face.client)
+        with caplog.at_level(logging.WARNING):
+            locks = await asyncio.gather(*(face(acquires(f"a/{n}", wait=wait)) for n in range(40)))
+
+    assert len({lock.resource for lock in locks}) == len(under_way.sent) == 40
+    assert under_way.most <= 2 * REQUESTS + 2
+    assert caplog.records == []
+
+
+async def test_waits_beyond_the_limit_starve_nothing_and_all_get_their_turn(kind):
+    async with (
+        running_api() as api,
+        AsyncClient(api.base_url) as other,
+        face_of(kind, api.base_url, **PATIENT) as face,
+    ):
+        busy, soon = [await other.acquire(name, owner="x", timeout=600) for name in ("a", "b")]
+        own = await face(acquires("own"))
+
+        async def takes_turn(owner: str) -> None:
+            lock = await face(acquires("a", owner, wait=120))
+            await face(lambda c: c.release("a", lock.token))
+
+        crowd = [asyncio.create_task(takes_turn(f"w{n}")) for n in range(WAITS + 4)]
+        await waiters(other, "a", WAITS)
+        last = started(face, acquires("b", wait=120))
+        await until(lambda: queued(face) == 5)
+
+        own = await face(lambda c: c.extend("own", own.token, 700))
+        await face(lambda c: c.release("own", own.token))
+        await face(acquires("free", wait=120))
+        with pytest.raises(WaitTimeout) as caught:
+            await face(acquires("a", "hasty", wait=0.2))
+        assert caught.value.holder.owner == "x"
+        await other.release("b", soon.token)
+        assert (await last).resource == "b"
+        await waiters(other, "a", WAITS)
+
+        await other.release("a", busy.token)
+        await asyncio.gather(*crowd)
+
+
+async def test_those_in_the_queue_of_the_cluster_keep_their_order_from_slice_to_slice(kind):
+    async with (
+        running_api() as api,
+        AsyncClient(api.base_url) as other,
+        face_of(kind, api.base_url, wait_slice_s=0.3, **PATIENT) as face,
+    ):
+        await other.acquire("a", owner="x", timeout=600)
+        crowd = []
+        for number in range(WAITS):
+            crowd.append(started(face, acquires("a", f"w{number}", wait=120)))
+            await waiters(other, "a", number + 1)
+        under_way = UnderWay(face.client)
+        await until(lambda: len(under_way.sent) >= 3 * WAITS)
+
+        assert await waiters(other, "a", WAITS) == [f"w{number}" for number in range(WAITS)]
+        assert all(call.wait_s for call in under_way.sent)
+        await face.close()
+        await asyncio.gather(*crowd, return_exceptions=True)
+
+
+async def test_closing_ends_the_waits_that_queue_in_the_client(kind):
+    async with (
+        running_api() as api,
+        AsyncClient(api.base_url) as other,
+        face_of(kind, api.base_url, **PATIENT) as face,
+    ):
+        await other.acquire("a", owner="x", timeout=600)
+        crowd = [started(face, acquires("a", f"w{n}", wait=120)) for n in range(WAITS + 4)]
+        await waiters(other, "a", WAITS)
+
+        await face.close()
+
+        ends = await asyncio.wait_for(asyncio.gather(*crowd, return_exceptions=True), 30)
+        assert {type(end) for end in ends} == {ClosedError}
+        await waiters(other, "a", 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("wait", [0, 60])
+async def test_five_thousand_free_locks_are_granted_to_one_gather(wait):
+    async with running_api() as api, AsyncClient(api.base_url, deadline_s=120) as client:
+        under_way = UnderWay(client)
+        locks = (client.lock(f"a/{n}", timeout=600, wait=wait) for n in range(5_000))
+
+        held = await asyncio.gather(*(lock.acquire() for lock in locks))
+
+        assert len({one.fencing_token for one in held}) == 5_000
+        assert under_way.most <= 2 * limits.REQUESTS_MAX
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("wait", [0, 60])
+async def test_a_thousand_threads_get_their_free_locks_at_once(wait):
+    def all_at_once(url: str) -> tuple[int, int]:
+        ready = threading.Barrier(1_000)
+        with Client(url, deadline_s=120) as client, ThreadPoolExecutor(1_000) as pool:
+            under_way = UnderWay(client)
+
+            def take(number: int) -> int:
+                ready.wait(60)
+                return acquires(f"a/{number}", wait=wait)(client).fencing_token
+
+            return len(set(pool.map(take, range(1_000)))), under_way.most
+
+    async with running_api() as api:
+        granted, most = await asyncio.to_thread(all_at_once, api.base_url)
+
+    assert granted == 1_000
+    assert most <= 2 * limits.REQUESTS_MAX + 10

@@ -1,0 +1,97 @@
+"""Whose turn it is among the calls that queue in a client, and what the queueing costs them."""
+
+import random
+import resource
+
+import pytest
+
+from gorilla.client import ClientSettings
+from gorilla.client.calls import Call, locks
+from gorilla.client.calls.call import nothing
+from gorilla.client.core.limits import WAITS_MAX, Limit, Limits, Permit
+from gorilla.client.core.retry import Endpoints, ask
+from gorilla.client.core.runner import run_now
+from tests.support.client.scripted import ScriptedIo, ok
+
+NEVER_S = float("inf")
+
+
+class QueueingIo(ScriptedIo):
+    """Is its own wakeup: while a call queues, ``meanwhile`` happens."""
+
+    def __init__(self) -> None:
+        super().__init__([ok()])
+        self.meanwhile = lambda: None
+
+    def wakeup(self):
+        return self
+
+    def set(self) -> None:
+        pass
+
+    async def wait(self, _timeout_s: float) -> None:
+        self.meanwhile()
+
+
+def has(limit: Limit, permit: Permit, *, first: bool = False) -> bool:
+    return run_now(limit.acquire(permit, 0.0, first=first))
+
+
+def test_turns_go_in_order_but_a_repeated_call_is_first_and_none_overtakes():
+    limit = Limit(QueueingIo(), 1)
+    present, early, gone, late, repeated = (Permit(NEVER_S) for _ in range(5))
+    assert limit.try_acquire(present)
+    assert not any(has(limit, permit) for permit in (early, gone, late))
+    assert not has(limit, repeated, first=True)
+    limit.release(gone)
+
+    for following in (repeated, early, late):
+        limit.release(present)
+        assert not limit.try_acquire(Permit(NEVER_S))
+        assert has(limit, following)
+        present = following
+
+    limit.release(present)
+    assert (limit.granted, limit.queued) == (0, 0)
+
+
+def test_a_permit_that_an_interruption_left_behind_ends_with_its_call():
+    io = QueueingIo()
+    limit, waiting = Limit(io, 1), Permit(NEVER_S)
+    assert limit.try_acquire(Permit(io.now_s() + 15))
+    assert not has(limit, waiting)
+
+    io.pass_time(16)
+
+    assert has(limit, waiting)
+
+
+def test_a_request_counts_as_sent_after_the_queue_and_has_all_the_time_of_an_attempt():
+    io = QueueingIo()
+    limit, before = Limit(io, 1), Permit(NEVER_S)
+    limit.try_acquire(before)
+    io.meanwhile = lambda: (io.pass_time(8), limit.release(before))
+    endpoints, began_s = Endpoints(ClientSettings().endpoints, random.Random(1)), io.now_s()
+
+    answered = run_now(ask(io, endpoints, locks.release("a", "t"), 15.0, 6.0, limit=limit))
+
+    [attempt] = io.attempts
+    assert answered.sent_s == attempt.at_s == began_s + 8
+    assert (attempt.timeout_s, limit.granted) == (6.0, 0)
+
+
+def test_a_batch_queues_with_extensions_and_never_behind_acquires():
+    limits = Limits(QueueingIo())
+    batch = limits.of(Call(method="POST", path="/api/v1/batch", decode=nothing))
+
+    assert batch is limits.of(locks.extend("a", "t", 3))
+    assert batch is not limits.of(Call(method="POST", path="/api/v1/locks/a", decode=nothing))
+
+
+@pytest.mark.parametrize(
+    ("files", "waits"), [(1_024, 512), (10**6, WAITS_MAX), (resource.RLIM_INFINITY, WAITS_MAX)]
+)
+def test_waits_leave_half_of_the_files_that_the_process_may_open(monkeypatch, files, waits):
+    monkeypatch.setattr(resource, "getrlimit", lambda _which: (files, files))
+
+    assert Limits(QueueingIo()).waits.size == waits
