@@ -14,7 +14,7 @@ import msgspec
 from typing_extensions import override
 
 from gorilla.client.core.batch import Batch
-from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, Opened
+from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, Opened, Wakeup
 
 if TYPE_CHECKING:
     from gorilla.client.calls import Call
@@ -61,6 +61,10 @@ class Gathering(Io):
     @override
     async def pause(self, seconds: float) -> None:
         await self._io.pause(seconds)
+
+    @override
+    def wakeup(self) -> Wakeup:
+        return self._io.wakeup()
 
     @override
     async def open(self, endpoint: str, call: "Call[Any]", timeout_s: float) -> Opened:

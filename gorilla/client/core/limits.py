@@ -8,7 +8,7 @@ each other. Requests that wait for a lock count apart from all of them.
 import contextlib
 import resource
 import threading
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict
 from typing import Any, Final
 
 from gorilla.client.calls import Call
@@ -21,6 +21,7 @@ REQUESTS_MAX: Final = 100
 WAITS_MAX: Final = 2_048
 """Requests that wait for locks at once: half of the connections that a node takes by default."""
 
+_METHODS: Final = ("GET", "POST", "PUT", "DELETE")
 _BATCH: Final = "/api/v1/batch"
 
 
@@ -120,7 +121,7 @@ class Limits:
 
     def __init__(self, io: Io) -> None:
         self._io = io
-        self._by_method: defaultdict[str, Limit] = defaultdict(lambda: Limit(io, REQUESTS_MAX))
+        self._by_method = {method: Limit(io, REQUESTS_MAX) for method in _METHODS}
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         is_ample = files == resource.RLIM_INFINITY or files >= 2 * WAITS_MAX
         self.waits = Limit(io, WAITS_MAX if is_ample else max(REQUESTS_MAX, files // 2))
