@@ -81,12 +81,12 @@ def load_with_sources(
     """
     document = _read_file(path) if path is not None else {}
     given = {k: v for k, v in environ.items() if k.startswith(PREFIX) and trimmed(v)}
-    loader = _Loader(document, given, _Sources(str(path), places or {}))
+    loader = _Loader(document, given, str(path), places or {})
     config = loader.config()
     problems = loader.problems or relation_problems(config)
     if problems:
         raise ConfigError(problems, str(path or ""))
-    overrides = _overrides(config, loader.sources.of_keys)
+    overrides = _overrides(config, loader.sources)
     return LoadedConfig(config, tuple(overrides), tuple(loader.ignored))
 
 
@@ -126,38 +126,24 @@ def _read_file(path: Path) -> dict[str, Any]:
     raise ConfigError([Problem(str(path), "", remedy)])
 
 
-class _Sources:
-    """The source of each key."""
-
-    def __init__(self, file: str, places: Mapping[str, str]) -> None:
-        self.file = file
-        self.of_keys: dict[str, str] = {}
-        self._places = places
-
-    def note(self, key: str, variable: str | None) -> None:
-        """Record that ``key`` was set by a variable or, without one, by the file."""
-        place = self._places.get(variable or "", "environment")
-        self.of_keys[key] = self.file if variable is None else f"{place}: {variable}"
-
-    def rename(self, old: str, new: str) -> None:
-        """Rename the keys of a member after its name is known."""
-        self.of_keys = {
-            new + key.removeprefix(old) if key.startswith(old) else key: source
-            for key, source in self.of_keys.items()
-        }
-
-
 class _Loader:
     """One pass over a document and an environment; collects the problems."""
 
     def __init__(
-        self, document: dict[str, Any], variables: dict[str, str], sources: _Sources
+        self,
+        document: dict[str, Any],
+        variables: dict[str, str],
+        file: str,
+        places: Mapping[str, str],
     ) -> None:
         self.document = document
         self.variables = variables
+        self.file = file
+        self.places = places
         self.problems: list[Problem] = []
         self.known_variables: set[str] = set(OTHER_VARIABLES)
-        self.sources = sources
+        self.sources: dict[str, str] = {}
+        """For each key that is set, the file, or the variable and where that was set."""
         self.ignored: list[str] = []
 
     def config(self) -> ClusterConfig:
@@ -226,15 +212,18 @@ class _Loader:
         key = f"{where}.{setting.name}"
         if setting.variable in self.variables:
             raw = self.variables[setting.variable]
-            self.sources.note(key, setting.variable)
+            self.sources[key] = self._source_of(setting.variable)
             return read_value(setting, raw, setting.variable, from_text=True)
         if setting.name in table:
             by_variable = where.startswith("member ") and MEMBERS_VARIABLE in self.variables
-            self.sources.note(key, MEMBERS_VARIABLE if by_variable else None)
+            self.sources[key] = self._source_of(MEMBERS_VARIABLE) if by_variable else self.file
             return read_value(setting, table[setting.name], key, from_text=False)
         if setting.default is msgspec.NODEFAULT:
             raise ValueProblemError(Problem(key, "", "is missing"))
         return msgspec.NODEFAULT
+
+    def _source_of(self, variable: str) -> str:
+        return f"{self.places.get(variable, 'environment')}: {variable}"
 
     def _members(self) -> tuple[MemberConfig, ...]:
         if MEMBERS_VARIABLE in self.variables:
@@ -273,7 +262,12 @@ class _Loader:
         if any(s.default is msgspec.NODEFAULT and s.name not in values for s in settings):
             return None
         member = msgspec.convert(values, MemberConfig)
-        self.sources.rename(f"member {label}.", f"member {member.name}.")
+        # Its name may have come from a variable.
+        old, new = f"member {label}.", f"member {member.name}."
+        self.sources = {
+            new + key.removeprefix(old) if key.startswith(old) else key: source
+            for key, source in self.sources.items()
+        }
         return member
 
     def _unknown(self) -> Iterator[Problem]:
@@ -303,7 +297,7 @@ class _Loader:
             return section
         if not text:
             self.problems.append(Problem(key, repr(file), "the file is empty"))
-        self.sources.of_keys[f"cluster.{name}"] = file
+        self.sources[f"cluster.{name}"] = file
         return msgspec.structs.replace(section, **{name: Secret(text)})
 
 

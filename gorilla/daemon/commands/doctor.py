@@ -269,11 +269,11 @@ class _CompleteUpTo(msgspec.Struct, frozen=True):
     behind: int
 
 
-class _HistoryAnswer(msgspec.Struct, frozen=True):
+class _HistoryAnswer(msgspec.Struct, frozen=True, rename="camel"):
     """The fields that are read from ``GET /api/v1/history``."""
 
     gaps: list[msgspec.Raw]
-    completeUpTo: _CompleteUpTo | None = None  # noqa: N815 - as it is spelled in the answer
+    complete_up_to: _CompleteUpTo | None = None
 
 
 def _examine_history(
@@ -346,7 +346,7 @@ def _history_findings(
         f"the database can be reached; event {state.number} of {at:%Y-%m-%d %H:%M:%S} UTC is the "
         "last one in it"
     )
-    behind = answer.completeUpTo.behind if answer is not None and answer.completeUpTo else None
+    behind = answer.complete_up_to.behind if answer is not None and answer.complete_up_to else None
     if behind is None:
         unknown = "only a running node can say how many events are missing"
         yield Finding(Grade.NOTE, HISTORY, f"{text}; {unknown}")
