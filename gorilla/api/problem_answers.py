@@ -8,8 +8,9 @@ from gorilla.api.http.answers import PROBLEM_JSON, Answer, encode_json
 from gorilla.api.requests import BrokenBodyError
 from gorilla.api.router import MethodNotAllowedError
 from gorilla.service.access.quotas import LimitReachedError, RateExceededError
-from gorilla.service.access.rights import AccessError, ForbiddenError
+from gorilla.service.access.rights import ForbiddenError
 from gorilla.service.errors import (
+    AccessError,
     ArchiveError,
     ChangeRefusedError,
     DrainingError,

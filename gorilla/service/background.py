@@ -7,19 +7,20 @@ logs and counts them. Only consensus and the proposals differ: an error there st
 """
 
 import asyncio
+import contextlib
 import logging
 import secrets
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
-import msgspec
-
-from gorilla.service.errors import SharedCauseError
+from gorilla.service.errors import ArchiveError, SharedCauseError, StorageUnavailableError
 from gorilla.service.ports import Clock
 from gorilla.service.time import EventLoop, TimerHandle, wall_time
 
 if TYPE_CHECKING:
     from datetime import datetime
+
+T = TypeVar("T")
 
 RETRY_S: Final = 0.1
 """Shortest pause after a failed step, so that a lasting error can't keep the node busy."""
@@ -81,7 +82,6 @@ class Recurring:
             self._run()
 
     def stop(self) -> None:
-        """Cancel the next step."""
         if self._next is not None:
             self._next.cancel()
             self._next = None
@@ -107,82 +107,125 @@ async def keep_running(name: str, work: Callable[[], Awaitable[None]]) -> None:
         await asyncio.sleep(RESTART_S)  # noqa: TID251 - the time is the condition
 
 
+async def run_with_grace(
+    name: str,
+    work: Callable[[], Awaitable[None]],
+    stop: asyncio.Event,
+    grace_s: float,
+    on_stop: Callable[[], None] = lambda: None,
+) -> None:
+    """Keep ``work`` running; once ``stop`` is set, it has ``grace_s`` seconds to finish."""
+    working = asyncio.create_task(keep_running(name, work))
+    try:
+        await stop.wait()
+        on_stop()
+        await asyncio.wait((working,), timeout=grace_s)
+    finally:
+        working.cancel()
+
+
+async def is_set_within(event: asyncio.Event, timeout_s: float) -> bool:
+    """Pause for ``timeout_s`` seconds, or until ``event`` is set; return whether it is."""
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(event.wait(), timeout_s)
+    return event.is_set()
+
+
 def _report(name: str, error: Exception) -> None:
     context = {"message": f"{name} failed", "exception": error, WORK: name}
     asyncio.get_running_loop().call_exception_handler(context)
 
 
-class AlarmKind(msgspec.Struct, frozen=True, kw_only=True):
-    """The kind of an alarm: its log messages and retry times."""
-
-    log: logging.Logger
-    begins: str
-    """Logged when the alarm begins, with the reason."""
-    ends: str
-    """Logged when the alarm ends, with the number of failures."""
-    retry_s_min: float
-    retry_s_max: float
-
-
 class Alarm:
-    """An alarm that lasts from the first failed attempt until one succeeds."""
+    """The alarm of work on the database: it is up from a failed attempt until one succeeds.
 
-    def __init__(self, kind: AlarmKind, clock: Clock, jitter: Callable[[], float]) -> None:
-        """Date it by ``clock``; ``jitter`` returns a number from 0 to 1."""
-        self._kind = kind
+    Args:
+        jitter: Returns a number from 0 to 1, so that nodes don't try again all at once.
+        begins: Logged when the alarm begins, with the reason.
+        ends: Logged when it ends, with the number of failures.
+        retry_s: The shortest and the longest pause after a failure.
+
+    """
+
+    def __init__(
+        self,
+        log: logging.Logger,
+        clock: Clock,
+        jitter: Callable[[], float],
+        *,
+        begins: str,
+        ends: str,
+        retry_s: tuple[float, float],
+    ) -> None:
+        self._log = log
         self._clock = clock
         self._jitter = jitter
+        self._begins = begins
+        self._ends = ends
+        self._retry_s_min, self._retry_s_max = retry_s
         self.count = 0
         """Failed attempts since the alarm began."""
-        self.is_last = False
-        """Whether the latest attempt failed."""
         self.total = 0
         """Failed attempts since the process started."""
+        self.last_failed = False
         self.since: datetime | None = None
         self.last_error: str | None = None
-        self._is_told = False
+        self._is_logged = False
 
-    def add(self, error: BaseException) -> str:
-        """Record a failed attempt, and return its reason in one line.
+    async def attempt(self, work: Awaitable[T], timeout_s: float, name: str) -> T | None:
+        """Return the result of ``work``; if it fails in any way, record that and return None."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await work
+        except TimeoutError:
+            self.add(StorageUnavailableError(f"no answer within {timeout_s:.0f} s"))
+        except ArchiveError as error:
+            self.add(error)
+        except Exception as error:
+            # A bug must not end the loop: it is an alarm like any other, and tried again.
+            self._log.exception("%s failed", name)
+            self.add(error)
+        return None
+
+    def add(self, error: BaseException) -> None:
+        """Record a failed attempt.
 
         Only the first is logged; a cause that several alarms share, only by one of them.
         """
         self.count += 1
-        self.is_last = True
         self.total += 1
-        said = str(error).splitlines()
-        self.last_error = said[0] if said else type(error).__name__
+        self.last_failed = True
+        lines = str(error).splitlines()
+        self.last_error = lines[0] if lines else type(error).__name__
         if self.since is None:
             self.since = wall_time(self._clock)
         if isinstance(error, SharedCauseError):
             if self.last_error not in _shared:
                 _shared.add(self.last_error)
-                self._kind.log.warning("%s. Locks work without them", self.last_error)
-        elif not self._is_told:
-            self._is_told = True
-            self._kind.log.warning("%s: %s", self._kind.begins, self.last_error)
-        return self.last_error
+                self._log.warning("%s. Locks work without them", self.last_error)
+        elif not self._is_logged:
+            self._is_logged = True
+            self._log.warning("%s: %s", self._begins, self.last_error)
 
     def answered(self) -> None:
         """Record a successful attempt that proves nothing yet: the alarm stays up."""
-        self.is_last = False
+        self.last_failed = False
 
     def end(self) -> None:
-        """End the alarm: the work succeeds again, or is not this node's task."""
-        if self._is_told:
-            self._kind.log.info("%s after %d failures", self._kind.ends, self.count)
+        if self._is_logged:
+            self._log.info("%s after %d failures", self._ends, self.count)
         self.forget()
 
     def forget(self) -> None:
         """End the alarm without a log message: the work is no longer this node's task."""
         self.count = 0
-        self.is_last = False
+        self.last_failed = False
         self.since = None
         self.last_error = None
-        self._is_told = False
+        self._is_logged = False
 
     def retry_s(self) -> float:
         """Return the pause after a failure (seconds); it grows with the number of failures."""
         doublings = min(max(0, self.count - 1), DOUBLINGS_MAX)
-        backoff_s = min(self._kind.retry_s_max, self._kind.retry_s_min * 2.0**doublings)
+        backoff_s = min(self._retry_s_max, self._retry_s_min * 2.0**doublings)
         return backoff_s * (0.5 + self._jitter() / 2)

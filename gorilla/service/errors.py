@@ -19,7 +19,6 @@ class NotServedError(GorillaError):
     """Definite: nothing was done. ``retry_after_s`` is the time after which to try again."""
 
     def __init__(self, message: str, retry_after_s: float = 1.0) -> None:
-        """Take the reason, and the time until the next attempt (seconds)."""
         super().__init__(message)
         self.retry_after_s = retry_after_s
 
@@ -71,7 +70,6 @@ class UpgradeUnfinishedError(GorillaError):
     """Definite: the command needs a cluster version that the cluster does not have yet."""
 
     def __init__(self, needed: int, cluster_version: int) -> None:
-        """Record both versions; the message tells the operator what to do."""
         super().__init__(
             f"This needs cluster version {needed}, but the cluster has version {cluster_version}; "
             "nothing was done. Finalise the upgrade: when every member runs the new release, set "
@@ -92,15 +90,23 @@ class OutcomeUnknownError(GorillaError):
     """
 
     def __init__(self, waited_s: float) -> None:
-        """Record the time waited (seconds)."""
         super().__init__(
             f"no outcome after {waited_s:.1f} s: the command may or may not take effect"
         )
         self.waited_s = waited_s
 
 
+class AccessError(GorillaError):
+    """Definite: the caller may not do what it asks for; nothing was done."""
+
+    right = ""
+    """The missing right; empty: a valid proof of the identity is missing."""
+    lock: str | None = None
+    """The lock or prefix that the right is missing for; None: it is missing altogether."""
+
+
 class ArchiveError(GorillaError):
-    """A call of the archive failed. The message is one line, without any password."""
+    """A call of the database failed. The message is one line, without any password."""
 
 
 class StorageUnavailableError(ArchiveError):

@@ -5,7 +5,6 @@ from the events that the state itself remembers (``limits.EVENTS_REMEMBERED_MAX`
 """
 
 import asyncio
-import contextlib
 import logging
 from array import array
 from collections.abc import Iterable, Sequence
@@ -16,6 +15,7 @@ import msgspec
 from gorilla.domain.commands import NoteMembers
 from gorilla.domain.events import Event
 from gorilla.domain.limits import MEMBERS_NOTED_MAX
+from gorilla.service.background import is_set_within
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import DrainingError, GorillaError, NoLeaderError, StartingError
 from gorilla.service.ports import Consensus, EventSource, Role
@@ -35,10 +35,10 @@ _FIXED_BYTES: Final = 600
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
-LOOK_S_MAX: Final = 5.0
+CONFIRM_S_MAX: Final = 5.0
 """Time limit for the leader's answer about an event id that this node does not know."""
 
-LOOK_EVERY_S: Final = 1.0
+MEMBERS_CHECK_S: Final = 1.0
 PROPOSE_S_MAX: Final = 5.0
 
 
@@ -52,14 +52,7 @@ class EventLog:
         events_max: int = EVENTS_KEPT_MAX,
         bytes_max: int = BYTES_KEPT_MAX,
     ) -> None:
-        """Start with the events that the state of ``replica`` remembers, and follow it from there.
-
-        Args:
-            replica: Source of the events, and of states that replace the present one.
-            events_max: How many events are kept.
-            bytes_max: About how much memory they may take; the newest is kept in any case.
-
-        """
+        """Keep ``events_max`` events in about ``bytes_max`` bytes, and the newest in any case."""
         self._replica = replica
         self._bytes_max = bytes_max
         # An event stands at its number modulo the length: the numbers have no holes.
@@ -74,12 +67,10 @@ class EventLog:
 
     @property
     def first_number(self) -> int:
-        """Number of the oldest event kept; ``last_number + 1`` when there is none."""
         return self._first
 
     @property
     def last_number(self) -> int:
-        """Number of the last event applied on this node; 0 before the first."""
         return self._last
 
     @property
@@ -88,10 +79,6 @@ class EventLog:
         return self._bytes
 
     def after(self, number: int, limit: int) -> Sequence[Event]:
-        """Return at most ``limit`` events with larger numbers, the oldest first.
-
-        They begin at ``first_number`` when the history no longer reaches back to ``number``.
-        """
         start = max(number + 1, self._first)
         count = min(self._last + 1 - start, limit)
         if count <= 0:
@@ -102,7 +89,6 @@ class EventLog:
         return cast("list[Event]", found)
 
     def wakeup(self) -> asyncio.Future[None]:
-        """Return a future that is done once there is an event after the present ``last_number``."""
         if self._waiting is None or self._waiting.done():
             self._waiting = asyncio.get_running_loop().create_future()
         return self._waiting
@@ -172,15 +158,9 @@ class StreamStart(msgspec.Struct, frozen=True):
 
 
 class EventService:
-    """The events of this node, for watchers.
-
-    Attributes:
-        source: The events that this node has applied.
-
-    """
+    """Decides where a watcher starts, and whether this node may serve it."""
 
     def __init__(self, source: EventSource, consensus: Consensus, cluster: ClusterService) -> None:
-        """Serve ``source`` while ``cluster`` reports this node as ready."""
         self.source = source
         self._consensus = consensus
         self._cluster = cluster
@@ -205,7 +185,7 @@ class EventService:
         if after is None:
             return StreamStart(self.source.last_number)
         if after > self.source.last_number:
-            await self._consensus.read_point(asyncio.get_running_loop().time() + LOOK_S_MAX)
+            await self._consensus.read_point(asyncio.get_running_loop().time() + CONFIRM_S_MAX)
         last = self.source.last_number
         return StreamStart(after) if after <= last else StreamStart(last, unknown=after)
 
@@ -229,21 +209,18 @@ class MemberRecorder:
     """
 
     def __init__(self, consensus: Consensus, replica: LockReplica, proposals: Proposals) -> None:
-        """Compare the members of ``consensus`` with ``replica``; record through ``proposals``."""
         self._consensus = consensus
         self._replica = replica
         self._proposals = proposals
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Compare every second until ``stop`` is set, or until cancelled."""
         while not stop.is_set():
             try:
                 await self.step()
             except GorillaError as error:
                 # Nothing depends on it, and it is tried again in a second.
                 _log.debug("the members could not be recorded: %s", error)
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(stop.wait(), LOOK_EVERY_S)
+            await is_set_within(stop, MEMBERS_CHECK_S)
 
     async def step(self) -> None:
         """Record the members if this node leads and they are not the recorded ones.

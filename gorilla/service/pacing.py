@@ -17,7 +17,7 @@ T = TypeVar("T")
 STEP_LEASES: Final = 1_000
 """Leases, waits or events that a step looks at: about a millisecond."""
 
-PAUSE_S: Final = 0.001
+STEP_PAUSE_S: Final = 0.001
 """Time for requests between two steps."""
 
 
@@ -27,40 +27,39 @@ class ThrottledQueue(Generic[T]):
     def __init__(self, loop: EventLoop, name: str, do: Callable[[T], None]) -> None:
         """Call ``do`` with each item; it must not raise. ``name`` names the work."""
         self._do = do
-        self._rest: deque[T] = deque()
+        self._queue: deque[T] = deque()
         self._room = PORTION
-        self._is_hurried = False
+        self._is_flushed = False
         self._pause = Recurring(
-            loop, name, self._on_pause_over, PORTION_PAUSE_S, lambda: self._rest
+            loop, name, self._on_pause_over, PORTION_PAUSE_S, lambda: self._queue
         )
 
-    def add(self, what: T) -> None:
+    def add(self, item: T) -> None:
         """Do an item now, or queue it behind those that wait."""
-        self._rest.append(what)
-        self._go_on()
+        self._queue.append(item)
+        self._do_portion()
 
-    def hurry(self) -> None:
+    def flush(self) -> None:
         """Do all that is left now, and every later item at once: there is no time for pauses."""
-        self._is_hurried = True
-        self._go_on()
+        self._is_flushed = True
+        self._do_portion()
 
-    def _go_on(self) -> None:
-        while self._rest and (self._room or self._is_hurried):
+    def _do_portion(self) -> None:
+        while self._queue and (self._room or self._is_flushed):
             self._room = max(0, self._room - 1)
-            self._do(self._rest.popleft())
+            self._do(self._queue.popleft())
         self._pause.start()
 
     def _on_pause_over(self) -> None:
         self._room = PORTION
-        if self._rest:
-            self._go_on()
+        if self._queue:
+            self._do_portion()
 
 
 class LongReads:
     """The long reads of a node. They take turns, so together they are no heavier than one."""
 
     def __init__(self, loop: EventLoop) -> None:
-        """Pause by the clock of ``loop``."""
         self._loop = loop
         self._turn = asyncio.Lock()
 
@@ -77,7 +76,7 @@ class LongReads:
 
     async def _pause(self) -> None:
         over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._loop.call_at(self._loop.time() + PAUSE_S, partial(_finish, over))
+        self._loop.call_at(self._loop.time() + STEP_PAUSE_S, partial(_finish, over))
         await over
 
 

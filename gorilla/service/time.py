@@ -20,11 +20,9 @@ class SystemClock:
     """The machine's own clocks (a :class:`~gorilla.service.ports.Clock`)."""
 
     def monotonic(self) -> float:
-        """Return seconds that never go back, at a steady rate; only differences have a meaning."""
         return time.clock_gettime(STEADY)
 
     def wall_ms(self) -> int:
-        """Return milliseconds since 1970 (UTC), for display only."""
         return time.time_ns() // 1_000_000
 
 
@@ -54,7 +52,6 @@ class ClusterClock:
         self.is_running = True
 
     def stop(self) -> None:
-        """Stop the clock."""
         self.is_running = False
 
     def now_ms(self) -> int:
@@ -68,9 +65,7 @@ class ClusterClock:
 class TimerHandle(Protocol):
     """The handle of a call that an :class:`EventLoop` has scheduled."""
 
-    def cancel(self) -> None:
-        """Cancel the call."""
-        ...
+    def cancel(self) -> None: ...
 
 
 class EventLoop(Protocol):
@@ -80,9 +75,7 @@ class EventLoop(Protocol):
         """Return loop time in seconds."""
         ...
 
-    def call_soon(self, callback: Callable[[], object], /) -> TimerHandle:
-        """Call in the next turn."""
-        ...
+    def call_soon(self, callback: Callable[[], object], /) -> TimerHandle: ...
 
     def call_at(self, when: float, callback: Callable[[], object], /) -> TimerHandle:
         """Call when loop time has reached ``when`` (seconds)."""
@@ -98,17 +91,16 @@ class TimerQueue:
 
     _STALE_MIN: Final = 1_024
 
-    def __init__(self, loop: EventLoop, ring: Callable[[], None]) -> None:
-        """Call ``ring`` whenever a number is due; ``ring`` then calls :meth:`take_due`."""
+    def __init__(self, loop: EventLoop, on_due: Callable[[], None]) -> None:
+        """Call ``on_due`` whenever a number is due; ``on_due`` then calls :meth:`take_due`."""
         self._loop = loop
-        self._ring = ring
+        self._on_due = on_due
         self._due_s: dict[int, float] = {}
         self._heap: list[tuple[float, int]] = []
         self._timer: TimerHandle | None = None
         self._timer_s = 0.0
 
     def __len__(self) -> int:
-        """Return the number of due times."""
         return len(self._due_s)
 
     def set(self, number: int, due_s: float) -> None:
@@ -123,7 +115,6 @@ class TimerQueue:
         self._arm(due_s)
 
     def discard(self, number: int) -> None:
-        """Remove ``number``, if it has a due time."""
         self._due_s.pop(number, None)
 
     def take_due(self, now_s: float) -> list[int]:
@@ -145,7 +136,7 @@ class TimerQueue:
             self._timer = None
 
     def _arm(self, due_s: float) -> None:
-        """Set the timer to ``due_s``, unless it rings earlier."""
+        """Set the timer to ``due_s``, unless it is set for an earlier time."""
         if self._timer is not None:
             if self._timer_s <= due_s:
                 return
@@ -155,7 +146,7 @@ class TimerQueue:
 
     def _on_timer(self) -> None:
         self._timer = None
-        self._ring()
+        self._on_due()
         while self._heap and self._due_s.get(self._heap[0][1]) != self._heap[0][0]:
             heappop(self._heap)
         if self._heap:

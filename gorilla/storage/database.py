@@ -1,16 +1,27 @@
 """Connections to PostgreSQL: the URL, a timeout for every wait, and errors with a remedy."""
 
+import asyncio
 import ssl
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
 
 import psycopg
-from sqlalchemy import URL, ExceptionContext, Select, Table, event, func, literal, select
+from sqlalchemy import (
+    URL,
+    ColumnElement,
+    ExceptionContext,
+    Select,
+    Table,
+    event,
+    func,
+    literal,
+    select,
+)
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError, TimeoutError as PoolTimeoutError
-from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, create_async_engine
+from sqlalchemy.ext.asyncio import AsyncConnection, create_async_engine
 
 from gorilla.config.database_url import SECRETS, read_database_url
 from gorilla.service.errors import ArchiveError, SchemaOutdatedError, StorageUnavailableError
@@ -59,12 +70,40 @@ READ_ONLY: Final = "25006"
 """SQLSTATE of a write that a standby, or a server in read-only mode, refuses."""
 
 
-def connect_arguments(url: URL) -> dict[str, Any]:
-    """Return psycopg's connection options, with a timeout for every wait.
+class Database:
+    """A small pool of connections. It connects at first use, and again after an outage."""
+
+    def __init__(self, url: str) -> None:
+        """Use the PostgreSQL at ``url``; raises as :func:`parse`."""
+        self._url = parse(url)
+        self._engine = create_async_engine(
+            self._url,
+            pool_size=POOL_SIZE,
+            max_overflow=POOL_OVERFLOW,
+            pool_timeout=POOL_TIMEOUT_S,
+            pool_recycle=RECYCLE_S,
+            pool_pre_ping=True,
+            **engine_options(self._url),
+        )
+        event.listen(self._engine.sync_engine, "handle_error", _leave_read_only)
+
+    async def close(self) -> None:
+        await self._engine.dispose()
+
+    @asynccontextmanager
+    async def connect(self, timeout_s: float) -> AsyncIterator[AsyncConnection]:
+        """Run statements as one transaction within ``timeout_s``; translate the driver's errors."""
+        with translated(self._url):
+            async with asyncio.timeout(timeout_s), self._engine.begin() as connection:
+                yield connection
+
+
+def engine_options(url: URL) -> dict[str, Any]:
+    """Return the options of an engine, with a timeout for every wait.
 
     Options in the URL itself (``?connect_timeout=10``) take precedence.
     """
-    bounds = {
+    bounds: dict[str, object] = {
         "connect_timeout": CONNECT_TIMEOUT_S,
         "application_name": "gorilla",
         "tcp_user_timeout": UNANSWERED_MS,
@@ -76,7 +115,8 @@ def connect_arguments(url: URL) -> dict[str, Any]:
     }
     arguments = {name: value for name, value in bounds.items() if name not in url.query}
     # Otherwise a database in SQL_ASCII, as a plain initdb creates, returns bytes instead of text.
-    return {**arguments, "client_encoding": "utf8"}
+    arguments["client_encoding"] = "utf8"
+    return {"connect_args": arguments, "hide_parameters": True, "isolation_level": ISOLATION}
 
 
 def settings(**values: str | int) -> "Select[Any]":
@@ -92,23 +132,6 @@ def settings(**values: str | int) -> "Select[Any]":
     )
 
 
-def make_engine(url: URL) -> AsyncEngine:
-    """Create the engine. It connects at first use, so the database may be down now."""
-    engine = create_async_engine(
-        url,
-        pool_size=POOL_SIZE,
-        max_overflow=POOL_OVERFLOW,
-        pool_timeout=POOL_TIMEOUT_S,
-        pool_recycle=RECYCLE_S,
-        pool_pre_ping=True,
-        hide_parameters=True,
-        isolation_level=ISOLATION,
-        connect_args=connect_arguments(url),
-    )
-    event.listen(engine.sync_engine, "handle_error", _leave_read_only)
-    return engine
-
-
 def _leave_read_only(context: ExceptionContext) -> None:
     """Drop the connections to a read-only server: the next may reach one that takes writes."""
     if getattr(context.original_exception, "sqlstate", None) == READ_ONLY:
@@ -120,6 +143,14 @@ async def has_table(connection: AsyncConnection, table: Table) -> bool:
     return bool(await connection.scalar(select(func.to_regclass(table.name).is_not(None))))
 
 
+def days_ago(days: float) -> "ColumnElement[Any]":
+    """Return a time by the database's clock, which is the same for all nodes."""
+    return func.now() - func.make_interval(0, 0, 0, 0, 0, 0, days * 86_400.0)
+
+
+# URLs, and their form in messages: never with a password
+
+
 def parse(text: str) -> URL:
     """Parse a PostgreSQL URL with any of the usual schemes; psycopg is always the driver.
 
@@ -129,14 +160,14 @@ def parse(text: str) -> URL:
 
     """
     try:
-        said = read_database_url(text)
+        options = read_database_url(text)
     except ValueError as error:
         raise StorageUnavailableError(str(error)) from None
-    if said.get("sslrootcert") == "system":
-        said |= {"sslrootcert": _authorities(), "sslmode": "verify-full"}
-    user, password, database = (said.pop(name, None) for name in ("user", "password", "dbname"))
+    if options.get("sslrootcert") == "system":
+        options |= {"sslrootcert": _authorities(), "sslmode": "verify-full"}
+    user, password, database = (options.pop(name, None) for name in ("user", "password", "dbname"))
     return URL.create(
-        "postgresql+psycopg", username=user, password=password, database=database, query=said
+        "postgresql+psycopg", username=user, password=password, database=database, query=options
     )
 
 
@@ -177,6 +208,9 @@ _STATES: Final = {
 }
 
 
+# Errors of psycopg and SQLAlchemy, as one line that says what to do
+
+
 @contextmanager
 def translated(url: URL) -> Iterator[None]:
     """Translate all errors of the driver in the block into :class:`ArchiveError`."""
@@ -200,17 +234,17 @@ def explain(error: Exception, url: URL) -> ArchiveError:
             f"{where} lacks this release's tables: run `make migrate` (or `gorillad migrate`)"
         )
     text = str(cause)
-    told = _STATES.get(state or "") or _in_words(text)
-    if told is not None:
-        return StorageUnavailableError(f"{where} {told}")
+    reason = _STATES.get(state or "") or _reason_by_words(text)
+    if reason is not None:
+        return StorageUnavailableError(f"{where} {reason}")
     first = next((line.strip() for line in text.splitlines() if line.strip()), "")
     return StorageUnavailableError(f"{where}: {scrubbed(first, url) or type(cause).__name__}")
 
 
-def _in_words(text: str) -> str | None:
+def _reason_by_words(text: str) -> str | None:
     low = text.lower()
     if 'database "' in low and "does not exist" in low:
         return _STATES["3D000"]
     if 'role "' in low and "does not exist" in low:
         return "has no such user: check GORILLA_DATABASE_URL"
-    return next((told for words, told in _WORDS if words in low), None)
+    return next((reason for words, reason in _WORDS if words in low), None)

@@ -23,7 +23,6 @@ import tempfile
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final, Self
 from urllib.parse import quote
 
@@ -106,7 +105,7 @@ class EmbeddedPostgres:
         try:
             self._use(choose_directory(self._wanted, account, self._parents))
             self._lock = _lock(self.directory / "lock")
-            runs = self._answers()
+            runs = running_url(self.directory) is not None  # a server of an earlier run
             self._programs = reachable_programs(programs, self.directory, account, in_use=runs)
             if not runs:
                 self._initialise()
@@ -115,9 +114,9 @@ class EmbeddedPostgres:
         except BaseException as error:
             self.stop()
             if isinstance(error, OSError | psycopg.Error):
-                said = str(error).splitlines()[0]
+                reason = str(error).splitlines()[0]
                 raise EmbeddedPostgresError(
-                    f"the embedded PostgreSQL can't use {self.directory}: {said} (see {self.log})"
+                    f"the embedded PostgreSQL can't use {self.directory}: {reason} (see {self.log})"
                 ) from error
             raise
         return self.url()
@@ -145,27 +144,16 @@ class EmbeddedPostgres:
             self._lock = None
 
     def __enter__(self) -> Self:
-        """Start."""
         self.start()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
-        """Stop."""
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
     def _use(self, directory: Path) -> None:
         self.directory = directory
         self.data = directory / "data"
         self.log = directory / "server.log"
-
-    def _answers(self) -> bool:
-        """Return whether a server from an earlier run still serves this data."""
-        return running_url(self.directory) is not None
 
     def _initialise(self) -> None:
         """Create the data directory atomically: a killed initdb leaves only ``data.new``."""
@@ -255,8 +243,8 @@ class EmbeddedPostgres:
                 **popen_arguments(self._account, self.directory),
             )
         except subprocess.CalledProcessError as error:
-            told = (error.stderr or error.stdout).decode(errors="replace").strip()
-            first = told.splitlines()[0] if told else f"code {error.returncode}"
+            output = (error.stderr or error.stdout).decode(errors="replace").strip()
+            first = output.splitlines()[0] if output else f"code {error.returncode}"
             raise EmbeddedPostgresError(f"{program} failed: {first}") from error
         except subprocess.TimeoutExpired as error:
             raise EmbeddedPostgresError(

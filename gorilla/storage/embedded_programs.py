@@ -154,8 +154,8 @@ def _places() -> Iterator[Path]:
     """Yield likely directories. Few installations are on the PATH, but conda environments are."""
     yield from (Path(place) for place in os.get_exec_path() if place.startswith("/"))
     yield Path(sys.prefix, "postgresql", "bin")  # tools/install/postgresql.py
-    if told := _output_of("pg_config", "--bindir"):
-        yield Path(told)
+    if bindir := _output_of("pg_config", "--bindir"):
+        yield Path(bindir)
     yield from Path("/usr/lib/postgresql").glob("*/bin")  # Debian, Ubuntu
     yield from Path("/usr").glob("pgsql-*/bin")  # Red Hat, SUSE
     if brew := shutil.which("brew"):
@@ -190,16 +190,7 @@ def _output_of(program: str | Path, option: str) -> str:
 
 
 def find_programs(data: Path, account: pwd.struct_passwd | None) -> Path:
-    """Return the directory of the programs for ``data``, as selected by :func:`chosen`.
-
-    Args:
-        data: The data directory, which need not exist yet.
-        account: The account that runs them; None for the current user.
-
-    Raises:
-        EmbeddedPostgresError: There are no suitable programs.
-
-    """
+    """Return the directory of the programs for ``data``, as selected by :func:`chosen`."""
     return chosen(data, installed(account), of_wheel())
 
 

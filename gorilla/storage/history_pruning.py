@@ -1,7 +1,7 @@
 """Deletes old rows of the history, some at a time."""
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from sqlalchemy import (
     ColumnElement,
@@ -18,7 +18,8 @@ from sqlalchemy import (
 from sqlalchemy.ext.asyncio import AsyncConnection
 
 from gorilla.service.audit.records import INCIDENTS, TRAIL, AuditKind
-from gorilla.service.history.records import HistoryState, Retention, WriterTerm
+from gorilla.service.history.records import HistoryState, Retention
+from gorilla.storage.database import days_ago
 from gorilla.storage.tables import (
     history_audit as audit,
     history_cursors as cursors,
@@ -27,7 +28,6 @@ from gorilla.storage.tables import (
     history_waits as waits,
 )
 
-_DAY_S: Final = 86_400.0
 _CLUSTERS_AT_ONCE: Final = 10
 
 AUDIT_ROWS_MAX: Final = 200_000
@@ -36,7 +36,7 @@ AUDIT_ROWS_MAX: Final = 200_000
 
 async def prune(
     connection: AsyncConnection,
-    claim: WriterTerm,
+    cluster_id: str,
     state: HistoryState,
     keep: Retention,
     rows_max: int,
@@ -46,12 +46,12 @@ async def prune(
     Rows that are too old are deleted first, then the oldest of those beyond the limit, holds and
     waits in proportion to their numbers.
     """
-    oldest = _oldest(keep)
+    oldest = days_ago(keep.days)
     too_old = holds.c.ended_at < oldest
-    old_holds = await _delete(connection, holds, claim.cluster_id, too_old, rows_max)
+    old_holds = await _delete(connection, holds, cluster_id, too_old, rows_max)
     left = rows_max - old_holds
-    old_waits = await _delete(connection, waits, claim.cluster_id, waits.c.ended_at < oldest, left)
-    mine = gaps.c.cluster_id == claim.cluster_id
+    old_waits = await _delete(connection, waits, cluster_id, waits.c.ended_at < oldest, left)
+    mine = gaps.c.cluster_id == cluster_id
     await connection.execute(delete(gaps).where(mine, gaps.c.to_at < oldest))
     has_holds, has_waits = state.hold_count - old_holds, state.wait_count - old_waits
     surplus = min(left - old_waits, has_holds + has_waits - keep.rows)
@@ -59,56 +59,56 @@ async def prune(
         return old_holds, old_waits
     of_waits = surplus * has_waits // (has_holds + has_waits)
     ended = holds.c.ended_at.is_not(None)
-    more_holds = await _delete(connection, holds, claim.cluster_id, ended, surplus - of_waits)
+    more_holds = await _delete(connection, holds, cluster_id, ended, surplus - of_waits)
     more_waits = await _delete(
-        connection, waits, claim.cluster_id, waits.c.ended_at.is_not(None), of_waits
+        connection, waits, cluster_id, waits.c.ended_at.is_not(None), of_waits
     )
     return old_holds + more_holds, old_waits + more_waits
 
 
 async def prune_others(
-    connection: AsyncConnection, claim: WriterTerm, keep: Retention, rows_max: int
+    connection: AsyncConnection, cluster_id: str, keep: Retention, rows_max: int
 ) -> int:
     """Delete rows of clusters that have not written anything for as long as rows are kept."""
     wanted = (
         select(cursors.c.cluster_id)
-        .where(cursors.c.cluster_id != claim.cluster_id, cursors.c.written_at < _oldest(keep))
+        .where(cursors.c.cluster_id != cluster_id, cursors.c.written_at < days_ago(keep.days))
         .limit(_CLUSTERS_AT_ONCE)
         # Two clusters that prune at the same time do not wait for each other.
         .with_for_update(skip_locked=True)
     )
     left = rows_max
-    for cluster_id in (await connection.execute(wanted)).scalars().all():
-        gone_holds = await _delete(connection, holds, cluster_id, None, left)
+    for other in (await connection.execute(wanted)).scalars().all():
+        gone_holds = await _delete(connection, holds, other, None, left)
         left -= gone_holds
-        gone_waits = await _delete(connection, waits, cluster_id, None, left)
+        gone_waits = await _delete(connection, waits, other, None, left)
         left -= gone_waits
         if left > 0:
             for table in (gaps, cursors):
-                await connection.execute(delete(table).where(table.c.cluster_id == cluster_id))
+                await connection.execute(delete(table).where(table.c.cluster_id == other))
         elif gone_holds or gone_waits:
-            await _note_partly_deleted(connection, cluster_id, gone_holds, gone_waits)
+            await _note_partly_deleted(connection, other, gone_holds, gone_waits)
     return rows_max - left
 
 
 async def prune_audit(
-    connection: AsyncConnection, claim: WriterTerm, keep: Retention, rows_max: int
+    connection: AsyncConnection, cluster_id: str, keep: Retention, rows_max: int
 ) -> int:
     """Delete old records of the audit trail, as :func:`prune` and :func:`prune_others` do."""
     gone = 0
     for kinds in (TRAIL, INCIDENTS):
-        gone += await _prune_kinds(connection, claim, keep, rows_max - gone, kinds)
+        gone += await _prune_kinds(connection, cluster_id, keep, rows_max - gone, kinds)
     return gone
 
 
 async def _prune_kinds(
     connection: AsyncConnection,
-    claim: WriterTerm,
+    cluster_id: str,
     keep: Retention,
     rows_max: int,
     kinds: Sequence[AuditKind],
 ) -> int:
-    oldest, is_mine = _oldest(keep), audit.c.cluster_id == claim.cluster_id
+    oldest, is_mine = days_ago(keep.days), audit.c.cluster_id == cluster_id
     is_active = exists().where(
         cursors.c.cluster_id == audit.c.cluster_id, cursors.c.written_at >= oldest
     )
@@ -167,14 +167,10 @@ async def _note_partly_deleted(
     await connection.execute(changing)
 
 
-async def make_room(connection: AsyncConnection, cluster_id: str, number: int) -> None:
+async def adopt_old_rows(connection: AsyncConnection, cluster_id: str, number: int) -> None:
     """Adapt a new history to rows of an earlier one whose cursor was deleted.
 
-    Args:
-        connection: A connection in the transaction that created the new cursor.
-        cluster_id: The cluster of the history.
-        number: The event after which the history is written again.
-
+    It is written again after the event ``number``.
     """
     for table, at in ((waits, waits.c.number), (gaps, gaps.c.first_number)):
         await connection.execute(delete(table).where(table.c.cluster_id == cluster_id, at > number))
@@ -185,11 +181,6 @@ async def make_room(connection: AsyncConnection, cluster_id: str, number: int) -
     counted = {"hold_count": has_holds, "wait_count": has_waits}
     mine = cursors.c.cluster_id == cluster_id
     await connection.execute(update(cursors).where(mine).values(counted))
-
-
-def _oldest(keep: Retention) -> "ColumnElement[Any]":
-    """Return the time before which rows are deleted, by the database's clock."""
-    return func.now() - func.make_interval(0, 0, 0, 0, 0, 0, keep.days * _DAY_S)
 
 
 async def _delete(

@@ -10,6 +10,7 @@ import msgspec
 from sqlalchemy import (
     ARRAY,
     BigInteger,
+    Column,
     ColumnElement,
     Row,
     Table,
@@ -25,7 +26,6 @@ from sqlalchemy import (
 )
 from sqlalchemy.ext.asyncio import AsyncConnection
 
-from gorilla.domain.events import WaitEndReason
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.service.history.records import (
     GAPS_MAX,
@@ -40,7 +40,7 @@ from gorilla.service.history.records import (
 )
 from gorilla.storage import tables
 from gorilla.storage.database import has_table
-from gorilla.storage.rows import WHOLE, as_datetime, as_ms, optional_milliseconds, writable
+from gorilla.storage.rows import WHOLE, as_datetime, as_record, writable
 from gorilla.storage.tables import (
     history_cursors as cursors,
     history_gaps,
@@ -68,6 +68,11 @@ class _Part(msgspec.Struct, frozen=True):
     """The time when the cluster restored from it began; 0 for the first part."""
 
 
+def hold_columns(*, has_identity: bool) -> "list[Column[Any]]":
+    """Return the columns of holds; the table of 0.1.0 has none for the identity."""
+    return [one for one in holds.c if has_identity or one.name != "identity"]
+
+
 async def read_state(
     connection: AsyncConnection, cluster_id: str, *, is_locked: bool = False
 ) -> HistoryState | None:
@@ -76,63 +81,50 @@ async def read_state(
     if is_locked:
         wanted = wanted.with_for_update()
     row = (await connection.execute(wanted)).one_or_none()
-    if row is None:
-        return None
-    return HistoryState(
-        number=row.number,
-        at_ms=as_ms(row.at),
-        term=row.term,
-        began_number=row.began_number,
-        began_ms=optional_milliseconds(row.began_at),
-        predecessor=row.predecessor,
-        unsettled_ms=optional_milliseconds(row.unsettled_since),
-        hold_count=row.hold_count,
-        wait_count=row.wait_count,
-        written_ms=as_ms(row.written_at),
-    )
+    return None if row is None else as_record(HistoryState, row)
 
 
 async def find(
     connection: AsyncConnection,
     cluster_id: str,
-    question: HistoryQuery,
+    query: HistoryQuery,
     encoding: str,
     *,
     has_identity: bool,
 ) -> HistoryPage:
-    """Answer a question. The names in the result are as the server stores them, in ``encoding``.
-
-    ``has_identity``: whether the table has the identities of holders.
-    """
-    line = await _line(connection, cluster_id)
-    if not line:
+    """Answer a query; ``has_identity`` is as in :func:`hold_columns`."""
+    lineage = await _lineage(connection, cluster_id)
+    if not lineage:
         return HistoryPage(state=None, entries=(), has_more=False, gaps=(), began_ms=None)
     entries: tuple[Hold, ...] | tuple[EndedWait, ...]
-    if question.kind is EntryKind.WAIT:
-        rows = await _rows(connection, waits, line, question, encoding, waits.c)
-        entries = tuple(map(_waited, rows[: question.limit]))
+    if query.kind is EntryKind.WAIT:
+        rows = await _rows(connection, waits, lineage, query, encoding, waits.c)
+        entries = tuple(as_record(EndedWait, row, encoding) for row in rows[: query.limit])
     else:
-        columns = [one for one in holds.c if has_identity or one.name != "identity"]
-        rows = await _rows(connection, holds, line, question, encoding, columns)
-        parts = {part.cluster_id: part for part in line}
-        entries = tuple(_hold_of(row, parts[row.cluster_id]) for row in rows[: question.limit])
+        columns = hold_columns(has_identity=has_identity)
+        rows = await _rows(connection, holds, lineage, query, encoding, columns)
+        parts = {part.cluster_id: part for part in lineage}
+        found = (as_record(Hold, row, encoding) for row in rows[: query.limit])
+        entries = tuple(_end_if_lost(hold, parts[hold.cluster_id]) for hold in found)
     return HistoryPage(
-        state=line[0].state,
+        state=lineage[0].state,
         entries=entries,
-        has_more=len(rows) > question.limit,
-        gaps=await _gaps(connection, line, question),
-        began_ms=line[-1].state.began_ms,
+        has_more=len(rows) > query.limit,
+        gaps=await _gaps(connection, lineage, query),
+        began_ms=lineage[-1].state.began_ms,
     )
 
 
-async def clusters(connection: AsyncConnection, cluster_id: str, fencing_counter: int) -> list[str]:
+async def lineage_ids(
+    connection: AsyncConnection, cluster_id: str, fencing_counter: int
+) -> list[str]:
     """Return the ids of a cluster and of those that it was restored from, the latest first."""
-    line = await _line(connection, cluster_id)
-    if line:
-        return [part.cluster_id for part in line]
+    lineage = await _lineage(connection, cluster_id)
+    if lineage:
+        return [part.cluster_id for part in lineage]
     # Its history has not begun yet.
     lost = await predecessor(connection, cluster_id, fencing_counter)
-    return [cluster_id] if lost is None else [cluster_id, *await clusters(connection, lost, 0)]
+    return [cluster_id] if lost is None else [cluster_id, *await lineage_ids(connection, lost, 0)]
 
 
 async def predecessor(
@@ -151,18 +143,18 @@ async def predecessor(
     return found
 
 
-async def _line(connection: AsyncConnection, cluster_id: str) -> list[_Part]:
+async def _lineage(connection: AsyncConnection, cluster_id: str) -> list[_Part]:
     """Return the cluster and its predecessors, the latest first."""
-    line: list[_Part] = []
+    lineage: list[_Part] = []
     wanted: str | None = cluster_id
     until_ms = 0
-    while wanted is not None and len(line) <= ANCESTORS_MAX:
+    while wanted is not None and len(lineage) <= ANCESTORS_MAX:
         state = await read_state(connection, wanted)
-        if state is None or any(part.cluster_id == wanted for part in line):
+        if state is None or any(part.cluster_id == wanted for part in lineage):
             break
-        line.append(_Part(wanted, state, until_ms))
+        lineage.append(_Part(wanted, state, until_ms))
         wanted, until_ms = state.predecessor, _began_ms(state)
-    return line
+    return lineage
 
 
 def _began_ms(state: HistoryState) -> int:
@@ -173,8 +165,8 @@ def _began_ms(state: HistoryState) -> int:
 async def _rows(
     connection: AsyncConnection,
     table: Table,
-    line: Sequence[_Part],
-    question: HistoryQuery,
+    lineage: Sequence[_Part],
+    query: HistoryQuery,
     encoding: str,
     columns: "Iterable[ColumnElement[Any]]",
 ) -> "Sequence[Row[Any]]":
@@ -182,33 +174,33 @@ async def _rows(
 
     Each cluster has a query of its own: only within one does an index give the order.
     """
-    began, number = _place(table)
-    prefixes = await indexed(connection, question, encoding)
+    began, number = _sort_key(table)
+    prefixes = await _indexed_prefixes(connection, query, encoding)
     rows: list[Row[Any]] = []
-    for at, part in enumerate(line):
+    for at, part in enumerate(lineage):
         wanted = select(*columns).where(
-            *_of_part(table, part, line[:at]), *_lasted(table, part, question)
+            *_of_part(table, part, lineage[:at]), *_in_period(table, part, query)
         )
-        if question.before is not None:
-            at_ms, last = question.before
+        if query.before is not None:
+            at_ms, last = query.before
             wanted = wanted.where(tuple_(began, number) < tuple_(as_datetime(at_ms), last))
         few = None
         if prefixes:
-            few = await few_rows(connection, table, part.cluster_id, prefixes)
+            few = await _few_rows(connection, table, part.cluster_id, prefixes)
         order = began
         if few is None:
-            wanted = wanted.where(*_under_prefixes(table, question, encoding))
+            wanted = wanted.where(*_under_prefixes(table, query, encoding))
         else:
             wanted = wanted.where(number == any_(literal(few, ARRAY(BigInteger))))
             order = began + timedelta()  # keeps PostgreSQL off the index of time
-        wanted = wanted.where(*_matching(table, question, encoding))
-        ordered = wanted.order_by(order.desc(), number.desc()).limit(question.limit + 1)
+        wanted = wanted.where(*_matching(table, query, encoding))
+        ordered = wanted.order_by(order.desc(), number.desc()).limit(query.limit + 1)
         rows += await connection.execute(ordered)
     rows.sort(key=attrgetter(began.name, number.name), reverse=True)
-    return rows[: question.limit + 1]
+    return rows[: query.limit + 1]
 
 
-def _place(table: Table) -> "tuple[ColumnElement[Any], ColumnElement[Any]]":
+def _sort_key(table: Table) -> "tuple[ColumnElement[Any], ColumnElement[Any]]":
     """Return the columns by which rows are ordered."""
     if table is holds:
         return holds.c.granted_at, holds.c.fencing_token
@@ -219,7 +211,7 @@ def _of_part(table: Table, part: _Part, after: Sequence[_Part]) -> "list[ColumnE
     """Select a cluster's rows, except those that a cluster ``after`` it continues or lacks."""
     conditions = [table.c.cluster_id == part.cluster_id]
     if after:
-        conditions.append(_place(table)[0] < as_datetime(part.until_ms))
+        conditions.append(_sort_key(table)[0] < as_datetime(part.until_ms))
     if after and table is holds:
         # The hold returned with the restore, and its row continues in the later cluster.
         later = holds.alias("later")
@@ -232,64 +224,64 @@ def _of_part(table: Table, part: _Part, after: Sequence[_Part]) -> "list[ColumnE
     return conditions
 
 
-def _lasted(table: Table, part: _Part, question: HistoryQuery) -> "list[ColumnElement[bool]]":
+def _in_period(table: Table, part: _Part, query: HistoryQuery) -> "list[ColumnElement[bool]]":
     """Select rows that overlap the requested time and have ended, or not, as requested."""
-    began, _ = _place(table)
+    began, _ = _sort_key(table)
     ended: ColumnElement[Any] = table.c.ended_at
     if part.until_ms:
         # A hold of a lost cluster ended with the cluster, as far as anybody knows.
         ended = func.coalesce(ended, as_datetime(part.until_ms))
     conditions = []
-    if question.to_ms is not None:
-        conditions.append(began <= as_datetime(question.to_ms))
-    if question.began_from_ms is not None:
-        conditions.append(began >= as_datetime(question.began_from_ms))
-    if question.from_ms is not None:
-        conditions.append(or_(ended.is_(None), ended >= as_datetime(question.from_ms)))
-    if question.at_ms is not None:
-        at = as_datetime(question.at_ms)
+    if query.to_ms is not None:
+        conditions.append(began <= as_datetime(query.to_ms))
+    if query.began_from_ms is not None:
+        conditions.append(began >= as_datetime(query.began_from_ms))
+    if query.from_ms is not None:
+        conditions.append(or_(ended.is_(None), ended >= as_datetime(query.from_ms)))
+    if query.at_ms is not None:
+        at = as_datetime(query.at_ms)
         conditions += [began <= at, or_(ended.is_(None), ended > at)]
-    if question.is_ended is not None:
-        conditions.append(ended.is_not(None) if question.is_ended else ended.is_(None))
+    if query.is_ended is not None:
+        conditions.append(ended.is_not(None) if query.is_ended else ended.is_(None))
     return conditions
 
 
-def _matching(table: Table, question: HistoryQuery, encoding: str) -> "list[ColumnElement[bool]]":
+def _matching(table: Table, query: HistoryQuery, encoding: str) -> "list[ColumnElement[bool]]":
     """Select rows by the requested lock, owner and kind of end."""
     conditions: list[ColumnElement[bool]] = []
-    if question.resource is not None:
-        names = [writable(one, encoding) for one in spellings(question.resource)]
+    if query.resource is not None:
+        names = [writable(one, encoding) for one in spellings(query.resource)]
         conditions.append(table.c.resource.in_(names))
-    if question.owner is not None:
-        conditions.append(table.c.owner == writable(question.owner, encoding))
-    if question.ended_by is not None and table is holds:
-        conditions.append(holds.c.ended_by == question.ended_by.value)
+    if query.owner is not None:
+        conditions.append(table.c.owner == writable(query.owner, encoding))
+    if query.ended_by is not None and table is holds:
+        conditions.append(holds.c.ended_by == query.ended_by.value)
     return conditions
 
 
 def _under_prefixes(
-    table: Table, question: HistoryQuery, encoding: str
+    table: Table, query: HistoryQuery, encoding: str
 ) -> "list[ColumnElement[bool]]":
     """Select rows by the requested prefix, and by those that the caller may see."""
     conditions: list[ColumnElement[bool]] = []
-    if question.prefix:
-        beginnings = [writable(one, encoding) for one in spellings(question.prefix)]
+    if query.prefix:
+        beginnings = [writable(one, encoding) for one in spellings(query.prefix)]
         conditions.append(or_(*(func.starts_with(table.c.resource, one) for one in beginnings)))
-    if question.seen is not None:
-        seen = [writable(one, encoding) for one in question.seen]
+    if query.seen is not None:
+        seen = [writable(one, encoding) for one in query.seen]
         of_seen = (func.starts_with(table.c.resource, one) for one in seen)
         conditions.append(or_(false(), *of_seen))
     return conditions
 
 
 async def _gaps(
-    connection: AsyncConnection, line: Sequence[_Part], question: HistoryQuery
+    connection: AsyncConnection, lineage: Sequence[_Part], query: HistoryQuery
 ) -> tuple[HistoryGap, ...]:
     """Return the gaps in the requested time, including those between two clusters."""
-    low_ms, high_ms = question.from_ms, question.to_ms
-    if question.at_ms is not None:
-        low_ms = high_ms = question.at_ms
-    ids = [part.cluster_id for part in line]
+    low_ms, high_ms = query.from_ms, query.to_ms
+    if query.at_ms is not None:
+        low_ms = high_ms = query.at_ms
+    ids = [part.cluster_id for part in lineage]
     wanted = select(history_gaps).where(history_gaps.c.cluster_id.in_(ids))
     if low_ms is not None:
         wanted = wanted.where(history_gaps.c.to_at >= as_datetime(low_ms))
@@ -297,18 +289,10 @@ async def _gaps(
         wanted = wanted.where(history_gaps.c.from_at <= as_datetime(high_ms))
     ordered = wanted.order_by(history_gaps.c.from_at.desc(), history_gaps.c.first_number.desc())
     rows = (await connection.execute(ordered.limit(GAPS_MAX))).all()
-    found = [
-        HistoryGap(
-            first_number=row.first_number,
-            last_number=row.last_number,
-            from_ms=as_ms(row.from_at),
-            to_ms=as_ms(row.to_at),
-        )
-        for row in rows
-    ]
+    found = [as_record(HistoryGap, row) for row in rows]
     found += [
         gap
-        for gap in map(_lost_between, line, line[1:])
+        for gap in map(_lost_between, lineage, lineage[1:])
         if (low_ms is None or gap.to_ms >= low_ms) and (high_ms is None or gap.from_ms <= high_ms)
     ]
     found.sort(key=lambda gap: (gap.from_ms, gap.first_number), reverse=True)
@@ -326,59 +310,29 @@ def _lost_between(later: _Part, earlier: _Part) -> HistoryGap:
     )
 
 
-def _hold_of(row: "Row[Any]", part: _Part) -> Hold:
-    ended_ms, ended_by = optional_milliseconds(row.ended_at), row.ended_by
-    seen_ms = optional_milliseconds(row.last_seen_at)
-    granted_ms = as_ms(row.granted_at)
-    if ended_ms is None and part.until_ms:
-        # Its cluster was lost and it did not return: the time of its end is unknown.
-        ended_ms, ended_by = max(part.until_ms, granted_ms), EndedBy.UNKNOWN.value
-        seen_ms = max(granted_ms, min(part.state.at_ms, ended_ms))
-    return Hold(
-        cluster_id=row.cluster_id,
-        fencing_token=row.fencing_token,
-        resource=row.resource,
-        owner=row.owner,
-        granted_ms=granted_ms,
-        is_grant_known=row.is_grant_known,
-        slots=row.slots,
-        session=row.session,
-        waited_ms=row.waited_ms,
-        reason=row.reason,
-        until_ms=optional_milliseconds(row.until_at),
-        extensions=row.extensions,
-        ended_ms=ended_ms,
-        ended_by=None if ended_by is None else EndedBy(ended_by),
-        end_reason=row.end_reason,
-        forced_by=row.forced_by,
-        held_ms=row.held_ms,
-        last_seen_ms=seen_ms,
-        identity=getattr(row, "identity", None),
-    )
+def _end_if_lost(hold: Hold, part: _Part) -> Hold:
+    """End a hold whose cluster was lost and which did not return: nobody knows when it ended."""
+    if hold.ended_ms is None and part.until_ms:
+        hold.ended_ms, hold.ended_by = max(part.until_ms, hold.granted_ms), EndedBy.UNKNOWN
+        hold.last_seen_ms = max(hold.granted_ms, min(part.state.at_ms, hold.ended_ms))
+    return hold
 
 
-def _waited(row: "Row[Any]") -> EndedWait:
-    return EndedWait(
-        cluster_id=row.cluster_id,
-        number=row.number,
-        resource=row.resource,
-        owner=row.owner,
-        ticket=row.ticket,
-        began_ms=as_ms(row.began_at),
-        ended_ms=as_ms(row.ended_at),
-        waited_ms=row.waited_ms,
-        why=WaitEndReason(row.why),
-    )
+# A page is normally read in order of time, until it is full. For prefixes with few rows that reads
+# the whole table, and PostgreSQL chooses it all the more as the prefixes get more. So such rows are
+# found by the index of names.
 
 
-async def indexed(connection: AsyncConnection, question: HistoryQuery, encoding: str) -> list[str]:
+async def _indexed_prefixes(
+    connection: AsyncConnection, query: HistoryQuery, encoding: str
+) -> list[str]:
     """Return the prefixes under which all answers are; none if the index is of no use for that."""
-    if question.resource is not None or encoding not in WHOLE:
+    if query.resource is not None or encoding not in WHOLE:
         return []
     wanted = {
         max(one, seen, key=len)
-        for one in spellings(question.prefix)
-        for seen in (("",) if question.seen is None else question.seen)
+        for one in spellings(query.prefix)
+        for seen in (("",) if query.seen is None else query.seen)
         if one.startswith(seen) or seen.startswith(one)
     }
     if not wanted or not all(map(_after, wanted)):
@@ -387,7 +341,7 @@ async def indexed(connection: AsyncConnection, question: HistoryQuery, encoding:
     return sorted(wanted) if await has_table(connection, tables.clusters) else []
 
 
-async def few_rows(
+async def _few_rows(
     connection: AsyncConnection, table: Table, cluster_id: str, prefixes: Sequence[str]
 ) -> list[int] | None:
     """Return the numbers of a cluster's rows under the prefixes; None if they are not few."""

@@ -18,9 +18,8 @@ from sqlalchemy.pool import NullPool
 
 from gorilla.service.errors import ArchiveError, SchemaOutdatedError
 from gorilla.storage.database import (
-    ISOLATION,
     LOCK_TIMEOUT_MS,
-    connect_arguments,
+    engine_options,
     parse,
     settings,
     shown,
@@ -31,7 +30,7 @@ from gorilla.storage.rows import WHOLE
 MIGRATE_LOCK: Final = 0x676F_7269_6C6C_6102
 """The advisory lock of migrations: the letters "gorilla" and 2."""
 
-_LOOK: Final = text(
+_SUITABILITY: Final = text(
     "SELECT current_setting('server_encoding') AS encoding, quote_ident(current_user) AS me,"
     " quote_ident(current_schema()) AS schema,"
     " has_schema_privilege(current_schema(), 'CREATE') AS may_create"
@@ -120,13 +119,7 @@ def configuration(connection: Connection | None = None) -> Config:
 def _connected(url: str) -> Iterator[Connection]:
     """Open a connection with one transaction, in which no other migration runs."""
     parsed = parse(url)
-    engine = create_engine(
-        parsed,
-        poolclass=NullPool,
-        hide_parameters=True,
-        isolation_level=ISOLATION,
-        connect_args=connect_arguments(parsed),
-    )
+    engine = create_engine(parsed, poolclass=NullPool, **engine_options(parsed))
     with translated(parsed), engine.begin() as connection:
         connection.execute(settings(lock_timeout=LOCK_TIMEOUT_MS))
         connection.execute(text("SELECT pg_advisory_xact_lock(:key)"), {"key": MIGRATE_LOCK})
@@ -156,18 +149,8 @@ def _scripts() -> ScriptDirectory:
 
 
 def _require_suitable(connection: Connection, url: URL, *, is_new: bool) -> None:
-    """Refuse a database in which the tables can't be created.
-
-    Args:
-        connection: A connection to the database.
-        url: The URL of the database, for the message.
-        is_new: Whether it has none of our tables yet. Only then is its encoding checked.
-
-    Raises:
-        ArchiveError: The database is unsuitable; the message has the remedy.
-
-    """
-    found = connection.execute(_LOOK).one()
+    """Refuse a database in which the tables can't be created; the encoding counts if it is new."""
+    found = connection.execute(_SUITABILITY).one()
     if is_new and found.encoding not in WHOLE:
         raise ArchiveError(
             f"database {shown(url)} uses the encoding {found.encoding}, which can't store every "

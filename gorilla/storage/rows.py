@@ -1,14 +1,32 @@
-r"""Records as rows of the tables, and back.
+"""Records as rows of the tables, and back. The columns of a table say what is sent and read.
 
-Wall times are milliseconds in records, and timestamps in columns. Texts may need escapes: new
-databases must be able to hold every name, but one that an earlier release accepted is still used.
-A lock named 漢字 is stored there as ``\u6f22\u5b57``, since the server would refuse it.
+Wall times are milliseconds in records (``ended_ms``), and timestamps in columns (``ended_at``).
+
+Texts may need escapes. New databases must be able to hold every name, but one that an earlier
+release accepted is still used: a lock named 漢字 is stored there as ``\u6f22\u5b57``, since the
+server would refuse the name itself.
 """
 
 import codecs
 import re
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from functools import cache
+from typing import Any, Final, TypeVar
+
+import msgspec
+from sqlalchemy import Column, DateTime, Row
+
+R = TypeVar("R", bound=msgspec.Struct)
+
+_FIELDS: Final = {
+    "at": "at_ms",
+    "unsettled_since": "unsettled_ms",
+    "missing_right": "right",
+    "said_by": "by",
+    "times": "count",
+}
+"""The fields that are not named as their columns are."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND: Final = timedelta(milliseconds=1)
@@ -21,26 +39,71 @@ _OTHER_NAMES: Final = {"EUC_CN": "gb2312", "KOI8R": "koi8-r", "KOI8U": "koi8-u"}
 _WRITTEN: Final = re.compile(r"\\u([0-9a-f]{4})|\\U([0-9a-f]{8})")
 
 
+class SentRows:
+    """Parts of SQL for rows sent as one JSON text, ``:rows``, which the server takes apart.
+
+    So a thousand rows cost the event loop only a few milliseconds. Only names from ``tables`` get
+    into these texts; all values are bound parameters.
+
+    Attributes:
+        names: The columns to write, after ``cluster_id``.
+        source: The sent rows as a table ``r``, with the fields of their records.
+
+    """
+
+    def __init__(self, columns: "Iterable[Column[Any]]") -> None:
+        self._values: dict[str, str] = {}
+        fields = []
+        for column in columns:
+            if column.name == "cluster_id":
+                continue
+            field, is_time = f'"{_field_of(column.name)}"', isinstance(column.type, DateTime)
+            value = f"to_timestamp(r.{field} / 1000.0)" if is_time else f"r.{field}"
+            self._values[column.name] = value
+            fields.append(f"{field} {'BIGINT' if is_time else column.type}")
+        self.names = tuple(self._values)
+        self.source = f"jsonb_to_recordset(CAST(:rows AS jsonb)) AS r({', '.join(fields)})"
+
+    def select(self, **instead: str) -> str:
+        """Return what follows ``INSERT INTO table``, up to ``FROM``; a column may get other SQL."""
+        values = ", ".join((self._values | instead).values())
+        return f"(cluster_id, {', '.join(self.names)}) SELECT :cluster, {values}"
+
+
+def as_json(records: Sequence[msgspec.Struct], encoding: str) -> str:
+    """Return the value of ``:rows``."""
+    return writable(msgspec.json.encode(records).decode(), encoding, backslash=r"\\")
+
+
+def as_record(kind: type[R], row: "Row[Any]", encoding: str = "UTF8") -> R:
+    """Return the record of a row; columns that it has no field for are left out."""
+    fields: dict[str, object] = {}
+    for name, value in row._asdict().items():
+        if isinstance(value, datetime):
+            fields[_field_of(name)] = as_ms(value)
+        else:
+            fields[_field_of(name)] = readable(value, encoding) if isinstance(value, str) else value
+    return msgspec.convert(fields, kind)
+
+
+@cache
+def _field_of(column: str) -> str:
+    return _FIELDS.get(column) or re.sub("_at$", "_ms", column)
+
+
 def as_datetime(wall_ms: int) -> datetime:
     """Return milliseconds since 1970 as a datetime, limited to the range of the type."""
     return _EPOCH + min(max(0, wall_ms), _LAST_MS) * _MILLISECOND
 
 
 def as_ms(at: datetime) -> int:
-    """Return a datetime as milliseconds since 1970."""
     return (at - _EPOCH) // _MILLISECOND
-
-
-def optional_milliseconds(at: datetime | None) -> int | None:
-    """Return a datetime as milliseconds since 1970, and None as None."""
-    return None if at is None else as_ms(at)
 
 
 def writable(text: str, encoding: str, *, backslash: str = "\\") -> str:
     """Return ``text`` with escapes for all characters that the encoding lacks.
 
     Args:
-        text: A text to write or to search for.
         encoding: PostgreSQL's name of the server's encoding.
         backslash: The form of a backslash in ``text``; in JSON, it is doubled.
 

@@ -1,4 +1,4 @@
-"""The snapshots in PostgreSQL: implements the port ``service.snapshots.SnapshotArchive``."""
+"""The snapshots in PostgreSQL: implements ``service.snapshots.archive.SnapshotArchive``."""
 
 import asyncio
 import hashlib
@@ -30,11 +30,10 @@ from gorilla.service.snapshots.packing import PIECE_BYTES_MAX
 from gorilla.storage.database import (
     LOCK_TIMEOUT_MS,
     STATEMENT_TIMEOUT_MS,
+    Database,
+    days_ago,
     has_table,
-    make_engine,
-    parse,
     settings,
-    translated,
 )
 from gorilla.storage.rows import as_datetime, as_ms
 from gorilla.storage.tables import (
@@ -56,24 +55,13 @@ _QUERY_TIMEOUT_S: Final = 45.0  # connecting, a ping and a statement, each at it
 _BULK_TIMEOUT_S: Final = 590.0
 _META = [snapshots.c[name] for name in StoredSnapshot.__struct_fields__]
 
+_NEWEST_FIRST = (desc(snapshots.c.applied_index), desc(snapshots.c.id))
+
 _MAY_BE_DONE: Final = (DONE, ProblemCode.OUTCOME_UNKNOWN.value, ProblemCode.INTERNAL.value)
 
 
-class PostgresSnapshots:
-    """Snapshots in PostgreSQL, for any number of clusters and nodes at once.
-
-    It implements ``service.snapshots.SnapshotArchive``. It connects at the first call, and each
-    call reconnects after an outage of the database.
-    """
-
-    def __init__(self, url: str) -> None:
-        """Use the PostgreSQL at ``url``; see ``storage.urls.parse`` for the exceptions."""
-        self._url = parse(url)
-        self._engine = make_engine(self._url)
-
-    async def close(self) -> None:
-        """Close every connection."""
-        await self._engine.dispose()
+class PostgresSnapshots(Database):
+    """The snapshots of any number of clusters, stored by any number of nodes at once."""
 
     async def store(self, meta: SnapshotInfo, pieces: Sequence[bytes]) -> StoredSnapshot:
         """Store a snapshot, after comparing the server's SHA-256 of every row with our own.
@@ -109,7 +97,7 @@ class PostgresSnapshots:
         wanted = (
             select(*_META)
             .where(snapshots.c.cluster_id == cluster)
-            .order_by(desc(snapshots.c.applied_index), desc(snapshots.c.id))
+            .order_by(*_NEWEST_FIRST)
             .limit(1)
         )
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
@@ -117,28 +105,24 @@ class PostgresSnapshots:
         return None if row is None else _stored(row)
 
     async def register(self, cluster_id: str, name: str) -> bool:
-        """Record the name of a cluster; return False if the tables are too old for it."""
+        adding = postgresql.insert(clusters).values(cluster_id=cluster_id, name=name)
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
-            return await _register(connection, cluster_id, name)
+            if not await has_table(connection, clusters):
+                return False
+            await connection.execute(
+                adding.on_conflict_do_update(index_elements=["cluster_id"], set_={"name": name})
+            )
+        return True
 
     async def clusters(self) -> Sequence[KnownCluster]:
-        """Return all clusters, the one that stored a snapshot last first; none without tables."""
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
             return await _known(connection)
 
     async def token_changes(self, cluster_id: str, from_ms: int) -> Sequence[TokenChange] | None:
-        """Return what the audit trail says was done to access tokens; None if there is none."""
         async with self._transaction(_QUERY_TIMEOUT_S) as connection:
             return await _token_changes(connection, cluster_id, from_ms)
 
     async def load(self, snapshot_id: int) -> LoadedSnapshot:
-        """Read a snapshot row by row, and verify its digest.
-
-        Raises:
-            SnapshotNotFoundError: There is no snapshot with this id.
-            SnapshotCorruptError: Its bytes differ from those that were stored.
-
-        """
         async with self._transaction(_BULK_TIMEOUT_S) as connection:
             meta = await _find(connection, snapshot_id)
             pieces = await _pieces(connection, snapshot_id, meta.size_bytes)
@@ -157,10 +141,9 @@ class PostgresSnapshots:
         kept, also because the fencing floor of a restore is computed from it.
         """
         assert keep_count >= 1
-        order = (desc(snapshots.c.applied_index), desc(snapshots.c.id))
-        place = func.row_number().over(partition_by=snapshots.c.cluster_id, order_by=order)
+        place = func.row_number().over(partition_by=snapshots.c.cluster_id, order_by=_NEWEST_FIRST)
         ranked = select(snapshots.c.id, snapshots.c.stored_at, place.label("place")).subquery()
-        oldest = func.now() - func.make_interval(0, 0, 0, 0, 0, 0, keep_days * 86_400.0)
+        oldest = days_ago(keep_days)
         surplus = select(ranked.c.id).where(
             ranked.c.place > 1, or_(ranked.c.place > keep_count, ranked.c.stored_at < oldest)
         )
@@ -210,14 +193,10 @@ class PostgresSnapshots:
 
     @asynccontextmanager
     async def _transaction(self, timeout_s: float) -> AsyncIterator[AsyncConnection]:
-        """Run statements as one transaction within ``timeout_s``; translate the driver's errors."""
-        with translated(self._url):
-            async with asyncio.timeout(timeout_s), self._engine.begin() as connection:
-                limits = settings(
-                    statement_timeout=STATEMENT_TIMEOUT_MS, lock_timeout=LOCK_TIMEOUT_MS
-                )
-                await connection.execute(limits)
-                yield connection
+        async with self.connect(timeout_s) as connection:
+            limits = settings(statement_timeout=STATEMENT_TIMEOUT_MS, lock_timeout=LOCK_TIMEOUT_MS)
+            await connection.execute(limits)
+            yield connection
 
 
 def fencing_floor(highest: int, below: int = FENCING_TOKEN_MAX) -> int:
@@ -233,7 +212,7 @@ def fencing_floor(highest: int, below: int = FENCING_TOKEN_MAX) -> int:
 
 
 def _stored(row: "Row[Any]") -> StoredSnapshot:
-    return msgspec.convert(row._mapping, StoredSnapshot)  # noqa: SLF001 - SQLAlchemy's public name
+    return msgspec.convert(row, StoredSnapshot, from_attributes=True)
 
 
 async def _add(connection: AsyncConnection, meta: SnapshotInfo, pieces: Sequence[bytes]) -> int:
@@ -293,15 +272,7 @@ async def _compare(connection: AsyncConnection, snapshot_id: int, sent: Sequence
         raise SnapshotCorruptError("the database did not get all data: nothing was stored")
 
 
-async def _register(connection: AsyncConnection, cluster_id: str, name: str) -> bool:
-    """Record the name of a cluster; return False if there is no table for it yet."""
-    if not await has_table(connection, clusters):
-        return False
-    adding = postgresql.insert(clusters).values(cluster_id=cluster_id, name=name)
-    await connection.execute(
-        adding.on_conflict_do_update(index_elements=["cluster_id"], set_={"name": name})
-    )
-    return True
+# What the database knows of its clusters, also with the tables of an earlier release or none
 
 
 async def _known(connection: AsyncConnection) -> list[KnownCluster]:
@@ -323,9 +294,7 @@ async def _clusters_with_snapshots(connection: AsyncConnection) -> list[KnownClu
     own = snapshots.c.cluster_id
     ranked = select(
         snapshots,
-        func.row_number()
-        .over(partition_by=own, order_by=(desc(snapshots.c.applied_index), desc(snapshots.c.id)))
-        .label("place"),
+        func.row_number().over(partition_by=own, order_by=_NEWEST_FIRST).label("place"),
         func.max(snapshots.c.stored_at).over(partition_by=own).label("last_at"),
     ).subquery()
     wanted = select(ranked).where(ranked.c.place == 1).order_by(desc(ranked.c.id))
@@ -340,7 +309,7 @@ async def _clusters_with_snapshots(connection: AsyncConnection) -> list[KnownClu
     return [
         KnownCluster(
             id=row.cluster_id,
-            newest=msgspec.convert(row, StoredSnapshot, from_attributes=True),
+            newest=_stored(row),
             replaces=lost.get(row.fencing_counter - row.fencing_counter % FENCING_EPOCH),
         )
         for row in rows

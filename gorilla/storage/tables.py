@@ -150,7 +150,7 @@ history_holds = Table(
     Index(None, "cluster_id", "owner", "granted_at", "fencing_token"),
     Index(None, "cluster_id", "granted_at", "fencing_token"),
 )
-"""One row per hold; ``service.history_records`` defines the columns."""
+"""One row per hold; ``service.history.records.Hold`` explains the columns."""
 
 history_waits = Table(
     "history_waits",
@@ -191,5 +191,5 @@ history_audit = Table(
     # No index contains the count or the last time, so writing them changes only the row itself.
     Index(None, "cluster_id", "first_at", "id"),
 )
-"""One row an act, a kind of refusal, or an incident; ``service.access.audit_records`` defines the
+"""One row an act, a kind of refusal, or an incident; ``service.audit.records`` explains the
 columns."""

@@ -19,8 +19,9 @@ from gorilla.api.requests import Call
 from gorilla.api.router import Handler, Route, decode_percent, parse_query
 from gorilla.domain.access import Right
 from gorilla.logs import request_in_log
-from gorilla.service.access.rights import ANYBODY, AccessError
+from gorilla.service.access.rights import ANYBODY
 from gorilla.service.audit.trail import DONE, AuditTrail
+from gorilla.service.errors import AccessError
 from gorilla.service.replication.keys import Key
 from gorilla.wire.fields import Body, FieldRuleError
 from gorilla.wire.problems import ProblemError

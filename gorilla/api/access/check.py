@@ -29,13 +29,12 @@ from gorilla.service.access.rights import (
     ANYBODY,
     NOBODY,
     NOTHING,
-    AccessError,
     Caller,
     ForbiddenError,
     Identity,
     UnauthenticatedError,
 )
-from gorilla.service.errors import NotServedError
+from gorilla.service.errors import AccessError, NotServedError
 from gorilla.tls.clients import ClientCertificate, read_client
 
 if TYPE_CHECKING:

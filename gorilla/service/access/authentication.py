@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from enum import StrEnum
 from hashlib import sha256
 from typing import Final, Protocol
@@ -13,7 +13,7 @@ from gorilla.config.sections import OF_CERTIFICATES
 from gorilla.domain.access import AccessGrant, AccessToken, NoteAccessTokens
 from gorilla.domain.limits import TOKEN_GRACE_MS
 from gorilla.domain.versions import ACCESS_LEVEL
-from gorilla.service.access.quotas import IdentityLimits, Quotas
+from gorilla.service.access.quotas import NO_LIMITS, IdentityLimits, Quotas
 from gorilla.service.access.rights import (
     Identity,
     Permissions,
@@ -79,13 +79,6 @@ class AccessMode(StrEnum):
     """They are refused."""
 
 
-class AccessSettings(msgspec.Struct, frozen=True):
-    """The settings of access control."""
-
-    mode: AccessMode = AccessMode.OPEN
-    limits: IdentityLimits = IdentityLimits()
-
-
 class RuleKind(StrEnum):
     """The kind of proof that a rule is about."""
 
@@ -137,23 +130,16 @@ class Verifier(Protocol):
 
 
 class ConfiguredTokens:
-    """The verifier of these tokens (a :class:`~gorilla.service.access.authentication.Verifier`)."""
+    """The verifier of the configuration's tokens, valid before the cluster has any of its own."""
 
     def __init__(self, proved: Mapping[bytes, VerifiedProof]) -> None:
         """Accept tokens with these digests."""
         self._proved = dict(proved)
 
     def accepts(self, proof: str) -> bool:
-        """Return whether ``proof`` is one of them."""
         return digest_of(proof) in self._proved
 
     async def verify(self, proof: str) -> VerifiedProof:
-        """Return what a token proves.
-
-        Raises:
-            UnauthenticatedError: It is none of them.
-
-        """
         found = self._proved.get(digest_of(proof))
         if found is None:
             raise UnauthenticatedError("The token is not part of the configuration.")
@@ -168,7 +154,6 @@ class CertificateRule(msgspec.Struct, frozen=True):
     grant: AccessGrant
 
     def fits(self, name: str) -> bool:
-        """Return whether ``name`` is one that it means."""
         if self.name.endswith("*"):
             return name.startswith(self.name[:-1])
         if self.name.startswith("*."):
@@ -178,7 +163,7 @@ class CertificateRule(msgspec.Struct, frozen=True):
 
 
 class CertificateRules:
-    """The rules for the certificates of clients."""
+    """The rights of client certificates, by the names in them."""
 
     def __init__(self, rules: Sequence[CertificateRule]) -> None:
         """Take the rules; all that fit count together."""
@@ -220,37 +205,41 @@ class AccessControl:
 
     def __init__(
         self,
-        settings: AccessSettings,
+        mode: AccessMode,
         replica: LockReplica,
         confirm: Callable[[], Awaitable[object]],
         note: Callable[[NoteAccessTokens], None],
+        refusals: Refusals,
         clock: Clock,
         loop: EventLoop,
+        *,
+        limits: IdentityLimits = NO_LIMITS,
+        verifiers: Iterable[Verifier] = (),
+        certificates: Callable[[ClientCertificate], VerifiedProof] | None = None,
+        rules: Iterable[ConfiguredRule] = (),
+        is_public: bool = False,
     ) -> None:
-        """Identify callers by the tokens in ``replica``.
+        """Identify callers by the tokens in ``replica``, and by the other proofs that are given.
 
         Args:
-            settings: The mode, and the limits of each identity.
-            replica: The replica of this node.
             confirm: Waits until the replica has everything that was acknowledged before; raises a
                 ``NotServedError`` if that is not possible.
             note: Proposes a record of used tokens, for whose outcome nobody waits.
-            clock: The time of day, by which proofs end.
-            loop: The event loop.
+            certificates: Returns what a client certificate proves; None: nothing.
 
         """
-        self.mode: Final = settings.mode
-        self.is_public = False
-        self.configured_rules: tuple[ConfiguredRule, ...] = ()
-        self.refusals = Refusals(clock)
-        self.quotas = Quotas(settings.limits, loop, lambda: replica.table.usage)
+        self.mode: Final = mode
+        self.is_public = is_public
+        self.configured_rules = tuple(rules)
+        self.refusals = refusals
+        self.quotas = Quotas(limits, loop, lambda: replica.table.usage)
         self._replica = replica
         self._confirm = confirm
         self._note = note
         self._clock = clock
         self._loop = loop
-        self._verifiers: tuple[Verifier, ...] = ()
-        self._prove: Callable[[ClientCertificate], VerifiedProof] = _prove_nothing
+        self._verifiers = tuple(verifiers)
+        self._certificates = certificates
         self._sweeping = Recurring(
             loop, "expiry of access tokens", self._sweep, SWEEP_S, lambda: self._known
         )
@@ -259,14 +248,6 @@ class AccessControl:
         self._confirming: asyncio.Future[object] | None = None
         self._used: set[str] = set()
         replica.watch_access(self.refresh)
-
-    def accept(self, verifier: Verifier) -> None:
-        """Accept another kind of proof."""
-        self._verifiers = (*self._verifiers, verifier)
-
-    def accept_certificates(self, prove: Callable[[ClientCertificate], VerifiedProof]) -> None:
-        """Accept client certificates; ``prove`` returns what one proves."""
-        self._prove = prove
 
     @property
     def awaits_upgrade(self) -> bool:
@@ -352,7 +333,9 @@ class AccessControl:
 
     async def _verified(self, proof: Proof) -> _Known:
         if isinstance(proof, ClientCertificate):
-            return _entry_of(self._prove(proof))
+            if self._certificates is None:
+                raise UnauthenticatedError(_NO_PROOF)
+            return _entry_of(self._certificates(proof))
         if len(proof) > PROOF_CHARS_MAX or not proof.isascii():
             raise UnauthenticatedError(_UNKNOWN)
         for verifier in self._verifiers:
@@ -451,10 +434,6 @@ class AccessControl:
 def _entry_of(found: VerifiedProof) -> _Known:
     identity = Identity(found.identity, found.permissions, found.ends_wall_ms)
     return _Known(identity, None, found.is_for_once, found.key)
-
-
-def _prove_nothing(_certificate: ClientCertificate) -> VerifiedProof:
-    raise UnauthenticatedError(_NO_PROOF)
 
 
 def digest_of(token: str) -> bytes:

@@ -51,6 +51,9 @@ class IdentityLimits(msgspec.Struct, frozen=True, kw_only=True):
     requests_per_s: int = 0
 
 
+NO_LIMITS: Final = IdentityLimits()
+
+
 class Quotas:
     """The check of these limits on one node.
 
@@ -94,8 +97,6 @@ class Quotas:
         """Return the outcome of ``ask`` if the identity may have that much more of something.
 
         Args:
-            what: What it asks for.
-            identity: The identity.
             more: Returns how much more it would have.
             ask: The request, which is not begun otherwise.
 

@@ -24,7 +24,7 @@ from gorilla.domain.state.policies import matches
 from gorilla.domain.state.working_state import Used
 from gorilla.domain.table import LockTable
 from gorilla.service.access.quotas import Quotas
-from gorilla.service.errors import GorillaError
+from gorilla.service.errors import AccessError
 from gorilla.wire.names import composed, spellings
 
 if TYPE_CHECKING:
@@ -36,10 +36,6 @@ T = TypeVar("T")
 
 Sight = Callable[[str], bool]
 """A test whether somebody may see a lock."""
-
-
-class AccessError(GorillaError):
-    """Definite: the caller may not do what it asks for; nothing was done."""
 
 
 class UnauthenticatedError(AccessError):
@@ -82,9 +78,6 @@ class ForbiddenError(AccessError):
         """Record what is missing.
 
         Args:
-            identity: The caller.
-            right: The missing right.
-            lock: The lock or prefix that it is missing for; None: it is missing altogether.
             owner: The owner as which the caller acts.
             owners: The owners as which it would be allowed.
             where: Words that stand for a lock which must not be named.
@@ -199,20 +192,19 @@ class Identity:
 
     """
 
-    __slots__ = ("_enders", "ends_wall_ms", "is_over", "name", "permissions")
+    __slots__ = ("_on_end", "ends_wall_ms", "is_over", "name", "permissions")
 
     def __init__(self, name: str, permissions: Permissions, ends_wall_ms: int = 0) -> None:
-        """Take the result of a proof."""
         self.name = name
         self.permissions = permissions
         self.ends_wall_ms = ends_wall_ms
         self.is_over = False
-        self._enders: dict[int, Callable[[], None]] = {}
+        self._on_end: dict[int, Callable[[], None]] = {}
 
     @property
     def is_idle(self) -> bool:
         """Whether nothing that was begun for it goes on."""
-        return not self._enders
+        return not self._on_end
 
     def on_end(self, end: Callable[[], None]) -> Callable[[], None]:
         """Call ``end`` when the proof ends, or now if it is over; return what cancels this."""
@@ -220,25 +212,25 @@ class Identity:
             end()
             return _nothing
         number = id(end)
-        self._enders[number] = end
+        self._on_end[number] = end
 
         def cancel() -> None:
-            self._enders.pop(number, None)
+            self._on_end.pop(number, None)
 
         return cancel
 
     def end(self) -> None:
         """End everything that was begun for this identity."""
         self.is_over = True
-        enders, self._enders = list(self._enders.values()), {}
-        for end in enders:
+        callbacks, self._on_end = list(self._on_end.values()), {}
+        for end in callbacks:
             end()
 
 
 class Caller:
     """The sender of one request."""
 
-    __slots__ = ("_is_bound", "_quotas", "_record", "_refused", "identity")
+    __slots__ = ("_is_enforced", "_quotas", "_record", "_refused", "identity")
 
     def __init__(
         self,
@@ -251,7 +243,6 @@ class Caller:
         """Take the identity.
 
         Args:
-            identity: The identity that the request proves.
             record: Called with the name of the identity and the error of every refusal.
             is_bound: Whether refusals are enforced; otherwise they are only recorded.
             quotas: The limits of identities; None: there are none.
@@ -260,18 +251,18 @@ class Caller:
         self.identity = identity
         self._record = record
         self._refused: set[str] | None = None
-        self._is_bound = is_bound
+        self._is_enforced = is_bound
         self._quotas = quotas
 
     @property
     def holder_identity(self) -> str:
         """The identity that tells holders of the same owner name apart; empty: none does."""
-        return self.identity.name if self._is_bound else ""
+        return self.identity.name if self._is_enforced else ""
 
     @property
     def seen(self) -> tuple[str, ...] | None:
         """The prefixes of the locks that it may see; None: all locks."""
-        if not self._is_bound:
+        if not self._is_enforced:
             return None
         prefixes = self.identity.permissions.prefixes(Right.LOOK)
         if prefixes == ("",):
@@ -282,20 +273,20 @@ class Caller:
     def sight(self) -> Sight | None:
         """The test whether it may see a lock; None: it may see all."""
         may = self.identity.permissions.may
-        return partial(may, Right.LOOK) if self._is_bound and not may(Right.LOOK, "") else None
+        return partial(may, Right.LOOK) if self._is_enforced and not may(Right.LOOK, "") else None
 
     @property
     def is_over(self) -> bool:
         """Whether its proof has ended since the request began, and that counts."""
-        return self.identity.is_over and self._is_bound
+        return self.identity.is_over and self._is_enforced
 
     def on_end(self, end: Callable[[], None]) -> Callable[[], None]:
         """Call ``end`` when the proof ends; return a function that cancels this."""
-        return self.identity.on_end(end) if self._is_bound else _nothing
+        return self.identity.on_end(end) if self._is_enforced else _nothing
 
     def until_over(self, ended: "asyncio.Future[None]") -> "asyncio.Future[None]":
         """Have ``ended`` done when the proof ends, too; return it."""
-        if self._is_bound:
+        if self._is_enforced:
 
             def end() -> None:
                 if not ended.done():
@@ -322,7 +313,6 @@ class Caller:
         """Check a right.
 
         Args:
-            right: The right.
             lock: The lock, or a prefix: then all locks under it. None: any lock will do.
             owner: The owner as which the caller acts, if it does.
 
@@ -399,7 +389,6 @@ class Caller:
         """Check that the caller may do everything that ``grants`` allow, and so may pass them on.
 
         Args:
-            grants: The grants.
             are_stored: Whether they come from the state or the settings, and not from the caller.
 
         Raises:
@@ -440,12 +429,12 @@ class Caller:
         raise ForbiddenError(self.identity.name, right, where="locks that it may not see")
 
     def _refuse(self, error: AccessError) -> None:
-        if self._is_bound:
+        if self._is_enforced:
             self._record(self.identity.name, error)
             raise error
         # The request goes on, and what it lacks may be checked again.
         self._refused = self._refused or set()
-        lacks = f"{error.right} {error.lock}" if isinstance(error, ForbiddenError) else ""
+        lacks = f"{error.right} {error.lock}"
         if lacks not in self._refused:
             self._refused.add(lacks)
             self._record(self.identity.name, error)
@@ -471,10 +460,8 @@ def holder_for(
     before: a job that asks again must not find its own lock in its way.
 
     Args:
-        table: The present state of this node.
         owner: The owner that the caller names, with the request's instance if it has one.
         identity: The caller's identity; empty while identities do not count.
-        locks: The locks that it asks for.
         session: The secret of its session, if it has one.
 
     """

@@ -52,7 +52,6 @@ class Incidents:
         self.store = store
 
     def __iter__(self) -> Iterator[AuditRecord]:
-        """Yield all that are kept."""
         for kept in self._kept.values():
             yield from kept.values()
 
@@ -74,10 +73,7 @@ class Incidents:
         """Remember an incident, and return its record; None if there were too many.
 
         Args:
-            kind: One of ``INCIDENTS``.
-            target: See the table above, as for ``by`` and ``reason``.
-            by: See above.
-            reason: See above.
+            kind: One of ``INCIDENTS``; the table above explains the next three for each.
             since_ms: When it began, if that was earlier; then it has a record of its own.
 
         """
@@ -118,7 +114,6 @@ class IncidentWatch:
     """Records elections and lost members, as this node sees them."""
 
     def __init__(self, consensus: Consensus, incidents: Incidents, clock: Clock) -> None:
-        """Compare what ``consensus`` says with what it said before."""
         self._consensus = consensus
         self._incidents = incidents
         self._clock = clock

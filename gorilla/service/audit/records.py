@@ -62,7 +62,7 @@ INCIDENTS: Final = (
 class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     """One act, all refusals of one kind at one node, or an incident. Times are wall times.
 
-    ``service.incidents`` says which fields an incident has.
+    ``incidents`` says which fields an incident has.
     """
 
     id: int
@@ -113,7 +113,7 @@ class AuditQuery(msgspec.Struct, frozen=True, kw_only=True):
     """Only records after this place: :meth:`AuditRecord.place`."""
 
     def takes(self, record: AuditRecord) -> bool:
-        """Return whether the question asks for a record."""
+        """Return whether the query asks for a record."""
         return (
             record.kind in self.kinds
             and (record.kind is not AuditKind.DEADLOCK or self._takes_lock(record.target or ""))
@@ -145,8 +145,8 @@ class AuditStore(Protocol):
         """
         ...
 
-    async def find(self, cluster_id: str, question: AuditQuery) -> AuditPage:
-        """Answer a question from the records of a cluster and of those it was restored from."""
+    async def find(self, cluster_id: str, query: AuditQuery) -> AuditPage:
+        """Answer a query from the records of a cluster and of those it was restored from."""
         ...
 
 

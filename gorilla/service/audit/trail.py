@@ -11,7 +11,6 @@ from typing import Final
 
 import msgspec
 
-from gorilla.service.access.rights import AccessError, ForbiddenError
 from gorilla.service.audit.incidents import Incidents
 from gorilla.service.audit.records import (
     AuditKind,
@@ -21,6 +20,7 @@ from gorilla.service.audit.records import (
     new_id,
     plain,
 )
+from gorilla.service.errors import AccessError
 from gorilla.service.ports import Clock
 
 _refusal_log = logging.getLogger("gorilla.service.access.refusals")
@@ -81,19 +81,18 @@ class Refusals:
     again and again does not fill the log.
     """
 
-    def __init__(self, clock: Clock) -> None:
-        """Date them by ``clock``."""
+    def __init__(
+        self, clock: Clock, on_add: Callable[[], object], on_forget: Callable[[Refusal], object]
+    ) -> None:
+        """``on_forget`` gets each kind that is forgotten to make room for others."""
         self._clock = clock
+        self._on_add = on_add
+        self._on_forget = on_forget
         self._kinds: dict[tuple[object, ...], Refusal] = {}
         self._locks: dict[tuple[object, ...], set[str]] = {}
         """For each call of each caller: the locks that are told apart."""
         self.total: Counter[tuple[str, bool]] = Counter()
-        """Number of requests by operation, and by whether they were refused or served all the same.
-        """
-        self.on_forget: Callable[[Refusal], object] = lambda _kind: None
-        """Called with each kind that is forgotten to make room for others."""
-        self.on_add: Callable[[], object] = lambda: None
-        """Called after each refusal."""
+        """Number of requests by operation, and by whether the refusal was enforced."""
 
     def __iter__(self) -> Iterator[Refusal]:
         """Yield the refusals, the last one first."""
@@ -112,9 +111,8 @@ class Refusals:
     ) -> None:
         """Record a refusal; ``why`` is the reason in words."""
         self.total[operation, is_enforced] += 1
-        right = error.right if isinstance(error, ForbiddenError) else ""
-        call = (identity, address, operation, right, is_enforced)
-        lock = self._counted_lock(call, error.lock if isinstance(error, ForbiddenError) else None)
+        call = (identity, address, operation, error.right, is_enforced)
+        lock = self._counted_lock(call, error.lock)
         key = (*call, lock)
         now_ms = self._clock.wall_ms()
         kind = self._kinds.pop(key, None)
@@ -126,7 +124,7 @@ class Refusals:
                 identity=identity,
                 address=address,
                 operation=operation,
-                right=right,
+                right=error.right,
                 lock=lock,
                 reason=why,
                 is_enforced=is_enforced,
@@ -138,7 +136,7 @@ class Refusals:
         if now_ms - kind.logged_wall_ms >= LOG_EVERY_MS:
             self._log(kind, request_id)
             kind.logged_wall_ms, kind.logged_count = now_ms, kind.count
-        self.on_add()
+        self._on_add()
 
     def _counted_lock(self, call: tuple[object, ...], lock: str | None) -> str | None:
         """Return the lock under which a refusal is counted, or the beginning of its name."""
@@ -160,7 +158,7 @@ class Refusals:
             known.discard(str(lock))
             if not known:
                 del self._locks[tuple(call)]
-        self.on_forget(kind)
+        self._on_forget(kind)
 
     def _log(self, kind: Refusal, request_id: str) -> None:
         done = "refused" if kind.is_enforced else "would refuse"
@@ -182,7 +180,6 @@ class AuditTrail:
     """The audit trail of one node since it started.
 
     Attributes:
-        is_stored: Whether a writer stores the records; otherwise nothing waits for one.
         acts: Number of acts by operation, and by whether they succeeded.
         lost: Number of records that were dropped to make room: before they could be stored, or
             from memory, if there is no database.
@@ -191,22 +188,21 @@ class AuditTrail:
 
     """
 
-    def __init__(self, node: str, refusals: Refusals, clock: Clock) -> None:
-        """Record the acts at ``node``, and follow its refusals."""
+    def __init__(
+        self, node: str, clock: Clock, on_unstored: Callable[[], object] | None = None
+    ) -> None:
+        """Call ``on_unstored`` when there is something to store; None: there is no database."""
         self._node = node
-        self._refusals = refusals
         self._clock = clock
+        self._is_stored = on_unstored is not None
+        self._on_unstored = on_unstored or (lambda: None)
         self._acts: deque[AuditRecord] = deque(maxlen=ACTS_MAX)
         self._unstored: dict[int, AuditRecord] = {}
-        self.is_stored = False
         self.acts: Counter[tuple[str, bool]] = Counter()
         self.lost = 0
         self.began_ms = clock.wall_ms()
-        self.incidents = Incidents(node, clock, self._wait)
-        self.on_news: Callable[[], object] = lambda: None
-        """Called when there is something to store."""
-        refusals.on_forget = self._forgotten
-        refusals.on_add = lambda: self.on_news()  # noqa: PLW0108  it is set later
+        self.refusals = Refusals(clock, self._on_unstored, self._on_forgotten)
+        self.incidents = Incidents(node, clock, self._queue)
 
     def add(
         self,
@@ -237,22 +233,22 @@ class AuditTrail:
             last_ms=now_ms,
         )
         self.acts[operation, outcome == DONE] += 1
-        if not self.is_stored and len(self._acts) == ACTS_MAX:
+        if not self._is_stored and len(self._acts) == ACTS_MAX:
             self.lost += 1
         self._acts.append(act)
-        self._wait(act)
-        _log(act, request_id)
+        self._queue(act)
+        _log_act(act, request_id)
 
-    def page(self, question: AuditQuery) -> AuditPage:
-        """Answer a question from the memory of this node."""
-        known = [*self._acts, *map(self._record_of, self._refusals), *self.incidents]
-        found = sorted(filter(question.takes, known), key=AuditRecord.place, reverse=True)
-        return AuditPage(tuple(found[: question.limit]), len(found) > question.limit)
+    def page(self, query: AuditQuery) -> AuditPage:
+        """Answer a query from the memory of this node."""
+        known = [*self._acts, *map(self._record_of, self.refusals), *self.incidents]
+        found = sorted(filter(query.takes, known), key=AuditRecord.place, reverse=True)
+        return AuditPage(tuple(found[: query.limit]), len(found) > query.limit)
 
     def unstored(self, limit: int) -> list[AuditRecord]:
         """Return at most ``limit`` records that are not in the database as they are now."""
         waiting = [*self._unstored.values()][:limit]
-        for kind in self._refusals:
+        for kind in self.refusals:
             if len(waiting) >= limit:
                 break
             if kind.count > kind.stored_count:
@@ -264,24 +260,24 @@ class AuditTrail:
         counts = {record.id: record.count for record in records}
         for record_id in counts:
             self._unstored.pop(record_id, None)
-        for kind in self._refusals:
+        for kind in self.refusals:
             kind.stored_count = counts.get(kind.id, kind.stored_count)
 
-    def _wait(self, record: AuditRecord) -> None:
+    def _queue(self, record: AuditRecord) -> None:
         """Have a record wait for the database, if there is one."""
-        if not self.is_stored:
+        if not self._is_stored:
             return
         if len(self._unstored) >= UNSTORED_MAX:
             del self._unstored[next(iter(self._unstored))]
             self.lost += 1
         self._unstored[record.id] = record
-        self.on_news()
+        self._on_unstored()
 
-    def _forgotten(self, kind: Refusal) -> None:
-        if not self.is_stored:
+    def _on_forgotten(self, kind: Refusal) -> None:
+        if not self._is_stored:
             self.lost += 1
         elif kind.count > kind.stored_count:
-            self._wait(self._record_of(kind))
+            self._queue(self._record_of(kind))
 
     def _record_of(self, kind: Refusal) -> AuditRecord:
         return AuditRecord(
@@ -301,7 +297,6 @@ class AuditTrail:
 
 
 def _fields(kind: Refusal) -> dict[str, object]:
-    """Return the fields of a log line for machines."""
     return {
         "event": "refused" if kind.is_enforced else "would_refuse",
         "identity": kind.identity,
@@ -313,7 +308,7 @@ def _fields(kind: Refusal) -> dict[str, object]:
     }
 
 
-def _log(act: AuditRecord, request_id: str) -> None:
+def _log_act(act: AuditRecord, request_id: str) -> None:
     fields = {
         "event": "act",
         "identity": act.identity,

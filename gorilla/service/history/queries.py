@@ -12,7 +12,7 @@ from gorilla.service.errors import (
     StorageUnavailableError,
 )
 from gorilla.service.history.records import History, HistoryPage, HistoryQuery
-from gorilla.service.history.turns import HistorySource
+from gorilla.service.history.writer import HistorySource
 from gorilla.service.ports import EventSource
 
 ANSWER_S_MAX: Final = 5.0
@@ -60,15 +60,7 @@ class HistoryService:
         *,
         why_none: str = NOT_CONFIGURED,
     ) -> None:
-        """Answer from ``history``.
-
-        Args:
-            history: None when there is none; every query then fails with ``why_none``.
-            events: This node's event log.
-            source: The rest of the node.
-            why_none: The reason why there is none, with the remedy.
-
-        """
+        """Without a ``history``, every query fails with ``why_none``, which names the remedy."""
         self._history = history
         self._events = events
         self._source = source
@@ -76,8 +68,8 @@ class HistoryService:
         self._turns = asyncio.Semaphore(AT_ONCE_MAX)
         self._waiting = 0
 
-    async def ask(self, question: HistoryQuery) -> HistoryAnswer:
-        """Answer a question.
+    async def ask(self, query: HistoryQuery) -> HistoryAnswer:
+        """Answer a query.
 
         Raises:
             ArchiveError: There is no history, or it did not answer in time.
@@ -96,7 +88,7 @@ class HistoryService:
             async with asyncio.timeout(ANSWER_S_MAX), self._turns:
                 # Both are read before the query: later events may or may not be in the answer.
                 number, at_ms = self._events.last_number, self._source.stamped_wall_ms()
-                found = await self._history.find(cluster_id, question)
+                found = await self._history.find(cluster_id, query)
         except TimeoutError as error:
             raise StorageUnavailableError(
                 f"the database did not answer within {ANSWER_S_MAX:.0f} s; it answers faster if "

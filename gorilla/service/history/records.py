@@ -1,4 +1,4 @@
-"""The records of the history, and the port of the store that keeps them.
+"""The records of the history, how events become them, and the port of the store that keeps them.
 
 There is one row for each *hold*, from its grant to its end, and one for each *wait* that ended
 without a grant. They are made of the events of the lock table, whose numbers have no holes. So the
@@ -51,12 +51,15 @@ class EndedBy(StrEnum):
     """It ended within a gap of the history, so how and when is unknown."""
 
 
-class HoldChange(msgspec.Struct, kw_only=True):
-    """The change that a run of events made to one hold. Times are wall time, for display."""
+class Hold(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """A hold in the history, or what a run of events says about it. Times are wall time."""
 
+    cluster_id: str = ""
+    """Set by the store."""
     fencing_token: int
     resource: str
     owner: str
+    identity: str | None = None
     granted_ms: int
     """When it was granted; if the grant is not known, the earliest time at which it was held."""
     is_grant_known: bool
@@ -68,23 +71,29 @@ class HoldChange(msgspec.Struct, kw_only=True):
     waited_ms: int | None = None
     reason: str | None = None
     until_ms: int | None = None
-    """When its lease runs out, as of the last of the events; None: with its session."""
-    extensions: int = 0
-    """Extensions among the events."""
+    """When its lease runs out, as of the last of its events; None: with its session."""
+    extensions: int | None = None
+    """None: unknown, because some may have been missed."""
     ended_ms: int | None = None
-    """None: it has not ended."""
+    """None: it has not ended. If the end is unknown: the latest possible time of it."""
     ended_by: EndedBy | None = None
     end_reason: str | None = None
     forced_by: str | None = None
     held_ms: int | None = None
     """The time for which it was held, in cluster time."""
-    identity: str | None = None
-    """The identity of its holder; None: it had none."""
+    last_seen_ms: int | None = None
+    """If the end is unknown: the latest time at which it is known to have been held."""
+
+    def place(self) -> tuple[int, int]:
+        """Return its sort key in the history; the newest record has the largest."""
+        return self.granted_ms, self.fencing_token
 
 
-class WaitEnd(msgspec.Struct, frozen=True, kw_only=True):
+class EndedWait(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A wait that ended without a grant."""
 
+    cluster_id: str = ""
+    """Set by the store."""
     number: int
     """Number of the event that ended it."""
     resource: str
@@ -95,6 +104,10 @@ class WaitEnd(msgspec.Struct, frozen=True, kw_only=True):
     waited_ms: int
     why: WaitEndReason
 
+    def place(self) -> tuple[int, int]:
+        """Return its sort key in the history; the newest record has the largest."""
+        return self.began_ms, self.number
+
 
 class HistoryChanges(msgspec.Struct, frozen=True, kw_only=True):
     """The changes to the history from a run of events without a hole."""
@@ -102,15 +115,13 @@ class HistoryChanges(msgspec.Struct, frozen=True, kw_only=True):
     last_number: int
     last_ms: int
     """Wall time of the last event."""
-    count: int
-    """Number of events."""
-    holds: tuple[HoldChange, ...]
+    holds: tuple[Hold, ...]
     """At most one for each fencing token."""
-    waits: tuple[WaitEnd, ...]
+    waits: tuple[EndedWait, ...]
 
 
 class WriterTerm(msgspec.Struct, frozen=True):
-    """The right to write in a term. It ends once a node has written in a later term."""
+    """The cluster and term of a writer. It may write until a node has written in a later term."""
 
     cluster_id: str
     term: int
@@ -197,55 +208,6 @@ class HistoryQuery(msgspec.Struct, frozen=True, kw_only=True):
     """Only records after this place: :meth:`Hold.place` or :meth:`EndedWait.place`."""
 
 
-class Hold(msgspec.Struct, frozen=True, kw_only=True):
-    """A hold in the history; the fields are those of :class:`HoldChange`."""
-
-    cluster_id: str
-    fencing_token: int
-    resource: str
-    owner: str
-    granted_ms: int
-    is_grant_known: bool
-    slots: int | None
-    session: int | None
-    waited_ms: int | None
-    reason: str | None
-    until_ms: int | None
-    extensions: int | None
-    """None: unknown, because some may have been missed."""
-    ended_ms: int | None
-    """If the end is unknown: the latest possible time of it."""
-    ended_by: EndedBy | None
-    end_reason: str | None
-    forced_by: str | None
-    held_ms: int | None
-    last_seen_ms: int | None = None
-    """If the end is unknown: the latest time at which it is known to have been held."""
-    identity: str | None = None
-
-    def place(self) -> tuple[int, int]:
-        """Return its sort key in the history; the newest record has the largest."""
-        return self.granted_ms, self.fencing_token
-
-
-class EndedWait(msgspec.Struct, frozen=True, kw_only=True):
-    """A wait in the history that ended without a grant."""
-
-    cluster_id: str
-    number: int
-    resource: str
-    owner: str
-    ticket: int
-    began_ms: int
-    ended_ms: int
-    waited_ms: int
-    why: WaitEndReason
-
-    def place(self) -> tuple[int, int]:
-        """Return its sort key in the history; the newest record has the largest."""
-        return self.began_ms, self.number
-
-
 class HistoryPage(msgspec.Struct, frozen=True, kw_only=True):
     """The answer to a query, with the state and the gaps of the history."""
 
@@ -279,40 +241,33 @@ class History(Protocol):
         """Return the state of a cluster's history; None when it has not begun."""
         ...
 
-    async def begin(self, claim: WriterTerm, beginning: HistoryStart) -> HistoryState:
+    async def begin(self, writer: WriterTerm, start: HistoryStart) -> HistoryState:
         """Begin the history of a cluster, unless it has begun.
 
         One that is not whole is *unsettled*: its holds must be compared with the lock table.
         """
         ...
 
-    async def append(self, claim: WriterTerm, after: int, changes: HistoryChanges) -> HistoryState:
+    async def append(self, writer: WriterTerm, after: int, changes: HistoryChanges) -> HistoryState:
         """Apply changes if ``after`` is the last event in the history, so each applies once."""
         ...
 
-    async def skip(self, claim: WriterTerm, gap: HistoryGap) -> HistoryState:
+    async def skip(self, writer: WriterTerm, gap: HistoryGap) -> HistoryState:
         """Record a gap right after the last event; the history is unsettled from then on."""
         ...
 
     async def open_holds(
         self, cluster_id: str, after: int, limit: int
     ) -> Sequence[tuple[int, str]]:
-        """Return fencing token and resource of open holds, in order of tokens.
-
-        Args:
-            cluster_id: The cluster of the holds.
-            after: Return only larger tokens.
-            limit: Most holds to return.
-
-        """
+        """Return fencing token and resource of open holds with tokens above ``after``, in order."""
         ...
 
     async def settle(
         self,
-        claim: WriterTerm,
+        writer: WriterTerm,
         after: int,
         *,
-        seen: Sequence[HoldChange] = (),
+        seen: Sequence[Hold] = (),
         lost: Sequence[int] = (),
         now_ms: int = 0,
         is_done: bool = False,
@@ -320,18 +275,18 @@ class History(Protocol):
         """Correct some of the holds after a gap.
 
         Args:
-            claim: The right to write. The first call shuts out all writers of earlier terms.
+            writer: The first call shuts out all writers of earlier terms.
             after: The last event in the history; if it is another one, nothing is done.
             seen: Holds that the lock table still has. Their number of extensions is unknown now.
             lost: Tokens that are no longer held. Where no end is recorded, it becomes unknown.
             now_ms: Wall time of the comparison: the latest time at which the lost ones can have
-            ended.
+                ended.
             is_done: Whether all holds have been compared.
 
         """
         ...
 
-    async def prune(self, claim: WriterTerm, keep: Retention, rows_max: int) -> int:
+    async def prune(self, writer: WriterTerm, keep: Retention, rows_max: int) -> int:
         """Delete at most ``rows_max`` of the oldest rows that are beyond ``keep``.
 
         Rows of clusters that have written nothing for as long are deleted as well.
@@ -342,28 +297,26 @@ class History(Protocol):
         """
         ...
 
-    async def find(self, cluster_id: str, question: HistoryQuery) -> HistoryPage:
+    async def find(self, cluster_id: str, query: HistoryQuery) -> HistoryPage:
         """Answer a query from the history of a cluster and of those it was restored from."""
         ...
 
 
+# From events to records
+
+
 def fold(events: Sequence[Event]) -> HistoryChanges:
-    """Return the changes of the history that ``events`` make.
-
-    Args:
-        events: One or more, in order of their numbers.
-
-    """
-    holds: dict[int, HoldChange] = {}
-    waits: list[WaitEnd] = []
+    """Return the changes of the history that one or more consecutive events make."""
+    holds: dict[int, Hold] = {}
+    waits: list[EndedWait] = []
     for event in events:
         match event:
             case Acquired():
                 holds[event.fencing_token] = _grant(event)
             case Extended():
-                _extend(_hold_of(holds, event, event.wall_ms), event)
+                _extend(_earlier_hold(holds, event, event.wall_ms), event)
             case ReleasedEvent() | Expired() | Forced():
-                _end(_hold_of(holds, event, max(0, event.wall_ms - event.held_ms)), event)
+                _end(_earlier_hold(holds, event, max(0, event.wall_ms - event.held_ms)), event)
             case LeftEvent():
                 waits.append(_wait_end(event))
             case GapLifted():
@@ -373,40 +326,39 @@ def fold(events: Sequence[Event]) -> HistoryChanges:
     return HistoryChanges(
         last_number=events[-1].number,
         last_ms=events[-1].wall_ms,
-        count=len(events),
         holds=tuple(holds.values()),
         waits=tuple(waits),
     )
 
 
-def hold_of(lease: Lease) -> HoldChange:
+def hold_of(lease: Lease) -> Hold:
     """Return the hold of a lease that is still held, as far as the lease tells."""
-    owner, identity = parts_of(storable(lease.holder))
-    return HoldChange(
+    owner, identity = parts_of(_storable(lease.holder))
+    return Hold(
         fencing_token=lease.fencing_token,
-        resource=storable(lease.lock),
+        resource=_storable(lease.lock),
         owner=owner,
         granted_ms=lease.created_wall_ms,
         is_grant_known=True,
         slots=lease.slots,
         session=lease.session,
         waited_ms=lease.waited_ms,
-        reason=storable(lease.reason),
+        reason=_storable(lease.reason),
         until_ms=None if lease.expires_at_ms == NEVER_MS else lease.expires_wall_ms,
         identity=identity or None,
     )
 
 
-def storable(text: str) -> str:
+def _storable(text: str) -> str:
     """Return ``text`` with null characters replaced, as PostgreSQL can't store them."""
     return text.replace("\0", "\N{REPLACEMENT CHARACTER}") if "\0" in text else text
 
 
-def _grant(event: Acquired) -> HoldChange:
-    owner, identity = parts_of(storable(event.holder))
-    return HoldChange(
+def _grant(event: Acquired) -> Hold:
+    owner, identity = parts_of(_storable(event.holder))
+    return Hold(
         fencing_token=event.fencing_token,
-        resource=storable(event.lock),
+        resource=_storable(event.lock),
         owner=owner,
         granted_ms=event.wall_ms,
         is_grant_known=True,
@@ -414,17 +366,18 @@ def _grant(event: Acquired) -> HoldChange:
         slots=event.slots,
         session=event.session,
         waited_ms=event.waited_ms,
-        reason=storable(event.reason),
+        reason=_storable(event.reason),
         until_ms=_until_ms(event),
+        extensions=0,
     )
 
 
-def _lifted(event: GapLifted) -> HoldChange:
+def _lifted(event: GapLifted) -> Hold:
     """Return the hold that records an operator's lift of a gap: one that ended at once."""
-    owner = storable(event.holder)
-    return HoldChange(
+    owner = _storable(event.holder)
+    return Hold(
         fencing_token=event.fencing_token,
-        resource=storable(event.lock),
+        resource=_storable(event.lock),
         owner=owner,
         granted_ms=event.wall_ms,
         is_grant_known=True,
@@ -432,26 +385,27 @@ def _lifted(event: GapLifted) -> HoldChange:
         session=0,
         waited_ms=0,
         reason=GAP_LIFTED,
+        extensions=0,
         ended_ms=event.wall_ms,
         ended_by=EndedBy.FORCED,
-        end_reason=storable(event.reason),
+        end_reason=_storable(event.reason),
         forced_by=owner,
         held_ms=0,
     )
 
 
-def _extend(hold: HoldChange, event: Extended) -> None:
-    hold.extensions += 1
+def _extend(hold: Hold, event: Extended) -> None:
+    hold.extensions = (hold.extensions or 0) + 1
     hold.until_ms = _until_ms(event)
 
 
-def _end(hold: HoldChange, event: _End) -> None:
+def _end(hold: Hold, event: _End) -> None:
     # Two leaders' wall clocks may differ; nothing ends before it began.
     hold.ended_ms = max(event.wall_ms, hold.granted_ms)
     hold.held_ms = event.held_ms
     if isinstance(event, Forced):
         hold.ended_by = EndedBy.FORCED
-        hold.end_reason, hold.forced_by = storable(event.reason), storable(event.by)
+        hold.end_reason, hold.forced_by = _storable(event.reason), _storable(event.by)
     elif event.session:
         is_release = isinstance(event, ReleasedEvent)
         hold.ended_by = EndedBy.SESSION
@@ -461,17 +415,18 @@ def _end(hold: HoldChange, event: _End) -> None:
         hold.ended_by = EndedBy.RELEASED if is_release else EndedBy.EXPIRED
 
 
-def _hold_of(holds: dict[int, HoldChange], event: Extended | _End, granted_ms: int) -> HoldChange:
+def _earlier_hold(holds: dict[int, Hold], event: Extended | _End, granted_ms: int) -> Hold:
     """Return the hold of an event; its grant may be in an earlier run of events."""
     hold = holds.get(event.fencing_token)
     if hold is None:
-        owner, identity = parts_of(storable(event.holder))
-        hold = holds[event.fencing_token] = HoldChange(
+        owner, identity = parts_of(_storable(event.holder))
+        hold = holds[event.fencing_token] = Hold(
             fencing_token=event.fencing_token,
-            resource=storable(event.lock),
+            resource=_storable(event.lock),
             owner=owner,
             granted_ms=granted_ms,
             is_grant_known=False,
+            extensions=0,
             identity=identity or None,
         )
     elif not hold.is_grant_known:
@@ -479,11 +434,11 @@ def _hold_of(holds: dict[int, HoldChange], event: Extended | _End, granted_ms: i
     return hold
 
 
-def _wait_end(event: LeftEvent) -> WaitEnd:
-    return WaitEnd(
+def _wait_end(event: LeftEvent) -> EndedWait:
+    return EndedWait(
         number=event.number,
-        resource=storable(event.lock),
-        owner=parts_of(storable(event.holder))[0],
+        resource=_storable(event.lock),
+        owner=parts_of(_storable(event.holder))[0],
         ticket=event.ticket,
         began_ms=max(0, event.wall_ms - event.waited_ms),
         ended_ms=event.wall_ms,

@@ -9,14 +9,14 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from datetime import datetime
-from typing import Final, Literal
+from typing import Final, Literal, Protocol
 
 import msgspec
 
 from gorilla.domain.events import Event
 from gorilla.domain.limits import FENCING_EPOCH
-from gorilla.service.background import Alarm, AlarmKind, keep_running, random_jitter
-from gorilla.service.errors import ArchiveError, StorageUnavailableError
+from gorilla.domain.outcomes import Lease
+from gorilla.service.background import Alarm, random_jitter, run_with_grace
 from gorilla.service.history.records import (
     History,
     HistoryGap,
@@ -27,17 +27,16 @@ from gorilla.service.history.records import (
     fold,
     hold_of,
 )
-from gorilla.service.history.turns import HistorySource, Turns, WriterRank
+from gorilla.service.history.turns import Turns, WriterRank
 from gorilla.service.ports import Clock, EventSource
 
-log = logging.getLogger("gorilla.service.history")
 _health_log = logging.getLogger("gorilla.service.history_health")
 _pace_log = logging.getLogger("gorilla.service.history_pace")
 
 RETRY_S_MIN: Final = 0.5
 RETRY_S_MAX: Final = 30.0
 
-TELL_EVERY_S: Final = 60.0
+WARN_EVERY_S: Final = 60.0
 """Least time between two warnings of lost events; there may be a gap every second."""
 
 BATCH_MAX: Final = 1_000
@@ -59,7 +58,7 @@ STEP_S_MAX: Final = 40.0
 FLUSH_S_MAX: Final = 2.0
 """Time for which a stopping node goes on writing; another node writes the rest."""
 
-PRESSING_PART: Final = 4
+URGENT_PART: Final = 4
 """While the next event to write is in the oldest of so many equal parts of the log, it would soon
 be dropped: events are then written before holds are compared."""
 
@@ -70,6 +69,34 @@ PRUNE_MAX: Final = 2_000
 """Rows deleted in one step."""
 
 PRUNE_EVERY_S: Final = 300.0
+
+
+class HistorySource(Protocol):
+    """The node as the history writer needs it, beside the events. No method may block."""
+
+    def cluster_id(self) -> str:
+        """Return the cluster's id; empty while it has not been formed."""
+        ...
+
+    def writer_rank(self) -> WriterRank | None:
+        """Return this node's rank among the writers; None: it must not write now."""
+        ...
+
+    def fencing_counter(self) -> int:
+        """Return the largest fencing token ever given."""
+        ...
+
+    def leases(self, after: str, limit: int) -> Sequence[Lease]:
+        """Return about ``limit`` leases of locks whose names come after ``after``, in order."""
+        ...
+
+    def lease(self, resource: str, fencing_token: int) -> Lease | None:
+        """Return the lease of that number; None when it is held no more."""
+        ...
+
+    def stamped_wall_ms(self) -> int:
+        """Return the wall time of the last applied entry, as its leader stamped it."""
+        ...
 
 
 class HistoryHealth(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,25 +116,15 @@ class HistoryHealth(msgspec.Struct, frozen=True, kw_only=True):
     """Gaps that this node recorded."""
 
 
-def history_alarm(clock: Clock, jitter: Callable[[], float]) -> Alarm:
-    """Return the alarm of a writer."""
-    kind = AlarmKind(
-        log=_health_log,
-        begins="this node can't write the history (locks keep working)",
-        ends="this node can write the history again,",
-        retry_s_min=RETRY_S_MIN,
-        retry_s_max=RETRY_S_MAX,
-    )
-    return Alarm(kind, clock, jitter)
-
-
 class _Settling(msgspec.Struct):
     """Progress of the comparison of holds after a gap."""
 
-    claim: WriterTerm
+    writer: WriterTerm
     token: int = 0
+    """The last open hold of the history that was compared."""
     is_past_open: bool = False
     name: str = ""
+    """After those: the last lock of the table that was compared."""
 
 
 class HistoryWriter:
@@ -117,13 +134,7 @@ class HistoryWriter:
     it is. So an event is applied once, whatever happens to nodes, connections and commits. A node
     that was wrong learns where the history is, and goes on from there.
 
-    Args:
-        history: None when none is configured; the writer then does nothing.
-        events: This node's event log.
-        source: The rest of the node.
-        clock: For the time of an alarm.
-        jitter: Returns a number from 0 to 1, so that nodes don't ask again all at once.
-
+    Without a ``history`` it does nothing.
     """
 
     def __init__(
@@ -143,13 +154,21 @@ class HistoryWriter:
         self._clock = clock
         self._keep = keep
         self._batch_max = self._portion = batch_max
-        self._alarm = history_alarm(clock, jitter)
-        self._pace = Pace(clock)
+        self._alarm = Alarm(
+            _health_log,
+            clock,
+            jitter,
+            begins="this node can't write the history (locks keep working)",
+            ends="this node can write the history again,",
+            retry_s=(RETRY_S_MIN, RETRY_S_MAX),
+        )
+        self._lag = _LagLog(clock)
         self._turns = Turns(events, clock)
-        self._duty: WriterRank | None = None
+        self._rank: WriterRank | None = None
         self._state: HistoryState | None = None
         self._is_sure = False
-        self._looked_at = 0
+        """Whether the last step confirmed ``_state``, and no later term has written."""
+        self._read_at_number = 0
         self._settling: _Settling | None = None
         self._prune_at_s = 0.0
         self._written_total = 0
@@ -157,14 +176,8 @@ class HistoryWriter:
 
     async def run(self, stop: asyncio.Event) -> None:
         """Write the history until ``stop`` is set, then write the events that are left."""
-        if self._history is None:
-            return
-        working = asyncio.create_task(keep_running("history", lambda: self._work(stop)))
-        try:
-            await stop.wait()
-            await asyncio.wait((working,), timeout=FLUSH_S_MAX)
-        finally:
-            working.cancel()
+        if self._history is not None:
+            await run_with_grace("history", lambda: self._work(stop), stop, FLUSH_S_MAX)
 
     async def _work(self, stop: asyncio.Event) -> None:
         stopped = asyncio.create_task(stop.wait())
@@ -178,26 +191,12 @@ class HistoryWriter:
             stopped.cancel()
 
     async def attempt(self) -> bool:
-        """Do one step; a failure is recorded (:meth:`health`) and the step tried again later.
-
-        Returns:
-            Whether there is more to do at once.
-
-        """
-        try:
-            async with asyncio.timeout(STEP_S_MAX):
-                has_more = await self.step()
-        except TimeoutError:
-            self._fail(StorageUnavailableError(f"no answer within {STEP_S_MAX:.0f} s"))
-        except ArchiveError as error:
-            self._fail(error)
-        except Exception as error:
-            # A bug here must not end the loop: it is an alarm like any other, and tried again.
-            log.exception("history step failed")
-            self._fail(error)
-        else:
-            return has_more
-        return False
+        """Do one step, and return whether there is more to do at once. A failure is an alarm."""
+        has_more = await self._alarm.attempt(self.step(), STEP_S_MAX, "history step")
+        if has_more is None:
+            self._portion = self._batch_max
+            self._lag.note_failure(self._alarm.last_error)
+        return bool(has_more)
 
     async def step(self) -> bool:
         """Do the next task of this node, if there is one; return whether there are more.
@@ -206,30 +205,30 @@ class HistoryWriter:
             ArchiveError: The database did not do it, or may have done it.
 
         """
-        duty, history, state = self._source.duty(), self._history, self._state
-        if history is None or duty is None or not self._source.cluster_id():
+        rank, history, state = self._source.writer_rank(), self._history, self._state
+        if history is None or rank is None or not self._source.cluster_id():
             self._stand_by()
             return False
-        self._duty, claim = duty, WriterTerm(self._source.cluster_id(), duty.term)
+        self._rank, writer = rank, WriterTerm(self._source.cluster_id(), rank.term)
         # Until the database has answered, nothing is known for certain.
         is_sure, self._is_sure = self._is_sure, False
-        is_look = state is None or not is_sure or self._is_for_others()
-        if state is None or is_look:
-            state = await self._look(history, claim, duty)
+        is_read = state is None or not is_sure or self._is_others_turn()
+        if state is None or is_read:
+            state = await self._read(history, writer, rank)
         else:
-            state = await self._write(history, claim, state)
+            state = await self._write(history, writer, state)
         self._alarm.answered()
-        self._state, self._is_sure = state, state is not None and state.term <= duty.term
-        if not self._is_sure or (is_look and self._is_for_others()):
+        self._state, self._is_sure = state, state is not None and state.term <= rank.term
+        if not self._is_sure or (is_read and self._is_others_turn()):
             # Others write; this node looks again later.
             self._alarm.end()
-            self._pace.left_to_others()
+            self._lag.note_others_write()
             return False
         if not self._has_more():
-            self._pace.caught_up(self._events.last_number, self._written_total)
+            self._lag.note_caught_up(self._events.last_number, self._written_total)
         is_idle = self._turns.is_idle(state)
-        has_more = await self._prune(history, claim, duty, is_proof=is_idle) or self._has_more()
-        if is_idle or not is_look:
+        has_more = await self._prune(history, writer, rank, is_proof=is_idle) or self._has_more()
+        if is_idle or not is_read:
             # Reading proves nothing: a full disk, a standby and a missing right allow it.
             self._alarm.end()
         return has_more
@@ -237,9 +236,9 @@ class HistoryWriter:
     def health(self) -> HistoryHealth:
         """Return the state of the writer, without asking the database."""
         state, last_number = self._state, self._events.last_number
-        if state is not None and self._is_sure and self._is_for_others():
+        if state is not None and self._is_sure and self._is_others_turn():
             # Others may have written what happened since this node last looked.
-            last_number = self._looked_at
+            last_number = self._read_at_number
         return HistoryHealth(
             configured=self._history is not None,
             last_number=None if state is None else state.number,
@@ -251,92 +250,87 @@ class HistoryWriter:
             gaps_total=self._gaps_total,
         )
 
-    def _is_for_others(self) -> bool:
+    def _is_others_turn(self) -> bool:
         """Whether there are events to write and it is another node's turn, as far as known."""
-        duty, state = self._duty, self._state
-        if duty is None or state is None:
+        rank, state = self._rank, self._state
+        if rank is None or state is None:
             return False
-        return not self._turns.is_idle(state) and not self._turns.has_come(duty, state.number)
+        return not self._turns.is_idle(state) and not self._turns.may_write(rank, state.number)
 
     def _is_behind(self) -> bool:
         """Whether this node has something to write, as far as known."""
         is_known = self._is_sure and not self._turns.is_idle(self._state)
-        return is_known and not self._is_for_others()
+        return is_known and not self._is_others_turn()
 
     def _has_more(self) -> bool:
         """Whether the next step follows at once, without a pause."""
-        state, duty = self._state, self._duty
+        state, rank = self._state, self._rank
         assert state is not None
-        assert duty is not None
+        assert rank is not None
         if self._turns.is_idle(state):
             return False
         return (
             self._events.last_number - state.number >= self._batch_max
             or state.unsettled_ms is not None
-            or self._events.first_number > state.number + 1
+            or self._turns.has_gap(state.number)
             # The others had their time to write.
-            or (duty.place > 0 and self._turns.has_come(duty, state.number))
+            or (rank.ahead > 0 and self._turns.may_write(rank, state.number))
         )
 
-    def _is_pressed(self, state: HistoryState) -> bool:
+    def _is_urgent(self, state: HistoryState) -> bool:
         """Whether the next event to write is among the oldest ones of the log."""
         oldest = self._events.first_number
         kept = self._events.last_number + 1 - oldest
-        return state.number + 1 - oldest < kept // PRESSING_PART
+        return state.number + 1 - oldest < kept // URGENT_PART
 
-    async def _look(
-        self, history: History, claim: WriterTerm, duty: WriterRank
+    async def _read(
+        self, history: History, writer: WriterTerm, rank: WriterRank
     ) -> HistoryState | None:
         """Read the position of the history; None: it has not begun, and another node begins it."""
         last_number = self._events.last_number
-        state = await history.state(claim.cluster_id)
-        self._turns.looked(duty, state)
-        if state is None and self._turns.has_come(duty, 0):
-            state = await self._begin(history, claim)
+        state = await history.state(writer.cluster_id)
+        self._turns.note_read(rank, state)
+        if state is None and self._turns.may_write(rank, 0):
+            state = await self._begin(history, writer)
         if state is None or self._state is None or state.number != self._state.number:
             self._settling = None
-        self._looked_at = last_number
+        self._read_at_number = last_number
         return state
 
-    async def _begin(self, history: History, claim: WriterTerm) -> HistoryState:
+    async def _begin(self, history: History, writer: WriterTerm) -> HistoryState:
         """Begin the history with the oldest event that this node has."""
         counter = self._source.fencing_counter()
         number = self._events.first_number - 1
-        beginning = HistoryStart(
+        start = HistoryStart(
             number=number,
             at_ms=self._first_ms(),
             is_whole=number == 0,
             fencing_floor=counter - counter % FENCING_EPOCH,
         )
-        return await history.begin(claim, beginning)
+        return await history.begin(writer, start)
 
     async def _write(
-        self, history: History, claim: WriterTerm, state: HistoryState
+        self, history: History, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         """Write the next part of the history, if there is one."""
         if self._turns.is_idle(state):
-            self._turns.rested()
+            self._turns.note_idle()
             return state
-        if self._events.first_number > state.number + 1:
-            after = await self._skip(history, claim, state)
-        elif state.unsettled_ms is not None and not self._is_pressed(state):
-            after = await self._settle(history, claim, state)
+        if self._turns.has_gap(state.number):
+            after = await self._skip(history, writer, state)
+        elif state.unsettled_ms is not None and not self._is_urgent(state):
+            after = await self._settle(history, writer, state)
         else:
-            after = await self._append(history, claim, state)
-        self._turns.wrote(after)
+            events = self._events.after(state.number, self._portion)
+            after = await self._append(history, writer, state, events)
+        self._turns.note_write(after)
         return after
 
     async def _append(
-        self, history: History, claim: WriterTerm, state: HistoryState
+        self, history: History, writer: WriterTerm, state: HistoryState, events: Sequence[Event]
     ) -> HistoryState:
-        events = self._events.after(state.number, self._portion)
-        return await self._add(history, claim, state, events)
-
-    async def _add(
-        self, history: History, claim: WriterTerm, state: HistoryState, events: Sequence[Event]
-    ) -> HistoryState:
-        after = await history.append(claim, state.number, fold(events))
-        if after.number == events[-1].number and after.term == claim.term:
+        after = await history.append(writer, state.number, fold(events))
+        if after.number == events[-1].number and after.term == writer.term:
             self._written_total += len(events)
             is_enough = self._events.last_number - after.number < self._portion
             portions = 1 if is_enough else min(PORTIONS_MAX, 2 * self._portion // self._batch_max)
@@ -346,7 +340,9 @@ class HistoryWriter:
             self._settling = None
         return after
 
-    async def _skip(self, history: History, claim: WriterTerm, state: HistoryState) -> HistoryState:
+    async def _skip(
+        self, history: History, writer: WriterTerm, state: HistoryState
+    ) -> HistoryState:
         """Record a gap for events that were dropped before they were written; write the rest."""
         # Taken now: by the time that the gap is recorded, the first of them may be dropped too.
         events = self._events.after(state.number, self._portion)
@@ -358,52 +354,52 @@ class HistoryWriter:
         )
         # A hold that was already compared may have ended in this gap.
         self._settling = None
-        after = await history.skip(claim, gap)
-        if after.number != gap.last_number or after.term != claim.term:
+        after = await history.skip(writer, gap)
+        if after.number != gap.last_number or after.term != writer.term:
             return after
         self._gaps_total += 1
-        self._pace.lost(gap, self._events.last_number, self._written_total)
-        return await self._add(history, claim, after, events) if events else after
+        self._lag.note_gap(gap, self._events.last_number, self._written_total)
+        return await self._append(history, writer, after, events) if events else after
 
     async def _settle(
-        self, history: History, claim: WriterTerm, state: HistoryState
+        self, history: History, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
         """Compare the next holds of the history with those of the lock table."""
         at = self._settling
-        if at is None or at.claim != claim:
-            self._settling = _Settling(claim)
+        if at is None or at.writer != writer:
+            self._settling = _Settling(writer)
             # From here on, nobody of an earlier term can write.
-            after = await history.settle(claim, state.number)
+            after = await history.settle(writer, state.number)
         elif not at.is_past_open:
             after = await self._settle_open(history, at, state)
         elif leases := self._source.leases(at.name, SETTLE_MAX):
-            after = await history.settle(claim, state.number, seen=tuple(map(hold_of, leases)))
+            after = await history.settle(writer, state.number, seen=tuple(map(hold_of, leases)))
             at.name = leases[-1].lock
         else:
             self._settling = None
-            return await history.settle(claim, state.number, is_done=True)
+            return await history.settle(writer, state.number, is_done=True)
         if after.number != state.number:
             self._settling = None
         return after
 
     async def _settle_open(
-        self, history: History, at: "_Settling", state: HistoryState
+        self, history: History, at: _Settling, state: HistoryState
     ) -> HistoryState:
         """Compare the next open holds of the history with the lock table: some may have ended."""
-        holds = await history.open_holds(at.claim.cluster_id, at.token, SETTLE_MAX)
+        holds = await history.open_holds(at.writer.cluster_id, at.token, SETTLE_MAX)
         leases = [(token, self._source.lease(name, token)) for token, name in holds]
         held = [hold_of(lease) for _, lease in leases if lease is not None]
         # Another node may have written holds that this one has yet to apply.
         newest = self._source.fencing_counter()
         lost = [token for token, lease in leases if lease is None and token <= newest]
         now_ms = self._source.stamped_wall_ms()
-        after = await history.settle(at.claim, state.number, seen=held, lost=lost, now_ms=now_ms)
+        after = await history.settle(at.writer, state.number, seen=held, lost=lost, now_ms=now_ms)
         at.token = holds[-1][0] if holds else at.token
         at.is_past_open = len(holds) < SETTLE_MAX
         return after
 
     async def _prune(
-        self, history: History, claim: WriterTerm, duty: WriterRank, *, is_proof: bool
+        self, history: History, writer: WriterTerm, rank: WriterRank, *, is_proof: bool
     ) -> bool:
         """Delete some rows beyond the bounds, if it is time; return whether there are more.
 
@@ -411,9 +407,9 @@ class HistoryWriter:
         """
         now_s = self._clock.monotonic()
         is_time = now_s >= self._prune_at_s or (is_proof and self._alarm.count > 0)
-        if not is_time or not self._turns.is_writer(duty):
+        if not is_time or not self._turns.is_writer(rank):
             return False
-        has_more = await history.prune(claim, self._keep, PRUNE_MAX) >= PRUNE_MAX
+        has_more = await history.prune(writer, self._keep, PRUNE_MAX) >= PRUNE_MAX
         if not has_more:
             self._prune_at_s = now_s + PRUNE_EVERY_S
         return has_more
@@ -425,7 +421,7 @@ class HistoryWriter:
 
     async def _pause(self, stopped: "asyncio.Task[Literal[True]]") -> None:
         """Wait until the next step is due."""
-        if self._alarm.is_last:
+        if self._alarm.last_failed:
             await asyncio.wait((stopped,), timeout=self._alarm.retry_s())
         elif not self._is_sure:
             await asyncio.wait((stopped,), timeout=LOOK_S)
@@ -433,33 +429,28 @@ class HistoryWriter:
             if self._turns.is_idle(self._state):
                 waited = (stopped, self._events.wakeup())
                 await asyncio.wait(waited, timeout=LOOK_S, return_when=asyncio.FIRST_COMPLETED)
-            if self._is_for_others():
+            if self._is_others_turn():
                 await asyncio.wait((stopped,), timeout=LOOK_S)
             elif self._is_behind() and not self._has_more():
                 await asyncio.wait((stopped,), timeout=GATHER_S)
-
-    def _fail(self, error: Exception) -> None:
-        self._portion = self._batch_max
-        self._pace.hindered(self._alarm.add(error))
 
     def _stand_by(self) -> None:
         self._state, self._is_sure, self._settling = None, False, None
         self._alarm.forget()
 
 
-class Pace:
-    """Counts of events and of writes by this node, since the history was last up to date."""
+class _LagLog:
+    """Warns when the history loses events, with the cause: a failure, or too slow a database."""
 
     def __init__(self, clock: Clock) -> None:
-        """Measure rates with ``clock``."""
         self._clock = clock
         self._since: tuple[float, int, int] | None = None
         """Start of the comparison: the time in seconds, the last event, and the events written."""
-        self._hindrance: str | None = None
+        self._failure: str | None = None
         self._lost = 0
-        self._told_s: float | None = None
+        self._warned_s: float | None = None
 
-    def caught_up(self, last_number: int, written: int) -> None:
+    def note_caught_up(self, last_number: int, written: int) -> None:
         """Record that the history is up to date, but for a few events that wait for a batch.
 
         Args:
@@ -470,30 +461,29 @@ class Pace:
         if self._lost:
             _pace_log.info("the history is up to date again; it lacks %d events", self._lost)
         self._since = self._clock.monotonic(), last_number, written
-        self._hindrance, self._lost, self._told_s = None, 0, None
+        self._failure, self._lost, self._warned_s = None, 0, None
 
-    def hindered(self, why: str) -> None:
-        """Record why nothing can be written at the moment."""
-        self._hindrance = why
+    def note_failure(self, why: str | None) -> None:
+        self._failure = why
 
-    def left_to_others(self) -> None:
+    def note_others_write(self) -> None:
         """Record that other nodes write; this node can't tell their pace."""
-        self._since = self._hindrance = None
+        self._since = self._failure = None
 
-    def lost(self, gap: HistoryGap, last_number: int, written: int) -> None:
+    def note_gap(self, gap: HistoryGap, last_number: int, written: int) -> None:
         """Count events dropped before they were written, and now and then log the cause."""
         self._lost += gap.last_number + 1 - gap.first_number
         now_s, since = self._clock.monotonic(), self._since
-        hindrance, self._hindrance = self._hindrance, None
-        if hindrance is not None or since is None:
+        failure, self._failure = self._failure, None
+        if failure is not None or since is None:
             # The cause may be another from now on, so the comparison begins anew.
             self._since = now_s, last_number, written
-        elif self._told_s is not None and now_s - self._told_s < TELL_EVERY_S:
+        elif self._warned_s is not None and now_s - self._warned_s < WARN_EVERY_S:
             return
-        self._told_s = now_s
+        self._warned_s = now_s
         missing = f"the history lacks the events {gap.first_number} to {gap.last_number}"
-        if hindrance is not None:
-            _pace_log.warning("%s: it could not be written for too long: %s", missing, hindrance)
+        if failure is not None:
+            _pace_log.warning("%s: it could not be written for too long: %s", missing, failure)
         elif since is None:
             _pace_log.warning(
                 "%s: no node kept them any longer when this one started to write", missing

@@ -87,7 +87,7 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Ranking(Generic[K]):
-    """The keys with the smallest ranks, as long as every change of a rank is told.
+    """The keys with the smallest ranks, as long as every change of a rank is put.
 
     It keeps some more places than anybody asks for, so most changes leave enough of them.
     """
@@ -114,7 +114,6 @@ class Ranking(Generic[K]):
         return len(self._ranks)
 
     def put(self, key: K, rank: Rank) -> None:
-        """Set the rank of a key."""
         if self._end is not None and rank >= self._end:
             self._ranks.pop(key, None)
             return
@@ -123,7 +122,6 @@ class Ranking(Generic[K]):
             self._shorten()
 
     def drop(self, key: K) -> None:
-        """Remove a key, if it is there."""
         self._ranks.pop(key, None)
 
     def first(self, count: int) -> list[Rank]:
@@ -150,14 +148,7 @@ class OverviewFigures:
     """
 
     def __init__(self, replica: LockReplica, events: EventSource, scope: tuple[str, ...]) -> None:
-        """Prepare; :meth:`step` makes the figures.
-
-        Args:
-            replica: The state.
-            events: What happens to it, in step with it.
-            scope: The prefixes, in order; none contains another.
-
-        """
+        """``events`` keep pace with ``replica``; ``scope`` is as :func:`_scope` gives it."""
         self._replica = replica
         self._events = events
         self._scope = scope
@@ -176,19 +167,17 @@ class OverviewFigures:
         self._after = ""
         self._part = 0
         self._waiters = self._table.waiters.copy_waiters()
-        self._left = [self._look_at_waiters, self._look_at_names]
+        self._phases = [self._scan_waiters, self._scan_names]
         """What is left to do at first, the last of it first; each says whether it is done."""
         if self._is_everything:
-            self._left.append(self._look_at_parts)
+            self._phases.append(self._scan_parts)
 
     @property
     def locks(self) -> int:
-        """Number of held locks."""
         return sum(map(self._table.count, self._scope))
 
     @property
     def hold_count(self) -> int:
-        """Number of holds."""
         return self.locks + sum(self._more_holders.values())
 
     @property
@@ -202,53 +191,53 @@ class OverviewFigures:
 
     def step(self) -> bool:
         """Do a little of what is left; return whether the figures are those of this moment."""
-        if self._is_lost():
+        if self._must_restart():
             self._begin()
         events = self._events.after(self._number, STEP_LEASES)
         if events:
             self._follow(events)
-            return len(events) < STEP_LEASES and self.is_made and not self._is_lost()
-        if self._left and self._left[-1]():
-            self._left.pop()
-        return self.is_made and not self._is_lost()
+            return len(events) < STEP_LEASES and self.is_built and not self._must_restart()
+        if self._phases and self._phases[-1]():
+            self._phases.pop()
+        return self.is_built and not self._must_restart()
 
     @property
-    def is_made(self) -> bool:
+    def is_built(self) -> bool:
         """Whether every lock and every wait has been looked at."""
-        return not self._left
+        return not self._phases
 
     @property
     def _is_everything(self) -> bool:
         return self._scope == ("",)
 
-    def _is_lost(self) -> bool:
+    def _must_restart(self) -> bool:
         """Return whether events are missing, or too few of the first places are left."""
         if self._events.first_number > self._number + 1:
             return True
         rankings = (self.locks_waited_for, self.holds, self.prefixes)
-        return self.is_made and any(
+        return self.is_built and any(
             len(ranking) < LISTED_MAX and not ranking.is_complete for ranking in rankings
         )
 
-    # All at first
+    # The first scan
 
-    def _look_at_parts(self) -> bool:
+    def _scan_parts(self) -> bool:
         leases: list[Lease] = []
         while self._part < PARTS and len(leases) < 2 * STEP_LEASES:
             leases += self._table.part(self._part)
             self._part += 1
-        self._look_at_leases(leases)
+        self._scan_leases(leases)
         return self._part == PARTS
 
-    def _look_at_names(self) -> bool:
+    def _scan_names(self) -> bool:
         if not self._scopes:
             return True
         # Names alone take less time.
         most = 4 * STEP_LEASES if self._is_everything else STEP_LEASES
         names = self._table.names(self._scopes[0], self._after, most)
-        self._look_at_beginnings(names)
+        self._scan_beginnings(names)
         if not self._is_everything:
-            self._look_at_leases(lease for name in names for lease in self._table.holders(name))
+            self._scan_leases(lease for name in names for lease in self._table.holders(name))
         if len(names) < most:
             del self._scopes[0]
             self._after = ""
@@ -256,7 +245,7 @@ class OverviewFigures:
             self._after = names[-1]
         return not self._scopes
 
-    def _look_at_beginnings(self, names: Sequence[str]) -> None:
+    def _scan_beginnings(self, names: Sequence[str]) -> None:
         """Count locks by the beginnings of ``names``, which follow each other in the table."""
         prefix, starts = "", []
         for place, name in enumerate(names):
@@ -270,7 +259,7 @@ class OverviewFigures:
                 # There may be more of them before these names, or outside this part of the scope.
                 self._count_locks(prefix)
 
-    def _look_at_leases(self, leases: Iterable[Lease]) -> None:
+    def _scan_leases(self, leases: Iterable[Lease]) -> None:
         last = self.holds.last
         for lease in leases:
             token = lease.fencing_token
@@ -279,9 +268,9 @@ class OverviewFigures:
             if lease.slots != EXCLUSIVE:
                 self._count_holders(lease.lock)
 
-    def _look_at_waiters(self) -> bool:
+    def _scan_waiters(self) -> bool:
         for waiter in self._waiters[-STEP_LEASES:]:
-            for lock in filter(self._is_seen, waiter.locks):
+            for lock in filter(self._is_in_scope, waiter.locks):
                 self._find_wait(waiter.ticket)
                 self._count_waiters(lock)
         del self._waiters[-STEP_LEASES:]
@@ -300,7 +289,7 @@ class OverviewFigures:
 
     def _note(self, event: Event) -> TypeGuard[LockEvent]:
         """Note a hold or a wait that began or ended; return whether its lock counts here."""
-        if isinstance(event, MembersChanged) or not self._is_seen(event.lock):
+        if isinstance(event, MembersChanged) or not self._is_in_scope(event.lock):
             return False
         match event:
             case Acquired():
@@ -314,7 +303,7 @@ class OverviewFigures:
                 return False
         return True
 
-    def _is_seen(self, lock: str) -> bool:
+    def _is_in_scope(self, lock: str) -> bool:
         return lock.startswith(self._scope)
 
     def _find_wait(self, ticket: int) -> None:
@@ -363,15 +352,7 @@ class LockSearch:
     """
 
     def __init__(self, replica: LockReplica, text: str, limit: int, scope: tuple[str, ...]) -> None:
-        """Prepare; :meth:`step` searches.
-
-        Args:
-            replica: The state.
-            text: The text, without line breaks; case makes no difference.
-            limit: The most holds to find.
-            scope: The prefixes of the locks to search, in order; none contains another.
-
-        """
+        """``text`` has no line break, and any case; ``scope`` is as :func:`_scope` gives it."""
         self._replica = replica
         self._text = _folded(text)
         self._limit = limit
@@ -387,11 +368,11 @@ class LockSearch:
     def step(self) -> bool:
         """Look at some more locks or waits; return whether the search is over."""
         if self._parts:
-            self._look_at_holds()
+            self._scan_holds()
         elif self._waiters is None:
             self._waiters = self._replica.table.waiters.copy_waiters()
         else:
-            self._look_at_waiters(self._waiters)
+            self._scan_waiters(self._waiters)
         self.is_complete = self._waiters == [] and len(self._found) <= self._limit
         return self.is_complete or len(self._found) > self._limit
 
@@ -404,24 +385,24 @@ class LockSearch:
         holders = (lease for lock in locks for lease in table.holders(lock))
         return [lease for lease in holders if lease.fencing_token in tokens]
 
-    def _look_at_holds(self) -> None:
+    def _scan_holds(self) -> None:
         leases = self._replica.table.leases(self._parts[0], self._after, STEP_LEASES)
-        sought = [lease for lease in leases if self._is_sought(lease, lease.lock)]
-        self._found |= {lease.fencing_token: lease for lease in sought}
+        matching = [lease for lease in leases if self._matches(lease, lease.lock)]
+        self._found |= {lease.fencing_token: lease for lease in matching}
         if len(leases) < STEP_LEASES:
             del self._parts[0]
             self._after = ""
         else:
             self._after = leases[-1].lock
 
-    def _look_at_waiters(self, waiters: list[Waiter]) -> None:
-        for waiter in filter(self._is_sought, waiters[-STEP_LEASES:]):
+    def _scan_waiters(self, waiters: list[Waiter]) -> None:
+        for waiter in filter(self._matches, waiters[-STEP_LEASES:]):
             seen = [lock for lock in waiter.locks if lock.startswith(self._scope)]
             first = (self._replica.table.lease(lock) for lock in seen)
             self._found |= {lease.fencing_token: lease for lease in first if lease is not None}
         del waiters[-STEP_LEASES:]
 
-    def _is_sought(self, one: Lease | Waiter, lock: str = "") -> bool:
+    def _matches(self, one: Lease | Waiter, lock: str = "") -> bool:
         owner = owner_of(one.holder) if SEPARATOR in one.holder else one.holder
         return self._text in _folded(f"{lock}\n{owner}\n{one.reason}")
 
@@ -432,7 +413,6 @@ class OverviewService:
     def __init__(
         self, locks: LockReader, moments: ReadPoints, events: EventSource, loop: EventLoop
     ) -> None:
-        """Read from the state of ``locks``, to which ``events`` happen."""
         self._locks = locks
         self._moments = moments
         self._events = events
@@ -461,7 +441,7 @@ class OverviewService:
         figures = self._figures_of(_scope(prefix, seen))
         until_s = self._loop.time() + LOOK_S_MAX
         await self._reads.finish(lambda: figures.step() or self._loop.time() >= until_s)
-        if not figures.is_made:
+        if not figures.is_built:
             raise OverloadedError("this node is still counting its locks for the overview")
         now_ms, age_ms = await self._moments.moment(stale=True)
         table = self._locks.replica.table
@@ -534,4 +514,5 @@ def _folded(text: str) -> str:
 
 
 def _scope(prefix: str, seen: tuple[str, ...] | None) -> tuple[str, ...]:
+    """Return the prefixes of the locks to look at, in order; none contains another."""
     return tuple(within(sorted(spellings(prefix)), seen))

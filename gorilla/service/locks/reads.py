@@ -93,7 +93,6 @@ class LockReader:
     """The reads of the lock service."""
 
     def __init__(self, moments: ReadPoints, replica: LockReplica) -> None:
-        """Read from ``replica``, at the points that ``moments`` confirms."""
         self._moments = moments
         self.replica = replica
         self._hold_times = HoldTimes()
@@ -175,8 +174,8 @@ class LockReader:
         found = self._explained(lock, holder, now_ms, sight=sight)
         fault = self.name_fault(found.lock, holder or "")
         if fault is not None:
-            told = f"{found.sentence} A new lock can't have this name. It {fault}."
-            found = msgspec.structs.replace(found, sentence=told)
+            sentence = f"{found.sentence} A new lock can't have this name. It {fault}."
+            found = msgspec.structs.replace(found, sentence=sentence)
         return found, age_ms
 
     def _waiting_as(self, lock: str, owner: str, identity: str) -> str:
@@ -292,11 +291,9 @@ class HoldTimes:
     """
 
     def __init__(self) -> None:
-        """Start with nothing known."""
         self._held_ms: OrderedDict[str, deque[int]] = OrderedDict()
 
     def on_events(self, _index: int, events: Sequence[Event]) -> None:
-        """Record the holds that ended."""
         for event in events:
             if not isinstance(event, _ENDS):
                 continue

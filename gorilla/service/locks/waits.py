@@ -38,7 +38,7 @@ from gorilla.service.replication.proposals import IsGone, OnOutcome, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop, TimerHandle
 
-BEAT_S: Final = 1.0
+HEARTBEAT_S: Final = 1.0
 """Interval of the heartbeats from a node with waiting callers; see WAITER_ORIGIN_IDLE_MS_MAX."""
 
 CLAIM_AGAIN_S: Final = 0.1
@@ -102,22 +102,14 @@ class WaitingCall:
         keep_ms: int,
         has_key: bool,
     ) -> None:
-        """Start the call.
-
-        Args:
-            command: The command; its wait includes ``keep_ms``.
-            future: OnOutcome at the end of the call.
-            now_s: Loop time (seconds).
-            keep_ms: Time for which its place is kept after its wait.
-            has_key: Whether it has an idempotency key.
-
-        """
         self.command = command
         self.future = future
         self.since_s = now_s
         self.asked_s = now_s
         self.has_key = has_key
+        """Whether it has an idempotency key."""
         self.keep_ms = keep_ms
+        """Time for which its place is kept after its wait; the command's wait includes it."""
         self.wait_ms = command.wait_ms - keep_ms
         """Time for which its caller waits."""
         self.waited_before_ms = 0
@@ -137,7 +129,6 @@ class WaitingCall:
 
     @property
     def locks(self) -> tuple[str, ...]:
-        """The locks that it waits for."""
         command = self.command
         return command.locks if isinstance(command, AcquireAll) else (command.lock,)
 
@@ -171,7 +162,6 @@ class Waits:
     def __init__(
         self, proposals: Proposals, replica: LockReplica, loop: EventLoop, request_deadline_s: float
     ) -> None:
-        """Send commands through ``proposals``, and get turns from ``replica``."""
         self._proposals = proposals
         self._replica = replica
         self._loop = loop
@@ -182,7 +172,9 @@ class Waits:
         self._leaving = ThrottledQueue(loop, "leaving queues", self._propose_quietly)
         """Commands that leave the queue, in portions: thousands of callers may hang up at once, and
         each command costs every node some work."""
-        self._heartbeat = Recurring(loop, "heartbeat of waits", self._beat, BEAT_S, self._is_queued)
+        self._heartbeat = Recurring(
+            loop, "heartbeat of waits", self._send_heartbeat, HEARTBEAT_S, self._is_queued
+        )
         self._is_closed = False
         replica.follow_turns(self._on_turns, self._on_adopted)
 
@@ -235,11 +227,11 @@ class Waits:
 
     async def _until_done(self, call: WaitingCall, hung_up: "asyncio.Future[None] | None") -> None:
         """Return once the call is decided; leave the queue if its caller or its time is gone."""
-        patience_s = self._patient_until_s(call) - self._loop.time()
+        timeout_s = self._give_up_s(call) - self._loop.time()
         awaited: list[asyncio.Future[Outcome | WaitEnded] | asyncio.Future[None]] = [call.future]
         if hung_up is not None:
             awaited.append(hung_up)
-        await asyncio.wait(awaited, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(awaited, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
         gone = hung_up is not None and hung_up.done()
         if call.future.done():
             if gone and not call.future.exception():
@@ -254,7 +246,7 @@ class Waits:
         # The claim was sent at the last moment; its own deadline ends this wait.
         await asyncio.wait([call.future])
 
-    def _patient_until_s(self, call: WaitingCall) -> float:
+    def _give_up_s(self, call: WaitingCall) -> float:
         """Return when this node gives a call up; normally the table has ended its wait before."""
         return call.ends_s + self._deadline_s
 
@@ -264,12 +256,12 @@ class Waits:
         Calls without a first answer are in an unknown state, so they wait for that answer.
         """
         self._is_closed = True
-        self._leaving.hurry()
+        self._leaving.flush()
         for call in list(self._calls.values()):
             if not (call.ticket is None or call.is_claiming or call.future.done()):
-                self._let_go(call)
+                self._end_for_drain(call)
 
-    def _let_go(self, call: WaitingCall) -> None:
+    def _end_for_drain(self, call: WaitingCall) -> None:
         if call.keep_ms:
             self._keep_place(call, call.keep_ms)
         else:
@@ -293,11 +285,11 @@ class Waits:
             return
         self._note_place(call)
         if self._is_closed:
-            self._let_go(call)
+            self._end_for_drain(call)
             return
         self._heartbeat.start()
         # A repeated answer may be older than the turn, so the state is checked.
-        self._loop.call_soon(partial(self._look, call))
+        self._loop.call_soon(partial(self._check, call))
 
     def _note_place(self, call: WaitingCall) -> None:
         """Take the call's times from the table; set a timer if its place is to be kept."""
@@ -305,14 +297,14 @@ class Waits:
         now_s, table = self._loop.time(), self._replica.table
         waiter = table.wait(call.ticket, call.secret)
         if waiter is None:
-            return  # _look handles it in a moment.
+            return  # _check handles it in a moment.
         call.queued(waiter, table.now_ms, now_s)
         if call.keep_ms and call.timer is None:
             call.timer = self._loop.call_at(max(now_s, call.ends_s), partial(self._on_over, call))
 
     def _on_over(self, call: WaitingCall) -> None:
         call.is_over = True
-        self._look(call)
+        self._check(call)
 
     def _on_turns(self, turns: Sequence[Turn]) -> None:
         for turn in turns:
@@ -332,9 +324,9 @@ class Waits:
     def _on_adopted(self) -> None:
         """Check all calls after the state was replaced: turns may have been missed."""
         for call in list(self._calls.values()):
-            self._look(call)
+            self._check(call)
 
-    def _look(self, call: WaitingCall) -> None:
+    def _check(self, call: WaitingCall) -> None:
         if call.ticket is None or call.is_left or call.is_claiming or call.future.done():
             return
         waiter = self._replica.table.wait(call.ticket, call.secret)
@@ -365,11 +357,11 @@ class Waits:
         """Try again after a claim that was not taken, for as long as the caller waits."""
         call.is_claiming = False
         again_s = self._loop.time() + CLAIM_AGAIN_S
-        if call.is_left or self._is_closed or again_s > self._patient_until_s(call):
+        if call.is_left or self._is_closed or again_s > self._give_up_s(call):
             self._propose_quietly(Leave(call.ticket or 0, call.secret))
             self._decide(call, error)
             return
-        self._loop.call_at(again_s, partial(self._look, call))
+        self._loop.call_at(again_s, partial(self._check, call))
 
     def _on_claim(self, call: WaitingCall, outcome: Outcome | GorillaError) -> None:
         if isinstance(outcome, Granted | GrantedAll):
@@ -382,7 +374,7 @@ class Waits:
                 self._propose_quietly(Leave(outcome.ticket, call.secret))
             else:
                 # Another turn may have come in the meantime, with an adopted state.
-                self._loop.call_soon(partial(self._look, call))
+                self._loop.call_soon(partial(self._check, call))
         elif isinstance(outcome, NotServedError):
             self._claim_again(call, outcome)
         elif isinstance(outcome, Gone):
@@ -472,7 +464,7 @@ class Waits:
         except NotServedError:
             return
 
-    def _beat(self) -> None:
+    def _send_heartbeat(self) -> None:
         """Send the table a heartbeat from this node if calls wait here."""
         if self._is_queued():
             self._proposals.touch()

@@ -64,7 +64,7 @@ BATCH_BYTES_MAX: Final = 192 * 1024
 """Encoded size of one batch; several of them fit one log entry."""
 
 _RETRY: Final = 0
-"""The agenda's entry for the queue as a whole; commands are numbered from 1."""
+"""The timer for the queue as a whole; commands are numbered from 1."""
 
 
 class ProposalLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -107,7 +107,7 @@ class ProposalCounts(msgspec.Struct):
 
 
 class Proposal:
-    """A command without an outcome."""
+    """A command without an outcome. Its times are loop time, in seconds."""
 
     __slots__ = (
         "command",
@@ -130,7 +130,6 @@ class Proposal:
         done: OnOutcome,
         is_gone: IsGone | None,
     ) -> None:
-        """Wait for the outcome of ``command`` until ``deadline_s`` (loop time, seconds)."""
         self.number = number
         self.command = command
         self.submitted_s = submitted_s
@@ -163,7 +162,6 @@ class _OpenOffer:
     __slots__ = ("commands", "unresolved")
 
     def __init__(self, commands: Sequence[Proposal]) -> None:
-        """Keep ``commands``, none of them resolved yet."""
         self.commands = commands
         self.unresolved = len(commands)
 
@@ -185,7 +183,7 @@ class Proposals:
         self._loop = loop
         self._bounds = bounds or ProposalLimits()
         self.admission = Admission(self._bounds.pending_max)
-        self._agenda = TimerQueue(loop, self._on_due)
+        self._timers = TimerQueue(loop, self._on_due)
         self._next_number = 1
         self._confirmed = 0
         self._pending: dict[int, Proposal] = {}
@@ -310,7 +308,7 @@ class Proposals:
                 pending.grace_ends_s = now_s + self._bounds.leader_grace_s
             if pending.number not in self._queue:
                 again_s = min(now_s + self._bounds.retry_s, pending.give_up_s)
-                self._agenda.set(pending.number, again_s)
+                self._timers.set(pending.number, again_s)
 
     async def drain(self, timeout_s: float) -> int:
         """Refuse new commands and wait for the pending ones, at most ``timeout_s`` seconds.
@@ -330,7 +328,7 @@ class Proposals:
         self._draining = True
         for pending in list(self._pending.values()):
             self._give_up(pending)
-        self._agenda.close()
+        self._timers.close()
 
     def _admit(self, command: Command, now_s: float, deadline_s: float) -> None:
         _require_valid(self.origin, command)
@@ -347,7 +345,7 @@ class Proposals:
 
     def _enqueue(self, pending: Proposal) -> None:
         self._queue[pending.number] = pending
-        self._agenda.set(pending.number, pending.give_up_s)
+        self._timers.set(pending.number, pending.give_up_s)
 
     def _schedule_flush(self) -> None:
         if self._queue and not self._flush_is_scheduled:
@@ -368,7 +366,7 @@ class Proposals:
                 self._give_up(pending)
             self._blocked = not unwanted and not self._offer(commands)
         if self._blocked:
-            self._agenda.set(_RETRY, self._loop.time() + self._bounds.retry_s)
+            self._timers.set(_RETRY, self._loop.time() + self._bounds.retry_s)
 
     def _offer(self, commands: Sequence[Proposal]) -> bool:
         """Offer ``commands`` in one batch, or in halves if it is too large; return if all went."""
@@ -402,7 +400,7 @@ class Proposals:
             # Doubled with each copy that may be under way.
             silence_s = self._bounds.resend_after_s * 2 ** (len(pending.offers) - 1)
             resend_s = now_s + min(silence_s, self._bounds.resend_after_s_max)
-            self._agenda.set(pending.number, min(resend_s, pending.deadline_s))
+            self._timers.set(pending.number, min(resend_s, pending.deadline_s))
 
     def _take_back(self, offer: int) -> None:
         """Undo :meth:`_expose` for an offer that was not sent."""
@@ -428,7 +426,7 @@ class Proposals:
         if len(pending.offers) < self._bounds.copies_max:
             self._enqueue(pending)
         else:
-            self._agenda.set(pending.number, pending.give_up_s)
+            self._timers.set(pending.number, pending.give_up_s)
 
     def _advance_confirmed(self) -> int:
         while self._confirmed + 1 < self._next_number and self._confirmed + 1 not in self._pending:
@@ -459,7 +457,7 @@ class Proposals:
         self._pending.clear()
         self._queue.clear()
         for pending in renumbered:
-            self._agenda.discard(pending.number)
+            self._timers.discard(pending.number)
             pending.number, self._next_number = self._next_number, self._next_number + 1
             self._pending[pending.number] = pending
             self._enqueue(pending)
@@ -472,7 +470,7 @@ class Proposals:
 
     def _on_due(self) -> None:
         now_s = self._loop.time()
-        for number in self._agenda.take_due(now_s):
+        for number in self._timers.take_due(now_s):
             pending = self._pending.get(number)
             if pending is None:
                 continue
@@ -499,7 +497,7 @@ class Proposals:
         self._conceal(pending)
         del self._pending[pending.number]
         self._queue.pop(pending.number, None)
-        self._agenda.discard(pending.number)
+        self._timers.discard(pending.number)
         if self._drained is not None and not self._pending and not self._drained.done():
             self._drained.set_result(None)
 

@@ -83,7 +83,7 @@ class LockReplica:
         self._resolve = resolve
         self._refused = refused
         self._origin = origin
-        self._running = ClusterClock(clock)
+        self._cluster_clock = ClusterClock(clock)
         self._term = 0
         self._composed_ms: int | None = None
         self._raises_to = 0
@@ -91,7 +91,7 @@ class LockReplica:
         self._applied_s = clock.monotonic()
         self._chains: deque[tuple[int, bytes]] = deque(maxlen=CHAINS_KEPT)
         self._watchers: list[Watcher] = []
-        self._adopted: list[Callable[[], None]] = []
+        self._on_adopted: list[Callable[[], None]] = []
         self._on_turns: Callable[[Sequence[Turn]], None] | None = None
         self._on_access: list[Callable[[], None]] = []
         self._access_changes = 0
@@ -104,14 +104,14 @@ class LockReplica:
         self._term = term
         self._composed_ms = None
         self._raises_to = self._rests_until_ms = 0
-        self._running.start(self.table.now_ms)
+        self._cluster_clock.start(self.table.now_ms)
         if self.is_founding:
             # If this entry is lost, all later ones are too, and the next leader does the same.
             self.raise_to(min(self.first_version, self.supported))
 
     def follow(self) -> None:
         """Stop cluster time on this node: only a leader's entries move it."""
-        self._running.stop()
+        self._cluster_clock.stop()
         self._composed_ms = None
         self._raises_to = 0
 
@@ -124,14 +124,14 @@ class LockReplica:
     @property
     def is_leading(self) -> bool:
         """Whether cluster time runs on this node's clock."""
-        return self._running.is_running
+        return self._cluster_clock.is_running
 
     def compose(self, batches: Sequence[bytes]) -> bytes | None:
         """Stamp and join batches into one entry; None when there is nothing to write.
 
         The entry is in flight until it is applied or the leadership ends.
         """
-        stamp = Stamp(self._term, self._running.now_ms(), self._clock.wall_ms())
+        stamp = Stamp(self._term, self._cluster_clock.now_ms(), self._clock.wall_ms())
         accepted = [batch for batch in batches if self._accepts(batch)]
         due_ms = self._next_due_ms()
         if not (accepted or self._raises_to) and (due_ms is None or due_ms > stamp.now_ms):
@@ -141,7 +141,6 @@ class LockReplica:
         return codec.join_entry(stamp, accepted, raises_to)
 
     def commands_in(self, batch: bytes) -> int:
-        """Return how many commands a batch has; 0 when it can't be decoded."""
         return codec.count_commands(batch)
 
     def raise_to(self, cluster_version: int) -> None:
@@ -163,7 +162,7 @@ class LockReplica:
         read waits, so the next pulse is not delayed.
         """
         expiry_ms = self.table.next_expiry_ms()
-        if not self.is_leading or expiry_ms is None or expiry_ms > self._running.now_ms():
+        if not self.is_leading or expiry_ms is None or expiry_ms > self._cluster_clock.now_ms():
             return False
         self._rests_until_ms = 0
         return True
@@ -177,7 +176,7 @@ class LockReplica:
         if self._raises_to:
             return 0
         due_ms = self._next_due_ms() if self.is_leading else None
-        return None if due_ms is None else max(0, due_ms - self._running.now_ms()) / 1_000
+        return None if due_ms is None else max(0, due_ms - self._cluster_clock.now_ms()) / 1_000
 
     def _next_due_ms(self) -> int | None:
         """Return the cluster time of the next pulse: for an expiry, a cleanup or a time mark."""
@@ -229,7 +228,7 @@ class LockReplica:
         require_support(entry.raises_to, self.supported)
         before = self.table.cluster_version
         applied = self.table.apply(entry)
-        self._stand_at(index)
+        self._note_applied(index)
         if self.table.cluster_version > before:
             _log.info("the cluster version is now %d", self.table.cluster_version)
         if entry.stamp.term == self._term and entry.stamp.now_ms == self._composed_ms:
@@ -239,8 +238,8 @@ class LockReplica:
             if origin == self._origin:
                 self._resolve(number, outcome)
         if self.table.access.changes != self._access_changes:
-            self._tell_access()
-        self.gave_turns = bool(applied.turns) and self._pass_on(applied.turns)
+            self._notify_access()
+        self.gave_turns = bool(applied.turns) and self._deliver_turns(applied.turns)
         if applied.events:
             for watcher in self._watchers:
                 watcher(index, applied.events)
@@ -250,9 +249,9 @@ class LockReplica:
         """Delay the next pulse if the last entry did not end everything that was due."""
         expiry_ms = self.table.next_expiry_ms()
         if expiry_ms is not None and expiry_ms <= self.table.now_ms:
-            self._rests_until_ms = self._running.now_ms() + REST_MS
+            self._rests_until_ms = self._cluster_clock.now_ms() + REST_MS
 
-    def _pass_on(self, turns: Sequence[Turn]) -> bool:
+    def _deliver_turns(self, turns: Sequence[Turn]) -> bool:
         """Pass on the turns of this process; return whether there are turns of others."""
         mine = [turn for turn in turns if turn.origin == self._origin]
         if mine and self._on_turns is not None:
@@ -260,11 +259,9 @@ class LockReplica:
         return len(mine) < len(turns)
 
     def refused(self, offer: int) -> None:
-        """Pass on that the leader appended nothing of ``offer``."""
         self._refused(offer)
 
     def freeze(self) -> FrozenState:
-        """Copy the state as of the last applied entry."""
         return self.table.freeze()
 
     def load(self, index: int, chunks: Iterator[bytes]) -> None:
@@ -293,11 +290,11 @@ class LockReplica:
         old = [self.table]
         self.table = state
         self._chains.clear()
-        self._stand_at(index)
-        for adopted in self._adopted:
+        self._note_applied(index)
+        for adopted in self._on_adopted:
             adopted()
-        self._tell_access()
-        return (lambda: _take_apart(old)) if old[0].held > FREED_AT_ONCE else None
+        self._notify_access()
+        return (lambda: _free_in_parts(old)) if old[0].held > FREED_AT_ONCE else None
 
     def follow_turns(
         self, on_turns: Callable[[Sequence[Turn]], None], adopted: Callable[[], None]
@@ -311,7 +308,7 @@ class LockReplica:
         """
         assert self._on_turns is None
         self._on_turns = on_turns
-        self._adopted.append(adopted)
+        self._on_adopted.append(adopted)
 
     def expect_identities(self) -> None:
         """Expect holders with identities even if the state has no access tokens."""
@@ -321,7 +318,7 @@ class LockReplica:
         """Call ``callback`` whenever the rights of access tokens may have changed."""
         self._on_access.append(callback)
 
-    def _tell_access(self) -> None:
+    def _notify_access(self) -> None:
         self._access_changes = self.table.access.changes
         self.has_tokens = self._expects_identities or len(self.table.access) > 0
         for callback in self._on_access:
@@ -338,19 +335,18 @@ class LockReplica:
         assert len(self._watchers) < WATCHERS_MAX
         self._watchers.append(watcher)
         if adopted is not None:
-            self._adopted.append(adopted)
+            self._on_adopted.append(adopted)
 
-    def _stand_at(self, index: int) -> None:
+    def _note_applied(self, index: int) -> None:
         self.applied_index = index
         self._applied_s = self._clock.monotonic()
         self._chains.append((index, self.table.chain))
 
-    # Looking
+    # Reading
 
     def now_ms(self) -> int:
-        """Return cluster time: the leader's running clock, elsewhere an estimate for display."""
         if self.is_leading:
-            return self._running.now_ms()
+            return self._cluster_clock.now_ms()
         return self.table.now_ms + int((self._clock.monotonic() - self._applied_s) * 1_000)
 
     def stamped_ago_ms(self) -> int:
@@ -376,7 +372,7 @@ class LockReplica:
         return None
 
 
-def _take_apart(held: list[LockTable]) -> None:
+def _free_in_parts(held: list[LockTable]) -> None:
     """Free a large table in small steps: in one go, it would block the event loop."""
     frozen = held.pop().freeze()  # outlives the table, and frees what is left part by part
     del frozen

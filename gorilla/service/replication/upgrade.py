@@ -5,12 +5,12 @@ operators.
 """
 
 import asyncio
-import contextlib
 import logging
 from typing import Final
 
 from gorilla.domain.commands import Command
 from gorilla.domain.versions import command_level
+from gorilla.service.background import is_set_within
 from gorilla.service.errors import UpgradeUnfinishedError
 from gorilla.service.ports import Consensus, ConsensusView, Role
 from gorilla.service.replication.replica import LockReplica
@@ -36,25 +36,16 @@ class UpgradeFinaliser:
     """The task that raises the cluster version, as far as the operator and all members allow."""
 
     def __init__(self, consensus: Consensus, replica: LockReplica, allowed: int) -> None:
-        """Watch ``consensus``, and raise the version in ``replica``.
-
-        Args:
-            consensus: Source of the members and of the level that each supports.
-            replica: The replica of this node, whose own level counts too.
-            allowed: The highest level that the operator permits.
-
-        """
+        """``allowed`` is the highest level that the operator permits."""
         self._consensus = consensus
         self._replica = replica
         self._allowed = allowed
-        self._said = ""
+        self._logged = ""
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Check every second until ``stop`` is set, or until cancelled."""
         while not stop.is_set():
             self.step()
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(stop.wait(), LOOK_EVERY_S)
+            await is_set_within(stop, LOOK_EVERY_S)
 
     def step(self) -> None:
         """Raise the cluster version if this node leads and nothing is in the way."""
@@ -68,15 +59,17 @@ class UpgradeFinaliser:
             return
         obstacle = _obstacle(view, target)
         if obstacle is None:
-            self._say(f"every member supports feature level {target}: the upgrade is finalised")
+            self._log_once(
+                f"every member supports feature level {target}: the upgrade is finalised"
+            )
             self._replica.raise_to(target)
         else:
-            self._say(f"the cluster version is not raised to {target} yet: {obstacle}")
+            self._log_once(f"the cluster version is not raised to {target} yet: {obstacle}")
 
-    def _say(self, text: str) -> None:
+    def _log_once(self, text: str) -> None:
         """Log a message for the operator, unless it repeats the last one."""
-        if text != self._said:
-            self._said = text
+        if text != self._logged:
+            self._logged = text
             _log.info("%s", text)
 
 

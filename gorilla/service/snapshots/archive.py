@@ -20,6 +20,9 @@ ID_CHARS: Final = 8
 
 LISTED_MAX: Final = 20
 
+CLOCK_SKEW_MS: Final = 10 * 60 * 1000
+"""How far the clocks of two nodes may differ without a change since a snapshot being overlooked."""
+
 
 class MaybeStoredError(ArchiveError):
     """Indefinite: the commit was sent and got no answer, so the snapshot may have been stored."""
@@ -62,6 +65,10 @@ class SnapshotInfo(msgspec.Struct, frozen=True, kw_only=True):
     """SHA-256 of the packed bytes, hexadecimal."""
     size_bytes: int
     """Length of the packed bytes."""
+
+    @property
+    def taken_ms(self) -> int:
+        return int(self.taken_at.timestamp() * 1000)
 
 
 class StoredSnapshot(SnapshotInfo, frozen=True, kw_only=True):
@@ -116,7 +123,7 @@ class SnapshotArchive(Protocol):
 
         Args:
             meta: Its ``digest`` and ``size_bytes`` are those of the pieces joined.
-            pieces: Packed bytes (see ``service.packing``), each of at most 8 MiB.
+            pieces: Packed bytes (see ``packing``), each of at most 8 MiB.
 
         Raises:
             MaybeStoredError: It may have been stored; any other :class:`ArchiveError` means that it

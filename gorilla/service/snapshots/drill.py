@@ -4,7 +4,7 @@ Nothing here changes the archive or the history.
 """
 
 from collections.abc import Sequence
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
@@ -12,8 +12,8 @@ from gorilla.domain.outcomes import Session
 from gorilla.domain.restore import restored_state
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
-from gorilla.service.history.records import HistoryPage, HistoryQuery, Hold
-from gorilla.service.snapshots.archive import StoredSnapshot
+from gorilla.service.history.records import History, HistoryQuery, Hold
+from gorilla.service.snapshots.archive import CLOCK_SKEW_MS, StoredSnapshot
 
 SPARE_MS: Final = 24 * 3600 * 1000
 """Time for which the locks of a scratch cluster outlast their timeouts. So none of them ends before
@@ -23,16 +23,6 @@ COUNTED_MAX: Final = 10_000
 """Most missing locks that are counted."""
 
 _PAGE: Final = 1_000
-_CLOCKS_MS: Final = 10 * 60 * 1000
-"""How far the clocks of two nodes may differ without a missing lock being overlooked."""
-
-
-class HistorySearch(Protocol):
-    """The part of ``history_records.History`` that a drill reads."""
-
-    async def find(self, cluster_id: str, question: HistoryQuery) -> HistoryPage:
-        """Search the history of a cluster."""
-        ...
 
 
 class GrantedSince(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,33 +70,30 @@ def _lasting(state: FrozenTable) -> list[Session]:
 
 
 async def granted_since(
-    history: HistorySearch, snapshot: StoredSnapshot, last_event: int
+    history: History, snapshot: StoredSnapshot, last_event: int
 ) -> GrantedSince | None:
     """Return the locks that a restore of ``snapshot`` would miss; None if the history can't tell.
 
     Args:
-        history: The history in the same database.
-        snapshot: The snapshot.
         last_event: Number of the last event before it. A history that ends earlier can't tell.
 
     Raises:
         ArchiveError: The history could not be asked.
 
     """
-    taken_ms = int(snapshot.taken_at.timestamp() * 1000)
-    question = HistoryQuery(
-        is_ended=False, began_from_ms=max(0, taken_ms - _CLOCKS_MS), limit=_PAGE
+    query = HistoryQuery(
+        is_ended=False, began_from_ms=max(0, snapshot.taken_ms - CLOCK_SKEW_MS), limit=_PAGE
     )
     holds: list[Hold] = []
     while True:
-        found = await history.find(snapshot.cluster_id, question)
+        found = await history.find(snapshot.cluster_id, query)
         if found.state is None or found.state.number < last_event:
             return None
         page = [one for one in found.entries if isinstance(one, Hold)]
         holds += [one for one in page if one.fencing_token > snapshot.fencing_counter]
         if not found.has_more or len(holds) >= COUNTED_MAX:
             break
-        question = msgspec.structs.replace(question, before=page[-1].place())
+        query = msgspec.structs.replace(query, before=page[-1].place())
     has_gap = any(gap.last_number > last_event for gap in found.gaps)
     return GrantedSince(
         holds=holds[:COUNTED_MAX],

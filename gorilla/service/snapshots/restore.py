@@ -23,6 +23,7 @@ from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError
 from gorilla.service.errors import ArchiveError
 from gorilla.service.snapshots.archive import (
+    CLOCK_SKEW_MS,
     LoadedSnapshot,
     SeveralClustersError,
     SnapshotArchive,
@@ -39,10 +40,8 @@ from gorilla.service.snapshots.archive import (
 )
 from gorilla.service.snapshots.packing import FORMAT_VERSION, PackingError, unpack
 
-_LEASES_PER_LOOK: Final = 10_000
+_LEASES_PER_PAGE: Final = 10_000
 
-CLOCKS_MS: Final = 10 * 60 * 1000
-"""How far the clocks of two nodes may differ without a change being overlooked."""
 
 UNKNOWN: Final = (
     "Access tokens are as they were then. The database has no audit trail of this cluster, so "
@@ -121,7 +120,6 @@ async def choose(
     """Return ``snapshot_id``, or else the newest snapshot of the one cluster that can be meant.
 
     Args:
-        archive: The archive of the snapshots.
         snapshot_id: The operator's choice of a snapshot.
         cluster: The operator's choice of a cluster: an id, its beginning, or a name.
         name: The configured name, which counts if there is no such choice; None: any.
@@ -203,10 +201,10 @@ def verified(loaded: LoadedSnapshot) -> VerifiedSnapshot:
 
 def all_leases(table: LockTable) -> Iterable[Lease]:
     """Yield every lease in order of lock names, page by page."""
-    page = table.leases(limit=_LEASES_PER_LOOK)
+    page = table.leases(limit=_LEASES_PER_PAGE)
     while page:
         yield from page
-        page = table.leases(after=page[-1].lock, limit=_LEASES_PER_LOOK)
+        page = table.leases(after=page[-1].lock, limit=_LEASES_PER_PAGE)
 
 
 # The first state
@@ -227,7 +225,6 @@ async def prepare_restore(
     restores of one snapshot never give the same number.
 
     Args:
-        archive: The archive of the snapshots.
         snapshot_id: The snapshot; None is the newest (see :func:`choose`).
         hold_s: Time without new grants (seconds); None is as long as a lost lock may last.
         max_timeout_ms: The longest timeout that the lost cluster could grant (milliseconds).
@@ -239,14 +236,14 @@ async def prepare_restore(
         ArchiveError: The snapshot is missing or damaged, or the archive could not be asked.
 
     """
-    wished_ms = None if hold_s is None else _milliseconds(hold_s)
+    chosen_ms = None if hold_s is None else _milliseconds(hold_s)
     if snapshot_id is None:
         snapshot_id = (await choose(archive)).snapshot_id
     source = await verify(archive, snapshot_id)
     meta, table = source.meta, source.table
     left_ms = max(0, table.hold_until_ms - table.now_ms)
     longest_ms = max(max_timeout_ms, source.longest_ttl_ms)
-    hold = hold_for(wished_ms, longest_ms, left_ms)
+    hold = hold_for(chosen_ms, longest_ms, left_ms)
     tokens = await _withdraw_tokens(archive, source)
     floor = await archive.reserve_fencing_floor(meta.id, node=node, hold_ms=hold.ms)
     genesis = await asyncio.to_thread(_genesis, table, floor, hold.ms, wall_ms)
@@ -275,7 +272,6 @@ async def prepare_anew(
     """Prepare an empty first state whose fencing tokens exceed all that the archive knows of.
 
     Args:
-        archive: The archive that knows the earlier clusters.
         name: The configured name. An operator gives up the cluster that a restore would take, if
             that is recorded under this name.
         hold_ms: Time without new grants (milliseconds).
@@ -319,7 +315,7 @@ def _explained(meta: StoredSnapshot, locks: int, hold: HoldOff) -> str:
 # The time without new grants
 
 
-def hold_for(wished_ms: int | None, longest_ms: int, left_ms: int = 0) -> HoldOff:
+def hold_for(chosen_ms: int | None, longest_ms: int, left_ms: int = 0) -> HoldOff:
     """Return the time for which new grants are held off.
 
     A lock granted or extended after the snapshot is lost with the cluster, and its holder may rely
@@ -327,27 +323,27 @@ def hold_for(wished_ms: int | None, longest_ms: int, left_ms: int = 0) -> HoldOf
     just now, so nothing is deducted for the snapshot's age.
 
     Args:
-        wished_ms: The operator's choice, or None (milliseconds).
+        chosen_ms: The operator's choice, or None (milliseconds).
         longest_ms: The longest timeout that the lost cluster granted (milliseconds).
         left_ms: Rest of an earlier restore's hold-off, if the snapshot was taken during it. It is
             never cut short: it protects holders of a cluster that was lost before.
 
     """
-    if wished_ms is None:
+    if chosen_ms is None:
         needed_ms = deadline_ms(0, longest_ms)
         reason = (
             "the holder of a lock that was granted or extended after the snapshot may still rely "
             f"on it for the longest timeout, {_seconds(longest_ms)}; if you know that no timeout "
             "is that long, set a shorter time with --hold SECONDS"
         )
-    elif wished_ms == 0:
+    elif chosen_ms == 0:
         needed_ms = 0
         reason = (
             "--hold 0: a lock that was granted after the snapshot can be granted to another owner "
             "at once, although its holder still relies on it, so two may hold it"
         )
     else:
-        needed_ms = wished_ms
+        needed_ms = chosen_ms
         reason = (
             "this is the time set with --hold; a lock that was granted after the snapshot is safe "
             "from a second holder if its timeout ends within that time"
@@ -389,8 +385,8 @@ def _seconds(ms: int) -> str:
 
 
 async def _withdraw_tokens(archive: SnapshotArchive, source: VerifiedSnapshot) -> Sequence[str]:
-    taken_ms = int(source.meta.taken_at.timestamp() * 1000)
-    from_ms = max(0, taken_ms - CLOCKS_MS)
+    taken_ms = source.meta.taken_ms
+    from_ms = max(0, taken_ms - CLOCK_SKEW_MS)
     changes = await archive.token_changes(source.meta.cluster_id, from_ms)
     if changes is None:
         return [UNKNOWN] if len(source.table.access) else []
@@ -398,24 +394,24 @@ async def _withdraw_tokens(archive: SnapshotArchive, source: VerifiedSnapshot) -
 
 
 def withdraw(tokens: AccessTokens, changes: Sequence[TokenChange], taken_ms: int) -> list[str]:
-    """End the secrets that were revoked or rotated after a snapshot; return what to tell of it.
+    """End the secrets that were revoked or rotated after a snapshot; return an explanation.
 
     Args:
         tokens: Those of the snapshot; they are changed.
-        changes: By the audit trail, from ``CLOCKS_MS`` before the snapshot on, the oldest first.
+        changes: By the audit trail, from ``CLOCK_SKEW_MS`` before the snapshot on, oldest first.
         taken_ms: The wall time of the snapshot.
 
     """
     created = _created(changes, taken_ms)
     if not len(tokens) and not created:
         return []
-    revoked, rotated, doubtful = _ended(tokens, changes, taken_ms)
+    revoked, rotated, maybe_rotated = _ended(tokens, changes, taken_ms)
     for token in list(tokens):
         if token.name in revoked:
             tokens.drop(token.name)
         elif token.name in rotated:
             tokens.set(_without_secret(token))
-    return _told(revoked, rotated, doubtful, created)
+    return _tokens_explained(revoked, rotated, maybe_rotated, created)
 
 
 def _ended(
@@ -424,17 +420,17 @@ def _ended(
     """Return the tokens that were revoked since, rotated since, and perhaps rotated since."""
     revoked: set[str] = set()
     rotated: set[str] = set()
-    doubtful: set[str] = set()
+    maybe_rotated: set[str] = set()
     for change in changes:
         token, is_later = tokens.get(change.name), change.at_ms >= taken_ms
         if token is None or change.act is TokenAct.CREATE:
             continue
         if change.act is TokenAct.ROTATE:
-            (rotated if is_later else doubtful).add(change.name)
+            (rotated if is_later else maybe_rotated).add(change.name)
         elif is_later or change.at_ms > token.created_wall_ms:
             # Whatever the clocks say: the snapshot would not have it after its revocation.
             revoked.add(change.name)
-    return revoked, rotated - revoked, doubtful - rotated - revoked
+    return revoked, rotated - revoked, maybe_rotated - rotated - revoked
 
 
 def _without_secret(token: AccessToken) -> AccessToken:
@@ -453,10 +449,10 @@ def _created(changes: Sequence[TokenChange], taken_ms: int) -> list[str]:
     return [name for name, act in last.items() if act is TokenAct.CREATE]
 
 
-def _told(
+def _tokens_explained(
     revoked: Collection[str],
     rotated: Collection[str],
-    doubtful: Collection[str],
+    maybe_rotated: Collection[str],
     created: Collection[str],
 ) -> list[str]:
     groups = (
@@ -468,13 +464,13 @@ def _told(
             "left, run gorillad token bootstrap --replace first.",
         ),
         (
-            doubtful,
+            maybe_rotated,
             "Access tokens that were rotated shortly before the snapshot are as in it: {}. If the "
             "nodes' clocks differed, the old secret may be back: rotate them again.",
         ),
         (created, "Access tokens that were created since are missing: {}. Create them again."),
     )
-    told = [text.format(", ".join(sorted(names))) for names, text in groups if names]
+    paragraphs = [text.format(", ".join(sorted(names))) for names, text in groups if names]
     if not revoked and not rotated:
-        told.insert(0, "By the audit trail, no access token was revoked or rotated since.")
-    return [*told, _LIMIT]
+        paragraphs.insert(0, "By the audit trail, no access token was revoked or rotated since.")
+    return [*paragraphs, _LIMIT]

@@ -13,12 +13,11 @@ from typing import Final, Protocol
 
 import msgspec
 
-from gorilla.service.background import Alarm, AlarmKind, random_jitter
+from gorilla.service.background import Alarm, is_set_within, random_jitter
 from gorilla.service.errors import (
     ArchiveError,
     ArchiveNotConfiguredError,
     StartingError,
-    StorageUnavailableError,
 )
 from gorilla.service.ports import Clock, FrozenState
 from gorilla.service.snapshots.archive import (
@@ -36,14 +35,6 @@ STORE_TIMEOUT_S: Final = 600.0
 LOOK_TIMEOUT_S: Final = 30.0
 
 log = logging.getLogger("gorilla.service.snapshots")
-
-ALARM: Final = AlarmKind(
-    log=log,
-    begins="snapshots can't be stored (locks keep working)",
-    ends="snapshots work again",
-    retry_s_min=1.0,
-    retry_s_max=60.0,
-)
 
 
 class CapturedState(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,7 +89,7 @@ class SnapshotHealth(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SnapshotWriter:
-    """The keeper of the archive: the leader stores snapshots at intervals, any node on demand.
+    """Stores snapshots in the archive: the leader at intervals, any node on demand.
 
     Every node reads the archive once an interval, so each shows a true age and alarm. Only the
     leader stores by itself, and only if a lock changed. On demand a follower stores its own applied
@@ -106,9 +97,8 @@ class SnapshotWriter:
     reason, a leader that is deposed while it stores does no harm.
 
     Args:
-        archive: None when no database is configured: the keeper then does nothing.
+        archive: None when no database is configured: the writer then does nothing.
         name: The name under which the cluster is recorded in the archive, if any.
-        jitter: Returns a number from 0 to 1, so that nodes don't ask again all at once.
 
     """
 
@@ -132,7 +122,14 @@ class SnapshotWriter:
         self._unregistered = name
         self._interval_s = interval_s
         self._keep = (keep_count, keep_days)
-        self._alarm = Alarm(ALARM, clock, jitter)
+        self._alarm = Alarm(
+            log,
+            clock,
+            jitter,
+            begins="snapshots can't be stored (locks keep working)",
+            ends="snapshots work again",
+            retry_s=(1.0, 60.0),
+        )
         self._storing = asyncio.Lock()
         self._captures = 0
         self._newest: StoredSnapshot | None = None
@@ -151,8 +148,7 @@ class SnapshotWriter:
                 # A bug here must not end the loop: it is an alarm like any other, and tried again.
                 log.exception("snapshot step failed")
                 self._alarm.add(error)
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(stop.wait(), self.pause_s())
+            await is_set_within(stop, self.pause_s())
 
     async def step(self) -> None:
         """Read the archive's newest snapshot, and store one if this node leads and a lock changed.
@@ -161,15 +157,8 @@ class SnapshotWriter:
         """
         if self._archive is None or not self._source.cluster_id():
             return
-        try:
-            async with asyncio.timeout(LOOK_TIMEOUT_S):
-                self._newest = await self._archive.latest(self._source.cluster_id())
-                await self._register(self._archive)
-        except TimeoutError:
-            self._alarm.add(StorageUnavailableError(f"no answer within {LOOK_TIMEOUT_S:.0f} s"))
-            return
-        except ArchiveError as error:
-            self._alarm.add(error)
+        reading = self._read_newest(self._archive)
+        if not await self._alarm.attempt(reading, LOOK_TIMEOUT_S, "snapshot step"):
             return
         if not self._source.leads() or not self._is_behind():
             self._alarm.end()
@@ -227,6 +216,11 @@ class SnapshotWriter:
             last_duration_s=self._last_duration_s,
         )
 
+    async def _read_newest(self, archive: SnapshotArchive) -> bool:
+        self._newest = await archive.latest(self._source.cluster_id())
+        await self._register(archive)
+        return True
+
     async def _register(self, archive: SnapshotArchive) -> None:
         """Record the cluster's name once. Snapshots must not fail for the lack of it."""
         if self._unregistered is None:
@@ -272,10 +266,10 @@ class SnapshotWriter:
         self._stored_total += 1
         self._last_duration_s = self._clock.monotonic() - started_s
         self._alarm.end()
-        await self._retain(archive)
+        await self._prune(archive)
         return stored
 
-    async def _retain(self, archive: SnapshotArchive) -> None:
+    async def _prune(self, archive: SnapshotArchive) -> None:
         """Prune the archive; a failure raises the alarm, but the snapshot counts as stored."""
         try:
             await archive.prune(*self._keep)

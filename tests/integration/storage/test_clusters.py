@@ -15,7 +15,6 @@ from gorilla.service.snapshots.restore import choose, prepare_anew, prepare_rest
 from gorilla.service.snapshots.writer import SnapshotWriter
 from gorilla.storage import migrating
 from gorilla.storage.audit import PostgresAudit
-from gorilla.storage.database import make_engine, parse
 from gorilla.storage.history import PostgresHistory
 from gorilla.storage.history_search import predecessor
 from gorilla.storage.snapshots import PostgresSnapshots
@@ -82,10 +81,8 @@ async def test_an_operator_who_begins_anew_gives_up_the_one_cluster_of_that_name
 
     assert await ids(archive, "gorilla") == left
     assert (await choose(archive, cluster="first")).snapshot_id == 1
-    engine = make_engine(parse(database))
-    async with engine.connect() as connection:
+    async with archive.connect(30) as connection:
         inherited = await predecessor(connection, "anew", anew.fencing_floor)
-    await engine.dispose()
     assert inherited is None, "the history is not taken over"
 
 

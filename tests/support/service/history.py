@@ -18,7 +18,6 @@ from gorilla.service.history.records import (
     HistoryStart,
     HistoryState,
     Hold,
-    HoldChange,
     Retention,
     WriterTerm,
 )
@@ -75,7 +74,7 @@ class MemoryHistory:
         for wait in changes.waits:
             key = (claim.cluster_id, wait.number)
             assert key not in self.waits
-            self.waits[key] = EndedWait(cluster_id=claim.cluster_id, **msgspec.structs.asdict(wait))
+            self.waits[key] = msgspec.structs.replace(wait, cluster_id=claim.cluster_id)
         self.appended.append((after + 1, changes.last_number))
         moved = {"number": changes.last_number, "at_ms": changes.last_ms}
         return self._answer(self._move(claim, **moved))
@@ -106,7 +105,7 @@ class MemoryHistory:
         claim: WriterTerm,
         after: int,
         *,
-        seen: Sequence[HoldChange] = (),
+        seen: Sequence[Hold] = (),
         lost: Sequence[int] = (),
         now_ms: int = 0,
         is_done: bool = False,
@@ -202,7 +201,7 @@ class MemoryHistory:
         changed = msgspec.structs.replace(hold, **fields)
         self.holds[hold.cluster_id, hold.fencing_token] = changed
 
-    def _apply(self, cluster_id: str, change: HoldChange, *, is_settled: bool) -> None:
+    def _apply(self, cluster_id: str, change: Hold, *, is_settled: bool) -> None:
         old = self.holds.get((cluster_id, change.fencing_token))
         if old is None or change.is_grant_known:
             extensions = change.extensions if change.is_grant_known else None
@@ -228,9 +227,8 @@ class MemoryHistory:
         self._replace(old, **fields)
 
 
-def _held(cluster_id: str, change: HoldChange, extensions: int | None) -> Hold:
-    fields = {**msgspec.structs.asdict(change), "extensions": extensions}
-    return Hold(cluster_id=cluster_id, **fields)
+def _held(cluster_id: str, change: Hold, extensions: int | None) -> Hold:
+    return msgspec.structs.replace(change, cluster_id=cluster_id, extensions=extensions)
 
 
 def _fits(row: Hold | EndedWait, question: HistoryQuery) -> bool:

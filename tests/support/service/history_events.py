@@ -96,7 +96,7 @@ class HistoryNode:
 
     Attributes:
         term: The term that it leads, or whose leader it follows; None: neither.
-        place: How many others come first; ``place_without``: where it has forgotten events.
+        ahead: How many others come first; ``ahead_with_gap``: where it has forgotten events.
         seen: How many of the maker's events it has applied; None: all.
         kept: How many events its log keeps.
 
@@ -106,7 +106,7 @@ class HistoryNode:
         self.maker = maker or EventMaker()
         self.cluster = cluster
         self.term: int | None = 1
-        self.place = self.place_without = 0
+        self.ahead = self.ahead_with_gap = 0
         self.seen: int | None = None
         self.kept = 10_000
         self.counter = 0
@@ -147,11 +147,11 @@ class HistoryNode:
     def cluster_id(self) -> str:
         return self.cluster
 
-    def duty(self) -> WriterRank | None:
+    def writer_rank(self) -> WriterRank | None:
         return (
             None
             if self.term is None
-            else WriterRank(term=self.term, place=self.place, place_without=self.place_without)
+            else WriterRank(term=self.term, ahead=self.ahead, ahead_with_gap=self.ahead_with_gap)
         )
 
     def fencing_counter(self) -> int:

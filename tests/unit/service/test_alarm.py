@@ -1,22 +1,30 @@
 """The alarms of the database: told once when they go up, and once when they are over."""
 
 import logging
-from functools import partial
 
 import pytest
 
 from gorilla.service.background import Alarm
 from gorilla.service.errors import SchemaOutdatedError
-from gorilla.service.history.writer import history_alarm
-from gorilla.service.snapshots.writer import ALARM
+from gorilla.service.history.writer import HistoryWriter
+from gorilla.service.snapshots.writer import SnapshotWriter
 from tests.support.service.archive import ManualClock
+from tests.support.service.history_setting import KEEP
+
+
+def snapshot_alarm(clock, jitter) -> Alarm:
+    return SnapshotWriter(None, None, clock, jitter=jitter)._alarm
+
+
+def history_alarm(clock, jitter) -> Alarm:
+    return HistoryWriter(None, None, None, clock, keep=KEEP, jitter=jitter)._alarm
 
 
 @pytest.mark.parametrize(
     ("make", "logger", "begins", "ends"),
     [
         (
-            lambda *parts: Alarm(ALARM, *parts),
+            snapshot_alarm,
             "gorilla.service.snapshots",
             "snapshots can't be stored (locks keep working): gone",
             "snapshots work again after 3 failures",
@@ -59,7 +67,7 @@ def test_an_alarm_that_ends_counts_on_in_total_and_waits_from_the_beginning():
 
 def test_missing_tables_are_told_once_with_the_remedy_and_not_by_every_alarm(caplog):
     why = "database x lacks this release's tables: run `gorillad migrate`"
-    alarms = [make(ManualClock(), lambda: 1.0) for make in (history_alarm, partial(Alarm, ALARM))]
+    alarms = [make(ManualClock(), lambda: 1.0) for make in (history_alarm, snapshot_alarm)]
 
     with caplog.at_level(logging.INFO):
         for alarm in alarms * 2:

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from gorilla.service.pacing import PAUSE_S, PORTION, ThrottledQueue
+from gorilla.service.pacing import PORTION, PORTION_PAUSE_S, ThrottledQueue
 from tests.support.service.node import on_virtual_time
 
 
@@ -18,9 +18,9 @@ async def test_a_little_is_done_at_once_and_much_in_portions_and_in_order():
     assert len(done) == PORTION
     for number in range(PORTION, 3 * PORTION):
         portions.add(number)
-    await asyncio.sleep(10 * PAUSE_S)
+    await asyncio.sleep(10 * PORTION_PAUSE_S)
 
     assert [number for number, _ in done] == list(range(3 * PORTION))
-    assert [round(at_s / PAUSE_S) for _, at_s in done[::PORTION]] == [0, 1, 2]
+    assert [round(at_s / PORTION_PAUSE_S) for _, at_s in done[::PORTION]] == [0, 1, 2]
     portions.add(0)
     assert len(done) == 3 * PORTION + 1

@@ -24,7 +24,7 @@ from gorilla.service.history.records import (
     HistoryQuery,
     HistoryStart,
     HistoryState,
-    HoldChange,
+    Hold,
     Retention,
     WriterTerm,
 )
@@ -320,7 +320,7 @@ class Connections:
         claim: WriterTerm,
         after: int,
         *,
-        seen: Sequence[HoldChange] = (),
+        seen: Sequence[Hold] = (),
         lost: Sequence[int] = (),
         now_ms: int = 0,
         is_done: bool = False,

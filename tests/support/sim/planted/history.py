@@ -94,9 +94,7 @@ def holds_looked_through_first() -> AbstractContextManager[None]:
         return int(self._source.stamped_wall_ms())
 
     original = HistoryWriter._skip
-    return replaced(
-        HistoryWriter, _skip=skip, _first_ms=first_ms, _is_pressed=lambda *_given: False
-    )
+    return replaced(HistoryWriter, _skip=skip, _first_ms=first_ms, _is_urgent=lambda *_given: False)
 
 
 def written_again_after_no_answer() -> AbstractContextManager[None]:
@@ -110,8 +108,8 @@ def written_again_after_no_answer() -> AbstractContextManager[None]:
             changes = replace(history.fold(events), last_number=now.number + len(events))
             return await rows.append(claim, now.number, replace(changes, waits=()))
 
-    original = HistoryWriter._add
-    return replaced(HistoryWriter, _add=add)
+    original = HistoryWriter._append
+    return replaced(HistoryWriter, _append=add)
 
 
 def settled_whoever_wrote_meanwhile() -> AbstractContextManager[None]:

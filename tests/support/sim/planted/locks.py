@@ -100,7 +100,7 @@ def time_jumps_at_election() -> AbstractContextManager[None]:
 
     def lead(self: Any, term: int) -> None:
         original(self, term)
-        self._running.start(self.table.now_ms + 1_500)
+        self._cluster_clock.start(self.table.now_ms + 1_500)
 
     original = LockReplica.lead
     return replaced(LockReplica, lead=lead)

@@ -46,8 +46,8 @@ def view(me: str, *, leader: str | None = "n2", cut: str = "", **fields: Any) ->
 
 
 def place(seen: ConsensusView, version: int = SHARED_HISTORY_LEVEL) -> int | None:
-    duty = rank_of(seen, version)
-    return None if duty is None else duty.place
+    rank = rank_of(seen, version)
+    return None if rank is None else rank.ahead
 
 
 def test_the_first_follower_by_name_writes_and_the_leader_comes_last():
@@ -94,9 +94,9 @@ class Two:
         self.maker, self.history = EventMaker(), MemoryHistory()
         self.ways = [Way(self.history) for _ in range(2)]
         self.first, self.second = (Setting(way, self.maker) for way in self.ways)
-        self.second.node.place = 1
+        self.second.node.ahead = 1
         for one in (self.first, self.second):
-            one.node.place_without = RANK_MAX + 1
+            one.node.ahead_with_gap = RANK_MAX + 1
         self._stop = asyncio.Event()
 
     async def __aenter__(self) -> "Two":

@@ -151,7 +151,7 @@ async def test_a_caller_that_hangs_up_after_sending_leaves_no_bookkeeping():
 
     assert node.proposals.pending == 0
     assert node.proposals._offers == {}
-    assert len(node.proposals._agenda) == 0
+    assert len(node.proposals._timers) == 0
     node.consensus.deliver_delayed()
     await turns()
     assert applied(node) == [1]

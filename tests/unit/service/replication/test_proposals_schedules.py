@@ -128,7 +128,7 @@ class Run:
         assert not proposals._offers
         assert not proposals._queue
         assert not proposals._exposed
-        assert set(proposals._agenda._due_s) <= {0}
+        assert set(proposals._timers._due_s) <= {0}
 
 
 @settings(max_examples=examples(300))
