@@ -45,7 +45,8 @@ async def test_an_open_node_warns_at_its_start_if_other_machines_can_reach_it(
 ):
     node = Node()
 
-    AccessNotice(node.access(AccessMode.OPEN), parse_address(address), node.cluster)
+    bind = parse_address(address)
+    AccessNotice(node.access(AccessMode.OPEN, is_public=not bind.is_loopback), bind, node.cluster)
 
     told = warnings_of(caplog)
     assert len(told) == count
@@ -79,8 +80,7 @@ async def test_a_node_warns_once_that_it_can_have_no_tokens_yet(table, count, ca
 )
 async def test_the_cluster_call_has_the_alarm(mode, is_public, exposed):
     node = Node()
-    access = node.access(mode)
-    access.is_public = is_public
+    access = node.access(mode, is_public=is_public)
     async with guarded_api(node=node, access=access) as guarded:
         answer = await guarded.ask("root", "GET", "/api/v1/cluster")
 

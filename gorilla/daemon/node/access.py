@@ -13,7 +13,6 @@ from gorilla.service.access.authentication import (
     FINALISE,
     AccessControl,
     AccessMode,
-    AccessSettings,
     ConfiguredRule,
     ConfiguredTokens,
     RuleKind,
@@ -22,6 +21,7 @@ from gorilla.service.access.authentication import (
 )
 from gorilla.service.access.quotas import IdentityLimits
 from gorilla.service.access.rights import Permissions
+from gorilla.service.audit.trail import Refusals
 from gorilla.service.background import Recurring
 from gorilla.service.cluster import ClusterService
 from gorilla.service.ports import Clock
@@ -85,16 +85,14 @@ def configured_rules(rules: AccessRules) -> Iterator[ConfiguredRule]:
             )
 
 
-def access_settings(config: "ClusterConfig") -> AccessSettings:
-    """Return the mode and the limits of the configuration."""
+def identity_limits(config: "ClusterConfig") -> IdentityLimits:
     access = config.access
-    limits = IdentityLimits(
+    return IdentityLimits(
         locks=access.max_locks,
         waits=access.max_waits,
         sessions=access.max_sessions,
         requests_per_s=access.max_requests_per_s,
     )
-    return AccessSettings(AccessMode(access.mode), limits)
 
 
 def access_control(
@@ -104,6 +102,10 @@ def access_control(
     moments: ReadPoints,
     clock: Clock,
     issuers: "TrustedIssuers | None",
+    refusals: Refusals,
+    verifiers: Iterable[Verifier],
+    *,
+    is_public: bool,
 ) -> AccessControl:
     """Return the access control of a node, which accepts what the configuration allows."""
     loop = asyncio.get_running_loop()
@@ -112,15 +114,21 @@ def access_control(
         proposals.propose(used, loop.time() + NOTE_S_MAX, lambda _outcome: None)
 
     access = AccessControl(
-        access_settings(config), replica, moments.confirmed_ms, note, clock, loop
+        AccessMode(config.access.mode),
+        replica,
+        moments.confirmed_ms,
+        note,
+        refusals,
+        clock,
+        loop,
+        limits=identity_limits(config),
+        verifiers=(*verifiers_of(config), *([] if issuers is None else [issuers]), *verifiers),
+        certificates=certificate_rules(config.rules).prove,
+        rules=configured_rules(config.rules),
+        is_public=is_public,
     )
-    access.configured_rules = tuple(configured_rules(config.rules))
-    for verifier in verifiers_of(config):
-        access.accept(verifier)
     if issuers is not None:
-        access.accept(issuers)
         issuers.watch_keys(access.give_up)
-    access.accept_certificates(certificate_rules(config.rules).prove)
     if config.rules.token or config.rules.issuer or config.rules.certificate:
         # Their holders are still known once access is open again.
         replica.expect_identities()
@@ -147,18 +155,10 @@ class AccessNotice:
     """Logs one line if access is open to other machines, or if it can't have tokens yet."""
 
     def __init__(self, access: AccessControl, address: Address, cluster: ClusterService) -> None:
-        """Tell ``access`` who can reach the API, and look after it.
-
-        Args:
-            access: The access control of this node.
-            address: The address where the API listens.
-            cluster: Knows when this node is ready.
-
-        """
+        """``address`` is where the API listens; ``cluster`` knows when this node is ready."""
         self._access = access
         self._cluster = cluster
         self._is_ready = False
-        access.is_public = not address.is_loopback
         if access.mode is not AccessMode.OPEN:
             loop = asyncio.get_running_loop()
             Recurring(

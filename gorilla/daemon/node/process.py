@@ -172,7 +172,14 @@ class NodeProcess:
         gate.read(identity.cluster_id or "", reading.percent)
         membership = MembershipService(membership_gate, asyncio.get_running_loop())
         services = build_services(
-            self._config, self._member.name, gate, self._clock, self._version, fail_stop
+            self._config,
+            self._member.name,
+            gate,
+            self._clock,
+            self._version,
+            fail_stop,
+            verifiers=(self._operator,),
+            is_public=not self._member.http_bind.is_loopback,
         )
         network = self._network(me, identity)
         server = await self._serve(services, membership, disk)
@@ -334,7 +341,6 @@ class NodeProcess:
         self, services: Services, membership: MembershipService, disk: Disk
     ) -> ApiServer:
         self._operator.key = find_key(disk)
-        services.access.accept(self._operator)
         api = build_app(
             ApiDependencies(
                 node=self._member.name,

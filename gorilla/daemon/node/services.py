@@ -16,10 +16,9 @@ from gorilla.daemon.node.access import access_control, trusted_issuers
 from gorilla.daemon.node.storage import NodeHistory, ReplicaSource, build_history
 from gorilla.daemon.node.tls import NodeCertificate, certificate_of, name_check
 from gorilla.daemon.node.tracing import start_tracing
-from gorilla.service.access.authentication import AccessControl
+from gorilla.service.access.authentication import AccessControl, Verifier
 from gorilla.service.access.tokens import TokenService
 from gorilla.service.audit.incidents import IncidentWatch
-from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
 from gorilla.service.events import EventLog, EventService, MemberRecorder
@@ -163,6 +162,9 @@ def build_services(
     clock: Clock,
     version: str,
     fail: Callable[[BaseException], None],
+    *,
+    verifiers: Sequence[Verifier] = (),
+    is_public: bool = False,
 ) -> Services:
     """Build the use cases of ``node`` on ``consensus``; ``fail`` ends a node that can't go on."""
     loop = asyncio.get_running_loop()
@@ -175,9 +177,19 @@ def build_services(
     keeper = _keeper(config, archive, ReplicaSource(node, consensus, replica), clock)
     events = EventLog(replica)
     issuers = trusted_issuers(config, clock)
-    access = access_control(config, proposals, replica, moments, clock, issuers)
-    trail = AuditTrail(node, access.refusals, clock)
-    history = build_history(config, consensus, replica, events, clock, trail)
+    history = build_history(config, consensus, replica, events, clock, node)
+    trail = history.audit.trail
+    access = access_control(
+        config,
+        proposals,
+        replica,
+        moments,
+        clock,
+        issuers,
+        trail.refusals,
+        verifiers,
+        is_public=is_public,
+    )
     certificate = certificate_of(config.tls, clock, name_check(config, node))
     cluster = ClusterService(
         consensus,

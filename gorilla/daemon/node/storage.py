@@ -11,7 +11,6 @@ from gorilla.config import ClusterConfig
 from gorilla.domain.outcomes import Lease
 from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.audit.records import AuditStore
-from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
 from gorilla.service.history.records import Retention
 from gorilla.service.history.turns import WriterRank, rank_of
@@ -36,8 +35,7 @@ class ReplicaHistorySource:
         """Return the cluster's id, or an empty string before the cluster is formed."""
         return self._consensus.view().cluster_id
 
-    def duty(self) -> WriterRank | None:
-        """Return the node's duty to write the history, or None if it has none now."""
+    def writer_rank(self) -> WriterRank | None:
         return rank_of(self._consensus.view(), self._replica.table.cluster_version)
 
     def fencing_counter(self) -> int:
@@ -83,7 +81,7 @@ def build_history(
     replica: LockReplica,
     events: EventSource,
     clock: Clock,
-    trail: AuditTrail,
+    node: str,
 ) -> NodeHistory:
     """Build the history as configured; without a database, its parts do nothing."""
     store = _store(config)
@@ -94,7 +92,7 @@ def build_history(
     return NodeHistory(
         writer=HistoryWriter(store, events, source, clock, keep=keep),
         service=HistoryService(store, events, source, why_none=why_none),
-        audit=AuditArchive(audit, trail, source.cluster_id, clock),
+        audit=AuditArchive(audit, node, source.cluster_id, clock),
         store=store,
     )
 

@@ -12,8 +12,8 @@ from gorilla.service.errors import GorillaError
 from tests.support.api.access import ALL, grant
 
 
-def seeded_services(*arguments: Any) -> Services:
-    services = build_services(*arguments)
+def seeded_services(*arguments: Any, **more: Any) -> Services:
+    services = build_services(*arguments, **more)
     services.feed.seeding = asyncio.ensure_future(seed(services))
     return services
 

@@ -21,7 +21,6 @@ from gorilla.domain.table import LockTable
 from gorilla.service.access.authentication import (
     AccessControl,
     AccessMode,
-    AccessSettings,
     VerifiedProof,
     Verifier,
 )
@@ -29,7 +28,6 @@ from gorilla.service.access.quotas import IdentityLimits
 from gorilla.service.access.tokens import TokenService
 from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.audit.records import AuditStore
-from gorilla.service.audit.trail import AuditTrail
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NoLeaderError
 from gorilla.service.events import EventLog, EventService
@@ -317,6 +315,7 @@ class Node:
         self.policies = PolicyService(commands, moments)
         self.moments = moments
         self.tokens = TokenService(commands, moments)
+        self._audits: dict[AccessControl, AuditArchive] = {}
         self.noted: list[NoteAccessTokens] = []
         self.cluster = ClusterService(self.consensus, self.replica, self.clock, "1.2.3")
         self.event_log = EventLog(self.replica)
@@ -331,26 +330,35 @@ class Node:
         *,
         verifiers: Iterable[Verifier] = (),
         prove: Callable[[ClientCertificate], VerifiedProof] | None = None,
+        store: AuditStore | None = None,
+        is_public: bool = False,
         **limits: int,
     ) -> AccessControl:
-        """Return the access control of this node, with other kinds of proofs that it accepts."""
-        confirm = self.moments.confirmed_ms
-        settings = AccessSettings(mode, IdentityLimits(**limits))
-        made = AccessControl(settings, self.replica, confirm, self.note, self.clock, self.loop)
-        for verifier in verifiers:
-            made.accept(verifier)
-        if prove is not None:
-            made.accept_certificates(prove)
+        """Return an access control of this node, whose audit trail is stored in ``store``."""
+        audit = AuditArchive(store, "gorilla-1", lambda: "cluster", self.clock, jitter=lambda: 1.0)
+        made = AccessControl(
+            mode,
+            self.replica,
+            self.moments.confirmed_ms,
+            self.note,
+            audit.trail.refusals,
+            self.clock,
+            self.loop,
+            limits=IdentityLimits(**limits),
+            verifiers=verifiers,
+            certificates=prove,
+            is_public=is_public,
+        )
+        self._audits[made] = audit
         return made
 
     def note(self, used: NoteAccessTokens) -> None:
         self.noted.append(used)
         self.proposals.propose(used, self.loop.time() + 5, lambda _outcome: None)
 
-    def audit(self, access: AccessControl, store: AuditStore | None = None) -> AuditArchive:
-        """Return the audit trail of this node, with ``store`` as its database."""
-        trail = AuditTrail("gorilla-1", access.refusals, self.clock)
-        return AuditArchive(store, trail, lambda: "cluster", self.clock, jitter=lambda: 1.0)
+    def audit(self, access: AccessControl) -> AuditArchive:
+        """Return the audit trail that ``access`` records its refusals in."""
+        return self._audits[access]
 
     def _resolve(self, number: int, outcome: Outcome) -> None:
         if not self.is_deaf:

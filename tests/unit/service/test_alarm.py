@@ -25,13 +25,13 @@ def history_alarm(clock, jitter) -> Alarm:
     [
         (
             snapshot_alarm,
-            "gorilla.service.snapshots",
+            "snapshots",
             "snapshots can't be stored (locks keep working): gone",
             "snapshots work again after 3 failures",
         ),
         (
             history_alarm,
-            "gorilla.service.history.writer",
+            "history_health",
             "this node can't write the history (locks keep working): gone",
             "this node can write the history again, after 3 failures",
         ),
@@ -48,8 +48,8 @@ def test_an_alarm_is_told_when_it_goes_up_and_when_it_is_over(make, logger, begi
         alarm.end()
 
     assert [(one.name, one.levelname, one.message) for one in caplog.records] == [
-        (logger, "WARNING", begins),
-        (logger, "INFO", ends),
+        (f"gorilla.service.{logger}", "WARNING", begins),
+        (f"gorilla.service.{logger}", "INFO", ends),
     ]
 
 

@@ -72,8 +72,7 @@ def test_rules_come_from_the_configuration(tmp_path):
 async def test_a_certificate_that_has_ended_proves_nothing_any_more():
     node = Node()
     rules = CertificateRules([CertificateRule("ci", LOCK)])
-    control = node.access(AccessMode.ENFORCE)
-    control.accept_certificates(rules.prove)
+    control = node.access(AccessMode.ENFORCE, prove=rules.prove)
     ended = []
     certificate = shown("ci", ends_wall_ms=node.clock.wall_ms() + 1_000)
     identity = await control.identify(certificate)
@@ -88,7 +87,7 @@ async def test_a_certificate_that_has_ended_proves_nothing_any_more():
 
 
 async def test_nobody_is_what_a_certificate_says_by_writing_it_into_a_token():
-    control = Node().access(AccessMode.ENFORCE)
-    control.accept_certificates(CertificateRules([CertificateRule("*", LOCK)]).prove)
+    rules = CertificateRules([CertificateRule("*", LOCK)])
+    control = Node().access(AccessMode.ENFORCE, prove=rules.prove)
     with pytest.raises(UnauthenticatedError):
         await control.identify("cert:ci")

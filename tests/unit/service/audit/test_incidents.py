@@ -23,7 +23,7 @@ class Setting:
     def __init__(self, store=None):
         self.node = Node()
         self.consensus = self.node.consensus
-        self.archive = self.node.audit(self.node.access(AccessMode.OPEN), store)
+        self.archive = self.node.audit(self.node.access(AccessMode.OPEN, store=store))
         self.incidents = self.archive.trail.incidents
         self.consensus.leader = None
         self.connect("n2", "n3")

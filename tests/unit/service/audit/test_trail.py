@@ -22,9 +22,10 @@ class Setting:
     """The audit trail of a node whose database is ``store``."""
 
     def __init__(self, store=None):
-        self.access = Node().access(AccessMode.ENFORCE)
+        node = Node()
+        self.access = node.access(AccessMode.ENFORCE, store=store)
         self.store = store
-        self.archive = Node().audit(self.access, store)
+        self.archive = node.audit(self.access)
         self.trail = self.archive.trail
 
     def act(self, target="db", **changed):

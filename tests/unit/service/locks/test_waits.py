@@ -277,7 +277,7 @@ async def test_a_turn_that_was_missed_with_a_snapshot_is_looked_up():
     assert not call.done()
 
     node.replica._on_turns = passed_on
-    for adopted in node.replica._adopted:
+    for adopted in node.replica._on_adopted:
         adopted()
 
     assert isinstance(await call, Granted)
