@@ -17,16 +17,16 @@ HEAD: Final = """\
 
 Written from `gorilla/cli/` by `make docs`; change it there.
 
-The [extra](../install.md) `cli` brings `gorilla`. Data goes to stdout, talk to stderr: what
-`-o json` and `-o yaml` print is what the [API](api-problems.md) answers, in full. Tables are for
-people: on a terminal they fit its width, in a pipe every row is one line.
+`gorilla` comes with the [extra](../install.md) `cli`. Data goes to stdout, messages to stderr.
+`-o json` and `-o yaml` print the [API](openapi.md)'s answer in full. Tables fit the width of a
+terminal; in a pipe, each row is one line.
 
 ## Where settings come from
 
-What comes first wins, value by value: an option, the environment, the context, the default.
-`gorilla context show` says what holds, and where each value comes from. Contexts are in
-`~/.config/gorilla/config.toml` (below `XDG_CONFIG_HOME` when that is set; `GORILLA_CONFIG_FILE`
-names another file):
+Each setting comes from the first of these that has it: an option, the environment, the context,
+the default. `gorilla context show` prints each value and its source. Contexts are stored in
+`~/.config/gorilla/config.toml` (below `XDG_CONFIG_HOME` if that is set), or in the file that
+`GORILLA_CONFIG_FILE` names:
 
 ```toml
 current = "prod"
@@ -38,37 +38,37 @@ ca_file = "~/.config/gorilla/ca.pem"
 # cert_file, key_file, deadline, output
 ```
 
-The token and the private key of the `current` context are not used with endpoints that it does not
-name; to use them there, name the context with `--context`.
+The token and private key of the `current` context are used only with its own endpoints, unless you
+select it explicitly with `--context`.
 
-## Lengths and points of time
+## Durations and times
 
-A length (`SECONDS`) is `30`, `1.5`, `250ms`, `90s`, `5min`, `1h30m`, `3m 05s`, `2 hours`, `1:30:00`
-or `PT5M`.
+Write a duration (`SECONDS`) as `30`, `1.5`, `250ms`, `90s`, `5min`, `1h30m`, `3m 05s`, `2 hours`,
+`1:30:00` or `PT5M`.
 
-| a point of time (`TIME`) | |
+| a time (`TIME`) | means |
 | --- | --- |
-| `2025-05-04T03:12:00`, `2025-05-04 3:12`, `yesterday 3:12` | then |
-| `03:12`, `3:12 pm` | the latest that has been |
-| `2h`, `2h ago` | so long ago |
-| `2025-05-04`, `today`, `yesterday` | with `--at` the whole day, else its beginning |
+| `2025-05-04T03:12:00`, `2025-05-04 3:12`, `yesterday 3:12` | that moment |
+| `03:12`, `3:12 pm` | the most recent one |
+| `2h`, `2h ago` | that long ago |
+| `2025-05-04`, `today`, `yesterday` | the whole day with `--at`, otherwise its start |
 | `1746328320`, `1746328320000` | seconds or milliseconds since 1970 |
 
-It is in UTC, unless it says its distance: `03:12+01:00`. `gorilla history` tells which instants it
-looked at, and what the clocks here showed then.
+Times are in UTC unless they have an offset: `03:12+01:00`. `gorilla history` prints the times that
+it used, also in your local time.
 
-What may mean two things is refused, with what to write instead: `5M` (minutes or months), `1:30`,
-`1,500`, `03/04/2025`.
+Ambiguous values are refused with a suggestion: `5M` (minutes or months), `1:30`, `1,500`,
+`03/04/2025`.
 
 ## Global options
 
-They stand before or after the command.
+They go before or after the subcommand.
 
 """
 
 CODES_TEXT: Final = """\
-A command that `gorilla run` started ends it with its own code, or 128 + N when signal N ended it.
-A failure is told in a sentence or two on stderr; `GORILLA_DEBUG=1` shows where it came from.
+`gorilla run` exits with its command's code, or with 128 + N if signal N ended the command.
+Errors are one or two sentences on stderr; `GORILLA_DEBUG=1` adds the traceback.
 """
 
 

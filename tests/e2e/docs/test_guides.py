@@ -1,48 +1,80 @@
-"""``docs/guides`` run as they stand: every ``sh`` block, and the output printed below it."""
+"""The tutorial, the quick start and the guides, followed as they stand on a local cluster."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.support.cluster.real_cluster import running_nodes
 from tests.support.docs.object_store import running_object_store
-from tests.support.docs.pages import run_shell_of
-from tests.support.tree import ROOT
+from tests.support.docs.page_runs import follow, is_as_told
+from tests.support.docs.pages import examples_of, pages_in
+from tests.support.selection import long
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 
-PAGES = sorted(
-    page.stem
-    for page in (ROOT / "docs" / "guides").glob("*.md")
-    if page.stem != "python-client"  # test_docs_pages.py runs it
-)
+GUIDES = pages_in("guides")
+TASKS = [page for page in pages_in("howto") if examples_of(page)]
+"""Also followed on a production cluster, in every run: test_tasks.py."""
 
 
 @pytest.fixture(scope="module")
-def environment(tmp_path_factory):
-    nodes_directory = tmp_path_factory.mktemp("cluster")
-    with running_nodes(nodes_directory) as nodes, running_object_store() as store:
+def settings(tmp_path_factory):
+    with running_nodes(tmp_path_factory.mktemp("cluster")) as nodes:
         yield {
             "GORILLA": nodes.url("n2"),
-            "S3": store.url,
-            "AWS_ACCESS_KEY_ID": "key",
-            "AWS_SECRET_ACCESS_KEY": "secret",
+            "GORILLA_ENDPOINTS": ",".join(map(nodes.url, nodes.names)),
         }
 
 
-def test_the_guides_are_found():
-    assert len(PAGES) >= 12
+def test_the_pages_are_found():
+    assert len(GUIDES) >= 9
+    assert len(TASKS) >= 6
 
 
-@pytest.mark.parametrize("name", PAGES)
-def test_every_command_of_a_guide_does_what_the_page_says(name: str, environment, tmp_path: Path):
-    run_shell_of(f"guides/{name}", environment, tmp_path)
+@pytest.mark.parametrize(
+    "page",
+    ["quickstart", "reference/python", *sorted({*GUIDES} - {"guides/fencing"}), *map(long, TASKS)],
+)
+def test_a_reader_who_follows_a_page_sees_what_it_shows(page: str, settings, tmp_path: Path):
+    follow(examples_of(page), settings, tmp_path)
 
 
-@pytest.mark.long
-def test_the_guide_to_the_shell_works_where_access_is_enforced(tmp_path: Path):
-    with running_nodes(tmp_path, count=1, GORILLA_ACCESS_MODE="enforce") as nodes:
-        token = nodes.gorillad("token", "bootstrap", "--node", "n1").stdout.strip()
-        variables = {"GORILLA": nodes.url("n1"), "GORILLA_TOKEN": token}
+def test_the_commands_of_the_guide_to_fencing_do_what_it_shows(settings, tmp_path: Path):
+    """Its SQL and Python are run by tests/integration/docs/test_fencing.py."""
+    commands = [block for block in examples_of("guides/fencing") if block.language == "sh"]
+    keys = {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "secret"}
 
-        run_shell_of("guides/shell", variables, tmp_path / "shell")
+    with running_object_store() as store:
+        follow(commands, {**settings, **keys, "S3": store.url}, tmp_path)
+
+
+def test_the_tutorial_works_on_a_new_cluster(tmp_path: Path):
+    with running_nodes(tmp_path, count=1) as nodes:
+        follow(examples_of("tutorial"), {"GORILLA_ENDPOINTS": nodes.url("n1")}, tmp_path / "home")
+
+
+def test_the_history_says_who_held_a_lock_and_who_led(tmp_path: Path, database):
+    *blocks, who_led = examples_of("operations/history")
+
+    with running_nodes(tmp_path, GORILLA_DATABASE_URL=database) as nodes:
+        assert is_as_told(who_led.output, nodes.leader())
+        blocks.append(replace(who_led, output=nodes.leader()))
+        follow(blocks, {"GORILLA": nodes.url("n2")}, tmp_path / "home")
+
+
+@pytest.mark.parametrize(
+    ("told", "written", "same"),
+    [
+        ("a  b\n", "a b\r\n", True),
+        ("held for … s\n", "held for 3.2 s", True),
+        ("held for … s\n", "held for 3.2 minutes", False),
+        ("one\n", "one\ntwo", False),
+        ("…\n", "one\ntwo", False),
+        ("", "a warning", False),
+    ],
+)
+def test_an_output_is_compared_but_for_spaces_and_what_is_left_open(
+    told: str, written: str, same: bool
+):
+    assert is_as_told(told, written.replace("\r\n", "\n")) == same

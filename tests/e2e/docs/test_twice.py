@@ -19,7 +19,7 @@ import pytest
 from tests.support.cluster.real_cluster import running_nodes
 from tests.support.docs.object_store import running_object_store
 from tests.support.docs.page_runs import PROGRAMS
-from tests.support.docs.pages import blocks_of
+from tests.support.docs.pages import Block, blocks_of, examples_of, pages_in
 from tests.support.selection import long
 from tests.support.tree import ROOT
 
@@ -30,14 +30,10 @@ ALWAYS = ["../README", "quickstart", "guides/same-owner"]
 FOLLOWED = [
     "tutorial",
     "operations/history",
-    *(
-        f"{page.parent.name}/{page.stem}"
-        for one in ("guides", "howto")
-        for page in sorted((DOCS / one).glob("*.md"))
-    ),
+    "reference/python",
+    *(page for page in pages_in("guides") + pages_in("howto") if examples_of(page)),
 ]
-IN_CI_SYSTEMS = {"howto/github-actions", "howto/gitlab-ci"}
-PAGES = [*ALWAYS, *(long(page) for page in FOLLOWED if page not in {*ALWAYS, *IN_CI_SYSTEMS})]
+PAGES = [*ALWAYS, *(long(page) for page in FOLLOWED if page not in ALWAYS)]
 
 STUCK_S = 4.0
 """Once a terminal has been given a hold, how long it may wait for a block to end.
@@ -47,7 +43,6 @@ A page does not expect a rival, so it may wait for ever; the terminal then drops
 FIRST_S = 60.0
 
 _TOKEN = re.compile(rb'"token":"([^"]+)"')
-_FILE = re.compile(r"(?:#|//) ([\w-]+\.(?:py|mjs))\n")
 _INTERPRETERS = {
     "sh": ["/bin/sh", "-c", 'while read -r b <&3; do . "$b" >&2; echo; done 3<&0 </dev/null'],
     "python": [
@@ -92,15 +87,14 @@ class Terminal(socketserver.ThreadingTCPServer):
         (home / "gorilla.mjs").write_bytes((DOCS / "examples" / "gorilla.mjs").read_bytes())
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
-    def paste(self, language: str, code: str) -> None:
+    def paste(self, block: Block) -> None:
         # Both have the same process id, as in two containers.
-        code = re.sub(r"http://127\.0\.0\.1:400\d", self.url, code).replace("$$", "1")
-        named = _FILE.match(code)
-        path = self._home / (named[1] if named else f".block-{language}")
+        code = re.sub(r"http://127\.0\.0\.1:400\d", self.url, block.code).replace("$$", "1")
+        path = self._home / (block.file or f".block-{block.language}")
         path.write_text(code, encoding="utf-8")
-        self._busy = None if named or language in self._stuck | {"js"} else language
+        self._busy = None if block.file or block.language in self._stuck else block.language
         if self._busy is not None:
-            os.write(self._interpreter(language).stdin.fileno(), f"{path}\n".encode())
+            os.write(self._interpreter(self._busy).stdin.fileno(), f"{path}\n".encode())
 
     def wait(self, seconds: float) -> None:
         if self._busy is not None:
@@ -152,18 +146,15 @@ def node(tmp_path_factory) -> Iterator[str]:
         yield nodes.url("n1")
 
 
-def examples_of(page: str) -> list[tuple[str, str]]:
-    """Return the language and the code of what a reader pastes."""
+def pasted_from(page: str) -> list[Block]:
     if page != "../README":
-        return [(one.language, one.code) for one in blocks_of(page, "js", "sh", "python")]
+        return examples_of(page)
     [curl] = (one.code for one in blocks_of(page, "console") if "curl" in one.code)
     commands = re.findall(r"(?m)^\$ ((?:.*\\\n)*.*)", curl)
-    return [*(("sh", one) for one in commands), ("python", blocks_of(page, "python")[0].code)]
+    return [*(Block("", "sh", one, "") for one in commands), *blocks_of(page, "python")]
 
 
-def tokens_of(
-    examples: list[tuple[str, str]], node: str, home: Path, **variables: str
-) -> list[set[bytes]]:
+def tokens_of(examples: list[Block], node: str, home: Path, **variables: str) -> list[set[bytes]]:
     """Paste each example into two terminals, and return the lock tokens that each was given."""
     with contextlib.ExitStack() as stack:
         both = [
@@ -172,7 +163,7 @@ def tokens_of(
         ]
         for example in examples:
             for terminal in both:
-                terminal.paste(*example)
+                terminal.paste(example)
             for terminal in both:
                 terminal.wait(STUCK_S if any(one.tokens for one in both) else FIRST_S)
     return [terminal.tokens for terminal in both]
@@ -190,17 +181,17 @@ def test_two_terminals_never_get_the_same_hold(page, node, tmp_path):
                 "AWS_SECRET_ACCESS_KEY": "secret",
             }
 
-        left, right = tokens_of(examples_of(page), node, tmp_path, **variables)
+        left, right = tokens_of(pasted_from(page), node, tmp_path, **variables)
 
     assert left | right
     assert not left & right
 
 
 def test_an_example_that_allows_reuse_is_noticed(node, tmp_path):
-    [(language, code), *_] = examples_of("../README")
+    code = pasted_from("../README")[0].code
     careless = code.replace(', "reuse": false', "").replace("/report", "/careless")
 
-    left, right = tokens_of([(language, careless)], node, tmp_path)
+    left, right = tokens_of([Block("", "sh", careless, "")], node, tmp_path)
 
     assert left & right
 

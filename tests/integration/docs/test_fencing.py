@@ -366,9 +366,9 @@ def http_block(kind: str) -> Block:
 
 def test_every_block_of_python_on_the_page_is_run_here():
     assert [block.heading for block in PYTHON] == [
-        "In a program's memory",
-        "In a program's memory",
         "A table of fences",
+        "In a program's memory",
+        "In a program's memory",
         "An HTTP service",
         "An HTTP service",
     ]

@@ -1,10 +1,9 @@
 """Pages of ``docs`` as a reader follows them: shell and Python, one block after the other.
 
-All ``sh`` blocks of a page go to one shell, all ``python`` blocks to one interpreter, which keeps
-its names from block to block; both work in one directory, and write to a terminal. A ``python``
-block that begins with ``# name.py`` is a file: it is written there, for a later block to run. What
-a block writes, to stdout or stderr, must be the ``text`` block below it: lengths of spaces do not
-count, and ``…`` stands for anything.
+All ``sh`` blocks of a page go to one shell, and all ``python`` blocks to one interpreter; both work
+in one directory, and write to a terminal. Blocks that begin with ``# as an operator`` have a shell
+of their own. What a block writes, to stdout or stderr, must be the ``text`` block below it: lengths
+of spaces do not count, and ``…`` stands for anything.
 """
 
 import contextlib
@@ -13,6 +12,7 @@ import os
 import pty
 import re
 import select
+import shutil
 import signal
 import struct
 import subprocess
@@ -22,7 +22,8 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from tests.support.docs.pages import Block, blocks_of
+from tests.support.docs.pages import Block
+from tests.support.tree import ROOT
 
 DEADLINE_S = 60.0
 COLUMNS = 400
@@ -42,7 +43,8 @@ for path in map(str.strip, sys.stdin):
         exec(compile(file.read(), path, "exec"), names)
     print("\\n{_MARK}", flush=True)
 """
-_FILE = re.compile(r"# ([\w-]+\.py)\n")
+_COMMANDS = {"sh": ["/bin/sh", "-eu", "-c", _SHELL], "python": [sys.executable, "-c", _PYTHON]}
+_AS_OPERATOR = "# as an operator\n"
 
 
 class _Interpreter:
@@ -99,18 +101,17 @@ class _Interpreter:
         os.close(self._terminal)
 
 
-def run_page(page: str, settings: Mapping[str, str], directory: Path) -> list[Block]:
-    """Run every ``sh`` and ``python`` block of a page; each must write what stands below it.
+def follow(
+    blocks: Sequence[Block],
+    settings: Mapping[str, str],
+    directory: Path,
+    operator: Mapping[str, str] | None = None,
+) -> None:
+    """Run the blocks of a page; each must write what stands below it.
 
-    Args:
-        page: Its name below ``docs``, without the suffix.
-        settings: Further variables of the environment.
-        directory: Where its commands work.
-
-    Returns:
-        The blocks that were run.
-
+    ``settings`` are the reader's variables, and ``operator`` those that differ for an operator.
     """
+    assert any(block.output for block in blocks)
     environment = {
         "PATH": f"{PROGRAMS}:{os.environ['PATH']}",
         "HOME": str(directory),
@@ -120,25 +121,23 @@ def run_page(page: str, settings: Mapping[str, str], directory: Path) -> list[Bl
         "NO_COLOR": "1",
         **settings,
     }
-    blocks = blocks_of(page, "sh", "python")
-    interpreters: dict[str, _Interpreter] = {}
-    commands = {"sh": ["/bin/sh", "-eu", "-c", _SHELL], "python": [sys.executable, "-c", _PYTHON]}
+    shutil.copytree(ROOT / "docs" / "examples", directory, dirs_exist_ok=True)
+    interpreters: dict[tuple[str, bool], _Interpreter] = {}
     try:
         for number, block in enumerate(blocks):
-            if name := _FILE.match(block.code):
-                (directory / name[1]).write_text(block.code, encoding="utf-8")
-                continue
-            if block.language not in interpreters:
-                interpreters[block.language] = _Interpreter(
-                    commands[block.language], environment, directory
-                )
-            path = directory / f".block-{number}"
+            path = directory / (block.file or f".block-{number}")
             path.write_text(block.code, encoding="utf-8")
-            check(block, interpreters[block.language].run(path))
+            if block.file:
+                continue
+            as_operator = block.code.startswith(_AS_OPERATOR)
+            key = block.language, as_operator
+            if key not in interpreters:
+                variables = {**environment, **(operator or {})} if as_operator else environment
+                interpreters[key] = _Interpreter(_COMMANDS[block.language], variables, directory)
+            check(block, interpreters[key].run(path))
     finally:
         for interpreter in interpreters.values():
             interpreter.close()
-    return blocks
 
 
 def check(block: Block, written: str) -> None:

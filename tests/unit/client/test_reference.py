@@ -16,7 +16,8 @@ from tools.docs.client import SECTIONS, exported_errors, page
 from tools.docs.docstrings import described, words_of
 
 DOCS = ROOT / "docs"
-GUIDE = (DOCS / "guides" / "python-client.md").read_text()
+GUIDE = (DOCS / "reference" / "python.md").read_text()
+INSTALL = (DOCS / "install.md").read_text()
 
 
 def rows(text: str, head: str) -> list[list[str]]:
@@ -52,30 +53,22 @@ def test_every_code_is_on_the_page():
     assert [code.value for code in KINDS if f"`{code.value}`" not in written] == []
 
 
-def test_the_guide_tells_of_every_error_and_what_it_is_a_kind_of():
-    told = {row[0]: row[1] for row in rows(GUIDE, "error")}
-    known = {row[0]: row[1] for row in rows(page(), "error")}
+def test_the_page_has_every_error_and_the_guide_says_what_to_do_about_each():
+    known = {kind.__name__ for kind in exported_errors()}
+    advised = [name for row in rows(GUIDE, "error") for name in re.findall(r"\b[A-Z]\w+", row[0])]
 
-    assert set(known) == {kind.__name__ for kind in exported_errors()}
-    assert told == {name: base for name, base in known.items() if name != "GorillaError"}
-
-
-def test_the_guide_tells_only_of_attributes_that_errors_have():
-    kinds = {kind.__name__: kind for kind in exported_errors()}
-
-    for name, _, meaning, _ in rows(GUIDE, "error"):
-        known = {*dir(kinds[name]), *inspect.signature(kinds[name].__init__).parameters, "wait"}
-        assert set(re.findall(r"`([a-z_]+)`", meaning)) <= known, name
+    assert {row[0] for row in rows(page(), "error")} == known
+    assert sorted(advised) == sorted(known - {"GorillaError"})
 
 
-def test_the_guide_tells_of_every_reason_for_a_loss():
-    assert [row[0] for row in rows(GUIDE, "reason")] == [reason.value for reason in LossReason]
+def test_the_page_has_every_reason_for_a_loss():
+    assert [row[0] for row in rows(page(), "reason")] == [reason.value for reason in LossReason]
 
 
-def test_the_guide_counts_the_packages_that_an_installation_brings():
+def test_the_page_on_installing_counts_the_packages_that_each_extra_brings():
     counted = {
         tuple(re.findall(r"\[(\w+)\]", line[0])): int(line[2].split()[0])
-        for line in rows(GUIDE, "command")
+        for line in rows(INSTALL, "command")
     }
 
     assert counted == {extras: len(wanted(*extras)) for extras in [(), ("async",), ("cli",)]}

@@ -10,7 +10,7 @@ from gorilla.identity.issuers import grants_for
 from tests.support.docs.pages import blocks_of
 
 MEMBER = '\n[[member]]\nname = "n1"\nhttp = "127.0.0.1:1"\npeer = "127.0.0.1:2"\n'
-GITHUB, GITLAB, ACCESS = "howto/github-actions", "howto/gitlab-ci", "operations/access"
+CI, ACCESS = "howto/ci-tokens", "operations/access"
 
 GITHUB_CLAIMS = {
     "iss": "https://token.actions.githubusercontent.com",
@@ -56,24 +56,24 @@ def rights(issuer, claims):
 
 
 def test_a_workflow_of_github_gets_the_rights_that_the_page_names(tmp_path):
-    (issuer,) = issuers(GITHUB, tmp_path)
+    issuer, _ = issuers(CI, tmp_path)
 
     assert (issuer.issuer, issuer.audience) == (GITHUB_CLAIMS["iss"], AUDIENCE)
     assert rights(issuer, GITHUB_CLAIMS) == [(2, ("deploy/shop",)), (1, ("",))]
     assert rights(issuer, GITHUB_CLAIMS | {"event_name": "pull_request_target"}) == [(1, ("",))]
     assert rights(issuer, GITHUB_CLAIMS | {"repository_id": "1", "repository_owner_id": "2"}) == []
-    (workflow,) = map(yaml.safe_load, written(GITHUB, "yaml"))
+    workflow, _ = map(yaml.safe_load, written(CI, "yaml"))
     assert workflow["jobs"]["deploy"]["permissions"]["id-token"] == "write"
     assert workflow["jobs"]["deploy"]["environment"] == GITHUB_CLAIMS["environment"]
 
 
 def test_a_pipeline_of_gitlab_gets_the_rights_that_the_page_names(tmp_path):
-    (issuer,) = issuers(GITLAB, tmp_path)
+    _, issuer = issuers(CI, tmp_path)
 
     assert issuer.issuer == GITLAB_CLAIMS["iss"]
     assert rights(issuer, GITLAB_CLAIMS) == [(2, ("deploy/shop",)), (1, ("",))]
     assert rights(issuer, GITLAB_CLAIMS | {"ref_protected": "false"}) == [(1, ("",))]
-    (pipeline,) = map(yaml.safe_load, written(GITLAB, "yaml"))
+    _, pipeline = map(yaml.safe_load, written(CI, "yaml"))
     assert pipeline["deploy"]["id_tokens"] == {"GORILLA_ID_TOKEN": {"aud": issuer.audience}}
 
 

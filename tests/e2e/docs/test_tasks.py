@@ -1,0 +1,351 @@
+"""The task pages and the Python page work on the cluster that ``production.md`` makes.
+
+It requires TLS and tokens, and a job has only the token that its page tells the operator to create.
+Cron, systemd and pipelines are not run: their commands are, with the variables that they would set.
+"""
+
+import asyncio
+import configparser
+import os
+import re
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from aiohttp import web
+from aiohttp.test_utils import TestClient, TestServer
+
+from gorilla.client import Client
+from tests.support.cli.invoking import process
+from tests.support.cluster.machines import HOSTS, Machines, gorillad, pasted
+from tests.support.docs.page_runs import PROGRAMS, follow
+from tests.support.docs.pages import blocks_of, examples_of, pages_in, text_of
+from tests.support.selection import long
+
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
+
+CRON, PIPELINES, PYTHON = "howto/cron", "howto/deploy-pipelines", "guides/python-client"
+TASKS = [page for page in pages_in("howto") if examples_of(page)]
+RUN_S_MAX = 120.0
+SYSTEMD_CODES = 200
+"""From this exit code on, systemd says that it could not start the command."""
+
+
+def with_real_hosts(text: str) -> str:
+    return re.sub(r"10\.0\.0\.(\d)", lambda host: HOSTS[f"n{host[1]}"], text)
+
+
+class Cluster:
+    """What its operator has, and does."""
+
+    def __init__(self, operator: dict[str, str]) -> None:
+        self.operator = operator
+        self._tokens: dict[str, str] = {}
+
+    def job(self, create: str) -> dict[str, str]:
+        """Return the variables of a job whose token a command line creates."""
+        if create not in self._tokens:
+            made = process(*shlex.split(create)[1:], **self.operator)
+            assert made.code == 0, made.err
+            self._tokens[create] = made.out.strip()
+        return self.operator | {"GORILLA_TOKEN": self._tokens[create]}
+
+    def job_of(self, page: str) -> dict[str, str]:
+        [create] = re.findall(r"`(gorilla\s+token\s+create\s[^`]+)`", text_of(page))
+        return self.job(create)
+
+    def client(self) -> Client:
+        return Client(
+            *self.operator["GORILLA_ENDPOINTS"].split(","),
+            token=self.operator["GORILLA_TOKEN"],
+            ca_file=self.operator["GORILLA_CA_FILE"],
+        )
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory) -> Iterator[Cluster]:
+    directory = tmp_path_factory.mktemp("cluster")
+    [init] = (one.code for one in blocks_of("operations/production", "sh") if " init " in one.code)
+    made = gorillad(*shlex.split(with_real_hosts(init))[1:], directory=directory)
+    assert made.code == 0, made.err
+    machines = Machines(directory, directory / "gorilla-shop")
+    try:
+        machines.start()
+        asyncio.run(machines.until_ready())
+        yield Cluster(pasted(made.out, directory))
+    finally:
+        machines.close()
+
+
+@pytest.fixture
+def rival(cluster: Cluster) -> Iterator[Client]:
+    with cluster.client() as client:
+        yield client
+
+
+@pytest.mark.parametrize("page", TASKS)
+def test_a_task_page_works_with_the_token_that_it_names(page, cluster, rival, tmp_path):
+    try:
+        follow(examples_of(page), cluster.job_of(page), tmp_path, cluster.operator)
+    finally:
+        if page == CRON:  # its gap would refuse the other tests' jobs
+            rival.policies.drop("cron/")
+
+
+def test_the_cluster_refuses_a_job_that_lacks_its_token_or_the_authority(cluster):
+    run = ("run", "cron/backup", "--deadline", "1", "--", "true")
+    job = cluster.job_of(CRON)
+    distrustful = {name: value for name, value in job.items() if name != "GORILLA_CA_FILE"}
+
+    assert process(*run, **job).code == 0
+    assert process(*run, **cluster.job_of(PIPELINES)).code == 77
+    assert "certificate" in process(*run, **distrustful).err
+
+
+def test_the_commands_that_connect_a_client_give_it_a_token(cluster, tmp_path):
+    [block] = blocks_of("operations/production", "console")
+    script = with_real_hosts(block.code).replace("$ ", "").replace("create cron", "create other")
+    (tmp_path / "gorilla-shop").symlink_to(Path(cluster.operator["GORILLA_CA_FILE"]).parent)
+
+    done = Machine(tmp_path).run(f"{script}GORILLA_TOKEN_FILE=token gorilla token whoami", {})
+
+    assert done.returncode == 0, done.stderr
+    assert "You are 'other'" in done.stderr
+
+
+@pytest.mark.parametrize("page", ["quickstart", long("guides/shell"), long("guides/http")])
+def test_curl_needs_only_the_three_variables_that_the_quick_start_names(page, cluster, tmp_path):
+    settings = {
+        "GORILLA": cluster.operator["GORILLA_ENDPOINTS"].split(",")[0],
+        "GORILLA_TOKEN": cluster.operator["GORILLA_TOKEN"],
+        "CURL_CA_BUNDLE": cluster.operator["GORILLA_CA_FILE"],
+    }
+
+    follow(examples_of(page), settings, tmp_path)
+
+
+class Machine:
+    """A job's machine: its ``/srv``, ``/tmp`` and ``/etc/locks`` are one directory."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        (directory / "gorilla").mkdir()
+        (directory / "gorilla" / "bin").symlink_to(PROGRAMS)
+        for name in ("backup.sh", "deploy.sh"):
+            self.install(name, f'echo "{name} $*" >> ran')
+
+    def connect(self, job: dict[str, str]) -> None:
+        (self.directory / "ca.pem").symlink_to(job["GORILLA_CA_FILE"])
+        (self.directory / "token").write_text(job["GORILLA_TOKEN"])
+        (self.directory / "token").chmod(0o600)
+
+    def install(self, name: str, script: str) -> None:
+        (self.directory / name).write_text(f"#!/bin/sh\n{script}\n")
+        (self.directory / name).chmod(0o755)
+
+    @property
+    def ran(self) -> list[str]:
+        notes = self.directory / "ran"
+        return notes.read_text().splitlines() if notes.exists() else []
+
+    def adapted(self, text: str) -> str:
+        return re.sub(
+            r"(?<!\w)/(?:srv|tmp|etc/locks)/", f"{self.directory}/", with_real_hosts(text)
+        )
+
+    def start(self, command: str, variables: dict[str, str]) -> subprocess.Popen[str]:
+        path = f"{PROGRAMS}:{os.environ['PATH']}"
+        return subprocess.Popen(
+            ["/bin/sh", "-c", command],
+            env={"PATH": path, "HOME": str(self.directory), **variables},
+            cwd=self.directory,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
+
+    def run(self, command: str, variables: dict[str, str]) -> subprocess.CompletedProcess[str]:
+        with self.start(command, variables) as shell:
+            out, err = shell.communicate(timeout=RUN_S_MAX)
+        return subprocess.CompletedProcess(command, shell.returncode, out, err)
+
+
+@pytest.fixture
+def server(cluster: Cluster, tmp_path: Path) -> Machine:
+    machine = Machine(tmp_path)
+    machine.connect(cluster.job_of(CRON))
+    return machine
+
+
+def crontab(machine: Machine) -> tuple[str, dict[str, str]]:
+    """Return the command of the crontab, and the variables that it sets."""
+    [block] = blocks_of(CRON, "crontab")
+    *settings, line = machine.adapted(block.code).strip().splitlines()
+    *when, command = line.split(maxsplit=5)
+    assert len(when) == 5
+    return command, dict(setting.split("=", 1) for setting in settings)
+
+
+def test_cron_runs_the_job_and_mails_nothing_when_all_is_well(server):
+    done = server.run(*crontab(server))
+
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    assert server.ran == ["backup.sh "]
+
+
+def test_cron_mails_nothing_when_another_machine_has_the_lock(server, rival):
+    with rival.lock("cron/backup", timeout=60):
+        done = server.run(*crontab(server))
+
+    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    assert server.ran == []
+
+
+def test_cron_mails_what_was_said_when_the_job_fails_or_cannot_run(server):
+    command, variables = crontab(server)
+    server.install("backup.sh", "echo 'the disk is full' >&2\nexit 5")
+    nobody = {"GORILLA_ENDPOINTS": "https://127.0.0.1:1", "GORILLA_DEADLINE": "0.5"}
+
+    assert server.run(command, variables).stdout == "the disk is full\n"
+    assert "Nothing was done" in server.run(command, variables | nobody).stdout
+
+
+def test_a_refused_run_leaves_the_log_of_the_running_one_alone(server):
+    command, variables = crontab(server)
+    server.install("again", command)
+    server.install("backup.sh", "echo first\n./again\necho second\nexit 5")
+
+    assert server.run(command, variables).stdout == "first\nsecond\n"
+
+
+def test_the_service_succeeds_when_it_ran_and_when_it_was_not_its_turn(server, rival):
+    unit, timer = (block.code for block in blocks_of(CRON, "ini"))
+    parsed = configparser.ConfigParser(interpolation=None)
+    parsed.read_string(server.adapted(unit))
+    service = parsed["Service"]
+    command = shlex.join(shlex.split(service["ExecStart"]))
+    variables = dict(one.split("=", 1) for one in shlex.split(service["Environment"]))
+
+    done = server.run(command, variables)
+    with rival.lock("cron/backup", timeout=60):
+        refused = server.run(command, variables)
+
+    assert "OnCalendar" in timer
+    assert done.returncode == 0
+    assert refused.returncode == int(service["SuccessExitStatus"]) < SYSTEMD_CODES
+    assert server.ran == ["backup.sh "]
+
+
+def step_of(system: str, job: dict[str, str]) -> tuple[str, dict[str, str]]:
+    """Return the command that deploys, with the variables that its system sets."""
+    github, gitlab = (yaml.safe_load(block.code) for block in blocks_of(PIPELINES, "yaml"))
+    if system == "gitlab":
+        stored = {name: job[name] for name in ("GORILLA_ENDPOINTS", "GORILLA_TOKEN")}
+        deploy = gitlab["deploy"]
+        return deploy["script"][-1], {**stored, **deploy["variables"], "CI_JOB_ID": "4711"}
+    deploy = github["jobs"]["deploy"]
+    variables = {
+        name: re.sub(r"\$\{\{ (?:vars|secrets)\.(\w+) }}", lambda used: job[used[1]], value)
+        for name, value in deploy["env"].items()
+    }
+    return deploy["steps"][-1]["run"], variables | {"GITHUB_RUN_ID": "4711"}
+
+
+@pytest.fixture
+def runner(cluster: Cluster, tmp_path: Path) -> Machine:
+    machine = Machine(tmp_path)
+    machine.connect(cluster.job_of(PIPELINES))
+    return machine
+
+
+@pytest.mark.parametrize("system", ["github", "gitlab"])
+def test_the_step_of_a_pipeline_deploys_and_tells_others_what_for(system, cluster, runner):
+    runner.install("deploy.sh", "gorilla lock show deploy/prod")
+
+    done = runner.run(*step_of(system, cluster.job_of(PIPELINES)))
+
+    assert done.returncode == 0, done.stderr
+    assert "4711" in done.stdout
+
+
+def test_a_step_whose_shell_alone_is_told_to_end_leaves_the_queue(cluster, runner, rival):
+    step, variables = step_of("github", cluster.job_of(PIPELINES))
+
+    with (
+        rival.lock("deploy/prod", timeout=60),
+        runner.start(f"{step}\necho unreachable", variables) as waiting,
+    ):
+        while not rival.show("deploy/prod").waiters:
+            assert waiting.poll() is None
+        waiting.terminate()
+
+        assert waiting.wait(RUN_S_MAX) == 143
+        assert not rival.show("deploy/prod").waiters
+    assert runner.ran == []
+
+
+@pytest.fixture
+def program(cluster: Cluster) -> dict[str, str]:
+    return cluster.job("gorilla token create shop --may lock:invoices --may lock:orders/")
+
+
+def test_the_python_program_releases_its_lock_at_sigterm(program, rival, tmp_path):
+    code = blocks_of(PYTHON, "python")[0].code
+    slow = "import time\nprint = lambda *_: (sys.stdout.write('.\\n'), time.sleep(100))\n"
+    (tmp_path / "job.py").write_text(slow + code)
+
+    with Machine(tmp_path).start(f"exec {shlex.quote(sys.executable)} -u job.py", program) as job:
+        assert job.stdout.readline() == ".\n"
+        assert rival.show("invoices").held
+        job.terminate()
+
+        assert job.wait(RUN_S_MAX) == 143
+    assert not rival.show("invoices").held
+
+
+async def test_the_web_handler_serves_concurrent_requests_one_at_a_time_for_each_order(
+    program, rival, monkeypatch
+):
+    at_work: set[str] = set()
+    tokens: dict[str, list[int]] = {"1": [], "2": []}
+    both_at_work = asyncio.Event()
+
+    async def charge(order: str, token: int) -> None:
+        assert order not in at_work
+        at_work.add(order)
+        if len(at_work) == 2:
+            both_at_work.set()
+        await both_at_work.wait()
+        await asyncio.sleep(0.01)  # room for a rival to come in
+        tokens[order].append(token)
+        at_work.remove(order)
+
+    for name, value in program.items():
+        monkeypatch.setenv(name, value)
+    code = blocks_of(PYTHON, "python")[1].code
+    assert "wait=5," in code
+    patient, hasty = served(code, "wait=60,", charge), served(code, "wait=0.1,", charge)
+    app = web.Application()
+    app.router.add_post("/pay/{order}", patient["pay"])
+    app.router.add_post("/hasty/{order}", hasty["pay"])
+
+    async with patient["locks"], hasty["locks"], TestClient(TestServer(app)) as browser:
+        paid = await asyncio.gather(*(browser.post(f"/pay/{order}") for order in "12" * 8))
+        await asyncio.to_thread(rival.acquire, "orders/3", owner="else", timeout=60)
+        busy = await browser.post("/hasty/3")
+
+    assert [answer.status for answer in paid] == [200] * 16
+    assert all(len(set(each)) == 8 and each == sorted(each) for each in tokens.values())
+    assert busy.status == 409
+
+
+def served(code: str, wait: str, charge: object) -> dict[str, Any]:
+    """Return the names of the handler's module, with a wait that doesn't depend on the machine."""
+    names = {"charge": charge}
+    exec(code.replace("wait=5,", wait), names)
+    return names
