@@ -1,1 +1,14 @@
-"""Use cases, and the ports that adapters implement. No HTTP, no SQL, no PySyncObj here."""
+"""Use cases, and the ports that adapters implement. No HTTP, no SQL, no PySyncObj here.
+
+Each folder imports only those below it:
+
+* ``locks``: acquiring and waiting, reading, overviews, and the rules for names.
+* ``access``: who sends a request (``authentication``), and what it may do (``rights``, ``quotas``).
+* ``audit``: acts, refusals and incidents, in memory and in the database.
+* ``snapshots``: storing them (``writer``), and starting a new cluster from one (``restore``).
+* ``history``: holds and waits in the database (``writer``), and queries of them.
+* ``replication``: commands into the log, exactly once (``proposals``), and this node's copy of the
+  lock table (``replica``).
+
+The names of the loggers are written out, and stay when a module moves: they are a field of the log.
+"""

@@ -1,1 +1,1 @@
-"""Access control: who sends a request, and what the sender may do."""
+"""Access control: who sends a request, and whether the sender has the right to it."""

@@ -24,7 +24,7 @@ SERVER_TESTS = (
     "tests/integration/api/test_metrics.py",  # prometheus-client
     "tests/integration/storage/test_migrations.py",  # Alembic, SQLAlchemy, psycopg
     "tests/integration/storage/test_history.py",
-    "tests/integration/storage/test_server_data.py",  # the wheel of PostgreSQL
+    "tests/integration/storage/test_embedded.py",  # the wheel of PostgreSQL
     "tests/e2e/deploy/test_make_run.py",  # three nodes: uvloop, msgspec
     "tests/integration/consensus/test_peer_tls.py",  # cryptography
     "tests/e2e/daemon/test_tracing.py",  # OpenTelemetry

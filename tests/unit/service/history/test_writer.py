@@ -2,12 +2,22 @@
 
 import asyncio
 import logging
+import re
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+from hypothesis import given, settings, strategies as st
 
 from gorilla.service.errors import StorageUnavailableError
-from gorilla.service.history.records import Retention
+from gorilla.service.history.records import EndedBy, HistoryGap, Retention
 from gorilla.service.history.writer import BATCH_MAX, FLUSH_S_MAX, PORTIONS_MAX, HistoryWriter
+from tests.support.selection import examples
+from tests.support.service.history import MemoryHistory
+from tests.support.service.history_cases import CASES
+from tests.support.service.history_events import WALL_MS, EventMaker, HistoryNode
 from tests.support.service.history_setting import KEEP, Setting
-from tests.support.service.node import on_virtual_time
+from tests.support.service.node import LoopClock, VirtualTimeLoop, on_virtual_time, turns
 
 
 @on_virtual_time
@@ -325,3 +335,438 @@ async def test_a_writer_that_is_behind_a_slow_database_takes_larger_portions():
     assert max(sizes) == PORTIONS_MAX * BATCH_MAX
     assert behind < 2 * PORTIONS_MAX * BATCH_MAX
     assert setting.history.gaps == []
+
+
+@on_virtual_time
+async def test_events_that_were_forgotten_are_a_gap_with_its_times_and_unknown_ends():
+    setting = Setting()
+    lost = setting.maker.acquired("lost")
+    kept = setting.maker.acquired("kept")
+    await setting.settle()
+    setting.history.down = "away"
+    setting.maker.released(lost)
+    missed = setting.maker.acquired("missed", reason="nobody saw it")
+    setting.maker.many(30)
+    setting.maker.released(missed)
+    seen = setting.maker.acquired("seen late")
+    setting.maker.many(2)
+    setting.node.kept = 4
+    await setting.writer.attempt()
+    setting.history.down = None
+
+    await setting.settle()
+
+    last = len(setting.maker.made)
+    assert setting.history.gaps == [
+        HistoryGap(
+            first_number=3,
+            last_number=last - 4,
+            from_ms=WALL_MS + 20,
+            to_ms=WALL_MS + 10 * (last - 3),
+        )
+    ]
+    rows = {hold.fencing_token: hold for hold in setting.history.holds.values()}
+    assert rows[lost].ended_by is EndedBy.UNKNOWN
+    assert rows[lost].last_seen_ms == WALL_MS + 20
+    assert rows[kept].ended_by is None
+    assert (rows[seen].resource, rows[seen].ended_by) == ("seen late", None)
+    assert missed not in rows
+    assert setting.history.appended[-1] == (last - 3, last)
+    assert setting.writer.health().gaps_total == 1
+    assert setting.history.states["c1"].unsettled_ms is None
+
+
+@on_virtual_time
+async def test_a_history_that_begins_late_says_since_when_and_has_what_is_held():
+    setting = Setting()
+    held = setting.maker.acquired("held")
+    setting.maker.many(10)
+    setting.node.kept = 3
+
+    await setting.settle()
+
+    state = setting.history.states["c1"]
+    assert (state.began_number, state.began_ms) == (19, WALL_MS + 190)
+    assert setting.history.gaps == []
+    assert setting.history.holds["c1", held].granted_ms == WALL_MS + 10
+
+
+@on_virtual_time
+async def test_a_leader_that_fails_while_it_settles_leaves_it_to_the_next():
+    setting = Setting()
+    tokens = [setting.maker.acquired(f"lock-{n}") for n in range(5)]
+    await setting.settle()
+    for token in tokens:
+        setting.maker.released(token)
+    setting.maker.many(50)
+    setting.node.kept = 2
+    await setting.writer.attempt()
+    unsettled = setting.history.states["c1"].unsettled_ms
+    new = Setting(setting.history, setting.maker)
+    new.node.term = 2
+    new.node.kept = 2
+
+    await new.settle()
+    # The old one's look at its table comes too late.
+    await setting.writer.attempt()
+
+    assert unsettled == WALL_MS + 50
+    ends = {hold.ended_by for hold in setting.history.holds.values() if hold.fencing_token < 6}
+    assert ends == {EndedBy.UNKNOWN}
+    assert len(setting.history.gaps) == 1
+
+
+@on_virtual_time
+async def test_a_leader_that_leads_again_settles_from_the_start():
+    setting = Setting()
+    first = setting.maker.acquired("first")
+    tokens = [setting.maker.acquired(f"lock-{n:05}") for n in range(1_500)]
+    await setting.settle()
+    setting.maker.released(tokens[0])
+    setting.maker.many(1)
+    setting.node.kept = 2
+    for _ in range(4):
+        await setting.writer.attempt()
+    assert setting.writer._settling.token > first
+
+    # Another one led meanwhile, and this node heard of it only when it led again.
+    other = Setting(setting.history, setting.maker)
+    other.node.term, other.node.kept = 2, 2
+    setting.maker.many(1)
+    await other.settle()
+    setting.node.term = 3
+    setting.maker.released(first)
+    setting.maker.many(2)
+    await setting.settle()
+
+    assert setting.history.states["c1"].term == 3
+    open_now = {hold.fencing_token for hold in setting.history.holds.values() if not hold.ended_by}
+    assert open_now == set(setting.maker.held)
+
+
+@on_virtual_time
+async def test_many_holds_are_settled_page_by_page():
+    setting = Setting()
+    tokens = [setting.maker.acquired(f"lock-{n:05}") for n in range(2_500)]
+    await setting.settle()
+    for token in tokens[::2]:
+        setting.maker.released(token)
+    setting.maker.many(1)
+    setting.node.kept = 2
+    steps = 0
+    while await setting.writer.attempt():
+        steps += 1
+
+    left = [hold for hold in setting.history.holds.values() if hold.ended_by is None]
+    assert len(left) == 1_250
+    assert steps >= 6
+
+
+@on_virtual_time
+async def test_a_writer_that_comes_back_catches_up_while_events_go_on():
+    setting = Setting()
+    for number in range(5):
+        setting.maker.acquired(f"held {number}")
+    await setting.settle()
+    setting.node.kept = 40
+    setting.maker.many(100)
+
+    for _ in range(60):
+        # Something happens during each step: at a full log, the oldest event is forgotten.
+        setting.maker.others()
+        await setting.writer.attempt()
+
+    assert setting.writer.health().behind < 10
+    assert len(setting.history.gaps) == 1
+    assert setting.history.states["c1"].unsettled_ms is None
+
+
+@on_virtual_time
+async def test_what_is_forgotten_while_holds_are_looked_through_lets_that_begin_anew():
+    setting = Setting()
+    tokens = [setting.maker.acquired(f"lock-{n:05}") for n in range(1_200)]
+    await setting.settle()
+    setting.maker.many(2)
+    setting.node.kept = 2
+    for _ in range(3):
+        await setting.writer.attempt()
+    assert setting.writer._settling.token > tokens[0]
+
+    # It is passed already, and its end is forgotten before it is written.
+    setting.maker.released(tokens[0])
+    setting.maker.many(2)
+    await setting.settle()
+
+    open_now = {hold.fencing_token for hold in setting.history.holds.values() if not hold.ended_by}
+    assert open_now == set(setting.maker.held)
+
+
+@on_virtual_time
+async def test_of_a_hold_that_ends_between_the_two_looks_no_extension_is_counted_wrongly():
+    setting = Setting()
+    token = setting.maker.acquired("held")
+    await setting.settle()
+    setting.maker.extended(token)
+    setting.maker.many(2)
+    setting.node.kept = 3
+    while setting.writer._settling is None or not setting.writer._settling.is_past_open:
+        await setting.writer.attempt()
+
+    setting.maker.released(token)
+    await setting.settle()
+
+    hold = setting.history.holds["c1", token]
+    assert (hold.extensions, hold.ended_by) == (None, EndedBy.RELEASED)
+
+
+def told(caplog) -> list[str]:
+    return [one.message for one in caplog.records if one.levelno >= logging.WARNING]
+
+
+@on_virtual_time
+async def test_a_history_that_can_not_keep_up_says_so_with_both_rates_and_the_remedy(caplog):
+    setting = Setting()
+    setting.node.kept = 20_000
+    setting.slow_down()
+    stop = asyncio.Event()
+    with caplog.at_level(logging.INFO):
+        running = asyncio.create_task(setting.writer.run(stop))
+        for _ in range(300):
+            setting.maker.many(400)
+            setting.node.wake()
+            await asyncio.sleep(0.1)
+        during = told(caplog)
+        await asyncio.sleep(20)
+        stop.set()
+        await running
+
+    assert len(during) == 1, "not for each gap"
+    assert "the database can't keep up" in during[0]
+    rate = re.search(r"(\d+) events a second happen, but only (\d+) are written", during[0])
+    assert rate is not None
+    assert 7_700 <= int(rate[1]) <= 8_100
+    assert 2_000 <= int(rate[2]) <= 4_000
+    assert "give the database more processor time" in during[0]
+    assert "the history is up to date again; it lacks" in caplog.text
+    assert setting.writer.health().behind == 0
+    assert setting.history.states["c1"].unsettled_ms is None
+
+
+@on_virtual_time
+async def test_a_gap_tells_what_kept_the_writer_from_writing(caplog):
+    setting = Setting()
+    setting.maker.many(1)
+    await setting.settle()
+    setting.history.down = "database refuses"
+    setting.node.kept = 10
+    setting.maker.many(50)
+    await setting.writer.attempt()
+    setting.history.down = None
+
+    await setting.settle()
+
+    assert "could not be written for too long: database refuses" in told(caplog)[-1]
+
+
+@on_virtual_time
+async def test_a_gap_of_before_a_node_wrote_is_not_blamed_on_the_database(caplog):
+    old = Setting()
+    old.maker.many(1)
+    await old.settle()
+    old.maker.many(50)
+    new = Setting(old.history, old.maker)
+    new.node.kept = 10
+
+    await new.settle()
+
+    assert "no node kept them any longer" in told(caplog)[-1]
+
+
+SIDES = st.integers(0, 1)
+
+EVENTS = st.tuples(st.just("event"), st.integers(0, 5), st.integers(0, 9))
+ACTIONS = st.one_of(
+    EVENTS,
+    EVENTS,
+    EVENTS,
+    st.tuples(st.just("go"), SIDES, st.integers(1, 3)),
+    st.tuples(st.just("go"), SIDES, st.integers(4, 12)),
+    st.tuples(st.just("go"), SIDES, st.integers(4, 12)),
+    st.tuples(st.just("lead"), SIDES, st.just(0)),
+    st.tuples(st.just("hear"), SIDES, st.just(0)),
+    st.tuples(st.just("follow"), SIDES, st.integers(0, 5)),
+    st.tuples(st.just("break"), SIDES, st.integers(0, 1)),
+)
+Actions = list[tuple[str, int, int]]
+
+
+class Gated:
+    """A history whose calls stop before and after they are done, until they are let go on."""
+
+    def __init__(self, history: MemoryHistory) -> None:
+        self._history = history
+        self._permits = asyncio.Semaphore(0)
+        self.breaks: int | None = None
+        """0: the next call fails before anything is done; 1: its answer is lost."""
+
+    def let_go(self) -> None:
+        self._permits.release()
+
+    async def gate(self, place: int | None = None) -> None:
+        await self._permits.acquire()
+        if place is not None and self.breaks == place:
+            self.breaks = None
+            raise StorageUnavailableError("broken")
+
+    def __getattr__(self, name: str) -> Any:
+        async def call(*args: Any, **kwargs: Any) -> Any:
+            await self.gate(0)
+            answer = await getattr(self._history, name)(*args, **kwargs)
+            await self.gate(1)
+            return answer
+
+        return call
+
+
+class Side:
+    """A node with its writer, whose every step is let go from outside."""
+
+    def __init__(self, history: MemoryHistory, maker: EventMaker, kept: int) -> None:
+        self.node = HistoryNode(maker)
+        self.node.term = None
+        self.node.seen = 0
+        self.node.kept = kept
+        self.gated = Gated(history)
+        clock = LoopClock(asyncio.get_running_loop())
+        self.writer = HistoryWriter(
+            self.gated, self.node, self.node, clock, keep=KEEP, batch_max=3, jitter=lambda: 1.0
+        )
+        self.task = asyncio.create_task(self._work())
+
+    async def _work(self) -> None:
+        while True:
+            await self.gated.gate()
+            await self.writer.attempt()
+
+    async def go(self, count: int) -> None:
+        for _ in range(count):
+            self.gated.let_go()
+            await turns(4)
+
+
+def make(maker: EventMaker, what: int, which: int) -> None:
+    """Make one event that fits what is held."""
+    held = sorted(maker.held)
+    if what == 0 or not held:
+        maker.acquired(f"lock-{which}", f"owner-{which % 3}")
+    elif what == 1:
+        maker.left(f"lock-{which}")
+    else:
+        change = (maker.extended, maker.released, maker.expired, maker.forced)[what - 2]
+        change(held[which % len(held)])
+
+
+def change_roles(sides: Sequence[Side], term: int, name: str, which: int, late: int) -> int:
+    """Let a side lead, follow or neither; return the term from then on."""
+    node, other = sides[which].node, sides[1 - which].node
+    if name == "lead":
+        # Whoever is elected has everything that was committed; the other may not know of it.
+        term += 1
+        node.term, node.seen = term, None
+        other.seen = len(other.applied)
+    elif name == "follow":
+        # It writes beside its leader, and has yet to apply some of what that one has.
+        node.term, node.seen = term, max(len(node.applied), len(node.maker.made) - late)
+    else:
+        node.term = None
+    return term
+
+
+async def played(actions: Actions, kept: int) -> tuple[MemoryHistory, EventMaker]:
+    """Let it happen, then let one of the two lead and write all that is left."""
+    history, maker, term = MemoryHistory(), EventMaker(), 0
+    sides = [Side(history, maker, kept) for _ in range(2)]
+    sides[0].node.term = 0
+    for name, which, count in actions:
+        if name == "event":
+            make(maker, which, count)
+            continue
+        side = sides[which]
+        if name == "go":
+            await side.go(count)
+        elif name == "break":
+            side.gated.breaks = count
+        else:
+            term = change_roles(sides, term, name, which, count)
+    last = sides[term % 2]
+    last.node.term, last.node.seen = term + 1, None
+    for side in (last, sides[1 - term % 2], last):
+        side.gated.breaks = None
+        await side.go(200 + 3 * len(maker.made))
+    for side in sides:
+        side.task.cancel()
+    return history, maker
+
+
+async def written_by_one(maker: EventMaker) -> MemoryHistory:
+    history = MemoryHistory()
+    node = HistoryNode(maker)
+    clock = LoopClock(asyncio.get_running_loop())
+    writer = HistoryWriter(history, node, node, clock, keep=KEEP)
+    await writer.step()
+    await writer.step()
+    return history
+
+
+def numbers_of(runs: Sequence[tuple[int, int]]) -> list[int]:
+    return [number for first, last in runs for number in range(first, last + 1)]
+
+
+@settings(max_examples=examples(300))
+@given(st.lists(ACTIONS, min_size=10, max_size=60))
+def test_two_writers_give_the_rows_of_one(actions: Actions) -> None:
+    async def check() -> None:
+        history, maker = await played(actions, kept=10_000)
+        expected = await written_by_one(maker)
+
+        assert numbers_of(history.appended) == list(range(1, len(maker.made) + 1))
+        assert history.holds == expected.holds
+        assert history.waits == expected.waits
+        assert history.gaps == []
+
+    with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+        runner.run(check())
+
+
+@settings(max_examples=examples(300))
+@given(st.lists(ACTIONS, min_size=10, max_size=80), st.integers(1, 6))
+def test_with_a_short_memory_each_event_is_a_row_or_in_a_gap_and_no_hold_is_told_wrongly(
+    actions: Actions, kept: int
+) -> None:
+    async def check() -> None:
+        history, maker = await played(actions, kept)
+        state = history.states["c1"]
+        gaps = [(gap.first_number, gap.last_number) for gap in history.gaps]
+        told = sorted(numbers_of(history.appended) + numbers_of(gaps))
+
+        assert state.number == len(maker.made)
+        assert told == list(range(state.began_number, len(maker.made) + 1))
+        assert state.unsettled_ms is None
+        open_now = {hold.fencing_token for hold in history.holds.values() if not hold.ended_by}
+        assert open_now == set(maker.held)
+        true = (await written_by_one(maker)).holds
+        for key, hold in history.holds.items():
+            if hold.ended_by is EndedBy.UNKNOWN:
+                assert hold.last_seen_ms <= true[key].ended_ms <= hold.ended_ms
+            else:
+                assert hold.ended_by == true[key].ended_by
+                assert hold.ended_ms == true[key].ended_ms
+            assert hold.granted_ms >= true[key].granted_ms
+
+    with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+        runner.run(check())
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.__name__)
+async def test_the_history_in_memory_that_these_tests_stand_on_does_what_every_history_must(case):
+    await case(MemoryHistory())

@@ -1,18 +1,37 @@
 """Proposals against an honest in-memory consensus, on virtual time."""
 
 import asyncio
+from collections import Counter
+from collections.abc import Sequence
 
 import pytest
+from hypothesis import given, settings, strategies as st
+from typing_extensions import override
 
-from gorilla.domain.commands import Acquire, Release
-from gorilla.domain.outcomes import Granted, Held, Outcome
+from gorilla.domain.commands import Acquire, Batch, Release
+from gorilla.domain.events import Acquired, Event
+from gorilla.domain.limits import ORIGIN_IDLE_MS_MAX, Bounds
+from gorilla.domain.outcomes import Granted, Held, NotFound, Outcome, Released
+from gorilla.domain.table import LockTable
 from gorilla.service.errors import (
+    DrainingError,
+    GorillaError,
     NoLeaderError,
+    NotServedError,
     OutcomeUnknownError,
     OverloadedError,
 )
-from gorilla.service.replication.proposals import BATCH_BYTES_MAX
-from tests.support.service.node import Fate, Node, member, on_virtual_time, turns
+from gorilla.service.replication.proposals import BATCH_BYTES_MAX, ProposalLimits, Proposals
+from tests.support.selection import examples
+from tests.support.service.node import (
+    Fate,
+    MemoryConsensus,
+    Node,
+    VirtualTimeLoop,
+    member,
+    on_virtual_time,
+    turns,
+)
 
 
 def acquire(lock: str, holder: str = "ann", metadata: bytes = b"[]") -> Acquire:
@@ -387,3 +406,447 @@ async def test_copies_of_a_number_given_up_are_applied_at_most_once():
     assert failure is OutcomeUnknownError
     assert copies > 1
     assert applied(node) == [1]
+
+
+# Bounds
+
+
+@on_virtual_time
+async def test_one_command_more_than_may_wait_is_refused_at_once():
+    node = Node(elected=False, bounds=ProposalLimits(pending_max=3))
+    waiting = [submit(node, acquire(f"lock-{n}")) for n in range(3)]
+    await turns()
+
+    with pytest.raises(OverloadedError):
+        await submit(node, acquire("one-more"))
+
+    node.consensus.elect()
+    assert all(isinstance(outcome, Granted) for outcome in await asyncio.gather(*waiting))
+
+
+@on_virtual_time
+async def test_a_deadline_that_is_over_is_refused_at_once_and_definite():
+    node = Node()
+
+    with pytest.raises(OverloadedError):
+        await submit(node, acquire("db"), within_s=0.0)
+
+    assert node.consensus.offered == []
+
+
+@on_virtual_time
+async def test_a_command_beyond_the_limits_does_not_spoil_the_batch_of_others():
+    node = Node()
+    good = submit(node, acquire("db"))
+    bad = submit(node, acquire("x" * 256))
+
+    results = await asyncio.gather(good, bad, return_exceptions=True)
+
+    assert isinstance(results[0], Granted)
+    assert isinstance(results[1], ValueError)
+
+
+@on_virtual_time
+async def test_no_command_is_in_more_copies_than_the_bound_allows():
+    node = Node(bounds=ProposalLimits(copies_max=3))
+    node.consensus.fate = Fate.DROP
+    task = submit(node, acquire("db"), within_s=60.0)
+    await turns()
+    for name in "bcdef":
+        node.consensus.elect(member(name))
+        await turns()
+
+    await asyncio.wait([task])
+
+    assert len(node.consensus.offered) == 3
+    assert isinstance(task.exception(), OutcomeUnknownError)
+
+
+@on_virtual_time
+async def test_an_early_command_without_outcome_bounds_how_far_the_numbers_may_run_ahead():
+    node = Node(bounds=ProposalLimits(resend_after_s=100.0, ahead_max=4))
+    node.consensus.fates.append(Fate.DROP)
+    early = submit(node, acquire("early"), within_s=60.0)
+    await turns()
+    for _ in range(3):
+        await submit(node, Release("x", "none"))
+
+    with pytest.raises(OverloadedError):
+        await submit(node, acquire("late"))
+
+    early.cancel()
+    await turns()
+    assert isinstance(await submit(node, acquire("late")), Granted)
+
+
+@on_virtual_time
+async def test_without_a_leader_new_commands_do_not_try_the_whole_queue_again():
+    node = Node(elected=False)
+    attempts = []
+    offer = node.consensus.offer
+
+    def count(number: int, batch: bytes) -> bool:
+        attempts.append(number)
+        return offer(number, batch)
+
+    node.consensus.offer = count
+    waiting = []
+    for index in range(20):
+        waiting.append(submit(node, acquire(f"lock-{index}")))
+        await turns()
+
+    assert len(attempts) == 1
+    node.consensus.elect()
+    assert all(isinstance(outcome, Granted) for outcome in await asyncio.gather(*waiting))
+
+
+# Hanging up
+
+
+@on_virtual_time
+async def test_a_caller_that_hangs_up_before_anything_was_sent_leaves_nothing():
+    node = Node(elected=False)
+    task = submit(node, acquire("db"))
+    await turns()
+
+    task.cancel()
+    await turns()
+    node.consensus.elect()
+    await submit(node, Release("other", "none"))
+
+    assert node.proposals.pending == 0
+    assert applied(node) == []
+
+
+@on_virtual_time
+async def test_a_caller_that_hangs_up_after_sending_leaves_no_bookkeeping():
+    node = Node()
+    node.consensus.fate = Fate.DELAY
+    task = submit(node, acquire("db"))
+    await turns()
+
+    task.cancel()
+    await turns()
+
+    assert node.proposals.pending == 0
+    assert node.proposals._offers == {}
+    assert len(node.proposals._timers) == 0
+    node.consensus.deliver_delayed()
+    await turns()
+    assert applied(node) == [1]
+
+
+@on_virtual_time
+async def test_an_outcome_nobody_waits_for_any_more_is_confirmed():
+    node = Node()
+    node.consensus.fates.append(Fate.DELAY)
+    task = submit(node, acquire("db"))
+    await turns()
+    task.cancel()
+    await turns()
+    node.consensus.deliver_delayed()
+    await turns()
+
+    held = await submit(node, acquire("db", "bob"))
+
+    assert isinstance(held, Held)
+    assert node.consensus.offered[-1].confirmed == 1
+
+
+# Stopping
+
+
+@on_virtual_time
+async def test_draining_refuses_new_commands_and_waits_for_the_old():
+    node = Node()
+    node.consensus.fates.append(Fate.DROP)
+    old = submit(node, acquire("db"))
+    await turns()
+
+    drained = asyncio.ensure_future(node.proposals.drain(timeout_s=4.0))
+    await turns()
+    with pytest.raises(DrainingError):
+        await submit(node, acquire("new"))
+
+    assert await drained == 0
+    assert isinstance(await old, Granted)
+
+
+@on_virtual_time
+async def test_draining_ends_by_its_deadline_and_says_what_is_left():
+    node = Node()
+    node.consensus.fate = Fate.DROP
+    old = submit(node, acquire("db"))
+    await turns()
+    started_s = node.loop.time()
+
+    left = await node.proposals.drain(timeout_s=2.0)
+
+    assert left == 1
+    assert node.loop.time() - started_s == pytest.approx(2.0, abs=0.01)
+    node.proposals.close()
+    with pytest.raises(GorillaError):
+        await old
+    assert node.proposals.pending == 0
+
+
+@on_virtual_time
+async def test_draining_with_nothing_pending_is_over_at_once():
+    node = Node()
+
+    assert await node.proposals.drain(timeout_s=1.0) == 0
+    assert node.proposals.is_draining
+
+
+@on_virtual_time
+async def test_an_outcome_that_comes_from_within_the_offer_is_taken():
+    node = Node()
+    node.consensus.fate = Fate.DROP
+    offer = node.consensus.offer
+
+    def answer_at_once(number: int, batch: bytes) -> bool:
+        taken = offer(number, batch)
+        for command_number, _ in node.consensus.offered[-1].commands:
+            node.proposals.resolve(command_number, NotFound())
+        return taken
+
+    node.consensus.offer = answer_at_once
+
+    assert await submit(node, acquire("db")) == NotFound()
+    assert node.proposals._offers == {}
+
+
+class Noting(MemoryConsensus):
+    """Notes the numbers of the offers, and takes none."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(loop)
+        self.numbers: list[int] = []
+
+    @override
+    def offer(self, offer: int, batch: bytes) -> bool:
+        self.numbers.append(offer)
+        return False
+
+
+async def first_offer_of(origin: str) -> int:
+    loop = asyncio.get_running_loop()
+    consensus = Noting(loop)
+    proposals = Proposals(consensus, loop, origin)
+    proposals.propose(Release("db", "secret"), loop.time() + 5, lambda _: None)
+    await turns()
+    proposals.close()
+    return consensus.numbers[0]
+
+
+@on_virtual_time
+async def test_a_restarted_process_does_not_number_its_offers_like_the_one_before():
+    numbers = [await first_offer_of(f"process-{n}") for n in range(20)]
+
+    assert len(set(numbers)) == 20
+    assert min(abs(a - b) for a in numbers for b in numbers if a != b) > 1_000_000
+
+
+@on_virtual_time
+async def test_the_numbers_depend_on_nothing_but_the_process():
+    assert await first_offer_of("process") == await first_offer_of("process")
+
+
+def _forgetful() -> LockTable:
+    return LockTable(bounds=Bounds(origins=1))
+
+
+def _let_a_stranger_propose(node: Node) -> None:
+    """Have another origin take the place of the node's in a forgetful table."""
+    node.consensus.write(Batch("stranger", 0, True, ((1, Release("other", "none")),)))
+
+
+@on_virtual_time
+async def test_after_a_long_silence_the_origin_opens_anew_and_commands_work():
+    node = Node()
+    await submit(node, acquire("db"))
+    await asyncio.sleep(2 * ORIGIN_IDLE_MS_MAX / 1_000)
+
+    outcome = await submit(node, Release("db", "secret-db-ann"))
+
+    assert isinstance(outcome, Released)
+    assert [batch.opens for batch in node.consensus.offered] == [True, True]
+
+
+@on_virtual_time
+async def test_a_command_that_met_a_forgotten_origin_is_proposed_again_under_a_fresh_number():
+    node = Node(table=_forgetful())
+    await submit(node, acquire("db"))
+    _let_a_stranger_propose(node)
+
+    outcome = await submit(node, Release("db", "secret-db-ann"))
+
+    assert isinstance(outcome, Released)
+    assert node.proposals.counts.forgotten == 1
+    assert [
+        (batch.opens, batch.confirmed, batch.commands[0][0]) for batch in node.consensus.offered
+    ] == [(True, 0, 1), (False, 1, 2), (True, 2, 3)]
+
+
+@on_virtual_time
+async def test_a_command_offered_twice_to_a_table_that_forgot_its_origin_is_unknown():
+    node = Node(table=_forgetful())
+    await submit(node, acquire("db"))
+    node.consensus.fates.append(Fate.DROP)
+    doubtful = submit(node, Release("db", "secret-db-ann"))
+    await turns()
+    _let_a_stranger_propose(node)
+
+    await asyncio.wait([doubtful])
+
+    assert isinstance(doubtful.exception(), OutcomeUnknownError)
+
+
+@on_virtual_time
+async def test_a_late_copy_from_before_the_origin_was_forgotten_is_not_applied_again():
+    node = Node(table=_forgetful())
+    await submit(node, acquire("zero"))
+    node.consensus.fates.append(Fate.DELAY)
+    granted = await submit(node, acquire("db"))
+    await submit(node, Release("db", "secret-db-ann"))
+    _let_a_stranger_propose(node)
+    await submit(node, Release("nothing", "none"))
+
+    node.consensus.deliver_delayed()
+    await turns()
+
+    assert isinstance(granted, Granted)
+    assert node.replica.table.lease("db") is None
+    assert applied(node) == [1, 2]
+
+
+# Exactly once under any schedule of lost, doubled, refused and late offers and of leaders.
+#
+# Mutations that it has caught, each made by hand: a refusal that clears every copy; an offer made
+# again under a fresh number; a definite failure though a copy is about; an origin opened anew
+# though something is exposed; an offer that was not sent and still counts. (Those of the other
+# rules are caught by the examples above.)
+
+STEPS = st.one_of(
+    st.tuples(st.just("submit"), st.floats(0.01, 6.0)),
+    st.tuples(st.just("fates"), st.lists(st.sampled_from(Fate), min_size=1, max_size=4)),
+    st.tuples(st.just("deliver"), st.randoms(use_true_random=False)),
+    st.tuples(st.just("elect"), st.sampled_from("abc")),
+    st.tuples(st.just("lose"), st.none()),
+    st.tuples(st.just("wait"), st.floats(0.0, 3.0)),
+    st.tuples(st.just("cancel"), st.integers(0, 20)),
+    st.tuples(st.just("deaf"), st.booleans()),
+    st.tuples(st.just("idle"), st.floats(200.0, 900.0)),
+)
+
+
+class Run:
+    """One schedule: every command acquires a lock of its own, which is soon released again.
+
+    So a command that is applied a second time makes a second grant.
+    """
+
+    def __init__(self) -> None:
+        self.node = Node(bounds=ProposalLimits(pending_max=8))
+        self.tasks: list[asyncio.Task[object]] = []
+        self.grants: Counter[str] = Counter()
+        self._releases = 0
+        self.node.replica.watch(self._count)
+
+    def _count(self, _index: int, events: Sequence[Event]) -> None:
+        self.grants.update(event.lock for event in events if isinstance(event, Acquired))
+
+    async def step(self, kind: str, what: object) -> None:
+        await getattr(self, f"_{kind}")(what)
+        await turns()
+        await self._release_everything()
+
+    async def _release_everything(self) -> None:
+        """Free every lock, by batches of another node."""
+        leases = self.node.replica.table.leases(limit=100)
+        if not leases or self.node.consensus.leader is None:
+            return
+        self._releases += 1
+        commands = tuple(
+            (number, Release(lease.lock, lease.secret)) for number, lease in enumerate(leases, 1)
+        )
+        self.node.consensus.write(Batch(f"other-{self._releases}", 0, True, commands))
+
+    async def _submit(self, within_s: float) -> None:
+        lock = f"lock-{len(self.tasks)}"
+        command = Acquire(lock, "ann", 3_600_000, f"secret-{lock}")
+        deadline_s = self.node.loop.time() + within_s
+        self.tasks.append(asyncio.ensure_future(self.node.proposals.submit(command, deadline_s)))
+
+    async def _fates(self, fates: list[Fate]) -> None:
+        self.node.consensus.fates.extend(fates)
+
+    async def _deliver(self, random) -> None:
+        self.node.consensus.deliver_delayed(random.shuffle)
+
+    async def _elect(self, name: str) -> None:
+        self.node.consensus.elect(member(name))
+
+    async def _lose(self, _: None) -> None:
+        self.node.consensus.lose_leader()
+
+    async def _wait(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def _cancel(self, index: int) -> None:
+        if index < len(self.tasks):
+            self.tasks[index].cancel()
+
+    async def _deaf(self, is_deaf: bool) -> None:
+        self.node.is_deaf = is_deaf
+
+    async def _idle(self, seconds: float) -> None:
+        # No copy is on its way for minutes: what is about arrives first, if there is a leader.
+        self.node.consensus.fates.clear()
+        if self.tasks:
+            await asyncio.wait(self.tasks)
+        self.node.consensus.deliver_delayed()
+        await turns()
+        await asyncio.sleep(seconds)
+
+    async def finish(self) -> None:
+        """Wait for every answer, then let everything that is about arrive."""
+        if self.tasks:
+            await asyncio.wait(self.tasks)
+        self.node.consensus.elect()
+        self.node.consensus.deliver_delayed()
+        await turns()
+
+    async def check(self) -> None:
+        answers = await asyncio.gather(*self.tasks, return_exceptions=True)
+        for index, answer in enumerate(answers):
+            grants = self.grants[f"lock-{index}"]
+            assert grants <= 1, f"command {index} was applied {grants} times"
+            match answer:
+                case NotServedError():
+                    assert grants == 0, f"command {index} was applied in spite of {answer!r}"
+                case Granted():
+                    assert answer.is_new
+                    assert grants == 1
+                case _:
+                    assert isinstance(answer, OutcomeUnknownError | asyncio.CancelledError)
+        proposals = self.node.proposals
+        assert proposals.pending == 0
+        assert not proposals._offers
+        assert not proposals._queue
+        assert not proposals._exposed
+        assert set(proposals._timers._due_s) <= {0}
+
+
+@settings(max_examples=examples(300))
+@given(st.lists(STEPS, max_size=40))
+def test_no_schedule_applies_a_command_twice_or_fails_one_definitely_that_was_applied(steps):
+    async def scenario() -> None:
+        run = Run()
+        for kind, what in steps:
+            await run.step(kind, what)
+        await run.finish()
+        await run.check()
+
+    with asyncio.Runner(loop_factory=VirtualTimeLoop) as runner:
+        runner.run(scenario())

@@ -1,16 +1,17 @@
-"""The ring of the latest events: bounds, resuming, what a snapshot does to it, waking up."""
+"""The ring of the latest events, and the event of changed members."""
 
 import asyncio
 
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.domain.events import Acquired, Extended
+from gorilla.domain.events import Acquired, Extended, MembersChanged
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
-from gorilla.service.events import EventLog
+from gorilla.service.events import EventLog, MemberRecorder
+from gorilla.service.ports import MemberProgress
 from gorilla.service.replication.replica import LockReplica
-from tests.support.service.node import on_virtual_time, turns
+from tests.support.service.node import Node, member, on_virtual_time, turns
 from tests.support.service.replicas import OURS, HandClock, Stand, acquire
 
 MANY = 10_000
@@ -220,3 +221,35 @@ def test_whatever_the_size_readers_see_the_end_of_what_was_told(events_max, coun
         kept = everything[-events_max:]
         assert list(log.after(number, limit)) == [e for e in kept if e.number > number][:limit]
         assert (log.first_number, log.last_number) == (kept[0].number, kept[-1].number)
+
+
+def noted(node: Node) -> list[tuple[str, ...]]:
+    events = node.replica.table.recent_events
+    return [event.members for event in events if isinstance(event, MembersChanged)]
+
+
+@on_virtual_time
+async def test_the_leader_records_the_members_when_they_change_and_only_then():
+    node = Node()
+    noting = MemberRecorder(node.consensus, node.replica, node.proposals)
+    await node.locks.acquire(lock="db", holder="ann", ttl_ms=10_000)
+    await noting.step()
+    await noting.step()
+    assert noted(node) == []
+
+    node.consensus.progress = (MemberProgress(member=member("gorilla-2"), connected=True),)
+    await node.locks.acquire(lock="db2", holder="ann", ttl_ms=10_000)
+    await noting.step()
+    await noting.step()
+
+    assert noted(node) == [("gorilla-1", "gorilla-2")]
+
+
+@on_virtual_time
+async def test_a_node_that_does_not_lead_records_nothing():
+    node = Node()
+    node.consensus.leader = member("gorilla-2")
+
+    await MemberRecorder(node.consensus, node.replica, node.proposals).step()
+
+    assert noted(node) == []

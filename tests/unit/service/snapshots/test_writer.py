@@ -1,12 +1,19 @@
-"""The snapshot keeper: when it stores, what it says when it can't, and that it catches up."""
+"""The snapshot writer: when it stores, what it says when it can't, and that it catches up."""
 
 import asyncio
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from types import SimpleNamespace
 
 import pytest
 
-from gorilla.service.errors import ArchiveNotConfiguredError, StartingError, StorageUnavailableError
+from gorilla.daemon.node.services import ArchiveOperations
+from gorilla.service.errors import (
+    ArchiveNotConfiguredError,
+    NoLeaderError,
+    StartingError,
+    StorageUnavailableError,
+)
 from gorilla.service.snapshots.packing import unpack
 from gorilla.service.snapshots.writer import SnapshotWriter
 from tests.support.service.archive import ListedState, ManualClock, MemoryArchive, NodeState
@@ -302,3 +309,22 @@ async def test_a_bug_does_not_end_the_loop_and_is_shown(archive, node, clock):
     await asyncio.wait_for(running, 5)
 
     assert keeper.health().last_error == "a bug"
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+async def test_it_is_taken_when_the_node_has_the_latest_or_nobody_can_say(has_leader):
+    done = []
+
+    async def confirmed_ms():
+        done.append("confirmed")
+        if not has_leader:
+            raise NoLeaderError("nobody leads")
+
+    async def take():
+        done.append("taken")
+
+    keeper, moments = SimpleNamespace(take=take), SimpleNamespace(confirmed_ms=confirmed_ms)
+
+    await ArchiveOperations(None, keeper, moments).take()
+
+    assert done == ["confirmed", "taken"]
