@@ -123,8 +123,8 @@ MAY_SCHEDULE = {
         "api/shared_answers.py": "find",
         "consensus/membership/leader.py": "make",
         "consensus/peers/dialer.py": "_resolve",
-        "daemon/node/storage.py": "run",
-        "daemon/node/process.py": "_formed",
+        "daemon/node/services.py": "_write_history",
+        "daemon/node/process.py": "_form",
         "identity/issuers.py": "run",
         "identity/keys.py": "read",
         "service/access/authentication.py": "_up_to_date",
@@ -142,7 +142,6 @@ MAY_SCHEDULE = {
     "it only ends a pause": {
         "api/shared_answers.py": "_make_later",
         "api/access/slowdown.py": "wait",
-        "daemon/node/process.py": "_elapsed",
         "service/history/writer.py": "_work",
         "service/pacing.py": "_pause",
     },

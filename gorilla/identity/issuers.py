@@ -1,7 +1,6 @@
 """Verifies JSON Web Tokens of trusted issuers, and matches their claims with the rules."""
 
 import asyncio
-import contextlib
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from hashlib import sha256
@@ -22,6 +21,7 @@ from gorilla.service.access.rights import (
     TokenEndedError,
     UnauthenticatedError,
 )
+from gorilla.service.background import is_set_within
 from gorilla.service.errors import NotServedError
 from gorilla.service.ports import Clock
 
@@ -189,8 +189,7 @@ class TrustedIssuers(Verifier):
         while caches and not stop.is_set():
             await asyncio.gather(*(keys.read() for keys in caches if keys.due_in_s <= 0))
             due_s = min(keys.due_in_s for keys in caches)
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(stop.wait(), min(max(CHECK_S_MIN, due_s), CHECK_S_MAX))
+            await is_set_within(stop, min(max(CHECK_S_MIN, due_s), CHECK_S_MAX))
 
 
 def grants_for(rules: Iterable[IssuerRule], claims: Mapping[str, Any]) -> tuple[AccessGrant, ...]:

@@ -9,7 +9,7 @@ import pytest
 
 from gorilla.config import ClusterConfig, load_config
 from gorilla.config.sections import SECTIONS
-from gorilla.daemon.node import services as use_cases
+from gorilla.daemon.node import services
 from gorilla.domain.limits import KEY_KEPT_MS
 from tests.support.service.archive import MemoryArchive
 from tests.support.sim.patching import replaced
@@ -117,7 +117,7 @@ def trial_of(settings: dict[str, float], names: tuple[str, ...] = NAMES) -> Iter
     sections = {name: getattr(config, name) for name in {key.split(".")[0] for key in settings}}
     archive = Archive()
     with (
-        replaced(use_cases, _archive=lambda _config: archive),
+        replaced(services, _archive=lambda _config: archive),
         VirtualCluster(names, lambda *_: ONE_WAY_S, sync_s=0, **sections) as cluster,
     ):
         yield Trial(cluster, config, archive)

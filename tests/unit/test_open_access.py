@@ -10,7 +10,7 @@ from gorilla.cli.cluster.doctor import _code, _summary
 from gorilla.cli.cluster.status import alarms, status_of
 from gorilla.cli.failures import Exit
 from gorilla.config.addresses import parse_address
-from gorilla.daemon.node.access import LOOK_EVERY_S, AccessNotice
+from gorilla.daemon.node.access import READY_CHECK_S, warn_about_access
 from gorilla.diagnosis.findings import Check, diagnosis
 from gorilla.service.access.authentication import AccessMode
 from gorilla.wire.exposure import AccessHealthBody
@@ -46,7 +46,9 @@ async def test_an_open_node_warns_at_its_start_if_other_machines_can_reach_it(
     node = Node()
 
     bind = parse_address(address)
-    AccessNotice(node.access(AccessMode.OPEN, is_public=not bind.is_loopback), bind, node.cluster)
+    warn_about_access(
+        node.access(AccessMode.OPEN, is_public=not bind.is_loopback), bind, node.cluster
+    )
 
     told = warnings_of(caplog)
     assert len(told) == count
@@ -58,11 +60,11 @@ async def test_an_open_node_warns_at_its_start_if_other_machines_can_reach_it(
 async def test_a_node_warns_once_that_it_can_have_no_tokens_yet(table, count, caplog):
     node = Node(table=table(), elected=False)
 
-    AccessNotice(node.access(AccessMode.ENFORCE), parse_address("127.0.0.1:1"), node.cluster)
-    await asyncio.sleep(10 * LOOK_EVERY_S)
+    warn_about_access(node.access(AccessMode.ENFORCE), parse_address("127.0.0.1:1"), node.cluster)
+    await asyncio.sleep(10 * READY_CHECK_S)
     assert warnings_of(caplog) == []  # it does not know the cluster version yet
     node.consensus.elect()
-    await asyncio.sleep(10 * LOOK_EVERY_S)
+    await asyncio.sleep(10 * READY_CHECK_S)
 
     told = warnings_of(caplog)
     assert len(told) == count

@@ -29,6 +29,7 @@ from gorilla.daemon.commands.local_client import LocalClient, url_of
 from gorilla.daemon.commands.ports import check_addresses_free
 from gorilla.daemon.commands.settings import Local, Settings, add_config_options
 from gorilla.daemon.failures import Exit
+from gorilla.service.background import is_set_within
 from gorilla.shell import quoted
 from gorilla.storage.embedded_programs import PostgresNotInstalledError
 
@@ -319,8 +320,7 @@ async def watch_cluster(
         elif loop.time() - leader_seen_s > LEADERLESS_S:
             leader_seen_s = loop.time()
             say(f"no leader for {LEADERLESS_S:.0f} s; the log lines of the nodes say why")
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(stop.wait(), POLL_S)
+        await is_set_within(stop, POLL_S)
 
 
 async def _leader(clients: Sequence[LocalClient]) -> tuple[str, int] | None:

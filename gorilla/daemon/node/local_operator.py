@@ -41,46 +41,39 @@ def load_key(directory: Path) -> bytes | None:
         return None
 
 
-def find_key(disk: Disk) -> bytes | None:
-    """Return the key of this node's data directory, or None if there is none yet.
-
-    Raises:
-        OSError: The disk fails.
-
-    """
-    return disk.read(OPERATOR_KEY_FILE) if OPERATOR_KEY_FILE in disk.names() else None
-
-
-def make_key(disk: Disk) -> bytes:
-    """Return the key of this node's data directory; make one if there is none.
-
-    Raises:
-        OSError: The disk fails.
-
-    """
-    if known := find_key(disk):
-        return known
-    key = secrets.token_hex(_KEY_BYTES).encode()
-    write_atomically(disk, OPERATOR_KEY_FILE, [key])
-    return key
-
-
 def proof_with(key: bytes, wall_ms: int) -> str:
     """Return a proof for the node with this key."""
-    said = f"{wall_ms}-{secrets.token_hex(16)}"
-    return f"{_KIND}{said}-{_signature(key, said)}"
+    message = f"{wall_ms}-{secrets.token_hex(16)}"
+    return f"{_KIND}{message}-{_signature(key, message)}"
 
 
 class LocalOperator:
     """The verifier of these proofs (a :class:`~gorilla.service.access.authentication.Verifier`)."""
 
-    def __init__(self, node: str, key: bytes | None, wall_ms: Callable[[], int]) -> None:
-        """Accept proofs with ``key``, as the identity ``node:<name>``."""
+    def __init__(self, node: str, disk: Disk, wall_ms: Callable[[], int]) -> None:
+        """Accept proofs with the key on ``disk``, as the identity ``node:<name>``.
+
+        Raises:
+            OSError: The disk fails.
+
+        """
         self._identity = f"node:{node}"
-        self.key = key
-        """None until the node has started for the first time."""
+        self._disk = disk
+        self._key = disk.read(OPERATOR_KEY_FILE) if OPERATOR_KEY_FILE in disk.names() else None
         self._wall_ms = wall_ms
         self._used: dict[str, int] = {}
+
+    def ensure_key(self) -> None:
+        """Make the key if the data directory has none yet.
+
+        Raises:
+            OSError: The disk fails.
+
+        """
+        if not self._key:
+            key = secrets.token_hex(_KEY_BYTES).encode()
+            write_atomically(self._disk, OPERATOR_KEY_FILE, [key])
+            self._key = key
 
     def accepts(self, proof: str) -> bool:
         """Return whether ``proof`` is of this kind."""
@@ -93,20 +86,20 @@ class LocalOperator:
             UnauthenticatedError: It is not valid, or was used before.
 
         """
-        if self.key is None:
+        if not self._key:
             raise UnauthenticatedError("The node starts for the first time. Repeat this soon.")
-        said, _, signature = proof.removeprefix(_KIND).rpartition("-")
-        if not hmac.compare_digest(signature.encode(), _signature(self.key, said).encode()):
+        message, _, signature = proof.removeprefix(_KIND).rpartition("-")
+        if not hmac.compare_digest(signature.encode(), _signature(self._key, message).encode()):
             raise UnauthenticatedError(
                 "The proof does not fit the data directory of this node: it may be another node's."
             )
-        now_ms, at_ms = self._wall_ms(), int(said.partition("-")[0])
+        now_ms, at_ms = self._wall_ms(), int(message.partition("-")[0])
         self._used = {one: ms for one, ms in self._used.items() if now_ms - ms <= PROOF_MS}
-        if abs(now_ms - at_ms) > PROOF_MS or said in self._used or len(self._used) >= PROOFS_MAX:
+        if abs(now_ms - at_ms) > PROOF_MS or message in self._used or len(self._used) >= PROOFS_MAX:
             raise UnauthenticatedError("The proof has expired, or was used before.")
-        self._used[said] = at_ms
+        self._used[message] = at_ms
         return VerifiedProof(identity=self._identity, permissions=EVERYTHING, is_for_once=True)
 
 
-def _signature(key: bytes, said: str) -> str:
-    return hmac.digest(key, f"gorillad local operator: {said}".encode(), sha256).hex()
+def _signature(key: bytes, message: str) -> str:
+    return hmac.digest(key, f"gorillad local operator: {message}".encode(), sha256).hex()

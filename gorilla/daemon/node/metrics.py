@@ -122,11 +122,11 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def snapshots(self) -> SnapshotHealth:
-        return self.services.keeper.health()
+        return self.services.snapshot_writer.health()
 
     @property
     def history(self) -> HistoryHealth:
-        return self.services.history.writer.health()
+        return self.services.history_writer.health()
 
     @property
     def certificate(self) -> CertificateHealth | None:
@@ -135,8 +135,7 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def tls_counts(self) -> TlsCounts:
-        certificate = self.services.certificate
-        return TlsCounts() if certificate is None else certificate.tls.counts
+        return TlsCounts() if self.services.tls is None else self.services.tls.counts
 
 
 Value: TypeAlias = float | Mapping[tuple[str, ...], float] | Histogram | None
@@ -431,7 +430,7 @@ METRICS: Final = (
         "counter",
         "access_acts",
         "Uses of the rights break and operate: done, or failed.",
-        lambda node: _by_outcome(node.services.history.audit.trail.acts, "done", "failed"),
+        lambda node: _by_outcome(node.services.audit.trail.acts, "done", "failed"),
         labels=("operation", "outcome"),
     ),
     Declaration(
@@ -439,7 +438,7 @@ METRICS: Final = (
         "audit_records_lost",
         "Records of the audit trail that were dropped: the database was down for too long, or "
         "there is none.",
-        lambda node: node.services.history.audit.trail.lost,
+        lambda node: node.services.audit.trail.lost,
     ),
     Declaration(
         "counter",

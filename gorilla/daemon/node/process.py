@@ -29,7 +29,7 @@ from gorilla.consensus.journal import CorruptJournalError, Journal, JournalFaile
 from gorilla.consensus.membership.requests import ClusterChanges
 from gorilla.consensus.peers.handshake import require_protection
 from gorilla.consensus.peers.network import PeerNetwork, PortInUseError
-from gorilla.consensus.ports import Disk, Offload
+from gorilla.consensus.ports import Offload
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.library import FailStopError, LibraryMismatchError, check_library
 from gorilla.consensus.raft.roster import RemovedError
@@ -38,14 +38,14 @@ from gorilla.consensus.remedies import error_text, is_full
 from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotError
 from gorilla.consensus.snapshots.store import SnapshotFailedError
 from gorilla.daemon.failures import CommandError, Exit
-from gorilla.daemon.node.access import AccessNotice
-from gorilla.daemon.node.local_operator import LocalOperator, find_key, make_key
+from gorilla.daemon.node.access import warn_about_access
+from gorilla.daemon.node.local_operator import LocalOperator
 from gorilla.daemon.node.metrics import BackgroundErrors, RaftCounts, Sources, register_metrics
-from gorilla.daemon.node.services import Services, build_services, http_limits
+from gorilla.daemon.node.services import Services, http_limits
 from gorilla.daemon.node.startup import (
-    StartLog,
     StartProgress,
     StoppedError,
+    log_progress,
     objection,
     open_journal,
     open_snapshots,
@@ -54,6 +54,7 @@ from gorilla.daemon.node.startup import (
 from gorilla.daemon.node.tls import peer_options
 from gorilla.dashboard import dashboard_page
 from gorilla.domain.versions import ClusterVersionError
+from gorilla.extras import DISTRIBUTION
 from gorilla.logs import NodeLog, set_up_logging
 from gorilla.service.background import keep_running
 from gorilla.service.membership import MembershipService
@@ -130,17 +131,15 @@ class NodeProcess:
     def __init__(
         self, config: ClusterConfig, member: MemberConfig, clock: Clock, node_log: NodeLog
     ) -> None:
-        """Compose ``member`` of the cluster that ``config`` describes; it logs to ``node_log``."""
         self._config = config
         self._member = member
-        self._version = importlib.metadata.version("gorilla-lock")
+        self._version = importlib.metadata.version(DISTRIBUTION)
         self._clock = clock
         self._registry = CollectorRegistry()
         self._raft_counts = RaftCounts()
         self._errors = BackgroundErrors(self._clock.monotonic)
         self._log = node_log
         self._stop = asyncio.Event()
-        self._operator = LocalOperator(member.name, None, self._clock.wall_ms)
 
     async def run(self) -> int:
         """Run the node until it is told to stop."""
@@ -171,18 +170,12 @@ class NodeProcess:
         reading = StartProgress(disk, self._stop.is_set)
         gate.read(identity.cluster_id or "", reading.percent)
         membership = MembershipService(membership_gate, asyncio.get_running_loop())
-        services = build_services(
-            self._config,
-            self._member.name,
-            gate,
-            self._clock,
-            self._version,
-            fail_stop,
-            verifiers=(self._operator,),
-            is_public=not self._member.http_bind.is_loopback,
+        operator = LocalOperator(self._member.name, disk, self._clock.wall_ms)
+        services = Services(
+            self._config, self._member.name, gate, self._clock, self._version, fail_stop, [operator]
         )
         network = self._network(me, identity)
-        server = await self._serve(services, membership, disk)
+        server = await self._serve(services, membership)
         sources = Sources(
             name=self._member.name,
             version=self._version,
@@ -196,23 +189,25 @@ class NodeProcess:
             free_bytes=disk.free_bytes,
         )
         register_metrics(self._registry, sources)
-        start_log = StartLog(services.cluster.starting)
+        start_log = log_progress(services.cluster.starting)
         try:
             # It exists before the cluster is formed: a formed node without a journal has lost it.
             journal = await asyncio.to_thread(
                 open_journal, reading, self._config, identity, self._raft_counts.syncs.observe
             )
             await network.start()
-            identity = await self._formed(identity, disk, network, services, gate)
+            identity = await self._form(identity, disk, network, services, gate)
             if self._stop.is_set():
                 return
             gate.read(identity.cluster_id or "", reading.percent)
-            driver, changes = await self._drive(identity, reading, journal, services, network)
+            driver, changes = await self._start_consensus(
+                identity, reading, journal, services, network
+            )
             # A directory that is refused stays as it is.
-            self._operator.key = make_key(disk)
+            operator.ensure_key()
             gate.open(driver)
             membership_gate.open(changes)
-            background = self._background(services, changes)
+            background = self._start_background(services, changes)
             await self._stop.wait()
             membership.stop()
             await self._leave(services, driver, server, background)
@@ -231,31 +226,24 @@ class NodeProcess:
 
     # -- parts
 
-    def _background(
+    def _start_background(
         self, services: Services, changes: ClusterChanges
     ) -> asyncio.Future[list[None]]:
         """Start the tasks that last until the node stops."""
-        tasks = {
-            "snapshots": services.keeper.run,
-            "history": services.history.run,
-            "check of the cluster version": services.upgrading.run,
-            "record of the members": services.noting.run,
-            "keys of issuers": services.follow_issuers,
-            "handover of a drained leader": changes.run,
-        }
+        tasks = services.background() | {"handover of a drained leader": changes.run}
         return asyncio.gather(
             *(keep_running(name, partial(run, self._stop)) for name, run in tasks.items())
         )
 
     def _network(self, me: Member, identity: Identity) -> PeerNetwork:
-        configured, secret = self._configured(), self._config.cluster.secret
+        configured, secret = self._configured_members(), self._config.cluster.secret
         options = peer_options(self._config, self._member, self._version)
         return PeerNetwork(me, identity.cluster_id, secret, lambda: configured, options=options)
 
-    def _configured(self) -> tuple[Member, ...]:
+    def _configured_members(self) -> tuple[Member, ...]:
         return tuple(_member(member, "") for member in self._config.members)
 
-    async def _formed(
+    async def _form(
         self,
         identity: Identity,
         disk: DirectoryDisk,
@@ -268,7 +256,7 @@ class NodeProcess:
             objection=partial(objection, self._config, services.archive, disk, self._clock),
         )
         forming = asyncio.ensure_future(
-            form(identity, disk, self._configured(), network, options=options)
+            form(identity, disk, self._configured_members(), network, options=options)
         )
         stopped = asyncio.ensure_future(self._stop.wait())
         await asyncio.wait((forming, stopped), return_when=asyncio.FIRST_COMPLETED)
@@ -278,7 +266,7 @@ class NodeProcess:
         forming.cancel()
         return identity
 
-    async def _drive(
+    async def _start_consensus(
         self,
         identity: Identity,
         reading: StartProgress,
@@ -304,7 +292,7 @@ class NodeProcess:
             assert identity.cluster_id is not None
             return Engine(
                 me=identity.node_id,
-                members=roster(identity, self._configured()),
+                members=roster(identity, self._configured_members()),
                 joining=_member(self._member, identity.node_id) if identity.joining else None,
                 cluster_id=identity.cluster_id,
                 settings=_engine_settings(self._config),
@@ -337,22 +325,19 @@ class NodeProcess:
         driver.start()
         return driver, changes
 
-    async def _serve(
-        self, services: Services, membership: MembershipService, disk: Disk
-    ) -> ApiServer:
-        self._operator.key = find_key(disk)
+    async def _serve(self, services: Services, membership: MembershipService) -> ApiServer:
         api = build_app(
             ApiDependencies(
                 node=self._member.name,
                 version=self._version,
                 locks=services.locks,
                 overviews=services.overviews,
-                history=services.history.service,
+                history=services.history,
                 repairs=services.repairs,
                 sessions=services.sessions,
                 policies=services.policies,
                 access=services.access,
-                audit=services.history.audit,
+                audit=services.audit,
                 tokens=services.tokens,
                 cluster=services.cluster,
                 registry=self._registry,
@@ -366,7 +351,7 @@ class NodeProcess:
         bind = self._member.http_bind
         server = await serve(services.traced(api), bind.host, bind.port, services.tls)
         log.info("serving %s, as %s of the cluster", self._member.http, self._member.name)
-        AccessNotice(services.access, bind, services.cluster)
+        warn_about_access(services.access, bind, services.cluster)
         return server
 
     async def _leave(
@@ -383,7 +368,7 @@ class NodeProcess:
         services.cluster.start_draining()
         server.send_away()
         # The balancer needs a moment to notice; until then, requests are served as usual.
-        await _elapsed(LEAVE_BALANCER_S)
+        await asyncio.sleep(LEAVE_BALANCER_S)  # noqa: TID251 - the time is the condition
         services.feed.end_all()
         await driver.leave(min(deadline_s, loop.time() + LEAVE_S_MAX))
         server.stop_listening()
@@ -411,13 +396,6 @@ def _was_used(directory: Path) -> bool:
         return False
     except OSError:
         return True
-
-
-async def _elapsed(seconds: float) -> None:
-    """Wait for a time that is itself the condition."""
-    passed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-    asyncio.get_running_loop().call_later(seconds, passed.set_result, None)
-    await passed
 
 
 def _member(member: MemberConfig, member_id: str) -> Member:

@@ -1,27 +1,29 @@
-"""The use cases of one node, built on consensus that may not be open yet."""
+"""The services of one node, built from its configuration on consensus that may not be open yet."""
 
 import asyncio
 import contextlib
 import uuid
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING
-
-import msgspec
 
 from gorilla.api.events.feed import EventFeed
 from gorilla.api.http.limits import HttpLimits
-from gorilla.api.http.tls import Tls
 from gorilla.config import ClusterConfig
 from gorilla.daemon.node.access import access_control, trusted_issuers
-from gorilla.daemon.node.storage import NodeHistory, ReplicaSource, build_history
-from gorilla.daemon.node.tls import NodeCertificate, certificate_of, name_check
+from gorilla.daemon.node.storage import ReplicaHistorySource, ReplicaSource
+from gorilla.daemon.node.tls import certificate_of, name_check
 from gorilla.daemon.node.tracing import start_tracing
-from gorilla.service.access.authentication import AccessControl, Verifier
+from gorilla.service.access.authentication import Verifier
 from gorilla.service.access.tokens import TokenService
+from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.audit.incidents import IncidentWatch
+from gorilla.service.audit.records import AuditStore
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NotServedError
 from gorilla.service.events import EventLog, EventService, MemberRecorder
+from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
+from gorilla.service.history.records import Retention
+from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.policies import PolicyService
 from gorilla.service.locks.repairs import RepairService
@@ -39,9 +41,143 @@ from gorilla.service.snapshots.writer import SnapshotWriter
 
 if TYPE_CHECKING:
     from gorilla.api.app import Api
-    from gorilla.daemon.node.spans import Spans
-    from gorilla.identity.issuers import TrustedIssuers
+    from gorilla.storage.history import PostgresHistory
     from gorilla.storage.snapshots import PostgresSnapshots
+
+
+class Services:
+    """The services of one node, and the work that they do by themselves."""
+
+    def __init__(
+        self,
+        config: ClusterConfig,
+        node: str,
+        consensus: Consensus,
+        clock: Clock,
+        version: str,
+        fail: Callable[[BaseException], None],
+        verifiers: Sequence[Verifier] = (),
+    ) -> None:
+        """Build those of the member ``node``.
+
+        ``fail`` ends a node that can't go on. ``verifiers`` come after the configured ones.
+        """
+        loop = asyncio.get_running_loop()
+        self.spans = start_tracing(node, version, lambda: consensus.view().term)
+
+        # The lock table, and the ways to change and to read it.
+        origin = uuid.uuid4().hex
+        limits = ProposalLimits(
+            pending_max=config.locks.pending_max, leader_grace_s=config.locks.leader_grace_s
+        )
+        make_proposals = Proposals if self.spans is None else self.spans.proposals
+        make_replica = LockReplica if self.spans is None else self.spans.replica
+        self.proposals = proposals = make_proposals(
+            consensus, FailStopLoop(loop, fail), origin, limits
+        )
+        self.replica = replica = make_replica(clock, proposals.resolve, proposals.refused, origin)
+        settings = _lock_settings(config)
+        commands = Submitter(proposals, replica, loop, settings)
+        reads = ReadPoints(consensus, replica, loop, settings)
+        self.events = EventLog(replica)
+
+        # What is kept in PostgreSQL. Without a database, these parts do nothing.
+        self.archive = archive = _archive(config)
+        self.snapshot_writer = SnapshotWriter(
+            archive,
+            ReplicaSource(node, consensus, replica),
+            clock,
+            name=config.cluster.name,
+            interval_s=config.snapshots.interval_s,
+            keep_count=config.snapshots.keep_count,
+            keep_days=config.snapshots.keep_days,
+        )
+        self.snapshots = (
+            None if archive is None else ArchiveOperations(archive, self.snapshot_writer, reads)
+        )
+        self._history_store = store = _history_store(config)
+        source = ReplicaHistorySource(consensus, replica)
+        keep = Retention(days=config.history.keep_days, rows=config.history.keep_rows)
+        why_none = NOT_CONFIGURED if config.history.enabled else SWITCHED_OFF
+        self.history_writer = HistoryWriter(store, self.events, source, clock, keep=keep)
+        self.history = HistoryService(store, self.events, source, why_none=why_none)
+        audit_store = None if store is None else _audit_store(store, source)
+        self.audit = AuditArchive(audit_store, node, source.cluster_id, clock)
+
+        # Who may use the API.
+        self._issuers = trusted_issuers(config, clock)
+        self.access = access_control(
+            config,
+            proposals,
+            replica,
+            reads,
+            clock,
+            self._issuers,
+            self.audit.trail.refusals,
+            verifiers,
+            is_public=not config.member(node).http_bind.is_loopback,
+        )
+        self.certificate = certificate = certificate_of(config.tls, clock, name_check(config, node))
+        self.tls = None if certificate is None else certificate.tls
+
+        # What the API offers.
+        self.cluster = ClusterService(
+            consensus,
+            replica,
+            clock,
+            version,
+            name=config.cluster.name,
+            snapshots=self.snapshot_writer.health,
+            history=self.history_writer.health,
+            certificate=lambda: None if certificate is None else certificate.health(),
+        )
+        self.locks = LockService(commands, reads)
+        self.overviews = OverviewService(self.locks, reads, self.events, loop)
+        self.repairs = RepairService(commands, reads)
+        self.sessions = SessionService(commands, reads)
+        self.policies = PolicyService(commands, reads)
+        self.tokens = TokenService(commands, reads)
+        self.feed = EventFeed(
+            EventService(self.events, consensus, self.cluster), http_limits(config)
+        )
+
+        # What watches the cluster.
+        self._members = MemberRecorder(consensus, replica, proposals)
+        self._incidents = IncidentWatch(consensus, self.audit.trail.incidents, clock)
+        self._upgrade = UpgradeFinaliser(consensus, replica, config.cluster.finalise_level)
+
+    def background(self) -> dict[str, Callable[[asyncio.Event], Awaitable[None]]]:
+        """Return the tasks that run until their event is set, by their names in log and metrics."""
+        return {
+            "snapshots": self.snapshot_writer.run,
+            "history": self._write_history,
+            "check of the cluster version": self._upgrade.run,
+            "record of the members": self._members.run,
+            **({} if self._issuers is None else {"keys of issuers": self._issuers.run}),
+        }
+
+    async def _write_history(self, stop: asyncio.Event) -> None:
+        await asyncio.gather(self.history_writer.run(stop), self.audit.run(stop))
+
+    def follow_cluster(self) -> None:
+        """Take note of a change of the leader, the term or a connection to a member."""
+        self.proposals.poke()
+        self._incidents.look()
+
+    def traced(self, api: "Api") -> "Api":
+        """Return ``api``, with spans of its requests if they are asked for."""
+        if self.spans is not None:
+            self.spans.follow(api)
+        return api
+
+    async def close(self) -> None:
+        """End all pending requests, and close the connections to the database."""
+        if self.certificate is not None:
+            self.certificate.stop()
+        self.proposals.close()
+        for part in (self._history_store, self.archive, self.spans):
+            if part is not None:
+                await part.close()
 
 
 class FailStopLoop:
@@ -53,17 +189,14 @@ class FailStopLoop:
     def __init__(
         self, loop: asyncio.AbstractEventLoop, fail: Callable[[BaseException], None]
     ) -> None:
-        """Schedule on ``loop``; report exceptions to ``fail``."""
         self._loop = loop
         self._fail = fail
         self.time = loop.time
 
     def call_soon(self, callback: Callable[[], object], /) -> asyncio.Handle:
-        """Call ``callback`` in the next turn of the loop."""
         return self._loop.call_soon(self._run, callback)
 
     def call_at(self, when: float, callback: Callable[[], object], /) -> asyncio.TimerHandle:
-        """Call ``callback`` when loop time has reached ``when`` (seconds)."""
         return self._loop.call_at(when, self._run, callback)
 
     def _run(self, callback: Callable[[], object]) -> None:
@@ -77,12 +210,11 @@ class ArchiveOperations:
     """The operations on snapshots that the API offers."""
 
     def __init__(
-        self, archive: "PostgresSnapshots", keeper: SnapshotWriter, moments: ReadPoints
+        self, archive: "PostgresSnapshots", writer: SnapshotWriter, reads: ReadPoints
     ) -> None:
-        """List from ``archive``; store through ``keeper`` after ``moments`` confirm the state."""
         self._archive = archive
-        self._moments = moments
-        self._keeper = keeper
+        self._reads = reads
+        self._writer = writer
 
     async def list(self, limit: int) -> Sequence[StoredSnapshot]:
         """Return up to ``limit`` snapshots, the last stored first."""
@@ -92,176 +224,11 @@ class ArchiveOperations:
         """Store the current state and return the new snapshot."""
         with contextlib.suppress(NotServedError):
             # It has all that was acknowledged before; without a leader, what this node has.
-            await self._moments.confirmed_ms()
-        return await self._keeper.take()
+            await self._reads.confirmed_ms()
+        return await self._writer.take()
 
 
-class Services(msgspec.Struct, frozen=True):
-    """The use cases of one node."""
-
-    replica: LockReplica
-    proposals: Proposals
-    locks: LockService
-    overviews: OverviewService
-    repairs: RepairService
-    sessions: SessionService
-    policies: PolicyService
-    access: AccessControl
-    issuers: "TrustedIssuers | None"
-    tokens: TokenService
-    cluster: ClusterService
-    certificate: NodeCertificate | None
-    events: EventLog
-    feed: EventFeed
-    history: NodeHistory
-    keeper: SnapshotWriter
-    upgrading: UpgradeFinaliser
-    noting: MemberRecorder
-    watch: IncidentWatch
-    archive: "PostgresSnapshots | None"
-    snapshots: ArchiveOperations | None
-    spans: "Spans | None"
-
-    def follow_cluster(self) -> None:
-        """Take note of a change of the leader, the term or a connection to a member."""
-        self.proposals.poke()
-        self.watch.look()
-
-    async def follow_issuers(self, stop: asyncio.Event) -> None:
-        """Keep the keys of identity providers up to date until ``stop`` is set."""
-        if self.issuers is not None:
-            await self.issuers.run(stop)
-
-    @property
-    def tls(self) -> Tls | None:
-        """TLS for clients; None without it."""
-        return None if self.certificate is None else self.certificate.tls
-
-    def traced(self, api: "Api") -> "Api":
-        """Return ``api``, with spans of its requests if they are asked for."""
-        if self.spans is not None:
-            self.spans.follow(api)
-        return api
-
-    async def close(self) -> None:
-        """End all pending requests, and close the connections to the database."""
-        if self.certificate is not None:
-            self.certificate.stop()
-        self.proposals.close()
-        await self.history.close()
-        if self.archive is not None:
-            await self.archive.close()
-        if self.spans is not None:
-            await self.spans.close()
-
-
-def build_services(
-    config: ClusterConfig,
-    node: str,
-    consensus: Consensus,
-    clock: Clock,
-    version: str,
-    fail: Callable[[BaseException], None],
-    *,
-    verifiers: Sequence[Verifier] = (),
-    is_public: bool = False,
-) -> Services:
-    """Build the use cases of ``node`` on ``consensus``; ``fail`` ends a node that can't go on."""
-    loop = asyncio.get_running_loop()
-    spans = start_tracing(node, version, lambda: consensus.view().term)
-    proposals, replica = _lock_table(config, consensus, clock, FailStopLoop(loop, fail), spans)
-    settings = lock_settings(config)
-    commands = Submitter(proposals, replica, loop, settings)
-    moments = ReadPoints(consensus, replica, loop, settings)
-    archive = _archive(config)
-    keeper = _keeper(config, archive, ReplicaSource(node, consensus, replica), clock)
-    events = EventLog(replica)
-    issuers = trusted_issuers(config, clock)
-    history = build_history(config, consensus, replica, events, clock, node)
-    trail = history.audit.trail
-    access = access_control(
-        config,
-        proposals,
-        replica,
-        moments,
-        clock,
-        issuers,
-        trail.refusals,
-        verifiers,
-        is_public=is_public,
-    )
-    certificate = certificate_of(config.tls, clock, name_check(config, node))
-    cluster = ClusterService(
-        consensus,
-        replica,
-        clock,
-        version,
-        name=config.cluster.name,
-        snapshots=keeper.health,
-        history=history.writer.health,
-        certificate=lambda: None if certificate is None else certificate.health(),
-    )
-    locks = LockService(commands, moments)
-    return Services(
-        replica=replica,
-        proposals=proposals,
-        locks=locks,
-        overviews=OverviewService(locks, moments, events, loop),
-        repairs=RepairService(commands, moments),
-        sessions=SessionService(commands, moments),
-        policies=PolicyService(commands, moments),
-        access=access,
-        issuers=issuers,
-        tokens=TokenService(commands, moments),
-        cluster=cluster,
-        certificate=certificate,
-        events=events,
-        feed=EventFeed(EventService(events, consensus, cluster), http_limits(config)),
-        history=history,
-        keeper=keeper,
-        noting=MemberRecorder(consensus, replica, proposals),
-        watch=IncidentWatch(consensus, trail.incidents, clock),
-        upgrading=UpgradeFinaliser(consensus, replica, config.cluster.finalise_level),
-        archive=archive,
-        snapshots=None if archive is None else ArchiveOperations(archive, keeper, moments),
-        spans=spans,
-    )
-
-
-def _lock_table(
-    config: ClusterConfig,
-    consensus: Consensus,
-    clock: Clock,
-    loop: FailStopLoop,
-    spans: "Spans | None",
-) -> tuple[Proposals, LockReplica]:
-    """Build this node's copy of the lock table, and the way to change it."""
-    origin = uuid.uuid4().hex
-    limits = ProposalLimits(
-        pending_max=config.locks.pending_max, leader_grace_s=config.locks.leader_grace_s
-    )
-    make_proposals = Proposals if spans is None else spans.proposals
-    make_replica = LockReplica if spans is None else spans.replica
-    proposals = make_proposals(consensus, loop, origin, limits)
-    return proposals, make_replica(clock, proposals.resolve, proposals.refused, origin)
-
-
-def _keeper(
-    config: ClusterConfig, archive: "PostgresSnapshots | None", source: ReplicaSource, clock: Clock
-) -> SnapshotWriter:
-    return SnapshotWriter(
-        archive,
-        source,
-        clock,
-        name=config.cluster.name,
-        interval_s=config.snapshots.interval_s,
-        keep_count=config.snapshots.keep_count,
-        keep_days=config.snapshots.keep_days,
-    )
-
-
-def lock_settings(config: ClusterConfig) -> LockSettings:
-    """Return the limits of locks from the configuration."""
+def _lock_settings(config: ClusterConfig) -> LockSettings:
     return LockSettings(
         max_timeout_ms=max(1, round(config.locks.max_timeout_s * 1000)),
         max_wait_ms=round(config.locks.max_wait_s * 1000),
@@ -271,7 +238,6 @@ def lock_settings(config: ClusterConfig) -> LockSettings:
 
 
 def http_limits(config: ClusterConfig) -> HttpLimits:
-    """Return the limits of HTTP clients from the configuration."""
     http = config.http
     return HttpLimits(
         connections_max=http.max_connections,
@@ -283,10 +249,26 @@ def http_limits(config: ClusterConfig) -> HttpLimits:
     )
 
 
+# The stores are imported on use: SQLAlchemy takes half of a node's start time.
+
+
 def _archive(config: ClusterConfig) -> "PostgresSnapshots | None":
     if not config.database.url:
         return None
-    # Imported only here: SQLAlchemy takes half of a node's start time.
     from gorilla.storage.snapshots import PostgresSnapshots  # noqa: PLC0415
 
     return PostgresSnapshots(config.database.url.reveal())
+
+
+def _history_store(config: ClusterConfig) -> "PostgresHistory | None":
+    if not config.database.url or not config.history.enabled:
+        return None
+    from gorilla.storage.history import PostgresHistory  # noqa: PLC0415
+
+    return PostgresHistory(config.database.url.reveal())
+
+
+def _audit_store(store: "PostgresHistory", source: ReplicaHistorySource) -> AuditStore:
+    from gorilla.storage.audit import PostgresAudit  # noqa: PLC0415
+
+    return PostgresAudit(store, source.fencing_counter)

@@ -1,4 +1,7 @@
-"""Reads a node's data when it starts, in a thread because many locks take a long time."""
+"""The start of a node: reads its data, and decides whether empty nodes may form a cluster.
+
+The data is read in a thread, because many locks take a long time.
+"""
 
 import asyncio
 import contextlib
@@ -24,7 +27,7 @@ from gorilla.service.snapshots.restore import prepare_anew
 
 log = logging.getLogger(__name__)
 
-TOLD_S: Final = 5.0
+LOG_EVERY_S: Final = 5.0
 """Time between two log lines about a slow start (seconds)."""
 
 
@@ -47,11 +50,9 @@ class StartProgress:
         )
 
     def __enter__(self) -> None:
-        """Start counting."""
         self.disk.on_read = self._count
 
     def __exit__(self, *_: object) -> None:
-        """Stop counting."""
         self.disk.on_read = lambda _size: None
 
     def percent(self) -> int:
@@ -64,25 +65,18 @@ class StartProgress:
         self._done += size
 
 
-class StartLog:
-    """Logs the progress of a start every few seconds until it is over."""
+def log_progress(starting: Callable[[], str | None]) -> Recurring:
+    """Log what ``starting`` returns every few seconds, until that is None."""
 
-    def __init__(self, starting: Callable[[], str | None]) -> None:
-        """Begin; ``starting`` returns the progress, or None after the start."""
-        self._starting = starting
-        self._telling = Recurring(
-            asyncio.get_running_loop(), "progress of the start", self._tell, TOLD_S, starting
-        )
-        self._telling.start()
+    def step() -> None:
+        if (progress := starting()) is not None:
+            log.info("starting: %s", progress)
 
-    def _tell(self) -> None:
-        starting = self._starting()
-        if starting is not None:
-            log.info("starting: %s", starting)
-
-    def stop(self) -> None:
-        """Stop logging."""
-        self._telling.stop()
+    logger = Recurring(
+        asyncio.get_running_loop(), "progress of the start", step, LOG_EVERY_S, starting
+    )
+    logger.start()
+    return logger
 
 
 def open_journal(

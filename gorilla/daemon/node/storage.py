@@ -1,26 +1,13 @@
-"""The history of one node: its writer, its queries, and their view of the node."""
+"""The state of a node as the writers of the history and of snapshots see it."""
 
-import asyncio
 from collections.abc import Sequence
 from hashlib import blake2b
-from typing import TYPE_CHECKING
 
-import msgspec
-
-from gorilla.config import ClusterConfig
 from gorilla.domain.outcomes import Lease
-from gorilla.service.audit.archive import AuditArchive
-from gorilla.service.audit.records import AuditStore
-from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
-from gorilla.service.history.records import Retention
 from gorilla.service.history.turns import WriterRank, rank_of
-from gorilla.service.history.writer import HistoryWriter
-from gorilla.service.ports import Clock, Consensus, EventSource, Role
+from gorilla.service.ports import Consensus, Role
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.snapshots.writer import CapturedState
-
-if TYPE_CHECKING:
-    from gorilla.storage.history import PostgresHistory
 
 
 class ReplicaHistorySource:
@@ -55,61 +42,6 @@ class ReplicaHistorySource:
         """Return the wall time of the last applied entry, as stamped by its leader."""
         table = self._replica.table
         return max(0, table.now_ms + table.wall_offset_ms)
-
-
-class NodeHistory(msgspec.Struct, frozen=True):
-    """The parts of a node that write and read the history, and the audit trail beside it."""
-
-    writer: HistoryWriter
-    service: HistoryService
-    audit: AuditArchive
-    store: "PostgresHistory | None"
-
-    async def run(self, stop: asyncio.Event) -> None:
-        """Write the history and the audit trail until ``stop`` is set."""
-        await asyncio.gather(self.writer.run(stop), self.audit.run(stop))
-
-    async def close(self) -> None:
-        """Close the connections to the database."""
-        if self.store is not None:
-            await self.store.close()
-
-
-def build_history(
-    config: ClusterConfig,
-    consensus: Consensus,
-    replica: LockReplica,
-    events: EventSource,
-    clock: Clock,
-    node: str,
-) -> NodeHistory:
-    """Build the history as configured; without a database, its parts do nothing."""
-    store = _store(config)
-    source = ReplicaHistorySource(consensus, replica)
-    keep = Retention(days=config.history.keep_days, rows=config.history.keep_rows)
-    why_none = NOT_CONFIGURED if config.history.enabled else SWITCHED_OFF
-    audit = None if store is None else _audit_store(store, source)
-    return NodeHistory(
-        writer=HistoryWriter(store, events, source, clock, keep=keep),
-        service=HistoryService(store, events, source, why_none=why_none),
-        audit=AuditArchive(audit, node, source.cluster_id, clock),
-        store=store,
-    )
-
-
-def _store(config: ClusterConfig) -> "PostgresHistory | None":
-    if not config.database.url or not config.history.enabled:
-        return None
-    # Imported only here: SQLAlchemy takes half of a node's start time.
-    from gorilla.storage.history import PostgresHistory  # noqa: PLC0415
-
-    return PostgresHistory(config.database.url.reveal())
-
-
-def _audit_store(store: "PostgresHistory", source: ReplicaHistorySource) -> AuditStore:
-    from gorilla.storage.audit import PostgresAudit  # noqa: PLC0415  as above
-
-    return PostgresAudit(store, source.fencing_counter)
 
 
 class ReplicaSource:

@@ -1,4 +1,4 @@
-"""The certificate of a node for its clients: renewed files are used without a restart."""
+"""The TLS of a node with its clients and with the other nodes. Renewed files need no restart."""
 
 import asyncio
 import logging
@@ -9,11 +9,9 @@ from cryptography.x509 import Certificate
 
 from gorilla.api.http.tls import Tls
 from gorilla.config import ClusterConfig, MemberConfig
-from gorilla.config.sections import AccessRules, TlsSection
+from gorilla.config.sections import TlsSection
 from gorilla.consensus.peers.network import PeerOptions
 from gorilla.consensus.peers.tls import PeerTls, member_names
-from gorilla.domain.access import AccessGrant, rights_of
-from gorilla.service.access.authentication import CertificateRule, CertificateRules
 from gorilla.service.background import Recurring
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.ports import Clock
@@ -22,8 +20,8 @@ from gorilla.tls.strict import warnings_of_node
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY_S: Final = 5.0
-"""Interval between two looks at the files (seconds)."""
+REFRESH_S: Final = 5.0
+"""Interval at which the files are checked for changes (seconds)."""
 
 
 class NodeCertificate:
@@ -52,15 +50,15 @@ class NodeCertificate:
         )
         self.tls = Tls(self._files, is_required=settings.required)
         self._refused_since: datetime | None = None
-        self._looking = Recurring(
-            asyncio.get_running_loop(), "watch of certificate files", self._look, LOOK_EVERY_S
+        self._refreshing = Recurring(
+            asyncio.get_running_loop(), "watch of certificate files", self._refresh, REFRESH_S
         )
 
     def start(self) -> None:
-        """Look at the files now, and again at regular intervals."""
-        self._looking.start_now()
+        """Check the files now, and again at regular intervals."""
+        self._refreshing.start_now()
 
-    def _look(self) -> None:
+    def _refresh(self) -> None:
         used = [files for files in (self._files, self._peer_files) if files is not None]
         for files in used:
             files.refresh()
@@ -70,11 +68,9 @@ class NodeCertificate:
             self._refused_since = self._now()
 
     def stop(self) -> None:
-        """Stop looking."""
-        self._looking.stop()
+        self._refreshing.stop()
 
     def health(self) -> CertificateHealth:
-        """Return how the certificate is."""
         return CertificateHealth(
             ends_at=self._files.ends_at,
             left_s=(self._files.ends_at - self._now()).total_seconds(),
@@ -83,19 +79,6 @@ class NodeCertificate:
 
     def _now(self) -> datetime:
         return datetime.fromtimestamp(self._clock.wall_ms() / 1_000, UTC)
-
-
-def certificate_rules(rules: AccessRules) -> CertificateRules:
-    """Return the rules of ``[[access.certificate]]``."""
-    return CertificateRules(
-        [
-            CertificateRule(
-                rule.name,
-                AccessGrant(rights_of(rule.may), rule.prefixes, rule.owners),
-            )
-            for rule in rules.certificate
-        ]
-    )
 
 
 def certificate_of(

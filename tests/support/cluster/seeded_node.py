@@ -7,14 +7,14 @@ from typing import Any
 
 from gorilla.daemon import __main__ as program
 from gorilla.daemon.node import process
-from gorilla.daemon.node.services import Services, build_services
+from gorilla.daemon.node.services import Services
 from gorilla.service.errors import GorillaError
 from tests.support.api.access import ALL, grant
 
 
 def seeded_services(*arguments: Any, **more: Any) -> Services:
-    services = build_services(*arguments, **more)
-    services.feed.seeding = asyncio.ensure_future(seed(services))
+    services = Services(*arguments, **more)
+    services.seeding = asyncio.ensure_future(seed(services))
     return services
 
 
@@ -29,5 +29,5 @@ async def seed(services: Services) -> None:
 
 
 if __name__ == "__main__":
-    process.build_services = seeded_services
+    process.Services = seeded_services
     sys.exit(program.main())

@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from gorilla.config import load_config
 from gorilla.consensus.gate import ConsensusGate
 from gorilla.daemon.node.metrics import BackgroundErrors, RaftCounts, Sources, register_metrics
-from gorilla.daemon.node.services import build_services
+from gorilla.daemon.node.services import Services
 from gorilla.service.ports import Clock
 from gorilla.service.time import SystemClock
 from tests.support.service.membership import founder
@@ -27,7 +27,7 @@ class NodeParts:
         members = {"GORILLA_MEMBERS": f"{name}=127.0.0.1:1/127.0.0.1:2"}
         config, clock = load_config(None, members | variables), clock or SystemClock()
         gate = ConsensusGate(founder(1))
-        self.services = build_services(config, name, gate, clock, "1.0.0", print)
+        self.services = Services(config, name, gate, clock, "1.0.0", print)
         self.raft, self.registry = RaftCounts(), CollectorRegistry()
         sources = Sources(
             name=name,

@@ -18,7 +18,8 @@ from gorilla.config.sections import AccessSection, ClusterSection
 from gorilla.config.values import Secret
 from gorilla.consensus import identity, restored_state
 from gorilla.consensus.formation import rules
-from gorilla.daemon.node.local_operator import LocalOperator, find_key, proof_with
+from gorilla.consensus.identity import OPERATOR_KEY_FILE
+from gorilla.daemon.node.local_operator import proof_with
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL, FEATURE_LEVEL, FIRST_LEVEL
@@ -115,7 +116,6 @@ class GuardedCluster(VirtualCluster):
         config, machine = self._configs[name], self.machine(name)
         node = self.nodes[name] = VirtualNode(config, config.member(name), machine, 0)
         node.disk = self.disks[name]
-        node._operator = LocalOperator(name, None, machine.clock.wall_ms)
         machine.begin(node.run())
 
     def crash(self, name: str) -> None:
@@ -203,7 +203,9 @@ class GuardedCluster(VirtualCluster):
 
     def local_proof(self, name: str) -> str:
         """Return what ``gorillad`` sends to the node on its machine."""
-        return proof_with(find_key(self.disks[name]) or b"", self._outside.clock.wall_ms())
+        disk = self.disks[name]
+        key = disk.read(OPERATOR_KEY_FILE) if OPERATOR_KEY_FILE in disk.names() else b""
+        return proof_with(key, self._outside.clock.wall_ms())
 
 
 def formation(cluster: GuardedCluster) -> None:

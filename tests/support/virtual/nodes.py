@@ -20,7 +20,7 @@ from gorilla.api.http.server import ApiServer
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.config.sections import ClusterSection, ConsensusSection
 from gorilla.config.values import Secret
-from gorilla.daemon.node import process as daemon, storage as history
+from gorilla.daemon.node import process as daemon, services
 from gorilla.daemon.node.process import NodeProcess
 from gorilla.logs import NodeLog
 from tests.support.consensus.simdisk import SimDisk
@@ -179,8 +179,8 @@ class VirtualCluster:
         enter(replaced(daemon, serve=_serve))
         enter(
             replaced(
-                history,
-                _store=lambda _config: self._history,
+                services,
+                _history_store=lambda _config: self._history,
                 _audit_store=lambda *_: MemoryAudit(),
             )
         )

@@ -6,7 +6,7 @@ import stat
 import pytest
 
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.daemon.node.local_operator import LocalOperator, load_key, make_key, proof_with
+from gorilla.daemon.node.local_operator import LocalOperator, load_key, proof_with
 from gorilla.service.access.rights import UnauthenticatedError
 
 NOW_MS = 1_700_000_000_000
@@ -14,7 +14,8 @@ NOW_MS = 1_700_000_000_000
 
 def made(directory):
     with DirectoryDisk(directory) as disk:
-        return make_key(disk)
+        LocalOperator("n1", disk, lambda: NOW_MS).ensure_key()
+    return load_key(directory)
 
 
 def verified(operator, proof):
@@ -31,10 +32,21 @@ def test_the_key_is_made_once_for_the_owner_only(tmp_path):
     assert sorted(path.name for path in tmp_path.iterdir()) == ["lock", "operator.key"]
 
 
+def test_no_proof_is_valid_before_there_is_a_key(tmp_path):
+    with DirectoryDisk(tmp_path) as disk:
+        operator = LocalOperator("n1", disk, lambda: NOW_MS)
+        with pytest.raises(UnauthenticatedError, match="first time"):
+            verified(operator, proof_with(b"", NOW_MS))
+        operator.ensure_key()
+
+    assert verified(operator, proof_with(load_key(tmp_path), NOW_MS)).identity == "node:n1"
+
+
 def test_a_proof_is_valid_once_for_a_minute_at_its_node(tmp_path):
     key = made(tmp_path)
     now = [NOW_MS]
-    operator = LocalOperator("n1", key, lambda: now[0])
+    with DirectoryDisk(tmp_path) as disk:
+        operator = LocalOperator("n1", disk, lambda: now[0])
     proof = proof_with(key, NOW_MS)
 
     assert verified(operator, proof).identity == "node:n1"

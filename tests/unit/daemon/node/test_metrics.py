@@ -102,7 +102,7 @@ async def test_refusals_and_acts_are_counted_by_operation_and_name_nobody():
             )
         act = {"identity": "anna-1", "address": "10.9.8.7", "by": "", "reason": "secret reason"}
         for outcome in (DONE, "lock_not_found"):
-            services.history.audit.trail.add(
+            services.audit.trail.add(
                 "forceRelease", target="orders/7", outcome=outcome, request_id="", **act
             )
 
@@ -117,14 +117,8 @@ async def test_refusals_and_acts_are_counted_by_operation_and_name_nobody():
 
 
 async def test_a_node_that_everybody_can_use_raises_an_alarm():
-    def exposed(node):
-        return node.metric("access_exposed")
-
-    def reachable(services):
-        services.access.is_public = True
-
-    assert await shown(lambda: 0, read=exposed) == 0
-    assert await shown(lambda: 0, reachable, exposed) == 1
+    async with NodeParts() as local, NodeParts(GORILLA_MEMBER_N1_BIND_HTTP="0.0.0.0:1") as public:
+        assert (local.metric("access_exposed"), public.metric("access_exposed")) == (0, 1)
 
 
 async def test_without_a_database_no_snapshot_seems_new_and_no_history_complete():

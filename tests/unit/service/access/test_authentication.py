@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from gorilla.config import load_config
-from gorilla.daemon.node.tls import certificate_rules
+from gorilla.daemon.node.access import certificate_rules
 from gorilla.domain.access import AccessGrant, NoteAccessTokens, Right
 from gorilla.service.access.authentication import AccessMode, CertificateRule, CertificateRules
 from gorilla.service.access.rights import NOTHING, Identity, UnauthenticatedError
