@@ -16,7 +16,7 @@ from gorilla.client.errors import GorillaError, NotFound
 from gorilla.wire.access import RIGHTS, GrantBody, TokenBody, TokenListBody
 
 if TYPE_CHECKING:
-    from gorilla.client.calls.access import Grant
+    from gorilla.client.calls.options import Grant
 
 _MAY: Final = "RIGHT[:PREFIX]"
 

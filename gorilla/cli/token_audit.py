@@ -17,7 +17,7 @@ from gorilla.cli.cluster.probe import (
 from gorilla.cli.options import INSTANT, Verb
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
 from gorilla.cli.terminal.times import Moment, wire_time
-from gorilla.client.calls import audit as calls
+from gorilla.client.calls import access
 from gorilla.client.core.ports import AttemptFailed
 from gorilla.client.core.refusals import raised, refusal_of, stranger
 from gorilla.client.errors import GorillaError, Unavailable
@@ -26,7 +26,7 @@ from gorilla.wire.audit import AuditBody, AuditRecordBody
 
 if TYPE_CHECKING:
     from gorilla.cli.invocation import Cli
-    from gorilla.client.calls.audit import AuditQuery
+    from gorilla.client.calls.access import AuditQuery
 
 ANSWER_S_MAX: Final = 10.0
 """Timeout of a node for one page (seconds)."""
@@ -163,7 +163,7 @@ def _read(looker: "ClusterProbe", query: "AuditQuery", url: str, answer: _Answer
     """Add the pages of one query to ``answer``."""
     cursor: str | None = None
     for _ in range(PAGES_MAX):
-        call = calls.page(query, PAGE_MAX, cursor)
+        call = access.audit_page(query, PAGE_MAX, cursor)
         got = looker.send(url, call, ANSWER_S_MAX)
         if got.status != HTTPStatus.OK:
             raise raised(refusal_of(got) or stranger(got))

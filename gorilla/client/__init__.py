@@ -16,11 +16,7 @@ from gorilla.client._sync.calls import Events
 from gorilla.client._sync.client import Client
 from gorilla.client._sync.factory import HeldSession, Session as Session
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock as Lock
-from gorilla.client.calls.access import Grant
-from gorilla.client.calls.cluster import ChangeOptions
-from gorilla.client.calls.history import HistoryQuery
-from gorilla.client.calls.locks import AcquireOptions
-from gorilla.client.calls.policies import Rules
+from gorilla.client.calls.options import AcquireOptions, ChangeOptions, Grant, HistoryQuery, Rules
 from gorilla.client.core.lock import AsyncLockOptions, LockOptions
 from gorilla.client.errors import (
     AlreadyHeld,

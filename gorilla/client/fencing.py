@@ -4,12 +4,10 @@ A holder that was paused for longer than its timeout does not know that it lost 
 requests still carry the old fencing token, so a system that remembers a larger one can refuse them.
 """
 
-import asyncio
 import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable
-from functools import partial
 from types import TracebackType
 from typing import Final, Never, Self
 
@@ -192,8 +190,14 @@ class Admission:
 
     async def __aenter__(self) -> Self:
         """Admit the token and wait until no older holder acts."""
-        turn = asyncio.Event()
-        wake = partial(_set_from_anywhere, asyncio.get_running_loop(), turn)
+        import asyncio  # noqa: PLC0415  slow to load, and programs that block don't need it
+
+        loop, turn = asyncio.get_running_loop(), asyncio.Event()
+
+        def wake() -> None:
+            if not loop.is_closed():
+                loop.call_soon_threadsafe(turn.set)
+
         try:
             async with asyncio.timeout(self._wait_s):
                 while not self._memory.enter(self._resource, self._token, wake):
@@ -291,8 +295,3 @@ def _check(resource: object, token: object) -> None:
         raise TypeError(f"a fencing token is an int, not {type(token).__name__}")
     if token < 1:
         raise ValueError("a fencing token is 1 or more")
-
-
-def _set_from_anywhere(loop: asyncio.AbstractEventLoop, event: asyncio.Event) -> None:
-    if not loop.is_closed():
-        loop.call_soon_threadsafe(event.set)

@@ -14,11 +14,7 @@ from gorilla.client._sync.calls import Events, PlainCalls
 from gorilla.client._sync.client import Client
 from gorilla.client._sync.factory import HeldSession, Holds, MakesLocks, Session
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock
-from gorilla.client.calls.access import Grant
-from gorilla.client.calls.cluster import ChangeOptions
-from gorilla.client.calls.history import HistoryQuery
-from gorilla.client.calls.locks import AcquireOptions
-from gorilla.client.calls.policies import Rules
+from gorilla.client.calls.options import AcquireOptions, ChangeOptions, Grant, HistoryQuery, Rules
 from gorilla.client.core import refusals
 from gorilla.client.core.hold import GroupView, HeldView, LockView
 from gorilla.client.core.lock import AsyncLockOptions, LockBase, LockOptions

@@ -4,14 +4,19 @@
 from collections.abc import Iterator, Sequence
 from functools import partial
 from types import TracebackType
-from typing import NoReturn, Self, TypeVar
+from typing import Final, NoReturn, Self, TypeVar
 
 from typing_extensions import Unpack, override
 
-from gorilla.client.calls import Call, cluster, groups, history, incidents, locks, overviews
-from gorilla.client.calls.call import new_instance
-from gorilla.client.calls.history import HistoryQuery, Moment
-from gorilla.client.calls.locks import AcquireOptions, fields_of
+from gorilla.client.calls import Call, cluster, groups, history, locks
+from gorilla.client.calls.call import new_instance, read
+from gorilla.client.calls.options import (
+    AcquireOptions,
+    HistoryQuery,
+    Moment,
+    fields_of,
+    moment_text,
+)
 from gorilla.client.core.events import EventWatch
 from gorilla.client.core.pages import Cursor, each_now
 from gorilla.client.core.remarks import warn_if_repeated
@@ -36,7 +41,6 @@ class Events:
     """
 
     def __init__(self, following: EventWatch) -> None:
-        """Connect to nothing yet."""
         self._following = following
 
     @property
@@ -85,6 +89,9 @@ class Events:
 
 
 T = TypeVar("T")
+
+SCAN_S: Final = 5.0
+"""How long a node may take to go through all locks (seconds)."""
 
 
 class PlainCalls:
@@ -209,7 +216,9 @@ class PlainCalls:
             endpoint: The node to ask; None: any.
 
         """
-        return self._value(overviews.overview(prefix, limit), endpoint)
+        query = {"prefix": prefix, "limit": limit}
+        call = read("/api/v1/overview", OverviewBody, query, wait_s=SCAN_S)
+        return self._value(call, endpoint)
 
     def search(
         self, text: str, *, limit: int | None = None, endpoint: str | None = None
@@ -224,7 +233,8 @@ class PlainCalls:
             endpoint: The node to ask; None: any.
 
         """
-        return self._value(overviews.search(text, limit), endpoint)
+        call = read("/api/v1/search", SearchBody, {"q": text, "limit": limit}, wait_s=SCAN_S)
+        return self._value(call, endpoint)
 
     def show(
         self, resource: str, *, stale: bool = False, endpoint: str | None = None
@@ -324,7 +334,15 @@ class PlainCalls:
             cursor: The cursor of the page before.
 
         """
-        return self._value(incidents.page(kind, prefix, since, until, limit, cursor))
+        query = {
+            "kind": kind,
+            "prefix": prefix,
+            "from": moment_text("since", since),
+            "to": moment_text("until", until),
+            "limit": limit,
+            "cursor": cursor,
+        }
+        return self._value(read("/api/v1/incidents", IncidentsBody, query))
 
     def events(
         self,

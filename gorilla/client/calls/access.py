@@ -1,15 +1,16 @@
-"""Calls on callers and access tokens."""
+"""Calls on callers, access tokens and the audit trail."""
 
 import secrets
 from collections.abc import Callable, Sequence
 from hashlib import sha256
-from typing import Final, Required, TypedDict
+from typing import Final, TypedDict
 
 import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from gorilla.client.calls.call import Call, decoder, nothing, read, segment
+from gorilla.client.calls.options import Grant, Moment, moment_text
 from gorilla.wire.access import (
     CallerBody,
     CreateTokenBody,
@@ -18,6 +19,7 @@ from gorilla.wire.access import (
     TokenBody,
     TokenListBody,
 )
+from gorilla.wire.audit import AuditBody
 
 _ACCESS: Final = "/api/v1/access"
 _TOKENS: Final = f"{_ACCESS}/tokens"
@@ -28,18 +30,6 @@ PAGE: Final = 200
 _PREFIX: Final = "gorilla_"
 _RANDOM_BYTES: Final = 18
 """Random bytes of a token: 144 bits."""
-
-
-class Grant(TypedDict, total=False):
-    """Some rights to some locks."""
-
-    may: Required[Sequence[str]]
-    """Any of ``look``, ``lock``, ``break`` and ``operate``; each includes ``look``."""
-    prefixes: Sequence[str]
-    """The rights apply to locks whose names begin with one of these. By default to all locks."""
-    owners: Sequence[str]
-    """The owners as which locks may be acquired: names, or prefixes of names followed by ``*``. By
-    default any."""
 
 
 def whoami() -> Call[CallerBody]:
@@ -83,6 +73,43 @@ def rotate(name: str, overlap: float | None) -> Call[TokenBody]:
 def revoke(name: str) -> Call[None]:
     """Revoke a token."""
     return Call(method="DELETE", path=_path(name), decode=nothing, writes=True)
+
+
+class AuditQuery(TypedDict, total=False):
+    """Filters of the audit trail; one that is left out or None does not restrict it."""
+
+    since: Moment | None
+    """Only what happened at this moment or later."""
+    until: Moment | None
+    """Only what had begun by this moment."""
+    identity: str | None
+    """The identity of the caller; an empty one selects requests that proved none."""
+    kind: str | None
+    """``act``, ``refused`` or ``warned``."""
+
+
+def audit_page(
+    query: AuditQuery, limit: int | None = None, cursor: str | None = None
+) -> Call[AuditBody]:
+    """Ask a node for a page of records, those that began last first.
+
+    Raises:
+        TypeError: There is no such field.
+        ValueError: A moment has no time zone.
+
+    """
+    unknown = query.keys() - AuditQuery.__annotations__.keys()
+    if unknown:
+        raise TypeError(f"no such part of a question about the audit trail: {', '.join(unknown)}")
+    asked = {
+        "from": moment_text("since", query.get("since")),
+        "to": moment_text("until", query.get("until")),
+        "identity": query.get("identity"),
+        "kind": query.get("kind"),
+        "limit": limit,
+        "cursor": cursor,
+    }
+    return read(f"{_ACCESS}/audit", AuditBody, asked)
 
 
 def _change(

@@ -94,9 +94,9 @@ class Call(Generic[T]):
         )
 
 
-def read(path: str, body: type[S], query: Query | None = None) -> "Call[S]":
+def read(path: str, body: type[S], query: Query | None = None, *, wait_s: float = 0.0) -> "Call[S]":
     """Return a call that changes nothing."""
-    return Call(method="GET", path=target(path, query), decode=decoder(body))
+    return Call(method="GET", path=target(path, query), decode=decoder(body), wait_s=wait_s)
 
 
 def ask(

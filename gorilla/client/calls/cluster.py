@@ -5,12 +5,13 @@ attempt with an unknown outcome; the cluster's status then shows whether it was 
 """
 
 from dataclasses import replace
-from typing import Final, TypedDict
+from typing import Final
 
 import msgspec
 from msgspec import UNSET
 
 from gorilla.client.calls.call import Call, change, read, segment, target
+from gorilla.client.calls.options import ChangeOptions
 from gorilla.wire.cluster import ClusterBody, HealthBody, ReadyBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
 from gorilla.wire.membership import (
@@ -27,18 +28,6 @@ SNAPSHOT_S: Final = 600.0
 _CLUSTER: Final = "/api/v1/cluster"
 _MEMBERS: Final = f"{_CLUSTER}/members"
 _SNAPSHOTS: Final = "/api/v1/snapshots"
-
-
-class ChangeOptions(TypedDict, total=False):
-    """Options of a change of the cluster."""
-
-    dry_run: bool
-    """Change nothing: say what would be done, or why it would be refused."""
-    force: bool
-    """Skip the checks that members are up and have caught up. It can leave the cluster without a
-    quorum."""
-    timeout: float | None
-    """How long to wait for it (seconds); 30 by default."""
 
 
 def status() -> Call[ClusterBody]:

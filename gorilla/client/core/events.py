@@ -7,10 +7,16 @@ from typing import Any, Final
 import msgspec
 
 from gorilla.client.calls import Call
-from gorilla.client.calls.events import EVENT_STREAM, watch
+from gorilla.client.calls.call import target
 from gorilla.client.core.ports import AnswerLost, HttpAnswer, Stream
 from gorilla.client.core.retry import Requester, ask
 from gorilla.wire.events import PositionEventBody, StreamBody
+
+EVENT_STREAM: Final = "text/event-stream"
+LAST_EVENT_ID: Final = "Last-Event-ID"
+
+SILENCE_S: Final = 30.0
+"""A stream without even a heartbeat for this long counts as broken (seconds)."""
 
 EVENT_BYTES_MAX: Final = 4 * 1024 * 1024
 """Largest event that is read."""
@@ -86,10 +92,6 @@ class EventReader:
             return ServerEvent(self._id, None)
 
 
-SILENCE_S: Final = 30.0
-"""A stream without even a heartbeat for this long counts as broken (seconds)."""
-
-
 class EventWatch:
     """One watch, over any number of streams."""
 
@@ -116,7 +118,7 @@ class EventWatch:
         self._reader = EventReader()
         self._stream: Stream | None = None
         self._endpoint = ""
-        self._streams_without_event = 0
+        self._empty_streams = 0
         self._pause_s = 0.0
 
     async def next_event(self) -> StreamBody | None:
@@ -152,14 +154,12 @@ class EventWatch:
 
     async def _connect(self) -> None:
         requester = self._requester
-        if self._streams_without_event:
-            self._pause_s = max(
-                self._pause_s, requester.endpoints.pause_s(self._streams_without_event)
-            )
+        if self._empty_streams:
+            self._pause_s = max(self._pause_s, requester.endpoints.pause_s(self._empty_streams))
         if self._pause_s:
             await requester.pause(self._pause_s)
         self._pause_s = 0.0
-        self._streams_without_event += 1
+        self._empty_streams += 1
         call = watch(*self._filters, self.last_id)
         deadline_s, attempt_s = requester.settings.deadline_s, requester.settings.attempt_s
         answered = await ask(
@@ -189,7 +189,7 @@ class EventWatch:
             return
         self._pending.extend(events)
         if any(not isinstance(one.event, PositionEventBody) for one in events):
-            self._streams_without_event = 0
+            self._empty_streams = 0
         if not data:
             # The node ended it, and says when to come back, so that not everyone does at once.
             self._pause_s = self._reader.retry_s
@@ -204,3 +204,25 @@ class EventWatch:
         stream, self._stream = self._stream, None
         if stream is not None:
             await stream.close()
+
+
+def watch(
+    prefix: str | None = None,
+    owner: str | None = None,
+    types: Sequence[str] | None = None,
+    after: int | None = None,
+) -> Call[None]:
+    """Ask for the stream of events after the one of a number; None: from now on."""
+    kinds = types if types is None or isinstance(types, str) else ",".join(types)
+    query = {"prefix": prefix, "owner": owner, "types": kinds}
+    return Call(
+        method="GET",
+        path=target("/api/v1/events", query),
+        decode=_ignored,
+        accept=EVENT_STREAM,
+        headers=None if after is None else {LAST_EVENT_ID: str(after)},
+    )
+
+
+def _ignored(_body: bytes) -> None:
+    """Decode nothing: the answer is read as a stream."""

@@ -2,25 +2,23 @@
 
 import re
 from datetime import UTC, datetime
+from types import SimpleNamespace
 from urllib.parse import parse_qs, urlsplit
 
 import msgspec
 import pytest
 from msgspec import UNSET
 
-from gorilla.client import errors
+from gorilla.client import Client, Policies, errors
 from gorilla.client.calls import (
     Call,
     cluster,
-    cluster as machines,
-    events,
     groups,
     history,
     locks,
-    overviews,
-    policies,
     sessions,
 )
+from gorilla.client.core import events
 from gorilla.client.core.batch import Batch
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
@@ -43,6 +41,13 @@ def kind(request) -> str:
 # Every operation has a call
 
 
+def call_of(method, *arguments, **options) -> Call:
+    """Return the call that a method of the blocking client makes."""
+    made: list[Call] = []
+    method(SimpleNamespace(_value=lambda call, *_: made.append(call)), *arguments, **options)
+    return made[0]
+
+
 def calls() -> dict[str, Call]:
     one, two = AcquireBody(owner="o", timeout=3), AcquireAllBody(resources=("a",), owner="o")
     change = {"dry_run": True, "force": True, "timeout": 5}
@@ -56,8 +61,8 @@ def calls() -> dict[str, Call]:
         "releaseLock": locks.release("a", "t"),
         "getLock": locks.status("a", "t"),
         "listLocks": locks.page(prefix="a", owner="o", limit=7, cursor="c", stale=True),
-        "getOverview": overviews.overview("a", 7),
-        "searchLocks": overviews.search("a b/c", 7),
+        "getOverview": call_of(Client.overview, "a", limit=7),
+        "searchLocks": call_of(Client.search, "a b/c", limit=7),
         "showLock": locks.show("a", stale=True),
         "explainLock": locks.explain("a", "o", stale=True),
         "forceRelease": locks.force("a", "why", "who"),
@@ -72,9 +77,9 @@ def calls() -> dict[str, Call]:
         "listSessions": sessions.listed(7),
         "showSession": sessions.show("s"),
         "endSession": sessions.end("s"),
-        "listPolicies": policies.listed("a", stale=True),
-        "setPolicy": policies.put("a", {"max_timeout": 3, "owners": ["o"]}),
-        "dropPolicy": policies.drop(""),
+        "listPolicies": call_of(Policies.list, "a", stale=True),
+        "setPolicy": call_of(Policies.set, "a", max_timeout=3, owners=["o"]),
+        "dropPolicy": call_of(Policies.drop, ""),
         "watchEvents": events.watch("a", "o", ["acquired"], 7),
         "listHistory": history.page(past, 7, "1.2"),
         "getCluster": cluster.status(),
@@ -87,9 +92,9 @@ def calls() -> dict[str, Call]:
         "undrainMember": cluster.drain("n2", change, draining=False),
         "listSnapshots": cluster.snapshots(7),
         "takeSnapshot": cluster.take_snapshot(),
-        "getHealth": machines.health(),
-        "getReadiness": machines.ready(verbose=True, leader=True),
-        "getMetrics": machines.metrics(),
+        "getHealth": cluster.health(),
+        "getReadiness": cluster.ready(verbose=True, leader=True),
+        "getMetrics": cluster.metrics(),
     }
 
 

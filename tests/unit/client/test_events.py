@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, strategies as st
 
 from gorilla.client._sync.calls import Events
-from gorilla.client.calls.events import EVENT_STREAM
 from gorilla.client.core.events import (
     EVENT_BYTES_MAX,
+    EVENT_STREAM,
     SILENCE_S,
     EventReader,
     EventWatch,

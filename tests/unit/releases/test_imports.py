@@ -145,11 +145,11 @@ def test_a_patch_by_an_old_path_takes_effect_and_is_undone():
 def test_a_module_may_become_a_package_and_a_package_may_move():
     run(
         "from gorilla.moved import MOVED\n"
-        "MOVED['gorilla.client.calls'] = 'gorilla.client.calls.audit'\n"
+        "MOVED['gorilla.client.calls'] = 'gorilla.client.calls.history'\n"
         "MOVED['gorilla.bodies'] = 'gorilla.wire'\n"
         "MOVED['gorilla.bodies.nodes'] = 'gorilla.wire.cluster'\n"
-        "from gorilla.client.calls import page, audit\n"
-        "assert page is audit.page\n"
+        "from gorilla.client.calls import page, history\n"
+        "assert page is history.page\n"
         "import gorilla.bodies.nodes, gorilla.wire\n"
         "assert gorilla.bodies.nodes.ClusterBody is gorilla.wire.cluster.ClusterBody\n"
         "assert 'nodes' not in vars(gorilla.wire)\n"
