@@ -14,8 +14,8 @@ HEAD: Final = """\
 the `process_…` metrics (memory, processor, open files). There are [alerts and a
 dashboard](../operations/alerts.md) for them.
 
-Each operation of a [batch](../guides/batches.md) counts as a request to the route of the single
-call. The batch itself counts under `/api/v1/batch`.
+Each operation of a [batch](../guides/http.md#batches) counts as a request to the route of the
+single call. The batch itself counts under `/api/v1/batch`.
 """
 
 OF_REQUESTS: Final = (
