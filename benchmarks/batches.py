@@ -125,7 +125,8 @@ def keep(nodes: Nodes, locks: int, way: str) -> tuple[float, float]:
     """Hold locks for a while; returns processor seconds a second, of this process and the nodes."""
     with Client(*map(nodes.url, nodes.names)) as client:
         if way == SINGLE:
-            client._requester.io = client._io  # noqa: SLF001  what sends them together is left out
+            refused = client._registry.keeper.batches._unbatched_until_s  # noqa: SLF001
+            refused.update(dict.fromkeys(client.settings.endpoints, float("inf")))
         held = [client.lock(f"kept-{number}", timeout=LEASE_S).acquire() for number in range(locks)]
         time.sleep(SETTLE_S)
         before_s = time.process_time(), nodes_cpu_s(nodes)

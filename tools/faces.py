@@ -30,13 +30,20 @@ NAMES: Final = {
     "_async": "_sync",
     "aiohttp": "blocking",
     "AsyncIo": "BlockingIo",
-    "BackgroundCleanup": "Cleanup",
     "each": "each_now",
-    "KeepaliveTask": "KeepaliveThread",
-    "of_task": "of_thread",
-    "TaskGathering": "ThreadGathering",
+    "TaskCleanup": "Cleanup",
+    "TaskKeeper": "ThreadKeeper",
+    "TaskOwners": "Owners",
 }
 """Names that are others in the blocking face. All lose the word ``Async``, too."""
+
+IMPORTS: Final = {
+    "from gorilla.client._async.tasks import TaskCleanup, TaskOwners\n": (
+        "from gorilla.client.core.cleanup import Cleanup\n"
+        "from gorilla.client.core.owners import Owners\n"
+    ),
+}
+"""Imports whose twins are not in the blocking face."""
 
 PHRASES: Final = {
     "client for asyncio": "client that blocks",
@@ -51,9 +58,10 @@ PHRASES: Final = {
 SHARED: Final = (
     "self._requester.",
     "self._following.",
+    "self._registry.",
     "self.let_go",
     "acquire_in_slices",
-    "let_all_go",
+    "release_all",
 )
 """How coroutines begin that both faces share: the blocking one runs them to their end."""
 
@@ -82,6 +90,8 @@ def blocking(name: str) -> str:
 
 def translated(source: str) -> str:
     """Return the same code without anything asynchronous, not yet in the house format."""
+    for line, other in IMPORTS.items():
+        source = source.replace(line, other)
     tokens = list(tokenize.generate_tokens(io.StringIO(source).readline))
     lines = source.splitlines(keepends=True)
     for edit in sorted(_edits(tokens), reverse=True):  # so that positions stay true

@@ -12,8 +12,7 @@ from gorilla.cli.run.wrapper import Lease
 from gorilla.cli.terminal.notices import WaitNews, is_lowered, rule_of
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import duration
-from gorilla.client.core.acquire import Wanted
-from gorilla.client.core.lock import LockOptions
+from gorilla.client.core.lock import LockOptions, parse_options
 from gorilla.client.core.owners import instance_of
 from gorilla.client.errors import (
     CoolingDown,
@@ -249,7 +248,7 @@ class Acquirer:
 
         """
         wish = self._wish
-        self._instance = instance_of(self._client._owners.of_thread())  # noqa: SLF001  it is not public
+        self._instance = instance_of(self._client._registry.owners.current())  # noqa: SLF001  it is not public
         if wish.in_session:
             self._session = self._opened()
             self._session_s = self._session.remaining()
@@ -279,16 +278,11 @@ class Acquirer:
             return self._end_session()
         self._client.hang_up()
         wish = self._wish
-        wanted = Wanted(
-            resources=(wish.resource,),
-            timeout_s=wish.timeout_s,
-            mode=wish.mode,
-            limit=wish.limit,
-            instance=self._instance,
-        )
+        options = LockOptions(timeout=wish.timeout_s, mode=wish.mode, limit=wish.limit)
+        call = parse_options((wish.resource,), options)[0].call(wish.owner, self._instance)
         try:
             client = anew()
-            lock = client._value(wanted.call(wish.owner))  # noqa: SLF001  only this names an instance
+            lock = client._value(call)  # noqa: SLF001  only this names an instance
             client.release(wish.resource, lock.token, failed=True)
         except RequestRefused:
             return True

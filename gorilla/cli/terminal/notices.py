@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from msgspec import UnsetType
+from typing_extensions import override
 
 from gorilla.cli.failures import explained
 from gorilla.cli.terminal.output import Output
@@ -37,8 +38,8 @@ class AnnouncingClient(Client):
         super().__init__(*endpoints, **options)
         self._say = say
         self._is_over = self.settings.deadline_s <= 2 * SILENT_S
-        self._requester.watch = self._watch
 
+    @override
     @contextmanager
     def _watch(self, wait_s: float) -> Iterator[None]:
         """Watch one call. A call that waits for a lock may take its time."""

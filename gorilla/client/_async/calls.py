@@ -17,8 +17,8 @@ from gorilla.client.calls.options import (
     moment_text,
 )
 from gorilla.client.core.events import EventWatch
+from gorilla.client.core.grant_warnings import warn_if_repeated
 from gorilla.client.core.pages import Cursor, each
-from gorilla.client.core.remarks import warn_if_repeated
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.wait import acquire_in_slices
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody

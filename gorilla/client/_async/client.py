@@ -10,12 +10,12 @@ from gorilla.client._async.areas import (
     AsyncSnapshots,
     AsyncTokens,
 )
-from gorilla.client._async.batching import TaskGathering
 from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client._async.factory import AsyncHolds
-from gorilla.client.core.cleanup import BackgroundCleanup
-from gorilla.client.core.ports import Io
-from gorilla.client.core.runtime import ClientBase
+from gorilla.client._async.keeper import TaskKeeper
+from gorilla.client._async.tasks import TaskCleanup, TaskOwners
+from gorilla.client.core.runtime import ClientBase, Runtime, Watch
+from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.aiohttp import AsyncIo
 from gorilla.client.transports.tokens import with_tokens
@@ -87,8 +87,7 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
             attempt_s=attempt_s,
             wait_slice_s=wait_slice_s,
         )
-        super().__init__(settings, _connect)
-        self._followed = self._runtimes
+        super().__init__(settings, _runtime)
         self.sessions = AsyncSessions(self._runtimes)
         self.policies = AsyncPolicies(self._runtimes)
         self.cluster = AsyncCluster(self._runtimes)
@@ -101,8 +100,9 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
         Calls that are under way raise :class:`ClosedError`. May be called again.
         """
         self._io.end_waits()
-        await self._let_all_go()
+        await release_all(self._requester, self._registry)
         await self._io.close()
+        await self._registry.keeper.close()
 
     async def hang_up(self) -> None:
         """End the calls of other tasks, and close all connections, but release nothing.
@@ -125,6 +125,7 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
         await self.close()
 
 
-def _connect(settings: ClientSettings) -> tuple[AsyncIo, Io, BackgroundCleanup]:
+def _runtime(settings: ClientSettings, name: str, watch: Watch) -> Runtime[AsyncIo]:
     transport = AsyncIo(settings)
-    return transport, TaskGathering(with_tokens(transport, settings)), BackgroundCleanup()
+    io = with_tokens(transport, settings)
+    return Runtime(settings, transport, io, watch, TaskOwners(name), TaskKeeper, TaskCleanup())

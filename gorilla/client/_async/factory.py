@@ -1,27 +1,24 @@
 """Makes the locks, sessions and elections of the client for asyncio."""
 
+from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Any
 
 from typing_extensions import Unpack, override
 
-from gorilla.client._async.keeper import KeepaliveTask
 from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncHolder, AsyncLock
 from gorilla.client.calls import locks
-from gorilla.client.core.extension import Extension
-from gorilla.client.core.hold import Callbacks, OnLost, Registered
+from gorilla.client.core.hold import HoldRegistry, OnLost
 from gorilla.client.core.lock import (
     ELECTION_S,
     ELECTIONS,
     AsyncLockOptions,
-    described,
     lock_of_election,
+    parse_options,
 )
-from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
-from gorilla.client.core.session import SessionBase, SessionHolder, WantedSession
-from gorilla.client.core.shutdown import let_all_go
+from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
 from gorilla.wire.bodies import HeldLockBody
 
 
@@ -29,10 +26,7 @@ class MakesAsyncLocks:
     """Makes locks; no request is sent before they are acquired."""
 
     _requester: Requester
-    _owners: Owners
-    _registered: Registered
-    _followed: Runtimes[Any] | None = None
-    """The runtimes in which its locks work; None for a session, which has only its own."""
+    _registry: HoldRegistry
 
     def lock(self, resource: str, **options: Unpack[AsyncLockOptions]) -> AsyncLock[AsyncHeldLock]:
         """Return a lock, which is not acquired yet.
@@ -45,13 +39,7 @@ class MakesAsyncLocks:
             ValueError: A value is invalid; the message names it.
 
         """
-        return AsyncLock(
-            self._requester,
-            self._owners,
-            self._registered,
-            *described((resource,), options, self._session()),
-            self._followed,
-        )
+        return self._lock((resource,), options, is_group=False)
 
     def semaphore(
         self, resource: str, **options: Unpack[AsyncLockOptions]
@@ -72,16 +60,19 @@ class MakesAsyncLocks:
         """Return several locks, acquired in one step, all or none; otherwise as :meth:`lock`."""
         if isinstance(resources, str):
             raise TypeError("resources: must be a list of names, not one name")
-        return AsyncLock(
-            self._requester,
-            self._owners,
-            self._registered,
-            *described(tuple(resources), options, self._session(), is_group=True),
-            self._followed,
-        )
+        return self._lock(tuple(resources), options, is_group=True)
 
-    def _session(self) -> SessionBase | None:
-        return None
+    def _lock(
+        self, resources: tuple[str, ...], options: AsyncLockOptions, *, is_group: bool
+    ) -> AsyncLock[Any]:
+        session, runtimes = self._scope()
+        parsed = parse_options(resources, options, session, is_group=is_group)
+        registry = self._registry
+        return AsyncLock(self._requester, registry.owners, registry, *parsed, runtimes)
+
+    @abstractmethod
+    def _scope(self) -> tuple[SessionBase | None, Runtimes[Any] | None]:
+        """Return the session of its locks, or else the runtimes in which they work."""
 
 
 class AsyncHeldSession(MakesAsyncLocks, SessionBase):
@@ -105,8 +96,8 @@ class AsyncHeldSession(MakesAsyncLocks, SessionBase):
             raise
 
     @override
-    def _session(self) -> SessionBase:
-        return self
+    def _scope(self) -> tuple[SessionBase, None]:
+        return self, None
 
 
 class AsyncSession(SessionHolder[AsyncHeldSession], AsyncHolder[AsyncHeldSession]):
@@ -120,25 +111,21 @@ class AsyncSession(SessionHolder[AsyncHeldSession], AsyncHolder[AsyncHeldSession
             OutcomeUnknown: It may have been opened; it then expires after its ttl.
 
         """
-        if (here := self._here()) is not self:
-            return await here.open()
-        return await self._hold(lambda _held: None)
+        return await self._hold(self._bound(), lambda _held: None)
 
     @override
-    def _actor(self) -> str:
-        return self._owners.of_task()
-
-    @override
-    def _held(self, extension: Extension, owner: str) -> AsyncHeldSession:
-        keeper = KeepaliveTask(extension, extends=True)
-        wishes = Callbacks(self._on_lost)
-        held = AsyncHeldSession(extension, self._wanted, owner, keeper, self._registered, wishes)
-        held._owners = self._owners  # noqa: SLF001 - its own kind
-        return held
+    def _held_type(self) -> type[AsyncHeldSession]:
+        return AsyncHeldSession
 
 
 class AsyncHolds(MakesAsyncLocks):
     """Makes what a client keeps alive in the background: locks, sessions and elections."""
+
+    _runtimes: Runtimes[Any]
+
+    @override
+    def _scope(self) -> tuple[None, Runtimes[Any]]:
+        return None, self._runtimes
 
     def session(
         self,
@@ -154,15 +141,15 @@ class AsyncHolds(MakesAsyncLocks):
             ttl: How long it outlives its last heartbeat (seconds).
             owner: Its owner; None: this task.
             metadata: Data that others can read: any JSON value.
-            on_lost: Called once, from the task that keeps it alive, when it is lost.
+            on_lost: Called once, by a task of the client, when it is lost.
 
         Raises:
             ValueError: A value is invalid; the message names it.
 
         """
-        wanted = WantedSession(ttl_s=ttl, owner=owner, metadata=metadata)
+        spec, registry = SessionSpec(ttl_s=ttl, owner=owner, metadata=metadata), self._registry
         return AsyncSession(
-            self._requester, self._owners, self._registered, wanted, on_lost, self._followed
+            self._requester, registry.owners, registry, spec, on_lost, self._runtimes
         )
 
     def election(self, name: str, **options: Unpack[AsyncLockOptions]) -> AsyncLock[AsyncHeldLock]:
@@ -184,7 +171,3 @@ class AsyncHolds(MakesAsyncLocks):
         """Return the leader of an election; None: there is none."""
         state = await self._requester.value(locks.show(ELECTIONS + name))
         return state.holders[0] if state.holders else None
-
-    async def _let_all_go(self) -> None:
-        """Release what is still held before the client is closed, within a bound."""
-        await let_all_go(self._requester, self._registered)

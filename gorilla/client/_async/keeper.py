@@ -1,98 +1,108 @@
-"""The task that keeps one hold of the client for asyncio."""
+"""The keeper of the client for asyncio: a timer of the event loop, and a task for each job."""
 
 import asyncio
-import contextlib
-from typing import TYPE_CHECKING, Final
+import os
+from collections.abc import Callable, Sequence
+from contextvars import Context, copy_context
+from typing import Final
 
 from typing_extensions import override
 
-from gorilla.client.core.clock import pause_s
-from gorilla.client.core.extension import Extension, Keeper, keep
-from gorilla.client.errors import LockLost
+from gorilla.client.core.cleanup import Work
+from gorilla.client.core.keeper import Job, Keeper, KeptHold
+from gorilla.client.core.retry import Requester
 
-if TYPE_CHECKING:
-    import weakref
-
-    from gorilla.client.core.hold import HoldBase
-
-SLICE_S: Final = 2.0
-"""Longest pause without a look at the clock: the loop's time does not count a machine's sleep."""
-
-STOPPED_S: Final = 5.0
-"""How long the end of a block waits for an ``on_lost`` that has begun (seconds)."""
+JOIN_S: Final = 5.0
+"""How long the end of a block waits for a callback, and again after cancelling it (seconds)."""
 
 
-class KeepaliveTask(Keeper):
-    """Keeps one hold, in a task that ends with it."""
-
-    def __init__(self, extension: Extension, *, extends: bool) -> None:
-        """Prepare the task; :meth:`start` starts it."""
-        self._extension = extension
-        self._held: weakref.ref[HoldBase] | None = None
-        self._extends = extends
-        self._woken = asyncio.Event()
-        self.is_over = False
-        self._turn = asyncio.Lock()
-        self._task: asyncio.Task[None] | None = None
-        self._is_telling = False
+class TaskKeeper(Keeper):
+    def __init__(self, requester: Requester) -> None:
+        super().__init__(requester)
+        self._pid = os.getpid()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._timer: asyncio.Handle | None = None
+        self._is_woken = False
+        self._tasks: set[asyncio.Task[None]] = set()
 
     @override
-    def start(self) -> None:
-        name = f"gorilla-keeps-{self._extension.hold.resource}"
-        keeping = keep(self, self._extension, extends=self._extends)
-        self._task = asyncio.get_running_loop().create_task(keeping, name=name)
+    def add(self, kept: KeptHold) -> None:
+        self._loop = self._loop or asyncio.get_running_loop()
+        kept.context = copy_context()
+        super().add(kept)
 
     @override
-    def stop(self) -> None:
-        self.is_over = True
-        self._woken.set()
-        if self._task is None or self._is_telling or self._task is asyncio.current_task():
+    def _wake(self) -> None:
+        if self._is_woken or self._loop is None or self._loop.is_closed():
             return
-        # Nobody needs the answer any more that it may be waiting for.
-        self._task.cancel()
+        earlier = self._timer
+        # In an empty context: the timer would keep that of the first caller alive for ever.
+        self._timer = self._loop.call_soon(self._on_timer, context=Context())
+        self._is_woken = True
+        if earlier is not None:
+            earlier.cancel()
+
+    def _on_timer(self) -> None:
+        assert self._loop is not None
+        if self._timer is not None:
+            self._timer.cancel()  # another one, if Ctrl-C has interrupted the wakeup
+        self._timer, self._is_woken = None, False
+        try:
+            pause_s = self._tick()
+        except (KeyboardInterrupt, SystemExit):
+            self._wake()  # the program may run the loop again
+            raise
+        if pause_s is not None:
+            self._timer = self._loop.call_later(pause_s, self._on_timer)
 
     @override
-    def abandon(self) -> None:
-        if self._task is not None and not (loop := self._task.get_loop()).is_closed():
-            loop.call_soon_threadsafe(self.stop)
+    def _start(
+        self,
+        work: Callable[[], Work],
+        done: Callable[[], None],
+        context: Context | None,
+        *,
+        is_callback: bool,
+    ) -> Job:
+        task = asyncio.get_running_loop().create_task(
+            work(),
+            name="gorilla-keeper-callback" if is_callback else "gorilla-keeper-request",
+            context=None if context is None else context.copy(),
+        )
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _task: done())
+        return _TaskJob(task)
 
     @override
-    async def stopped(self) -> None:
+    async def gather(self, works: Sequence[Callable[[], Work]]) -> None:
+        await asyncio.gather(*(work() for work in works))
+
+    @override
+    async def close(self) -> None:
+        if os.getpid() == self._pid and self._loop is asyncio.get_running_loop():
+            others = self._tasks - {asyncio.current_task()}
+            if cancelled := [task for task in others if task.cancelling()]:
+                await asyncio.wait(cancelled, timeout=JOIN_S)
+
+
+class _TaskJob(Job):
+    def __init__(self, task: asyncio.Task[None]) -> None:
+        self._task = task
+
+    @property
+    def _runs_elsewhere(self) -> bool:
         task = self._task
-        if task is None or task is asyncio.current_task() or task.get_loop().is_closed():
-            return
-        await asyncio.wait([task], timeout=STOPPED_S)
-        if task.cancel():
-            await asyncio.wait([task], timeout=STOPPED_S)
+        return not (task.done() or task.get_loop().is_closed() or task is asyncio.current_task())
 
     @override
-    async def pause_until(self, at_s: float) -> bool:
-        now_s = self._extension.requester.now_s
-        while not self.is_over:
-            left_s = at_s - now_s()
-            if left_s <= 0 or self._woken.is_set():
-                self._woken.clear()
-                return True
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(pause_s(left_s), SLICE_S)):
-                    await self._woken.wait()
-        return False
+    def cancel(self) -> None:
+        if self._runs_elsewhere and not self._task.cancelling():
+            self._task.cancel()
 
     @override
-    def nudge(self) -> None:
-        self._woken.set()
-
-    @override
-    def turn(self) -> contextlib.AbstractAsyncContextManager[None]:
-        return self._turn
-
-    @override
-    def watch(self, held: "weakref.ref[HoldBase]") -> None:
-        self._held = held
-
-    @override
-    async def tell(self, error: LockLost) -> None:
-        self._is_telling = True
-        held = None if self._held is None else self._held()
-        if held is not None:
-            await held.tell_lost(error)
+    async def join(self) -> None:
+        if self._runs_elsewhere:
+            await asyncio.wait([self._task], timeout=JOIN_S)
+            if self._task.cancel():
+                await asyncio.wait([self._task], timeout=JOIN_S)

@@ -1,57 +1,55 @@
-"""Locks of the client for asyncio."""
+"""Locks and ``async with`` blocks of the client for asyncio."""
 
 import asyncio
 import functools
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from inspect import currentframe
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, cast
 
 from typing_extensions import override
 
-from gorilla.client._async.keeper import KeepaliveTask
-from gorilla.client.core.acquire import Beginning
-from gorilla.client.core.blocks import Block, HolderBase, entered_block, leaves_block
-from gorilla.client.core.extension import Extension
+from gorilla.client.core.acquire import Acquisition
+from gorilla.client.core.blocks import Block, HoldTable, Via, entered_block, exit_per_block
 from gorilla.client.core.hold import GroupView, HoldBase, LockView
-from gorilla.client.core.lock import LockBase
+from gorilla.client.core.holder import Binding, HolderBase
+from gorilla.client.core.lock import LockBase, raise_nothing_held
 from gorilla.client.errors import LockLost
 from gorilla.wire.bodies import LockBody
 
 H = TypeVar("H", bound=HoldBase)
+P = ParamSpec("P")
+R = TypeVar("R")
 
 
 class AsyncHolder(HolderBase[H]):
     """Something that ``async with`` blocks can hold."""
 
-    async def _hold(self, keep: Callable[[H], None]) -> H:
-        """Acquire it, let ``keep`` note the hold, and return it.
+    async def _hold(self, binding: Binding[H], record: Callable[[H], None]) -> H:
+        """Acquire it, let ``record`` note the hold, and return it.
 
         A call that is cancelled or interrupted, at whatever point, leaves nothing behind.
         """
-        begun: Beginning[H] = Beginning(self._registered)
+        acquisition = Acquisition(binding.requester, binding.registry)
         try:
-            held = await self._begin(begun)
-            keep(held)
+            held = await self._begin(acquisition)
+            record(held)
             held.hand_over()
             return held  # noqa: TRY300 - an exception may come just here
         except BaseException as error:
-            self._failed(begun, error)
+            binding.abort(acquisition, error)
             raise
 
     async def __aenter__(self) -> H:
         """Acquire it for a block."""
         block, is_statement = entered_block(self)
-        caller = currentframe().f_back if is_statement else None  # type: ignore[union-attr]
-        frame = 0 if caller is None else id(caller)
-        return await self._here()._hold_for(block, frame)  # noqa: SLF001 - its own kind
+        frame = id(inspect.currentframe().f_back) if is_statement else 0  # type: ignore[union-attr]
+        binding = self._bound()
+        actor = binding.owners.current()
+        return await self._hold(binding, partial(self._enter, binding.table, block, frame, actor))
 
-    async def _hold_for(self, block: Block[H] | None, frame: int) -> H:
-        return await self._hold(partial(self._enter, block, frame, self._owners.of_task()))
-
-    def _leave(
+    def _exit(
         self,
         block: Block[H],
         _kind: type[BaseException] | None,
@@ -67,40 +65,39 @@ class AsyncHolder(HolderBase[H]):
         """
         held = block.held
         if held is None:
-            return self._here()._finish_by_name(error)  # noqa: SLF001 - its own kind
+            return self._exit_by_name(error)
         # The statement drops its ``__aexit__`` now; from here on, the block ends with the
         # coroutine.
         held.extend_no_more()
-        ending = self._finish_block(block, held, error)
+        ending = self._exit_block(block, held, error)
         block.watch(ending)
         return ending
 
-    __aexit__ = leaves_block(_leave)
+    __aexit__ = exit_per_block(_exit)
 
-    async def _finish_block(self, block: Block[H], held: H, error: BaseException | None) -> None:
-        await self._finish(held, error)
-        block.leave()
+    async def _exit_block(self, block: Block[H], held: H, error: BaseException | None) -> None:
+        try:
+            await _end_block(held, error)
+        finally:
+            block.leave()
 
-    async def _finish_by_name(self, error: BaseException | None) -> None:
+    async def _exit_by_name(self, error: BaseException | None) -> None:
         lost = None
-        for one in self._ended(self._owners.of_task(), error):
+        for held in self._bound().pop_entered(error):
             try:
-                await self._finish(one, error)
+                await _end_block(held, error)
             except LockLost as found:
                 lost = lost or found
         if lost is not None:
             raise lost
 
-    async def _finish(self, held: H, error: BaseException | None) -> None:
-        try:
-            await held.end_block(error)
-        except BaseException as interruption:
-            held.interrupted(interruption)
-            raise
 
-
-P = ParamSpec("P")
-R = TypeVar("R")
+async def _end_block(held: HoldBase, error: BaseException | None) -> None:
+    try:
+        await held.end_block(error)
+    except BaseException as interruption:
+        held.interrupted(interruption)
+        raise
 
 
 class AsyncHeldLock(HoldBase, LockView):
@@ -175,23 +172,23 @@ class AsyncHeldLock(HoldBase, LockView):
             others = body.uncancel()
             if isinstance(error, asyncio.CancelledError) and others == 0:
                 error = None
-        await self.finish(error)
+        await super().end_block(error)
 
 
 class AsyncHeldGroup(AsyncHeldLock, GroupView):
     """Several locks that this program holds, all of them or none."""
 
 
-H = TypeVar("H", bound=AsyncHeldLock)
+L = TypeVar("L", bound=AsyncHeldLock)
 
 
-class AsyncLock(LockBase[H], AsyncHolder[H]):
+class AsyncLock(LockBase[L], AsyncHolder[L]):
     """A lock to acquire by a block (``async with``), as a decorator, or by :meth:`acquire`.
 
     It may be used repeatedly, and by several tasks at once: each use acquires for itself.
     """
 
-    def acquire(self) -> Coroutine[Any, Any, H]:
+    def acquire(self) -> Coroutine[Any, Any, L]:
         """Acquire it, waiting as long as ``wait`` says.
 
         The result is true, and is kept alive until :meth:`release`. Once you use anything else of
@@ -211,12 +208,16 @@ class AsyncLock(LockBase[H], AsyncHolder[H]):
 
     def _caller(self) -> str | None:
         """Return the owner of this task; None outside of a loop."""
-        return self._here()._owners.of_caller()  # noqa: SLF001 - its own kind
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            return None
+        return self._bound().owners.current()
 
-    async def _acquire(self, actor: str | None) -> H:
-        if (here := self._here()) is not self:
-            return await here._acquire(actor)  # noqa: SLF001 - its own kind
-        return await self._hold(partial(self._acquired.push, actor or self._actor()))
+    async def _acquire(self, caller: str | None) -> L:
+        binding = self._bound()
+        actor = caller or binding.owners.current()
+        return await self._hold(binding, partial(binding.table.add, actor, Via.ACQUIRE))
 
     def release(self) -> Coroutine[Any, Any, None]:
         """Release what this task last acquired by :meth:`acquire` of this object.
@@ -229,16 +230,14 @@ class AsyncLock(LockBase[H], AsyncHolder[H]):
         """
         return self._release(self._caller())
 
-    async def _release(self, actor: str | None) -> None:
-        if (here := self._here()) is not self:
-            await here._release(actor)  # noqa: SLF001 - its own kind
-            return
-        actor = actor or self._actor()
-        held = self._acquired.last(actor) or self._nothing()
+    async def _release(self, caller: str | None) -> None:
+        binding = self._bound()
+        actor = caller or binding.owners.current()
+        held = binding.table.last_acquired(actor) or raise_nothing_held(binding)
         try:
             await held.release()
         finally:
-            self._acquired.remove(actor, held)
+            binding.table.remove(held)
 
     def extend(self, timeout: float | None = None) -> Coroutine[Any, Any, None]:
         """Extend now what this task holds through this object, as :meth:`AsyncHeldLock.extend`.
@@ -250,31 +249,23 @@ class AsyncLock(LockBase[H], AsyncHolder[H]):
         """
         return self._extend(self._caller(), timeout)
 
-    async def _extend(self, actor: str | None, timeout_s: float | None) -> None:
-        here = self._here()
-        await here._own(actor or here._actor()).extend(timeout_s)  # noqa: SLF001 - its own kind
+    async def _extend(self, caller: str | None, timeout_s: float | None) -> None:
+        binding = self._bound()
+        held = binding.table.own(caller or binding.owners.current()) or raise_nothing_held(binding)
+        await held.extend(timeout_s)
 
     @override
-    def _actor(self) -> str:
-        return self._owners.of_task()
-
-    @override
-    def _enter(self, block: Block[H] | None, frame: int, actor: str, held: H) -> None:
+    def _enter(
+        self, table: HoldTable[L], block: Block[L] | None, frame: int, actor: str, held: L
+    ) -> None:
         body = asyncio.current_task()
-        if self._wishes.cancels and body is not None:
+        if self._callbacks.cancel_on_lost and body is not None:
             held.cancels(body)
-        super()._enter(block, frame, actor, held)
+        super()._enter(table, block, frame, actor, held)
 
     @override
-    def _held(self, extension: Extension, owner: str) -> H:
-        wanted, wishes = self._wanted, self._wishes
-        extends = wanted.extends and wanted.timeout_s is not None
-        keeper = None
-        if extends or (wishes.is_told and wanted.timeout_s is not None):
-            keeper = KeepaliveTask(extension, extends=extends)
-        kind = AsyncHeldGroup if wanted.is_group else AsyncHeldLock
-        held = kind(extension, wanted, owner, keeper, self._registered, wishes)
-        return cast("H", held)
+    def _held_type(self) -> type[L]:
+        return cast("type[L]", AsyncHeldGroup if self._spec.is_group else AsyncHeldLock)
 
     def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
         """Return a coroutine function that holds the lock during each call of ``function``.

@@ -5,12 +5,14 @@ from types import TracebackType
 from typing import Self
 
 from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots, Tokens
-from gorilla.client._sync.batching import ThreadGathering
 from gorilla.client._sync.calls import PlainCalls
 from gorilla.client._sync.factory import Holds
+from gorilla.client._sync.keeper import ThreadKeeper
 from gorilla.client.core.cleanup import Cleanup
-from gorilla.client.core.ports import Io
-from gorilla.client.core.runtime import ClientBase
+from gorilla.client.core.owners import Owners
+from gorilla.client.core.runner import run_now
+from gorilla.client.core.runtime import ClientBase, Runtime, Watch
+from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import with_tokens
@@ -82,8 +84,7 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
             attempt_s=attempt_s,
             wait_slice_s=wait_slice_s,
         )
-        super().__init__(settings, _connect)
-        self._followed = self._runtimes
+        super().__init__(settings, _runtime)
         self.sessions = Sessions(self._runtimes)
         self.policies = Policies(self._runtimes)
         self.cluster = Cluster(self._runtimes)
@@ -96,8 +97,9 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
         Calls that are under way raise :class:`ClosedError`. May be called again.
         """
         self._io.end_waits()
-        self._let_all_go()
+        run_now(release_all(self._requester, self._registry))
         self._io.close()
+        run_now(self._registry.keeper.close())
 
     def hang_up(self) -> None:
         """End the calls of other threads, and close all connections, but release nothing.
@@ -120,6 +122,7 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
         self.close()
 
 
-def _connect(settings: ClientSettings) -> tuple[BlockingIo, Io, Cleanup]:
+def _runtime(settings: ClientSettings, name: str, watch: Watch) -> Runtime[BlockingIo]:
     transport = BlockingIo(settings)
-    return transport, ThreadGathering(with_tokens(transport, settings)), Cleanup()
+    io = with_tokens(transport, settings)
+    return Runtime(settings, transport, io, watch, Owners(name), ThreadKeeper, Cleanup())

@@ -1,23 +1,26 @@
 # Written by `make generate` from gorilla/client/_async/factory.py: change it there.
 """Makes the locks, sessions and elections of the client that blocks."""
 
+from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Any
 
 from typing_extensions import Unpack, override
 
-from gorilla.client._sync.keeper import KeepaliveThread
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Holder, Lock
 from gorilla.client.calls import locks
-from gorilla.client.core.extension import Extension
-from gorilla.client.core.hold import Callbacks, OnLost, Registered
-from gorilla.client.core.lock import ELECTION_S, ELECTIONS, LockOptions, described, lock_of_election
-from gorilla.client.core.owners import Owners
+from gorilla.client.core.hold import HoldRegistry, OnLost
+from gorilla.client.core.lock import (
+    ELECTION_S,
+    ELECTIONS,
+    LockOptions,
+    lock_of_election,
+    parse_options,
+)
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runner import run_now
 from gorilla.client.core.runtime import Runtimes
-from gorilla.client.core.session import SessionBase, SessionHolder, WantedSession
-from gorilla.client.core.shutdown import let_all_go
+from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
 from gorilla.wire.bodies import HeldLockBody
 
 
@@ -25,10 +28,7 @@ class MakesLocks:
     """Makes locks; no request is sent before they are acquired."""
 
     _requester: Requester
-    _owners: Owners
-    _registered: Registered
-    _followed: Runtimes[Any] | None = None
-    """The runtimes in which its locks work; None for a session, which has only its own."""
+    _registry: HoldRegistry
 
     def lock(self, resource: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:
         """Return a lock, which is not acquired yet.
@@ -41,13 +41,7 @@ class MakesLocks:
             ValueError: A value is invalid; the message names it.
 
         """
-        return Lock(
-            self._requester,
-            self._owners,
-            self._registered,
-            *described((resource,), options, self._session()),
-            self._followed,
-        )
+        return self._lock((resource,), options, is_group=False)
 
     def semaphore(self, resource: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:
         """Return a lock that ``limit`` owners may hold at once; otherwise as :meth:`lock`.
@@ -64,16 +58,19 @@ class MakesLocks:
         """Return several locks, acquired in one step, all or none; otherwise as :meth:`lock`."""
         if isinstance(resources, str):
             raise TypeError("resources: must be a list of names, not one name")
-        return Lock(
-            self._requester,
-            self._owners,
-            self._registered,
-            *described(tuple(resources), options, self._session(), is_group=True),
-            self._followed,
-        )
+        return self._lock(tuple(resources), options, is_group=True)
 
-    def _session(self) -> SessionBase | None:
-        return None
+    def _lock(
+        self, resources: tuple[str, ...], options: LockOptions, *, is_group: bool
+    ) -> Lock[Any]:
+        session, runtimes = self._scope()
+        parsed = parse_options(resources, options, session, is_group=is_group)
+        registry = self._registry
+        return Lock(self._requester, registry.owners, registry, *parsed, runtimes)
+
+    @abstractmethod
+    def _scope(self) -> tuple[SessionBase | None, Runtimes[Any] | None]:
+        """Return the session of its locks, or else the runtimes in which they work."""
 
 
 class HeldSession(MakesLocks, SessionBase):
@@ -97,8 +94,8 @@ class HeldSession(MakesLocks, SessionBase):
             raise
 
     @override
-    def _session(self) -> SessionBase:
-        return self
+    def _scope(self) -> tuple[SessionBase, None]:
+        return self, None
 
 
 class Session(SessionHolder[HeldSession], Holder[HeldSession]):
@@ -112,25 +109,21 @@ class Session(SessionHolder[HeldSession], Holder[HeldSession]):
             OutcomeUnknown: It may have been opened; it then expires after its ttl.
 
         """
-        if (here := self._here()) is not self:
-            return here.open()
-        return self._hold(lambda _held: None)
+        return self._hold(self._bound(), lambda _held: None)
 
     @override
-    def _actor(self) -> str:
-        return self._owners.of_thread()
-
-    @override
-    def _held(self, extension: Extension, owner: str) -> HeldSession:
-        keeper = KeepaliveThread(extension, extends=True)
-        wishes = Callbacks(self._on_lost)
-        held = HeldSession(extension, self._wanted, owner, keeper, self._registered, wishes)
-        held._owners = self._owners  # noqa: SLF001 - its own kind
-        return held
+    def _held_type(self) -> type[HeldSession]:
+        return HeldSession
 
 
 class Holds(MakesLocks):
     """Makes what a client keeps alive in the background: locks, sessions and elections."""
+
+    _runtimes: Runtimes[Any]
+
+    @override
+    def _scope(self) -> tuple[None, Runtimes[Any]]:
+        return None, self._runtimes
 
     def session(
         self,
@@ -146,16 +139,14 @@ class Holds(MakesLocks):
             ttl: How long it outlives its last heartbeat (seconds).
             owner: Its owner; None: this thread.
             metadata: Data that others can read: any JSON value.
-            on_lost: Called once, from the thread that keeps it alive, when it is lost.
+            on_lost: Called once, by a thread of the client, when it is lost.
 
         Raises:
             ValueError: A value is invalid; the message names it.
 
         """
-        wanted = WantedSession(ttl_s=ttl, owner=owner, metadata=metadata)
-        return Session(
-            self._requester, self._owners, self._registered, wanted, on_lost, self._followed
-        )
+        spec, registry = SessionSpec(ttl_s=ttl, owner=owner, metadata=metadata), self._registry
+        return Session(self._requester, registry.owners, registry, spec, on_lost, self._runtimes)
 
     def election(self, name: str, **options: Unpack[LockOptions]) -> Lock[HeldLock]:
         """Return an election: a lock whose holder is the leader.
@@ -176,7 +167,3 @@ class Holds(MakesLocks):
         """Return the leader of an election; None: there is none."""
         state = run_now(self._requester.value(locks.show(ELECTIONS + name)))
         return state.holders[0] if state.holders else None
-
-    def _let_all_go(self) -> None:
-        """Release what is still held before the client is closed, within a bound."""
-        run_now(let_all_go(self._requester, self._registered))

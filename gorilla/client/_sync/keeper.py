@@ -1,124 +1,208 @@
-"""The thread that keeps one hold of the blocking client."""
+"""The keeper of the blocking client: a thread for its timer, and pools of threads for its jobs.
+
+All are daemon threads that end when they are idle. ``concurrent.futures`` has neither kind, and
+would keep a program from ending while a request or a callback hangs.
+"""
 
 import contextlib
+import logging
+import os
 import threading
-from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Sequence
+from contextvars import Context
+from queue import Empty, SimpleQueue
+from typing import Final
 
 from typing_extensions import override
 
-from gorilla.client.core.clock import pause_s
-from gorilla.client.core.extension import Extension, Keeper, keep
+from gorilla.client.core.cleanup import Work
+from gorilla.client.core.clock import now_s
+from gorilla.client.core.keeper import Job, Keeper
+from gorilla.client.core.retry import Requester
 from gorilla.client.core.runner import run_now
-from gorilla.client.errors import LockLost, Unavailable
+from gorilla.client.transports.latches import Latch
 
-if TYPE_CHECKING:
-    import weakref
+log: Final = logging.getLogger("gorilla.client")
 
-    from gorilla.client.core.hold import HoldBase
+STALL_S: Final = 0.01
+"""A pool grows if jobs wait, and none of its threads has taken one for so long (seconds)."""
 
-SLICE_S: Final = 2.0
-"""Longest pause without a look at the clock: a pause does not count the sleep of a machine."""
+IDLE_S: Final = 2.0
+"""A thread of a pool ends after so long without a job (seconds)."""
 
-TURN_S: Final = 2.0
-"""How long a release waits for an extension that is under way, on top of the time of an attempt
-(seconds): one that a node does not answer is asked elsewhere after that."""
-
-STOPPED_S: Final = 1.0
-"""How long the end of a thread that was told to stop is waited for (seconds)."""
+JOIN_S: Final = 1.0
+"""How long the end of a block waits for a callback, and ``close()`` for all threads (seconds)."""
 
 
-class KeepaliveThread(Keeper):
-    """Keeps one hold, in a thread that ends with it."""
-
-    def __init__(self, extension: Extension, *, extends: bool) -> None:
-        """Prepare the thread; :meth:`start` starts it."""
-        self._extension = extension
-        self._held: weakref.ref[HoldBase] | None = None
-        self._extends = extends
-        # An exception out of a signal handler may come just after a condition was entered by its
-        # own ``with``, which is written in Python; it would stay locked.
-        self._guard = threading.Lock()
-        self._woken = threading.Condition(self._guard)
-        self.is_over = False
-        self._is_nudged = False
-        self._turn: object = None
-        """The call that is changing the hold; None: there is none."""
-        self._thread = threading.Thread(
-            target=self._run, name=f"gorilla-keeps-{extension.hold.resource}", daemon=True
-        )
+class ThreadKeeper(Keeper):
+    def __init__(self, requester: Requester) -> None:
+        super().__init__(requester)
+        self._pid = os.getpid()
+        # Unlike the events and conditions of ``threading``, it can't be left locked by Ctrl-C.
+        self._wakeups: SimpleQueue[None] = SimpleQueue()
+        self._is_running = threading.Lock()
+        """Held by the timer's thread. Of two that are started at once, the second ends."""
+        self._thread: threading.Thread | None = None
+        self._is_closed = False
+        self._requests = _Pool("gorilla-keeper-request")
+        self._callbacks = _Pool("gorilla-keeper-callback")
 
     @override
-    def start(self) -> None:
-        self._thread.start()
+    def _wake(self) -> None:
+        self._wakeups.put(None)
+        if not self._is_running.locked() and os.getpid() == self._pid:
+            threading.Thread(target=self._run, name="gorilla-keeper", daemon=True).start()
 
     def _run(self) -> None:
-        run_now(keep(self, self._extension, extends=self._extends))
+        # A wakeup that came just before the release has started no other thread.
+        while not self._wakeups.empty() and self._is_running.acquire(blocking=False):
+            try:
+                self._thread = threading.current_thread()
+                self._tick_until_idle()
+            finally:
+                self._is_running.release()
+
+    def _tick_until_idle(self) -> None:
+        while True:
+            for _ in range(self._wakeups.qsize()):
+                self._wakeups.get()
+            pause_s = self._tick()
+            if self._requests.grow() | self._callbacks.grow():
+                pause_s = min(pause_s or STALL_S, STALL_S)
+            elif pause_s is None:
+                return
+            elif self._is_closed and not self._timers:
+                continue
+            with contextlib.suppress(Empty):
+                self._wakeups.get(timeout=pause_s)
 
     @override
-    def stop(self) -> None:
-        with self._guard:
-            self.is_over = True
-            self._woken.notify_all()
+    def _start(
+        self,
+        work: Callable[[], Work],
+        done: Callable[[], None],
+        context: Context | None,
+        *,
+        is_callback: bool,
+    ) -> Job:
+        job = _ThreadJob(work, done)
+        (self._callbacks if is_callback else self._requests).jobs.put(job)
+        if threading.current_thread() is not self._thread:
+            self._wake()
+        return job
 
     @override
-    def abandon(self) -> None:
-        # The collector may run in the very thread that is about to let go of the condition.
-        self.is_over = True
+    async def gather(self, works: Sequence[Callable[[], Work]]) -> None:
+        # Without threads: a client is often closed at exit, when none can be started any more.
+        for work in works:
+            await work()
 
     @override
-    async def stopped(self) -> None:
-        if self._thread.is_alive() and threading.current_thread() is not self._thread:
-            self._thread.join(STOPPED_S)
+    async def close(self) -> None:
+        if os.getpid() != self._pid:
+            return
+        self._is_closed = True
+        self._wakeups.put(None)
+        until_s = now_s() + JOIN_S
+        _join([] if self._thread is None else [self._thread], until_s)
+        _join([*self._requests.stop(), *self._callbacks.stop()], until_s)
+        if self._is_running.locked():  # the last requests may have started it again
+            _join([] if self._thread is None else [self._thread], until_s)
 
-    @override
-    async def pause_until(self, at_s: float) -> bool:
-        now_s = self._extension.requester.now_s
-        with self._guard:
-            while not self.is_over:
-                left_s = at_s - now_s()
-                if left_s <= 0 or self._is_nudged:
-                    self._is_nudged = False
-                    return True
-                self._woken.wait(min(pause_s(left_s), SLICE_S))
-        return False
 
-    @override
-    def nudge(self) -> None:
-        with self._guard:
-            self._is_nudged = True
-            self._woken.notify_all()
+class _ThreadJob(Job):
+    def __init__(self, work: Callable[[], Work], done: Callable[[], None]) -> None:
+        self._work = work
+        self._done = done
+        self._thread: threading.Thread | None = None
+        self._has_ended = Latch()
 
-    @override
-    @contextlib.asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
-        own = object()
+    def run(self) -> None:
+        self._thread = threading.current_thread()
         try:
-            self._take_turn(own)
-            yield
+            run_now(self._work())
+        except Exception:
+            log.exception("a job of the keeper failed")
         finally:
-            with self._guard:
-                if self._turn is own:
-                    self._turn = None
-                    self._woken.notify_all()
-
-    def _take_turn(self, own: object) -> None:
-        now_s = self._extension.requester.now_s
-        until_s = now_s() + self._extension.requester.settings.attempt_s + TURN_S
-        with self._guard:
-            while self._turn is not None:
-                left_s = until_s - now_s()
-                if left_s <= 0:
-                    raise Unavailable("an extension of the lock is under way, and gets no answer")
-                self._woken.wait(left_s)
-            self._turn = own
+            self._has_ended.set()
+            with contextlib.suppress(RuntimeError):  # no thread can be started at exit
+                self._done()
+            del self._work, self._done
 
     @override
-    def watch(self, held: "weakref.ref[HoldBase]") -> None:
-        self._held = held
+    def cancel(self) -> None:
+        """Do nothing: a thread can't be interrupted."""
 
     @override
-    async def tell(self, error: LockLost) -> None:
-        held = None if self._held is None else self._held()
-        if held is not None:
-            await held.tell_lost(error)
+    async def join(self) -> None:
+        if self._thread is not threading.current_thread():
+            self._has_ended.wait(JOIN_S)
+
+
+class _Pool:
+    """Threads for jobs: one as long as jobs end quickly, and as many as it takes if they block."""
+
+    def __init__(self, name: str) -> None:
+        self.jobs: SimpleQueue[_ThreadJob | None] = SimpleQueue()
+        self._name = name
+        self._threads: set[threading.Thread] = set()
+        self._progress_s: float | None = None
+        """When a job was last taken, or was first seen waiting."""
+
+    def grow(self) -> bool:
+        """Add threads if jobs are stuck; return whether any waits. Only the timer calls it."""
+        waiting = self.jobs.qsize()
+        if not waiting:
+            self._progress_s = None
+            return False
+        if self._progress_s is None:
+            self._progress_s = now_s()
+        if not self._threads or now_s() - self._progress_s >= STALL_S:
+            # Doubling gets past a thousand jobs that block in ten steps.
+            for _ in range(min(waiting, max(1, len(self._threads)))):
+                if not self._add_thread():
+                    break
+        return True
+
+    def _add_thread(self) -> bool:
+        thread = threading.Thread(target=self._work, name=self._name, daemon=True)
+        self._threads.add(thread)
+        try:
+            thread.start()
+        except RuntimeError:
+            # The system allows no more, or the interpreter is shutting down.
+            self._threads.discard(thread)
+            if not self._threads:
+                self._run_next(timeout_s=0.0)
+            return False
+        return True
+
+    def _work(self) -> None:
+        try:
+            while self._run_next(IDLE_S):
+                pass
+        finally:
+            self._threads.discard(threading.current_thread())
+
+    def _run_next(self, timeout_s: float) -> bool:
+        try:
+            job = self.jobs.get(timeout=timeout_s)
+        except Empty:
+            return False
+        if job is not None:
+            self._progress_s = now_s()
+            job.run()
+        return job is not None
+
+    def stop(self) -> list[threading.Thread]:
+        """Let the threads end after the jobs that are there, and return them."""
+        threads = list(self._threads)
+        for _ in threads:
+            self.jobs.put(None)
+        return threads
+
+
+def _join(threads: Sequence[threading.Thread], until_s: float) -> None:
+    for thread in threads:
+        if thread.is_alive() and thread is not threading.current_thread():
+            thread.join(max(0.0, until_s - now_s()))

@@ -1,58 +1,56 @@
-"""Locks of the blocking client."""
+"""Locks and ``with`` blocks of the blocking client."""
 
 import functools
 import inspect
 import sys
 from collections.abc import Callable
 from functools import partial
-from inspect import currentframe
 from types import TracebackType
 from typing import ParamSpec, TypeVar, cast
 
 from typing_extensions import override
 
-from gorilla.client._sync.keeper import KeepaliveThread
-from gorilla.client.core.acquire import Beginning
-from gorilla.client.core.blocks import Block, HolderBase, entered_block, leaves_block
-from gorilla.client.core.extension import Extension
+from gorilla.client.core.acquire import Acquisition
+from gorilla.client.core.blocks import Block, Via, entered_block, exit_per_block
 from gorilla.client.core.hold import GroupView, HoldBase, LockView
-from gorilla.client.core.lock import LockBase
+from gorilla.client.core.holder import Binding, HolderBase
+from gorilla.client.core.lock import LockBase, raise_nothing_held
 from gorilla.client.core.runner import run_now
 from gorilla.client.errors import LockLost
 from gorilla.wire.bodies import LockBody
 
 H = TypeVar("H", bound=HoldBase)
+P = ParamSpec("P")
+R = TypeVar("R")
 
 
 class Holder(HolderBase[H]):
     """Something that ``with`` blocks can hold."""
 
-    def _hold(self, keep: Callable[[H], None]) -> H:
-        """Acquire it, let ``keep`` note the hold, and return it.
+    def _hold(self, binding: Binding[H], record: Callable[[H], None]) -> H:
+        """Acquire it, let ``record`` note the hold, and return it.
 
         A call that is interrupted, at whatever point, leaves nothing behind.
         """
-        begun: Beginning[H] = Beginning(self._registered)
+        acquisition = Acquisition(binding.requester, binding.registry)
         try:
-            held = run_now(self._begin(begun))
-            keep(held)
+            held = run_now(self._begin(acquisition))
+            record(held)
             held.hand_over()
             return held  # noqa: TRY300 - an exception may come just here
         except BaseException as error:
-            self._failed(begun, error)
+            binding.abort(acquisition, error)
             raise
 
     def __enter__(self) -> H:
         """Acquire it for a block."""
         block, is_statement = entered_block(self)
-        caller = currentframe().f_back if is_statement else None  # type: ignore[union-attr]
-        frame = 0 if caller is None else id(caller)
-        return self._here()._hold_for(block, frame)  # noqa: SLF001 - its own kind
+        frame = id(inspect.currentframe().f_back) if is_statement else 0  # type: ignore[union-attr]
+        binding = self._bound()
+        actor = binding.owners.current()
+        return self._hold(binding, partial(self._enter, binding.table, block, frame, actor))
 
-    def _hold_for(self, block: Block[H] | None, frame: int) -> H:
-        return self._hold(partial(self._enter, block, frame, self._owners.of_thread()))
-
-    def _leave(
+    def _exit(
         self,
         block: Block[H],
         _kind: type[BaseException] | None,
@@ -66,37 +64,32 @@ class Holder(HolderBase[H]):
             RuntimeError: It was entered by name, and it is unclear which block ends.
 
         """
-        held = block.held
-        if held is not None:
-            self._finish(held, error)
-            block.leave()
-        else:
-            self._here()._finish_by_name(error)  # noqa: SLF001 - its own kind
-
-    def _finish_by_name(self, error: BaseException | None) -> None:
-        lost = None
-        for one in self._ended(self._owners.of_thread(), error):
+        if (held := block.held) is not None:
             try:
-                self._finish(one, error)
+                _end_block(held, error)
+            finally:
+                block.leave()
+            return
+        lost = None
+        for held in self._bound().pop_entered(error):
+            try:
+                _end_block(held, error)
             except LockLost as found:
                 lost = lost or found
         if lost is not None:
             raise lost
 
-    __exit__ = leaves_block(_leave)
-
-    def _finish(self, held: H, error: BaseException | None) -> None:
-        try:
-            run_now(held.finish(error))
-        except BaseException as interruption:
-            if sys.is_finalizing():
-                return  # a generator left until exit: the release was sent, no answer can be read
-            held.interrupted(interruption)
-            raise
+    __exit__ = exit_per_block(_exit)
 
 
-P = ParamSpec("P")
-R = TypeVar("R")
+def _end_block(held: HoldBase, error: BaseException | None) -> None:
+    try:
+        run_now(held.end_block(error))
+    except BaseException as interruption:
+        if sys.is_finalizing():
+            return  # a generator left until exit: the release was sent, no answer can be read
+        held.interrupted(interruption)
+        raise
 
 
 class HeldLock(HoldBase, LockView):
@@ -149,16 +142,16 @@ class HeldGroup(HeldLock, GroupView):
     """Several locks that this program holds, all of them or none."""
 
 
-H = TypeVar("H", bound=HeldLock)
+L = TypeVar("L", bound=HeldLock)
 
 
-class Lock(LockBase[H], Holder[H]):
+class Lock(LockBase[L], Holder[L]):
     """A lock to acquire by a block (``with``), as a decorator, or by :meth:`acquire`.
 
     It may be used repeatedly, and by several threads at once: each use acquires for itself.
     """
 
-    def acquire(self) -> H:
+    def acquire(self) -> L:
         """Acquire it, waiting as long as ``wait`` says.
 
         The result is true, and is kept alive until :meth:`release`. Once you use anything else of
@@ -173,9 +166,9 @@ class Lock(LockBase[H], Holder[H]):
             OutcomeUnknown: It may have been acquired; asking again is safe.
 
         """
-        if (here := self._here()) is not self:
-            return here.acquire()
-        return self._hold(partial(self._acquired.push, self._actor()))
+        binding = self._bound()
+        actor = binding.owners.current()
+        return self._hold(binding, partial(binding.table.add, actor, Via.ACQUIRE))
 
     def release(self) -> None:
         """Release what this thread last acquired by :meth:`acquire` of this object.
@@ -186,15 +179,12 @@ class Lock(LockBase[H], Holder[H]):
             GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
 
         """
-        if (here := self._here()) is not self:
-            here.release()
-            return
-        actor = self._actor()
-        held = self._acquired.last(actor) or self._nothing()
+        binding = self._bound()
+        held = binding.table.last_acquired(binding.owners.current()) or raise_nothing_held(binding)
         try:
             held.release()
         finally:
-            self._acquired.remove(actor, held)
+            binding.table.remove(held)
 
     def extend(self, timeout: float | None = None) -> None:
         """Extend now what this thread holds through this object, as :meth:`HeldLock.extend`.
@@ -204,25 +194,13 @@ class Lock(LockBase[H], Holder[H]):
             LockLost: It is no longer held.
 
         """
-        if (here := self._here()) is not self:
-            here.extend(timeout)
-            return
-        self._own(self._actor()).extend(timeout)
+        binding = self._bound()
+        held = binding.table.own(binding.owners.current()) or raise_nothing_held(binding)
+        held.extend(timeout)
 
     @override
-    def _actor(self) -> str:
-        return self._owners.of_thread()
-
-    @override
-    def _held(self, extension: Extension, owner: str) -> H:
-        wanted, wishes = self._wanted, self._wishes
-        extends = wanted.extends and wanted.timeout_s is not None
-        keeper = None
-        if extends or (wishes.is_told and wanted.timeout_s is not None):
-            keeper = KeepaliveThread(extension, extends=extends)
-        kind = HeldGroup if wanted.is_group else HeldLock
-        held = kind(extension, wanted, owner, keeper, self._registered, wishes)
-        return cast("H", held)
+    def _held_type(self) -> type[L]:
+        return cast("type[L]", HeldGroup if self._spec.is_group else HeldLock)
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Return a function that holds the lock during each call of ``function``.

@@ -50,7 +50,6 @@ class Call(Generic[T]):
         wait_s: How long the node may wait on purpose (seconds), on top of an attempt's time.
         with_wait: Returns the same call with another wait (seconds), under another key; None if it
             does not wait, or if the caller chose the key.
-        joins: Whether it may be sent together with others, which takes a little longer.
         accept: Media type of the answer.
         headers: Further headers.
 
@@ -67,7 +66,6 @@ class Call(Generic[T]):
     bare: bool | None = None
     wait_s: float = 0.0
     with_wait: "Callable[[float], Call[T]] | None" = None
-    joins: bool = False
     accept: str = JSON
     headers: Mapping[str, str] | None = None
 

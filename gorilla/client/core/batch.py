@@ -1,53 +1,57 @@
-"""Many calls in one request, with an answer to each."""
+"""Sends many calls in one request (``POST /api/v1/batch``); each has its own outcome.
 
-from dataclasses import replace
-from typing import Any, Final, TypeVar
+A call in a batch has the same idempotency key as the single call, so either may repeat the other.
+"""
+
+from collections.abc import Sequence
+from http import HTTPStatus
+from math import inf
+from typing import Any, Final
 
 import msgspec
 from msgspec import UNSET
 
 from gorilla.client.calls.call import Call
-from gorilla.client.core.ports import HttpAnswer
+from gorilla.client.core.ports import AnswerLost, AttemptFailed, HttpAnswer, NotSent
+from gorilla.client.core.refusals import PROBLEM_JSON, raised, refusal_of, stranger, words_of
+from gorilla.client.core.retry import KEY_BOUNDS, Answered, Requester
+from gorilla.client.errors import (
+    GorillaError,
+    NotFound,
+    OutcomeUnknown,
+    Refusal,
+    TimeoutTooShort,
+    Unavailable,
+)
 from gorilla.wire.fields import BODY_BYTES_MAX
-from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.operations import OPERATIONS_MAX, OperationBody, ResultBody, ResultsBody
-
-T = TypeVar("T")
 
 BATCH: Final = "/api/v1/batch"
 
-_SERVED: Final = ("/api/v1/locks/", "/api/v1/sessions/")
-"""Path prefixes of the holds that a batch serves: locks and sessions, but not groups."""
+UNBATCHED_S: Final = 60.0
+"""How long an endpoint gets single calls after it refused a batch (seconds)."""
 
-_JSON: Final = "application/json"
-_PROBLEM_JSON: Final = "application/problem+json"
-_ERROR_STATUS: Final = 400
-_AROUND_BYTES: Final = 64
+Outcome = Answered[Any] | GorillaError | None
+"""Of one call. After ``Unavailable`` and ``OutcomeUnknown`` it may be repeated; None: it must be
+repeated as a single call, whose retries know what to do."""
+
+_ENVELOPE_BYTES: Final = 64
 """An upper bound for the bytes around the operations."""
 
 _encode: Final = msgspec.json.Encoder().encode
 _decode: Final = msgspec.json.Decoder(ResultsBody).decode
 
 
-def with_others(call: Call[T]) -> Call[T]:
-    """Return the same call, allowed to share a request with others if a batch serves it."""
-    return replace(call, joins=call.path.startswith(_SERVED))
-
-
 class Batch:
     """Calls that go into one request."""
 
     def __init__(self) -> None:
-        """Begin with none."""
+        self.calls: list[Call[Any]] = []
         self._operations: list[bytes] = []
-        self._size = _AROUND_BYTES
+        self._size = _ENVELOPE_BYTES
 
-    def __len__(self) -> int:
-        """Return how many there are."""
-        return len(self._operations)
-
-    def add(self, call: Call[Any]) -> int | None:
-        """Add a call, and return its number, from 0; None if there is no room."""
+    def add(self, call: Call[Any]) -> bool:
+        """Add a call if there is room, and return whether there was."""
         operation = _encode(
             OperationBody(
                 method=call.method,  # type: ignore[arg-type]  # one of those of the API
@@ -57,40 +61,118 @@ class Batch:
             )
         )
         size = self._size + len(operation) + 1
-        if len(self) >= OPERATIONS_MAX or (size > BODY_BYTES_MAX and self._operations):
-            return None
+        if len(self.calls) >= OPERATIONS_MAX or (size > BODY_BYTES_MAX and self.calls):
+            return False
+        self.calls.append(call)
         self._operations.append(operation)
         self._size = size
-        return len(self) - 1
+        return True
 
-    def call(self) -> Call[None]:
-        """Return the request for all of them."""
+    def call(self) -> Call[ResultsBody]:
         body = b'{"operations":[%b]}' % b",".join(self._operations)
-        return Call(method="POST", path=BATCH, decode=_unread, body=body, writes=True)
+        return Call(method="POST", path=BATCH, decode=_decode, body=body, writes=True)
 
-    def answers(self, body: bytes) -> list[HttpAnswer]:
-        """Return the answer to each call, as if it had been sent by itself.
+
+class BatchSender:
+    """Sends batches, one attempt each: what is left over goes into another batch."""
+
+    def __init__(self, requester: Requester) -> None:
+        self._requester = requester
+        self._unbatched_until_s: dict[str, float] = {}
+
+    @property
+    def is_supported(self) -> bool:
+        """Whether the endpoint that is asked next has not refused a batch lately."""
+        endpoint = self._requester.endpoints.order()[0]
+        return self._requester.now_s() >= self._unbatched_until_s.get(endpoint, -inf)
+
+    async def send(self, calls: Sequence[Call[Any]], timeout_s: float) -> Sequence[Outcome]:
+        """Send the first of ``calls``, as many as fit, and return their outcomes.
 
         Raises:
-            ValueError: The body is not an answer to this request.
+            GorillaError: The client was closed, or this process was forked.
 
         """
-        results = _decode(body).results
-        if len(results) != len(self):
-            raise ValueError(f"{len(results)} results for {len(self)} operations")
-        return [_answer(result) for result in results]
+        if not self.is_supported:
+            return [None] * len(calls)
+        requester, batch = self._requester, Batch()
+        endpoints, sent_s = requester.endpoints, requester.now_s()
+        is_keyless = endpoints.spares_keys(sent_s)
+        for call in calls:
+            if not batch.add(call.without_key() if is_keyless else call):
+                break
+        endpoint = endpoints.order()[0]
+        outcomes: Sequence[Outcome]
+        try:
+            answer = await requester.io.send(endpoint, batch.call(), timeout_s)
+            outcomes = self._outcomes(batch, answer, endpoint, sent_s)
+        except AttemptFailed as error:
+            failure = _failure(endpoint, str(error), None, is_definite=isinstance(error, NotSent))
+            outcomes = [failure] * len(batch.calls)
+        if any(map(is_retryable, outcomes)):
+            endpoints.failed(endpoint)
+        return outcomes
+
+    def pause_s(self, failures: int, error: GorillaError) -> float:
+        """Return how long to pause after so many failures in a row, the last with ``error``."""
+        endpoints = self._requester.endpoints
+        refusal = error.refusal if isinstance(error, Unavailable | OutcomeUnknown) else None
+        pause_s = endpoints.pause_s(1 + failures // len(endpoints))
+        if refusal is not None and refusal.status == HTTPStatus.TOO_MANY_REQUESTS:
+            return max(pause_s, refusal.retry_after_s or 0.0)
+        return pause_s
+
+    def _outcomes(
+        self, batch: Batch, answer: HttpAnswer, endpoint: str, sent_s: float
+    ) -> Sequence[Outcome]:
+        if answer.status != HTTPStatus.OK:
+            outcome = _refused(answer, endpoint)
+            if not is_retryable(outcome):
+                # A node of 0.1.0, or a proxy that lets only known paths through.
+                self._unbatched_until_s[endpoint] = self._requester.now_s() + UNBATCHED_S
+                outcome = None
+            return [outcome] * len(batch.calls)
+        try:
+            results = zip(batch.calls, _decode(answer.body).results, strict=True)
+            return [_outcome(call, result, endpoint, sent_s) for call, result in results]
+        except (msgspec.MsgspecError, ValueError) as error:
+            raise AnswerLost(f"the answer does not fit the batch: {error}") from error
 
 
-def _answer(result: ResultBody) -> HttpAnswer:
-    is_problem = result.status >= _ERROR_STATUS
-    headers = {"content-type": _PROBLEM_JSON if is_problem else _JSON}
+def is_retryable(outcome: Outcome) -> bool:
+    return isinstance(outcome, Unavailable | OutcomeUnknown)
+
+
+def _outcome(call: Call[Any], result: ResultBody, endpoint: str, sent_s: float) -> Outcome:
+    body = b"" if result.body is UNSET else bytes(result.body)
+    if result.status < HTTPStatus.MULTIPLE_CHOICES:
+        return Answered(value=call.decode(body), sent_s=sent_s, endpoint=endpoint)
+    headers = {"content-type": PROBLEM_JSON}
     if result.retry_after is not UNSET:
         headers["retry-after"] = str(result.retry_after)
-    if result.replayed is True:
-        headers[REPLAYED_HEADER.lower()] = "true"
-    body = b"" if result.body is UNSET else bytes(result.body)
-    return HttpAnswer(result.status, headers, body)
+    return _refused(HttpAnswer(result.status, headers, body), endpoint)
 
 
-def _unread(_body: bytes) -> None:
-    """Decode nothing: :meth:`Batch.answers` does."""
+def _refused(answer: HttpAnswer, endpoint: str) -> Outcome:
+    problem = refusal_of(answer)
+    refusal = problem or stranger(answer)
+    if answer.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        is_definite = problem is not None and answer.status == HTTPStatus.SERVICE_UNAVAILABLE
+        return _failure(endpoint, words_of(refusal), refusal, is_definite=is_definite)
+    if answer.status == HTTPStatus.TOO_MANY_REQUESTS:
+        if refusal.problem is not None and refusal.problem.bound in KEY_BOUNDS:
+            return None
+        return _failure(endpoint, words_of(refusal), refusal, is_definite=True)
+    # The cluster remembers these under the key, so they also hold for all earlier attempts.
+    error = raised(refusal)
+    return error if isinstance(error, NotFound | TimeoutTooShort) else None
+
+
+def _failure(
+    endpoint: str, why: str, refusal: Refusal | None, *, is_definite: bool
+) -> GorillaError:
+    if is_definite:
+        return Unavailable(f"no node could do it ({endpoint}: {why})", refusal, 1)
+    return OutcomeUnknown(
+        f"no definite answer, so it may have been done ({endpoint}: {why})", refusal, 1
+    )

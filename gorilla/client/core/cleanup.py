@@ -1,18 +1,15 @@
-"""Releases what interrupted calls leave behind in the cluster.
+"""Releases what interrupted calls leave behind in the cluster, and remembers what may be left.
 
 A cancelled request may take effect all the same, and its answer, which nobody reads, may say that a
-lock was granted. So an interrupted call leaves an errand: find out whether it was, and release it.
+lock was granted. So an interrupted call is cleaned up: find out whether it was, and release it.
 """
 
 import _thread
-import asyncio
 import contextlib
 import logging
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeVar
-
-from typing_extensions import override
 
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import OtherLoop
@@ -31,19 +28,18 @@ T = TypeVar("T")
 
 log: Final = logging.getLogger("gorilla.client")
 
-ERRAND_S: Final = 1.5
-"""Longest time of an errand, and again of its release (seconds): after Ctrl-C, a user waits."""
+CLEANUP_S: Final = 1.5
+"""Longest time to find a grant, and again to release it (seconds): after Ctrl-C, a user waits."""
 
-DOUBTS_MAX: Final = 1024
-NUMBERS_MAX: Final = 4096
+UNCERTAIN_RELEASES_MAX: Final = 1024
+FENCING_TOKENS_MAX: Final = 4096
 
-Errand = Coroutine[Any, Any, None]
-About = frozenset[tuple[str, str]]
+Work = Coroutine[Any, Any, None]
+LockKeys = frozenset[tuple[str, str]]
 """Names of locks, each with its owner."""
 
 
-def about(resources: Iterable[str], owner: str) -> About:
-    """Return the locks of a request, each with its owner."""
+def lock_keys(resources: Iterable[str], owner: str) -> LockKeys:
     return frozenset((composed(resource), owner) for resource in resources)
 
 
@@ -55,12 +51,10 @@ class UncertainReleases:
     """
 
     def __init__(self) -> None:
-        """Begin with none."""
         self._guard = threading.Lock()
         self._secrets: dict[str, None] = {}
 
     def __contains__(self, secret: str) -> bool:
-        """Whether an earlier request may still release it."""
         return secret in self._secrets
 
     @contextlib.contextmanager
@@ -71,8 +65,14 @@ class UncertainReleases:
         except (RequestRefused, Unavailable):
             raise
         except BaseException:
-            self._note(secrets())
+            self.add(secrets())
             raise
+
+    def add(self, secrets: Sequence[str]) -> None:
+        with self._guard:
+            self._secrets.update(dict.fromkeys(secrets))
+            while len(self._secrets) > UNCERTAIN_RELEASES_MAX:
+                del self._secrets[next(iter(self._secrets))]
 
     def discard(self, secrets: Sequence[str]) -> None:
         """Remove them: they were released, so nothing can end them again."""
@@ -80,108 +80,61 @@ class UncertainReleases:
             for secret in secrets:
                 self._secrets.pop(secret, None)
 
-    def _note(self, secrets: Sequence[str]) -> None:
-        """Add them; beyond :data:`DOUBTS_MAX` the oldest are forgotten."""
-        with self._guard:
-            self._secrets.update(dict.fromkeys(secrets))
-            while len(self._secrets) > DOUBTS_MAX:
-                del self._secrets[next(iter(self._secrets))]
-
 
 class SeenFencingTokens:
     """The last fencing token that each owner held of each lock.
 
     The cluster gives what is left of an old hold to the same owner again. Writes of the old hold
-    may still be under way, so a new hold needs a new number.
+    may still be under way, so a new hold needs a new fencing token.
     """
 
     def __init__(self) -> None:
-        """Begin with none."""
         self._guard = threading.Lock()
         self._last: dict[tuple[str, str], int] = {}
 
-    def is_old(self, resource: str, owner: str, number: int) -> bool:
-        """Whether it is the number of an earlier hold."""
-        return number <= self._last.get((resource, owner), 0)
+    def is_old(self, resource: str, owner: str, fencing_token: int) -> bool:
+        return fencing_token <= self._last.get((resource, owner), 0)
 
-    def note(self, resource: str, owner: str, number: int) -> None:
-        """Remember a new one; beyond :data:`NUMBERS_MAX` the oldest is forgotten."""
+    def add(self, resource: str, owner: str, fencing_token: int) -> None:
         with self._guard:
             self._last.pop((resource, owner), None)
-            self._last[resource, owner] = number
-            while len(self._last) > NUMBERS_MAX:
+            self._last[resource, owner] = fencing_token
+            while len(self._last) > FENCING_TOKENS_MAX:
                 del self._last[next(iter(self._last))]
 
 
 class Cleanup:
-    """Runs errands in the caller's thread: an interrupted call waits for its errand.
-
-    Attributes:
-        doubts: Secrets whose release may still be under way.
-        numbers: Fencing tokens of earlier holds.
-
-    """
+    """Cleans up in the caller's thread: an interrupted call of the blocking client waits for it."""
 
     def __init__(self) -> None:
-        """Begin with none."""
-        self.doubts = UncertainReleases()
-        self.numbers = SeenFencingTokens()
+        self.uncertain = UncertainReleases()
+        self.seen = SeenFencingTokens()
 
-    def begin(self, errand: Errand, locks: About) -> None:  # noqa: ARG002 - it is done at once
-        """Run an errand about ``locks``; if it fails, what it would have released expires."""
-        run_now(_quiet(errand))
+    def start(self, work: Work, _keys: LockKeys, /) -> None:
+        """Run a cleanup of these locks; if it fails, what it would have released expires."""
+        run_now(logged(work))
 
-    def begin_elsewhere(self, make: Callable[[], Errand], locks: About) -> None:  # noqa: ARG002
-        """Run an errand in a thread of its own.
+    def start_from_finalizer(self, make: Callable[[], Work], _keys: LockKeys, /) -> None:
+        """Run a cleanup elsewhere.
 
         The garbage collector may call this at any moment, so it takes no lock, not even one of
         ``threading``.
         """
         with contextlib.suppress(RuntimeError):  # the program is ending, and its locks expire
-            _thread.start_new_thread(lambda: run_now(_quiet(make())), ())
+            _thread.start_new_thread(lambda: run_now(logged(make())), ())
 
-    async def over(self, locks: About) -> None:
-        """Wait until no errand about ``locks`` is left: it could undo what is asked for next."""
-
-    async def wait(self) -> None:
-        """Wait until all errands are done, within a bound."""
+    async def wait(self, _keys: LockKeys | None = None, /) -> None:
+        """Wait for all cleanups, or those of these locks: they could undo what is acquired next."""
 
 
-class BackgroundCleanup(Cleanup):
-    """Runs errands in tasks of the client's own, so that a cancelled task ends at once."""
-
-    def __init__(self) -> None:
-        """Begin with none."""
-        super().__init__()
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._tasks: dict[asyncio.Task[None], About] = {}
-
-    @override
-    def begin(self, errand: Errand, locks: About) -> None:
-        try:
-            loop = asyncio.get_running_loop()
-        except RuntimeError:
-            # The collector ends a coroutine outside its loop, so no request can be sent.
-            errand.close()
-            return
-        task = loop.create_task(_quiet(errand), name="gorilla-clears-up")
-        self._tasks[task] = locks
-        task.add_done_callback(self._tasks.pop)
-
-    @override
-    def begin_elsewhere(self, make: Callable[[], Errand], locks: About) -> None:
-        if self._loop is not None:
-            with contextlib.suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(lambda: self.begin(make(), locks))
-
-    @override
-    async def over(self, locks: About) -> None:
-        self._loop = self._loop or asyncio.get_running_loop()
-        await _ended([task for task, own in self._tasks.items() if not own.isdisjoint(locks)])
-
-    @override
-    async def wait(self) -> None:
-        await _ended(list(self._tasks))
+async def logged(work: Work) -> None:
+    """Run a cleanup, whose errors nobody waits for."""
+    try:
+        await work
+    except GorillaError as error:
+        log.debug("cleanup failed, and what it should have released expires: %s", error)
+    except Exception:
+        log.exception("cleanup failed, and what it should have released expires")
 
 
 def is_interruption(error: BaseException) -> bool:
@@ -192,25 +145,20 @@ def is_interruption(error: BaseException) -> bool:
 async def undo(
     requester: Requester,
     calls: Sequence[Call[T]],
-    release: Callable[[T], Coroutine[Any, Any, None]],
+    release: Callable[[T], Work],
     pause_s: float = 0.0,
 ) -> None:
     """Find out with ``calls`` what was granted, and release it.
 
-    Args:
-        requester: Sends the requests.
-        calls: Requests that return it. The next one is sent if one gets no answer; with a pause,
-            all are sent.
-        release: Releases what a call returns.
-        pause_s: Pause between them (seconds), in which a request under way may take effect.
-
+    The next call is sent if one gets no answer. With a pause, in which a request under way may take
+    effect, all are sent.
     """
-    share_s = ERRAND_S / len(calls)
+    share_s = CLEANUP_S / len(calls)
     for number, call in enumerate(calls):
         if number and pause_s:
             await requester.pause(pause_s)
         try:
-            answered = await requester.ask(call, deadline_s=share_s, attempt_s=ERRAND_S / 2)
+            answered = await requester.ask(call, deadline_s=share_s, attempt_s=CLEANUP_S / 2)
         except (Unavailable, OutcomeUnknown) as error:
             log.debug("an interrupted request got no answer, and is checked again: %s", error)
         except RequestRefused:
@@ -220,17 +168,3 @@ async def undo(
             await release(answered.value)
             if not pause_s:
                 return
-
-
-async def _ended(tasks: Sequence[asyncio.Task[None]]) -> None:
-    if tasks:
-        await asyncio.wait(tasks, timeout=2 * ERRAND_S)
-
-
-async def _quiet(errand: Errand) -> None:
-    try:
-        await errand
-    except GorillaError as error:
-        log.debug("cleanup failed, and what it should have released expires: %s", error)
-    except Exception:
-        log.exception("cleanup failed, and what it should have released expires")

@@ -1,120 +1,91 @@
-"""The kinds of holds, each with its calls of the API: a lock, several at once, a session."""
+"""The requests about one hold: they extend it, ask for its state, and release it.
 
-import contextlib
+An extension replaces the secret of a lock. So these requests take turns, and an extension without
+an answer is repeated before anything else.
+"""
+
 import logging
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import Any, Final, NoReturn, Protocol, TypeVar
 
-from msgspec import UNSET
 from typing_extensions import override
 
 from gorilla.client.calls import Call, groups, locks, sessions
-from gorilla.client.core.batch import with_others
+from gorilla.client.core.cleanup import UncertainReleases
 from gorilla.client.core.lease import Hold
-from gorilla.client.core.retry import Requester
+from gorilla.client.core.retry import LAST_S, Answered, Requester, ask
 from gorilla.client.errors import (
     Forbidden,
     GorillaError,
     LockLost,
     LossReason,
     NotFound,
+    OutcomeUnknown,
     RequestRefused,
     TimeoutTooShort,
     Unauthenticated,
+    Unavailable,
 )
-from gorilla.wire.bodies import LockBody, ReleaseRequestBody
+from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
 from gorilla.wire.sessions import SessionBody, SessionStateBody
 
-if TYPE_CHECKING:
-    import weakref
-    from collections.abc import Awaitable, Callable
-
-
 T = TypeVar("T")
 
+log: Final = logging.getLogger("gorilla.client")
 
-@dataclass(frozen=True, slots=True)
-class RenewedHold:
-    """The hold in an answer: the secret that proves it, and for how many seconds it still lasts."""
+ATTEMPTS: Final = 3
+"""Number of nodes that one extension can ask in vain before the hold is over."""
 
-    secret: str
-    left_s: float
+DEADLINE_S_MIN: Final = 0.05
+
+RELEASE_S: Final = 5.0
+"""Longest time that the end of a block waits for its release (seconds)."""
+
+ANSWER_S: Final = 1.0
+"""How long a release waits for an extension that is under way, before it repeats it (seconds)."""
+
+POLL_S: Final = 0.005
+
+_DENIED: Final = (Unauthenticated, Forbidden)
+"""Refusals that concern the caller."""
 
 
 class Kind(Protocol[T]):
-    """One kind of hold; ``T`` is the body that its answers have."""
+    """A kind of hold with its calls of the API: a lock, several at once, or a session."""
 
-    is_failed: bool = False
-    """Whether the work under it failed; the cluster is told when it is released."""
-
-    def extension(self, hold: Hold, timeout_s: float) -> Call[T]:
-        """Return the call that extends it to ``timeout_s`` from now on."""
-
-    def release(self, hold: Hold) -> Call[None]:
-        """Return the call that releases it."""
-
-    def status(self, hold: Hold) -> "Call[Any]":
-        """Return a read whose answer says how long it lasts."""
-
-    def read(self, body: T) -> RenewedHold:
-        """Return the secret and the time left that an answer states."""
-
-    def note(self, body: T) -> bool:
-        """Keep the answer to an extension; return whether all that was granted is still in it."""
+    body: T
+    """The last answer that granted or extended it."""
+    fits_batch: bool = True
 
     @property
-    def numbers(self) -> set[int]:
-        """The fencing tokens of the grants."""
+    def locks(self) -> tuple[LockBody, ...]: ...
 
     @property
     def secrets(self) -> tuple[str, ...]:
-        """Every secret that can release it or a part of it."""
+        """Every secret that can release it or a part of it; the first is that of the whole."""
+
+    @property
+    def left_s(self) -> float:
+        """How long it lasts, according to ``body``."""
+
+    def extend(self, timeout_s: float) -> Call[T]: ...
+
+    def release(self, *, failed: bool = False) -> Call[None]: ...
+
+    def status(self) -> Call[Any]:
+        """Return a read whose answer says how long it lasts."""
 
 
 class OneLock(Kind[LockBody]):
-    """A lock."""
-
     def __init__(self, body: LockBody) -> None:
-        """Begin with the answer that granted it."""
         self.body = body
-
-    @override
-    def extension(self, hold: Hold, timeout_s: float) -> Call[LockBody]:
-        return locks.extend(self.body.resource, hold.secret, timeout_s)
-
-    @override
-    def release(self, hold: Hold) -> Call[None]:
-        return locks.release(self.body.resource, hold.secret, failed=self.is_failed)
-
-    @override
-    def status(self, hold: Hold) -> Call[LockBody]:
-        return locks.status(self.body.resource, hold.secret)
-
-    @override
-    def read(self, body: LockBody) -> RenewedHold:
-        return RenewedHold(body.token, body.timeout)
-
-    @override
-    def note(self, body: LockBody) -> bool:
-        self.body = body
-        return True
 
     @property
+    @override
     def locks(self) -> tuple[LockBody, ...]:
-        """The lock that was granted."""
         return (self.body,)
-
-    @property
-    def fencing_token(self) -> int:
-        """The grant's number."""
-        return self.body.fencing_token
-
-    @property
-    @override
-    def numbers(self) -> set[int]:
-        return {self.body.fencing_token}
 
     @property
     @override
@@ -122,56 +93,33 @@ class OneLock(Kind[LockBody]):
         return (self.body.token,)
 
     @property
-    def release_requested(self) -> ReleaseRequestBody | None:
-        """The request to release it, as of the last answer; None: there is none."""
-        wish = self.body.release_requested
-        return None if wish is UNSET else wish
+    @override
+    def left_s(self) -> float:
+        return self.body.timeout
+
+    @override
+    def extend(self, timeout_s: float) -> Call[LockBody]:
+        return locks.extend(self.body.resource, self.body.token, timeout_s)
+
+    @override
+    def release(self, *, failed: bool = False) -> Call[None]:
+        return locks.release(self.body.resource, self.body.token, failed=failed)
+
+    @override
+    def status(self) -> Call[LockBody]:
+        return locks.status(self.body.resource, self.body.token)
 
 
 class Group(Kind[GroupBody]):
-    """Several locks that were granted at once."""
+    fits_batch = False
 
     def __init__(self, body: GroupBody) -> None:
-        """Begin with the answer that granted them."""
         self.body = body
-
-    @override
-    def extension(self, hold: Hold, timeout_s: float) -> Call[GroupBody]:
-        return groups.extend(hold.secret, timeout_s)
-
-    @override
-    def release(self, hold: Hold) -> Call[None]:
-        return groups.release(hold.secret, failed=self.is_failed)
-
-    @override
-    def status(self, hold: Hold) -> Call[LockBody]:
-        first = min(self.body.locks, key=lambda lock: lock.timeout)
-        return locks.status(first.resource, first.token)
-
-    @override
-    def read(self, body: GroupBody) -> RenewedHold:
-        return RenewedHold(body.group, min(lock.timeout for lock in body.locks))
-
-    @override
-    def note(self, body: GroupBody) -> bool:
-        is_whole = len(body.locks) == len(self.body.locks)
-        self.body = body
-        return is_whole
 
     @property
+    @override
     def locks(self) -> tuple[LockBody, ...]:
-        """The locks that were granted."""
         return self.body.locks
-
-    @property
-    def fencing_token(self) -> int:
-        """The largest of the grants' numbers."""
-        return max(self.numbers)
-
-    @property
-    @override
-    def numbers(self) -> set[int]:
-        return {lock.fencing_token for lock in self.body.locks}
 
     @property
     @override
@@ -179,251 +127,213 @@ class Group(Kind[GroupBody]):
         return (self.body.group, *(lock.token for lock in self.body.locks))
 
     @property
-    def release_requested(self) -> ReleaseRequestBody | None:
-        """The first request to release one of them, as of the last answer; None: there is none."""
-        wishes = (lock.release_requested for lock in self.body.locks)
-        return next((wish for wish in wishes if wish is not UNSET), None)
+    @override
+    def left_s(self) -> float:
+        return min(lock.timeout for lock in self.body.locks)
+
+    @override
+    def extend(self, timeout_s: float) -> Call[GroupBody]:
+        return groups.extend(self.body.group, timeout_s)
+
+    @override
+    def release(self, *, failed: bool = False) -> Call[None]:
+        return groups.release(self.body.group, failed=failed)
+
+    @override
+    def status(self) -> Call[LockBody]:
+        first = min(self.body.locks, key=lambda lock: lock.timeout)
+        return locks.status(first.resource, first.token)
 
 
-class Life(Kind[SessionBody]):
-    """The life of a session: what is held in it has no time of its own."""
-
+class SessionKind(Kind[SessionBody]):
     def __init__(self, body: SessionBody) -> None:
-        """Begin with the answer that opened it."""
         self.body = body
-
-    @override
-    def extension(self, hold: Hold, timeout_s: float) -> Call[SessionBody]:
-        return sessions.keep(hold.secret)
-
-    @override
-    def release(self, hold: Hold) -> Call[None]:
-        return sessions.end(hold.secret)
-
-    @override
-    def status(self, hold: Hold) -> Call[SessionStateBody]:
-        return sessions.show(hold.secret)
-
-    @override
-    def read(self, body: SessionBody) -> RenewedHold:
-        return RenewedHold(body.id, body.remaining)
-
-    @override
-    def note(self, body: SessionBody) -> bool:
-        self.body = body
-        return True
 
     @property
     @override
-    def numbers(self) -> set[int]:
-        return set()
+    def locks(self) -> tuple[LockBody, ...]:
+        return ()
 
     @property
     @override
     def secrets(self) -> tuple[str, ...]:
         return (self.body.id,)
 
+    @property
+    @override
+    def left_s(self) -> float:
+        return self.body.remaining
 
-# Keeps a hold alive in the background, and says when it is lost.
-#
-# One logic for both faces: a coroutine over a small port. The blocking client runs it in a thread
-# of its own, with a port that never suspends; the client for asyncio runs it in a task.
+    @override
+    def extend(self, timeout_s: float) -> Call[SessionBody]:
+        return sessions.keep(self.body.id)
 
-log: Final = logging.getLogger("gorilla.client")
+    @override
+    def release(self, *, failed: bool = False) -> Call[None]:
+        return sessions.end(self.body.id)
 
-AGAIN_S: Final = 1.0
-"""Longest pause before an extension that failed is tried again (seconds)."""
-
-STEP: Final = 1 / 12
-"""The share of its timeout by which a hold may be extended earlier, together with others."""
-
-ATTEMPTS: Final = 3
-"""Number of nodes that one extension can ask in vain before the hold is over."""
-
-
-_DENIED: Final = (Unauthenticated, Forbidden)
-"""Refusals that concern the caller."""
+    @override
+    def status(self) -> Call[SessionStateBody]:
+        return sessions.show(self.body.id)
 
 
-class Keeper(Protocol):
-    """The thread or task that keeps a hold, as the logic sees it."""
-
-    async def pause_until(self, at_s: float) -> bool:
-        """Wait until the client's clock shows ``at_s``; False at once if the hold was released."""
-
-    def turn(self) -> contextlib.AbstractAsyncContextManager[None]:
-        """Exclude other changes of this hold: an extension replaces the secret for the next one."""
-
-    async def tell(self, error: LockLost) -> None:
-        """Say that the hold is lost; called once."""
-
-    def watch(self, held: "weakref.ref[Any]") -> None:
-        """Take the object that is told of changes; the keeper does not keep it alive."""
-
-    def nudge(self) -> None:
-        """End a pause, so that the hold is looked at."""
-
-    is_over: bool
-    """Whether the hold was released."""
-
-    def start(self) -> None:
-        """Begin to keep the hold."""
-
-    def stop(self) -> None:
-        """Stop keeping it."""
-
-    def abandon(self) -> None:
-        """Stop keeping it; may be called in any thread."""
-
-    async def stopped(self) -> None:
-        """Wait until the thread or task has ended, within a bound."""
+def kind_of(body: LockBody | GroupBody) -> Kind[Any]:
+    return Group(body) if isinstance(body, GroupBody) else OneLock(body)
 
 
 class Extension:
-    """Extends one hold; an extension without an answer is repeated before the next one."""
+    """Extends and releases one hold.
+
+    Attributes:
+        unanswered: The extension that is under way, or got no answer.
+        is_failed: Whether the work under it failed; its release tells the cluster.
+
+    """
 
     def __init__(self, requester: Requester, hold: Hold, kind: Kind[Any]) -> None:
-        """Begin with nothing under way."""
         self.requester = requester
         self.hold = hold
         self.kind = kind
-        self.afterwards: Callable[[], Awaitable[None]] | None = None
-        """Called by :meth:`tell` after each extension."""
-        self.is_wanted = False
-        """Whether the program has the hold: before that it is not extended in the background."""
-        self._is_news = False
-        self._unanswered: Call[Any] | None = None
-        self._asked_s = 0.0
+        self.unanswered: Call[Any] | None = None
+        self.is_failed = False
+        self._first_sent_s = 0.0
+        # At most one item. Unlike a lock, it tells whose turn it is, so a call that was interrupted
+        # at any point can give it back; and it serves threads and tasks alike.
+        self._turn: dict[None, object] = {}
 
-    def due_s(self) -> float:
-        """Return when to extend the hold; holds with the same timeout are due together."""
-        due_s = self.hold.next_extension_s()
-        granted_s = self.hold.expires_s - self.hold.sent_s
-        if due_s == inf or granted_s < self.hold.timeout_s / 2:
-            # A lease much shorter than was asked for has no time to wait for others.
-            return due_s
-        return self.requester.io.shared_s(due_s, self.hold.timeout_s * STEP)
+    def try_turn(self, caller: object) -> bool:
+        return self._turn.setdefault(None, caller) is caller
 
-    async def extend(self, timeout_s: float, deadline_s: float, *, joins: bool = False) -> None:
-        """Extend the hold, so that it lasts ``timeout_s`` from now on.
+    def end_turn(self, caller: object) -> None:
+        if self._turn.get(None) is caller:
+            del self._turn[None]
 
-        Args:
-            timeout_s: Timeout of the lease (seconds).
-            deadline_s: How long it may take to extend it (seconds).
-            joins: Whether the request may be sent together with others.
+    async def wait_for_turn(self, until_s: float) -> bool:
+        """Wait until it is nobody's turn; return False if that takes until ``until_s``."""
+        while self._turn:
+            if self.requester.now_s() >= until_s:
+                return False
+            await self.requester.pause(POLL_S)
+        return True
+
+    def next_call(self, timeout_s: float) -> Call[Any]:
+        """Return the extension to send: the unanswered one, or else a new one.
+
+        Raises:
+            LockLost: It is no longer held.
+
+        """
+        now_s, call = self.requester.now_s(), self.unanswered
+        self.hold.check(now_s)
+        if call is None:
+            self._first_sent_s = now_s
+            call = self.unanswered = self.kind.extend(timeout_s)
+            # Again: a release in another thread either finds the call, or prevents it.
+            self.hold.check(now_s)
+        return call
+
+    def attempt_s(self, left_s: float) -> float:
+        return min(self.requester.settings.attempt_s, max(DEADLINE_S_MIN, left_s) / ATTEMPTS)
+
+    async def send(
+        self, call: Call[Any], deadline_s: float, *, is_background: bool = False
+    ) -> bool:
+        """Send an extension as a single call; the result is that of :meth:`settle`."""
+        # After its end or release, this only finds out what may be left of it.
+        until_s = self.hold.until_s if self.hold.is_held else inf
+        left_s = max(DEADLINE_S_MIN, min(deadline_s, until_s - self.requester.now_s()))
+        requester, attempt_s = self.requester, self.attempt_s(left_s)
+        try:
+            if is_background:
+                # The keeper bounds its own requests, which must not queue behind any others.
+                answered = await ask(requester.io, requester.endpoints, call, left_s, attempt_s)
+            else:
+                answered = await requester.ask(call, deadline_s=left_s, attempt_s=attempt_s)
+        except RequestRefused as error:
+            return self.settle(error)
+        return self.settle(answered)
+
+    def settle(self, outcome: Answered[Any] | GorillaError) -> bool:
+        """Take the outcome of the unanswered extension; return whether it extended the hold.
 
         Raises:
             LockLost: It is no longer held.
             GorillaError: It may still be held: no node could serve, or the extension was refused.
 
         """
-        await self.resolve(deadline_s)
-        self._asked_s = self.requester.now_s()
-        call = self.kind.extension(self.hold, timeout_s)
-        await self._ask(with_others(call) if joins else call, deadline_s)
-
-    async def resolve(self, deadline_s: float) -> None:
-        """Repeat an extension that got no answer: it may have replaced the secret."""
-        if self._unanswered is not None:
-            await self._ask(replace(self._unanswered, joins=False), deadline_s)
-
-    async def _ask(self, call: "Call[Any]", deadline_s: float) -> None:
-        hold, now_s = self.hold, self.requester.now_s()
-        # After its end or release, this only finds out what may be left of it.
-        until_s = hold.until_s if hold.is_held else inf
-        left_s = max(0.05, min(deadline_s, until_s - now_s))
-        attempt_s = min(self.requester.settings.attempt_s, left_s / ATTEMPTS)
-        self._unanswered = call
-        try:
-            answered = await self.requester.ask(call, deadline_s=left_s, attempt_s=attempt_s)
-        except TimeoutTooShort as error:
+        hold, kind = self.hold, self.kind
+        if isinstance(outcome, Answered):
+            granted = len(kind.locks)
+            kind.body = outcome.value
+            hold.confirmed(kind.secrets[0], kind.left_s, outcome.sent_s)
+            self.unanswered = None
+            if len(kind.locks) != granted and hold.is_held:
+                # One of several locks was released by force; the rest is not what was asked for.
+                hold.lose(LossReason.NOT_FOUND)
+                hold.check(self.requester.now_s())
+            return True
+        if isinstance(outcome, RequestRefused):
+            self.unanswered = None
+        if isinstance(outcome, TimeoutTooShort):
             # It lasts longer than was asked for. The answer may be a repeated one, so it counts
             # from the first request.
-            self._unanswered = None
-            hold.confirmed(hold.secret, error.remaining_s or 0.0, self._asked_s)
-            return
-        except NotFound as error:
-            self._unanswered = None
-            hold.trouble = error
-            raise (hold.lose(LossReason.NOT_FOUND) or error) from error
-        except RequestRefused:
-            self._unanswered = None
-            raise
-        self._unanswered = None
-        kept = self.kind.read(answered.value)
-        hold.confirmed(kept.secret, kept.left_s, answered.sent_s)
-        if not self.kind.note(answered.value) and hold.is_held:
-            # One of several locks was released by force; the rest is not what was asked for.
-            hold.lose(LossReason.NOT_FOUND)
-            hold.check(self.requester.now_s())
-        self._is_news = True
+            hold.confirmed(hold.secret, outcome.remaining_s or 0.0, self._first_sent_s)
+            return False
+        if isinstance(outcome, NotFound):
+            self._raise_lost(outcome)
+        raise outcome
 
-    async def tell(self) -> None:
-        """Call ``afterwards`` if it was extended; not within a turn, for that may end the hold."""
-        is_news, self._is_news = self._is_news, False
-        if is_news and self.afterwards is not None and self.hold.is_held:
-            await self.afterwards()
-
-
-async def keep(keeper: Keeper, extension: Extension, *, extends: bool) -> None:
-    """Extend a hold until it is let go, or lost; then say so.
-
-    Args:
-        keeper: The thread or task that waits, and tells of the loss.
-        extension: The extension of the hold.
-        extends: Whether to extend it at all; otherwise only its end is awaited.
-
-    """
-    hold, requester = extension.hold, extension.requester
-    not_before_s = 0.0
-    while hold.look(requester.now_s()) is None and hold.is_held:
-        due_s = max(_due_s(extension), not_before_s) if extends else hold.expires_s
-        if not await keeper.pause_until(min(due_s, hold.until_s)):
-            return
-        now_s = requester.now_s()
-        is_wanted = extends and extension.is_wanted
-        if not is_wanted or now_s < due_s or now_s >= hold.until_s:
-            continue
-        try:
-            async with keeper.turn():
-                if requester.now_s() >= extension.due_s() and not keeper.is_over:
-                    timeout_s = hold.extension_timeout_s(now_s)
-                    await extension.extend(timeout_s, hold.until_s - now_s, joins=True)
-            await extension.tell()
-        except LockLost:
-            break
-        except GorillaError as error:
-            now_s = requester.now_s()
-            _note(hold, error, now_s)
-            not_before_s = now_s + _soon_s(hold, now_s)
-    if hold.error is not None:
-        await keeper.tell(hold.error)
-
-
-def _note(hold: Hold, error: GorillaError, now_s: float) -> None:
-    """Record why a hold was not extended; say so at once if its token is why."""
-    is_known = isinstance(hold.trouble, _DENIED)
-    if isinstance(error, _DENIED):
-        if not is_known:
-            left_s = hold.remaining_s(now_s)
+    def note_trouble(self, error: GorillaError) -> None:
+        """Record why it was not extended; log it at once if the client's token is why."""
+        hold = self.hold
+        if isinstance(hold.trouble, _DENIED):
+            if not isinstance(error, _DENIED):
+                return  # wrong tokens are answered late, so the next attempts may get no answer
+        elif isinstance(error, _DENIED):
+            left_s = hold.remaining_s(self.requester.now_s())
             log.warning(
                 "%r can't be extended, and ends in %.0f s: %s", hold.resource, left_s, error
             )
-    elif is_known:
-        return  # wrong tokens are answered late, so the next attempts may get no answer
-    hold.trouble = error
+        elif isinstance(hold.trouble, OutcomeUnknown) and isinstance(error, Unavailable):
+            return  # the earlier attempt may still have taken effect
+        hold.trouble = error
 
+    async def resolve(self, deadline_s: float) -> None:
+        """Repeat an extension that got no answer: it may have replaced the secret."""
+        call = self.unanswered
+        if call is not None:
+            await self.send(call, deadline_s)
 
-def _due_s(extension: Extension) -> float:
-    """Return when to check whether to extend a hold."""
-    due_s = extension.due_s()
-    if extension.is_wanted:
-        return due_s
-    # It is about to be handed over, or that was interrupted and never happens.
-    now_s = extension.requester.now_s()
-    return max(due_s, now_s + _soon_s(extension.hold, now_s))
+    async def status(self) -> LockBody | SessionStateBody:
+        await self.resolve(self.requester.settings.deadline_s)
+        call: Call[LockBody | SessionStateBody] = self.kind.status()
+        try:
+            return await self.requester.value(call)
+        except NotFound as error:
+            self._raise_lost(error)
 
+    async def release(self, uncertain: UncertainReleases, deadline_s: float = RELEASE_S) -> None:
+        """Release the hold, whatever is left of it; afterwards it counts as released.
 
-def _soon_s(hold: Hold, now_s: float) -> float:
-    """Return how long to pause before an extension is tried again (seconds)."""
-    return min(AGAIN_S, max(0.05, hold.remaining_s(now_s) / 4))
+        Raises:
+            LockLost: It was no longer held: somebody had ended it.
+            GorillaError: The release failed, or its outcome is unknown; the hold expires by itself.
+
+        """
+        hold, now_s = self.hold, self.requester.now_s
+        hold.released()
+        until_s = now_s() + deadline_s
+        try:
+            with uncertain.unless_definite(lambda: self.kind.secrets):
+                if self.unanswered is not None:
+                    await self.wait_for_turn(now_s() + min(ANSWER_S, deadline_s / ATTEMPTS))
+                    await self.resolve(until_s - now_s())
+                call = replace(self.kind.release(failed=self.is_failed), insists=True)
+                await self.requester.ask(call, deadline_s=max(LAST_S, until_s - now_s()))
+        except NotFound as error:
+            lost = LockLost(hold.resource, hold.fencing_token, LossReason.NOT_FOUND)
+            raise (hold.error or lost) from error
+
+    def _raise_lost(self, error: NotFound) -> NoReturn:
+        self.hold.trouble = error
+        raise (self.hold.lose(LossReason.NOT_FOUND) or error) from error

@@ -1,34 +1,74 @@
-"""The life of a hold, seen from the program: one logic for both faces."""
+"""A hold as the program gets it, from its grant to its end: one logic for both faces."""
 
+import enum
 import inspect
 import logging
 import os
 import warnings
-import weakref
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, TypeVar
+from typing import Any, Final, NoReturn, Protocol, TypeVar
+from weakref import finalize, ref
 
+from msgspec import UNSET
 from typing_extensions import override
 
-from gorilla.client.core.acquire import let_go
-from gorilla.client.core.cleanup import ERRAND_S, about
-from gorilla.client.core.extension import Extension, Group, Keeper, Kind, OneLock
+from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work
+from gorilla.client.core.extension import Extension, Kind
+from gorilla.client.core.keeper import Keeper, KeptHold
 from gorilla.client.core.lease import Hold, LeaseState
 from gorilla.client.core.owners import Registry
 from gorilla.client.core.ports import OtherLoop
-from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, NotFound
+from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, Unavailable
 from gorilla.wire.bodies import LockBody, ReleaseRequestBody
 from gorilla.wire.sessions import SessionStateBody
 
-if TYPE_CHECKING:
-    from weakref import ref
+T = TypeVar("T")
 
-    from gorilla.client.calls import Call
-    from gorilla.client.core.cleanup import Errand
+log: Final = logging.getLogger("gorilla.client")
+
+TURN_S: Final = 2.0
+"""How long a call waits for an extension that is under way, on top of the time of an attempt
+(seconds): one that a node does not answer is asked elsewhere after that."""
+
+_MAY_BE_LEFT: Final = frozenset({LossReason.EXPIRED, LossReason.LIFETIME, LossReason.NOT_FOUND})
+"""After these, the cluster may still hold one of several locks, or all for a moment longer."""
+
+OnLost = Callable[[LockLost], object]
+OnExtended = Callable[[Any], object]
+"""Gets the ``HeldLock`` or ``HeldGroup`` of either face, and may be annotated as such."""
+HoldRegistry = Registry["HoldBase"]
+
+
+@dataclass(frozen=True, slots=True)
+class Callbacks:
+    on_lost: OnLost | None = None
+    on_extended: OnExtended | None = None
+    cancel_on_lost: bool = False
+
+
+class HoldSpec(Protocol):
+    """A request for a lock or a session."""
+
+    @property
+    def extends(self) -> bool:
+        """Whether it is extended in the background."""
+
+
+class End(enum.Enum):
+    """The ways in which a client stops keeping a hold."""
+
+    RELEASED = enum.auto()
+    """The caller sees to the release in the cluster, if one is needed."""
+    INTERRUPTED = enum.auto()
+    """Its release was interrupted; a cleanup repeats it."""
+    COLLECTED = enum.auto()
+    """Nothing can end its block any more; a cleanup releases it. The garbage collector may find
+    that at any moment, so no lock is taken: this very thread may have it."""
+    CLOSED = enum.auto()
+    """Its client was closed, and had no time to release it: it is lost, and expires."""
 
 
 class HeldView:
@@ -40,7 +80,6 @@ class HeldView:
     """
 
     def __init__(self, extension: Extension, owner: str) -> None:
-        """Show what ``extension`` extends."""
         self._extension = extension
         self._kind: Kind[Any] = extension.kind
         self._hold: Hold = extension.hold
@@ -48,7 +87,7 @@ class HeldView:
         self._pid = os.getpid()
         self.owner = owner
         """The owner under which it is held."""
-        self.kept_in: ref[set[object]] | None = None
+        self.pinned_in: ref[set[object]] | None = None
         """The set that keeps it alive until the program uses it; weak, to avoid a cycle."""
 
     @property
@@ -73,16 +112,16 @@ class HeldView:
             LockLost: It is lost, or was released.
 
         """
-        if self.kept_in is not None:
-            self._keep_no_more()
+        if self.pinned_in is not None:
+            self._unpin()
         self._check()
 
-    def _keep_no_more(self) -> None:
+    def _unpin(self) -> None:
         """Stop keeping it alive: from now on, that is up to the program."""
-        kept_in, self.kept_in = self.kept_in, None
-        kept = None if kept_in is None else kept_in()
-        if kept is not None:
-            kept.discard(self)
+        pinned_in, self.pinned_in = self.pinned_in, None
+        pinned = None if pinned_in is None else pinned_in()
+        if pinned is not None:
+            pinned.discard(self)
 
     def _check(self) -> None:
         if os.getpid() != self._pid:
@@ -146,14 +185,13 @@ class LockView(HeldView):
     @property
     def granted_at(self) -> str:
         """When it was granted, on the cluster's clock (UTC); of several locks, the first."""
-        assert isinstance(self._kind, OneLock | Group)
         return self._kind.locks[0].created_at
 
     @property
     def release_requested(self) -> ReleaseRequestBody | None:
         """The request to release the lock, as of the last extension; None: there is none."""
-        assert isinstance(self._kind, OneLock | Group)
-        return self._kind.release_requested
+        requests = (lock.release_requested for lock in self._kind.locks)
+        return next((request for request in requests if request is not UNSET), None)
 
 
 class GroupView(LockView):
@@ -168,8 +206,7 @@ class GroupView(LockView):
 
         """
         self.check()
-        assert isinstance(self._kind, Group)
-        return self._kind.body.locks
+        return self._kind.locks
 
     @property
     def fencing_tokens(self) -> dict[str, int]:
@@ -182,80 +219,42 @@ class GroupView(LockView):
         return {lock.resource: lock.fencing_token for lock in self.locks}
 
 
-T = TypeVar("T")
-
-log: Final = logging.getLogger("gorilla.client")
-
-_MAY_BE_LEFT: Final = frozenset({LossReason.EXPIRED, LossReason.LIFETIME, LossReason.NOT_FOUND})
-"""After these, the cluster may still hold one of several locks, or all for a moment longer."""
-
-OnLost = Callable[[LockLost], object]
-OnExtended = Callable[[Any], object]
-"""Gets the ``HeldLock`` or ``HeldGroup`` of either face, and may be annotated as such."""
-Registered = Registry["HoldBase"]
-
-
-@dataclass(frozen=True, slots=True)
-class Callbacks:
-    """The program's callbacks for a hold."""
-
-    on_lost: OnLost | None = None
-    on_extended: OnExtended | None = None
-    cancels: bool = False
-    """Whether the body is to be cancelled when the lock is lost."""
-
-    @property
-    def is_told(self) -> bool:
-        """Whether the program must learn at once that it is lost."""
-        return self.on_lost is not None or self.cancels
-
-
-class HoldRequest(Protocol):
-    """A request for a hold."""
-
-    @property
-    def resources(self) -> tuple[str, ...]:
-        """Names of the locks."""
-
-
 class HoldBase(HeldView):
-    """A hold and its operations; each face adds how they are run."""
+    """A hold and its operations; each face adds how they are run.
+
+    Attributes:
+        frame: The ``id`` of the frame with its ``with`` statement; 0: there is none.
+
+    """
 
     def __init__(
         self,
         extension: Extension,
-        wanted: HoldRequest,
+        wanted: HoldSpec,
         owner: str,
-        keeper: Keeper | None,
-        registered: Registered,
+        keeper: Keeper,
+        registered: HoldRegistry,
         wishes: Callbacks,
+        keys: LockKeys = frozenset(),
     ) -> None:
-        """Take over what was granted.
-
-        Args:
-            extension: The extension of the hold.
-            wanted: The request for it.
-            owner: Its owner.
-            keeper: Keeps it in the background; None: that is not needed.
-            registered: What the client holds.
-            wishes: The program's callbacks.
-
-        """
+        """Take over a grant; ``keys`` are those under which its locks are reserved."""
         super().__init__(extension, owner)
-        self._wanted = wanted
         self._keeper = keeper
-        self._registered = registered
-        self._wishes = wishes
-        self.registered_as = about(wanted.resources, owner)
-        """Its locks in the registry of the client."""
+        self._registry = registered
+        self._callbacks = wishes
+        self._keys = keys
         self.frame = 0
-        self.actor = ""
-        """The thread or task that entered its block."""
-        self._abandoned: weakref.finalize[..., HoldBase] | None = None
-        self._is_told = False
-        extension.afterwards = partial(_after_extension, weakref.ref(self))
-        if keeper is not None:
-            keeper.watch(weakref.ref(self))
+        self._first_loss: dict[None, object] = {}
+        self._finalizer: finalize[..., HoldBase] | None = None
+        reports_loss = wishes.on_lost is not None or wishes.cancel_on_lost
+        is_timed = (wanted.extends or reports_loss) and not self.is_kept_by_session
+        self._kept = KeptHold(
+            extension,
+            ref(self),
+            extends=wanted.extends,
+            is_timed=is_timed,
+            reports_extensions=wishes.on_extended is not None or self._hold.is_session,
+        )
 
     @property
     def name(self) -> str:
@@ -267,136 +266,149 @@ class HoldBase(HeldView):
         """Whether it is lost, or was released; never raises."""
         return self.lost is not None or not self._hold.is_held
 
-    async def after_extension(self) -> None:
-        """Tell the program that it was extended."""
-        await self._call("on_extended", self._wishes.on_extended, self)
-
-    async def tell_lost(self, error: LockLost) -> None:
-        """Tell the program that it is lost; only the first call does."""
-        if self._is_told:
-            return
-        self._is_told = True
-        await self.pass_on(error)
-        log.warning("%s", error)
-        self._forget()
-        await self._call("on_lost", self._wishes.on_lost, error)
-
-    async def pass_on(self, error: LockLost) -> None:
-        """Do what else its loss requires, before the program is told."""
-
-    async def _call(self, name: str, wished: Callable[[T], object] | None, argument: T) -> None:
-        """Call a callback of the program; an exception in it is logged, and stops nothing here."""
-        if wished is None:
-            return
-        try:
-            told = wished(argument)
-            if inspect.isawaitable(told):
-                await told
-        except Exception:
-            log.exception("%s failed for %s", name, self.name)
-
     @property
     def is_kept_by_session(self) -> bool:
         """Whether only its session keeps it alive."""
         return self._hold.session is not None and self._hold.expires_s == inf
 
-    async def compare(self, numbers: set[int]) -> None:
-        """Compare it with the fencing tokens in its session; it is lost if one is missing."""
-        if self._kind.numbers <= numbers or self._hold.standing is not LeaseState.HELD:
-            return
-        lost = self._hold.lose(LossReason.NOT_FOUND)
-        if lost is not None:
-            await self.tell_lost(lost)
-
-    def nudge(self) -> bool:
-        """Make its keeper look at it at once; return whether it has one."""
-        if self._keeper is not None:
-            self._keeper.nudge()
-        return self._keeper is not None
+    # Its beginning
 
     async def begin(self) -> None:
-        """Register it, and start its keeper.
+        """Register it, and give it to the keeper.
 
         Raises:
-            RuntimeError: No further thread can be started.
+            ClosedError: The client is being closed.
+            RuntimeError: No thread can be started.
 
         """
-        self._registered.fill(self.registered_as, self)
-        if self._keeper is None:
-            return
-        # A hold that the program forgot to release is not extended for ever.
-        self._abandoned = weakref.finalize(self, _abandon, self._keeper, self._hold, self._pid)
-        self._abandoned.atexit = False
-        self._keeper.start()
+        self._registry.add(self._keys, self)
+        if self._kept.is_timed:
+            # A hold that the program forgot to release is not extended for ever.
+            self._finalizer = finalize(self, _abandon, self._keeper, self._kept, self._pid)
+            self._finalizer.atexit = False
+        self._keeper.add(self._kept)
 
     def hand_over(self) -> None:
         """Allow extensions in the background from now on: the program has it."""
-        self._extension.is_wanted = True
+        self._kept.is_handed_over = True
 
     def extend_no_more(self) -> None:
         """Stop extensions in the background: it is about to be released, or to expire."""
-        self._extension.is_wanted = False
+        self._kept.is_handed_over = False
 
-    def discard(self) -> None:
-        """Stop keeping it: the program never got it, or its release was interrupted."""
-        self._hold.released()
-        if self._abandoned is not None:
-            self._abandoned.detach()
-        if self._keeper is not None:
-            self._keeper.stop()
-        self._forget()
-
-    def interrupted(self, error: BaseException) -> None:
-        """Release it after ``error`` interrupted its end, unless that is an error of the client."""
-        if isinstance(error, GorillaError | OtherLoop) or os.getpid() != self._pid:
-            return
-        self.discard()
-        self._registered.errands.begin(self._last_errand(), self.registered_as)
-
-    def forsake(self) -> None:
-        """Release it from the garbage collector: nothing else can end its block any more.
-
-        It waits for no lock of ``threading``, because this very thread may have it.
-        """
-        if not self._hold.is_held or os.getpid() != self._pid:
-            return
-        self._hold.released()
-        if self._keeper is not None:
-            self._keeper.abandon()
-        self._registered.errands.begin_elsewhere(self._last_errand, self.registered_as)
-
-    def _last_errand(self) -> "Errand":
-        return let_go(self._requester, self._registered.errands, self._extension, ERRAND_S)
+    # Calls of the program
 
     async def lengthen(self, timeout_s: float | None) -> None:
         """Extend the hold now; ``timeout_s`` also applies to all later extensions."""
         self._check()
         if self.is_kept_by_session:
             return
-        async with self._exclusive_request():
+        extension, deadline_s = self._extension, self._requester.settings.deadline_s
+        async with self._turn():
             if timeout_s is not None:
                 self._hold.timeout_s = timeout_s
-            asked_s = self._hold.timeout_s
-            await self._extension.extend(asked_s, self._requester.settings.deadline_s)
-        await self._extension.tell()
+            await extension.resolve(deadline_s)
+            call = extension.next_call(self._hold.timeout_s)
+            is_extended = await extension.send(call, deadline_s)
+        if is_extended and self._hold.is_held:
+            await self.after_extension()
 
     async def look_up(self) -> LockBody | SessionStateBody:
         """Ask the cluster for its state."""
-        async with self._exclusive_request():
-            await self._extension.resolve(self._requester.settings.deadline_s)
-            call: Call[LockBody | SessionStateBody] = self._kind.status(self._hold)
-            try:
-                return await self._requester.value(call)
-            except NotFound as error:
-                self._hold.trouble = error
-                raise (self._hold.lose(LossReason.NOT_FOUND) or error) from error
+        async with self._turn():
+            return await self._extension.status()
 
-    async def let_go(self, *, failed: bool = False, joins: bool = False) -> None:
-        """Release the hold.
+    @asynccontextmanager
+    async def _turn(self) -> AsyncIterator[None]:
+        """Exclude other requests about it; if it proves to be lost, tell the program at once."""
+        self._check()
+        extension, caller = self._extension, object()
+        until_s = self._requester.now_s() + self._requester.settings.attempt_s + TURN_S
+        try:
+            while not extension.try_turn(caller):
+                if not await extension.wait_for_turn(until_s):
+                    raise Unavailable("an extension of the lock is under way, and gets no answer")
+            self._check()
+            yield
+        except LockLost:
+            extension.end_turn(caller)
+            self._registry.remove(self._keys, self)
+            if self._kept.is_timed:
+                self.nudge()
+            elif (lost := self.lost) is not None:
+                await self.tell_lost(lost)
+            raise
+        finally:
+            extension.end_turn(caller)
 
-        Args:
-            failed: Whether the work under it failed.
-            joins: Whether many are released at the same time.
+    # News for the program
+
+    def nudge(self) -> None:
+        """Make the keeper look at it at once, and report it if it is lost."""
+        if (lost := self.lost) is not None:
+            self._keeper.report_loss(self._kept, lost)
+        elif self._kept.is_timed:
+            self._keeper.update(self._kept)
+
+    async def compare(self, numbers: set[int]) -> None:
+        """Compare it with the fencing tokens in its session; it is lost if one is missing."""
+        if any(lock.fencing_token not in numbers for lock in self._kind.locks):
+            self._hold.lose(LossReason.NOT_FOUND)
+            self.nudge()
+
+    async def after_extension(self) -> None:
+        await self._call_back("on_extended", self._callbacks.on_extended, self)
+
+    async def tell_lost(self, error: LockLost) -> None:
+        """Tell the program that it is lost; of all calls, in whatever threads, only one does."""
+        caller = object()
+        if self._first_loss.setdefault(None, caller) is not caller:
+            return
+        await self.pass_on(error)
+        log.warning("%s", error)
+        self._registry.remove(self._keys, self)
+        await self._call_back("on_lost", self._callbacks.on_lost, error)
+
+    async def pass_on(self, error: LockLost) -> None:
+        """Do what else its loss requires, before the program is told."""
+
+    async def _call_back(
+        self, name: str, callback: Callable[[T], object] | None, argument: T
+    ) -> None:
+        if callback is None:
+            return
+        try:
+            result = callback(argument)
+            if inspect.isawaitable(result):
+                await result
+        except Exception:
+            log.exception("%s failed for %s", name, self.name)
+
+    # Its end
+
+    def end_as(self, how: End) -> Extension:
+        """Stop keeping it; return what it takes to release it."""
+        if how is End.CLOSED:
+            self._hold.lose(LossReason.CLOSED)
+        self._hold.released()
+        self._keeper.remove(self._kept)
+        if how is End.COLLECTED:
+            self._registry.cleanup.start_from_finalizer(self._release_briefly, self._keys)
+            return self._extension
+        if self._finalizer is not None:
+            self._finalizer.detach()
+        self._unpin()
+        self._keeper.cancel_jobs(self._kept)
+        self._registry.remove(self._keys, self)
+        if how is End.INTERRUPTED:
+            self._registry.cleanup.start(self._release_briefly(), self._keys)
+        return self._extension
+
+    def _release_briefly(self) -> Work:
+        return self._extension.release(self._registry.cleanup.uncertain, CLEANUP_S)
+
+    async def let_go(self, *, failed: bool = False, joins: bool = False) -> None:  # noqa: ARG002
+        """Release the hold; ``failed`` says that the work under it failed. ``joins`` is ignored.
 
         Raises:
             LockLost: It was lost before.
@@ -405,31 +417,19 @@ class HoldBase(HeldView):
         """
         if os.getpid() != self._pid:
             raise ForkedError
-        self._kind.is_failed |= failed
-        error = self.lost
-        if error is not None:
-            await self._dismiss()
-            raise error
-        if self._hold.standing is LeaseState.RELEASED:
-            return
-        if self._keeper is not None:
-            self._keeper.stop()
+        self._extension.is_failed |= failed
+        lost = self.lost
+        was_held = self._hold.is_held
         try:
-            async with self._alone():
-                errands = self._registered.errands
-                await let_go(self._requester, errands, self._extension, joins=joins)
+            extension = self.end_as(End.RELEASED)
+            if was_held:
+                await extension.release(self._registry.cleanup.uncertain)
         finally:
-            self._hold.released()
-            self._keep_no_more()
-            await self._dismiss()
+            await self._keeper.join_callbacks(self._kept)
+        if lost is not None:
+            raise lost
 
-    def drop(self) -> None:
-        """Stop keeping it, without a request to the cluster."""
-        self._hold.lose(LossReason.CLOSED)
-        if self._keeper is not None:
-            self._keeper.stop()
-
-    async def finish(self, error: BaseException | None) -> None:
+    async def end_block(self, error: BaseException | None) -> None:
         """End the block that it was held for; ``error`` is the exception that ended it, if any.
 
         Raises:
@@ -442,13 +442,18 @@ class HoldBase(HeldView):
                 raise ForkedError
             return
         lost = self.lost
+        if lost is not None and lost.reason in _MAY_BE_LEFT:
+            try:
+                await self._release_briefly()
+            except GorillaError as trouble:
+                log.debug("%s may be held for a moment longer: %s", self.resource, trouble)
         try:
-            if lost is None:
-                await self.let_go(failed=error is not None)
-            elif lost.reason in _MAY_BE_LEFT:
-                await self._leave_nothing()
+            await self.let_go(failed=error is not None)
         except LockLost as found:
-            lost = found
+            if error is None:
+                raise
+            if found is not error:
+                error.add_note(f"{found}")
         except GorillaError as trouble:
             left_s = max(0.0, self._hold.until_s - self._requester.now_s())
             log.warning(
@@ -457,70 +462,34 @@ class HoldBase(HeldView):
                 trouble,
                 left_s,
             )
-        await self._dismiss()
-        _raise_lost(lost, error)
 
-    async def end_block(self, error: BaseException | None) -> None:
-        """End the block that it was held for, as :meth:`finish` does."""
-        await self.finish(error)
+    def interrupted(self, error: BaseException) -> None:
+        """Release it after ``error`` interrupted its end, unless that is an error of the client."""
+        if not isinstance(error, GorillaError | OtherLoop) and os.getpid() == self._pid:
+            self.end_as(End.INTERRUPTED)
 
-    async def _leave_nothing(self) -> None:
-        """Release what the cluster may still hold after the lease is over here."""
-        try:
-            errands = self._registered.errands
-            await let_go(self._requester, errands, self._extension, ERRAND_S)
-        except GorillaError as error:
-            log.debug("%s may be held for a moment longer: %s", self.resource, error)
+    def forsake(self) -> None:
+        """Release it from the garbage collector, if it is still held."""
+        if self._hold.is_held and os.getpid() == self._pid:
+            self.end_as(End.COLLECTED)
 
-    async def _dismiss(self) -> None:
-        if self._abandoned is not None:
-            self._abandoned.detach()
-        if self._keeper is not None:
-            self._keeper.stop()
-            await self._keeper.stopped()
-        self._forget()
+    # Names that earlier releases had; nothing here uses them.
 
-    def _forget(self) -> None:
-        self._registered.forget(self.registered_as, self)
+    def discard(self) -> None:
+        self.end_as(End.RELEASED)
 
-    @asynccontextmanager
-    async def _exclusive_request(self) -> AsyncIterator[None]:
-        """Exclude other requests about it; if it proves to be lost, tell the program at once."""
-        self._check()
-        try:
-            async with self._alone():
-                self._check()
-                yield
-        except LockLost:
-            self._forget()
-            lost = self.lost
-            if lost is not None and not self.nudge():
-                await self.tell_lost(lost)
-            raise
+    def drop(self) -> None:
+        self.end_as(End.CLOSED)
 
-    def _alone(self) -> "AbstractAsyncContextManager[None]":
-        return nullcontext() if self._keeper is None else self._keeper.turn()
+    finish = end_block
 
 
-def _abandon(keeper: Keeper, hold: Hold, pid: int) -> None:
+def _abandon(keeper: Keeper, kept: KeptHold, pid: int) -> None:
     if os.getpid() != pid:
         return  # a child's copy: its parent keeps it
+    keeper.remove(kept)
+    hold = kept.extension.hold
     if hold.is_held and (hold.session is None or hold.session.is_held):
         message = f"{hold.resource!r} was not released: it is no longer extended, and expires"
         log.warning("%s (the program has no reference to it any more)", message)
         warnings.warn(message, ResourceWarning, stacklevel=2)
-    keeper.abandon()
-
-
-async def _after_extension(held: "weakref.ref[HoldBase]") -> None:
-    one = held()
-    if one is not None:
-        await one.after_extension()
-
-
-def _raise_lost(lost: LockLost | None, error: BaseException | None) -> None:
-    if lost is None or lost is error:
-        return
-    if error is None:
-        raise lost
-    error.add_note(f"{lost}")

@@ -1,25 +1,30 @@
-"""The common part of a lock on both faces: the owner that asks for it, and what it holds."""
+"""The common part of a lock on both faces: its options, and the owner that asks for it."""
 
 from abc import abstractmethod
 from dataclasses import replace
 from math import inf
-from typing import Any, Final, Generic, Self, TypedDict, TypeVar
+from typing import Any, Final, NoReturn, TypedDict, TypeVar
 
 from typing_extensions import override
 
 from gorilla.client.calls import locks
-from gorilla.client.core.acquire import Beginning, Wanted, take
-from gorilla.client.core.blocks import Acquired, HolderBase
-from gorilla.client.core.cleanup import about
+from gorilla.client.core.acquire import Acquisition, LockAcquirer, LockSpec
+from gorilla.client.core.cleanup import lock_keys
 from gorilla.client.core.extension import Extension
-from gorilla.client.core.hold import Callbacks, HoldBase, OnExtended, OnLost, Registered, log
+from gorilla.client.core.hold import Callbacks, HoldBase, HoldRegistry, OnExtended, OnLost, log
+from gorilla.client.core.holder import Binding, HolderBase
 from gorilla.client.core.owners import Owners, instance_of
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runtime import Runtime, Runtimes
+from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase
 from gorilla.client.errors import AlreadyHeld, CoolingDown, ForkedError, LockHeld
 from gorilla.client.outer_holds import holds_of, refuse_endless
-from gorilla.wire.lock_requests import EXCLUSIVE
+from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
+
+H = TypeVar("H", bound=HoldBase)
+
+RESERVE_AGAIN_S: Final = 0.05
+"""Interval between checks while another hold of the same owner is awaited (seconds)."""
 
 
 class LockOptions(TypedDict, total=False):
@@ -55,11 +60,12 @@ class LockOptions(TypedDict, total=False):
     max_lifetime: float | None
     """How long it is extended at most (seconds); if it is still held after that, it is lost."""
     on_lost: OnLost | None
-    """Called once with the :class:`LockLost` when the lock is lost, by the thread or task that
-    extends it or that finds out. Exceptions in it are logged."""
+    """Called once with the :class:`LockLost` when the lock is lost, by a thread or task of the
+    client or by the one that finds out. It delays no other hold. Exceptions in it are logged."""
     on_extended: OnExtended | None
-    """Called after every extension with the held lock, by the thread or task that extended it. It
-    may release the lock. Exceptions in it are logged."""
+    """Called after every extension with the held lock, by a thread or task of the client or by the
+    caller of ``extend()``. It may release the lock, and delays no extension. Exceptions in it are
+    logged."""
 
 
 class AsyncLockOptions(LockOptions, total=False):
@@ -76,20 +82,6 @@ ELECTIONS: Final = "elections/"
 ELECTION_S: Final = 10.0
 """How long leadership outlives its last extension (seconds)."""
 
-_NAMES: Final = {
-    "timeout": "timeout_s",
-    "wait": "wait_s",
-    "extend": "extends",
-    "max_lifetime": "max_lifetime_s",
-    "mode": "mode",
-    "limit": "limit",
-    "owner": "owner",
-    "reuse": "reuse",
-    "metadata": "metadata",
-    "reason": "reason",
-}
-_OTHERS: Final = ("session", "on_lost", "on_extended")
-
 
 def lock_of_election(name: str) -> str:
     """Return the name of the lock behind an election.
@@ -103,13 +95,13 @@ def lock_of_election(name: str) -> str:
     return ELECTIONS + name
 
 
-def described(
+def parse_options(
     resources: tuple[str, ...],
     options: LockOptions | AsyncLockOptions,
-    within: SessionBase | None,
+    within: SessionBase | None = None,
     *,
     is_group: bool = False,
-) -> tuple[Wanted, Callbacks, SessionBase | None]:
+) -> tuple[LockSpec, Callbacks, SessionBase | None]:
     """Return the request that ``options`` describe, the program's callbacks, and the session.
 
     Raises:
@@ -117,51 +109,60 @@ def described(
         ValueError: A value is invalid; the message names it.
 
     """
-    given: dict[str, Any] = dict(options)
-    cancels = bool(given.pop("cancel_on_lost", False))
-    unknown = given.keys() - _NAMES.keys() - set(_OTHERS)
-    if unknown:
-        known = ", ".join(sorted((*_NAMES, *_OTHERS)))
+    if unknown := options.keys() - AsyncLockOptions.__optional_keys__:
+        known = ", ".join(sorted(LockOptions.__optional_keys__))
         raise TypeError(f"unknown options of a lock: {', '.join(sorted(unknown))} (valid: {known})")
-    session = given.pop("session", None) or within
-    wishes = Callbacks(given.pop("on_lost", None), given.pop("on_extended", None), cancels)
-    fields = {_NAMES[name]: value for name, value in given.items()}
-    fields.setdefault("timeout_s", None)
-    fields.setdefault("mode", EXCLUSIVE)
-    hold = None if session is None else session.hold
-    wanted = Wanted(resources=resources, is_group=is_group, session=hold, **fields)
-    return wanted, wishes, session
+    given: dict[str, Any] = dict(options)
+    callbacks = Callbacks(
+        given.pop("on_lost", None),
+        given.pop("on_extended", None),
+        bool(given.pop("cancel_on_lost", False)),
+    )
+    session: SessionBase | None = given.pop("session", None) or within
+    wait_s, extends = given.pop("wait", 0.0), given.pop("extend", True)
+    max_lifetime_s = given.pop("max_lifetime", None)
+    reuse, mode = given.pop("reuse", None), given.pop("mode", EXCLUSIVE)
+    if not isinstance(reuse, bool | None):
+        raise TypeError("reuse: must be True, False or None")
+    if mode not in {EXCLUSIVE, SHARED}:
+        raise ValueError(f"mode: must be {EXCLUSIVE!r} or {SHARED!r}")
+    # All other options are fields of the request. Defaults are not sent: earlier releases would
+    # refuse a field that they don't know.
+    given["owner"] = given.get("owner") or ""
+    given["mode"] = SHARED if mode == SHARED else None
+    given["reuse"] = False if reuse is False else None
+    given["session"] = None if session is None else session.hold.secret
+    spec = LockSpec(
+        resources=resources,
+        body=AcquireBody(**{name: value for name, value in given.items() if value is not None}),
+        is_group=is_group,
+        wait_s=wait_s,
+        session=None if session is None else session.hold,
+        extends=extends,
+        max_lifetime_s=max_lifetime_s,
+        accepts_reuse=reuse is True,
+    )
+    return spec, callbacks, session
 
 
-H = TypeVar("H", bound=HoldBase)
-
-LOOK_S: Final = 0.05
-"""Interval between checks while another hold of the same owner is awaited (seconds)."""
-
-
-class LockBase(HolderBase[H], Generic[H]):
+class LockBase(HolderBase[H]):
     """A lock that can be acquired."""
 
     def __init__(
         self,
-        requester: Requester,
+        asker: Requester,
         owners: Owners,
-        registered: Registered,
-        wanted: Wanted,
+        registered: HoldRegistry,
+        wanted: LockSpec,
         wishes: Callbacks,
         within: SessionBase | None = None,
         runtimes: Runtimes[Any] | None = None,
     ) -> None:
-        """Describe the lock and its session; no request is sent yet."""
-        self._requester = requester
-        self._owners = owners
-        self._registered = registered
-        self._wanted = wanted
-        self._wishes = wishes
-        self._within = within
-        self._runtimes = runtimes
-        self._acquired: Acquired[H] = Acquired()
-        self._have_blocks(is_exclusive=wanted.is_exclusive)
+        # The arguments keep the names that they have in the releases.
+        super().__init__(asker, owners, registered, runtimes, is_exclusive=wanted.is_exclusive)
+        self._spec = wanted
+        self._callbacks = wishes
+        self._session = within
 
     def locked(self) -> bool:
         """Return whether something is held that was acquired through this object.
@@ -172,130 +173,108 @@ class LockBase(HolderBase[H], Generic[H]):
             ForkedError: What is held was acquired before a fork, and is the parent's.
 
         """
-        if (here := self._here()) is not self:
-            return here.locked()
-        is_locked = any(not held.is_over for held in self._all())
-        is_inherited = not is_locked and any(not held.is_over for held in self._inherited)
-        if is_inherited or self._registered.is_forked:
+        binding = self._bound()
+        is_locked = any(not held.is_over for held in binding.table.holds())
+        is_inherited = binding.is_inherited and any(not held.is_over for held in binding.earlier)
+        if (is_inherited and not is_locked) or binding.registry.is_forked:
             raise ForkedError
         return is_locked
 
-    @override
-    def _anew(self, runtime: Runtime[Any]) -> Self:
-        parts = (runtime.requester, runtime.owners, runtime.registered)
-        return type(self)(*parts, self._wanted, self._wishes)
-
-    @override
-    def _all(self) -> list[H]:
-        return [*super()._all(), *self._acquired.all()]
-
-    def _own(self, actor: str) -> H:
-        """Return what ``actor`` holds through this object.
-
-        Raises:
-            RuntimeError: It holds nothing, or it is unclear what.
-
-        """
-        if (acquired := self._acquired.last(actor)) is not None:
-            return acquired
-        everything = self._all()
-        own = [held for held in everything if held.actor == actor]
-        if not own and len(everything) == 1:
-            own = everything  # of a block whose halves run in two threads
-        # A lost hold stays in the list until its block ends.
-        return min(own, key=lambda held: held.is_over) if own else self._nothing()
-
-    def _nothing(self) -> H:
-        if self._inherited:
-            raise ForkedError
-        raise RuntimeError(
-            "this thread or task has acquired nothing through this object: keep the result of "
-            "acquire(), and call its release(); a block releases its lock at its end"
-        )
-
     @abstractmethod
-    def _held(self, extension: Extension, owner: str) -> H:
-        """Return the hold as the program gets it."""
-
-    @abstractmethod
-    def _actor(self) -> str:
-        """Return the owner of this thread or task, which asks unless another is named."""
+    def _held_type(self) -> type[H]:
+        """Return the class of the holds that the program gets."""
 
     @override
-    async def _begin(self, begun: Beginning[H]) -> H:
-        """Acquire it, waiting as long as its options say."""
-        wanted, within = self._wanted, self._within
+    async def _begin(self, acquisition: Acquisition) -> H:
+        spec, session, registry = self._spec, self._session, acquisition.registry
+        actor = registry.owners.current()
         # A session has one owner, whoever acquires in it.
-        named = wanted.owner or (None if within is None else within.owner)
-        owner = named or self._actor()
-        instance, requester = instance_of(self._actor()), owner
-        if named is not None and wanted.reuse is False:
+        named = spec.body.owner or (None if session is None else session.owner)
+        owner = holder = named or actor
+        instance = instance_of(actor)
+        if named is not None and spec.body.reuse is False:
             # The cluster tells it from all others with that owner, so this client need not.
             instance += "-rival"
-            requester = f"{owner} ({instance})"
+            holder = f"{owner} ({instance})"
         try:
-            await self._reserve(begun, requester)
+            await self._reserve(acquisition, holder)
         except AlreadyHeld as error:
-            if self._registered.is_around(begun.locks):
+            if registry.is_inside_block(acquisition.keys):
                 # The wait would never end: the block that holds it can't end before this call.
                 raise
             if named is None:
-                owner = await self._reserve_beside(begun, error)
+                owner = await self._reserve_for_another(acquisition, error)
             else:
-                wanted = await self._reserve_later(begun, requester, error)
-        extension = await self._take(begun, replace(wanted, instance=instance), owner)
-        held = begun.held = self._held(extension, owner)
-        held.registered_as = begun.locks
+                spec = await self._reserve_later(acquisition, holder, error)
+        extension = await _acquire(acquisition, spec, owner, instance)
+        held = acquisition.held = self._held_type()(
+            extension, spec, owner, registry.keeper, registry, self._callbacks, acquisition.keys
+        )
         await held.begin()
-        if within is not None:
-            within.adopt(held)
+        if session is not None:
+            session.adopt(held)
         return held
 
-    async def _take(self, begun: Beginning[H], wanted: Wanted, owner: str) -> Extension:
-        """Acquire ``wanted``, but don't wait for a lock that is held until this program ends."""
-        around = holds_of(wanted.resources, self._registered.outer)
-        if around and wanted.wait_s != 0:
-            try:
-                return await take(begun, self._requester, replace(wanted, wait_s=0.0), owner)
-            except (LockHeld, CoolingDown):
-                for name in {one.resource for one in around}:
-                    state = await self._requester.value(locks.show(name))
-                    refuse_endless(around, state, wanted.mode)
-        return await take(begun, self._requester, wanted, owner)
-
-    async def _reserve(self, begun: Beginning[H], owner: str) -> None:
-        """Let nothing else in this client ask for it under ``owner``.
+    async def _reserve(self, acquisition: Acquisition, holder: str) -> None:
+        """Let nothing else in this client ask for it as ``holder``.
 
         Raises:
-            AlreadyHeld: The owner already holds it, or asks for it.
+            AlreadyHeld: That one already holds it, or asks for it.
 
         """
-        begun.locks = about(self._wanted.resources, owner)
-        await begun.errands.over(begun.locks)
-        self._registered.reserve(begun.locks, begun)
+        acquisition.keys = lock_keys(self._spec.resources, holder)
+        await acquisition.registry.cleanup.wait(acquisition.keys)
+        acquisition.registry.reserve(acquisition.keys, acquisition)
 
-    async def _reserve_beside(self, begun: Beginning[H], error: AlreadyHeld) -> str:
+    async def _reserve_for_another(self, acquisition: Acquisition, error: AlreadyHeld) -> str:
         """Reserve it for another owner, which can wait for the first one of this thread or task.
 
         A thread or task may serve several requests, and begin one between the halves of another.
         """
-        if self._wanted.is_exclusive and self._wanted.wait_s == 0:
+        if self._spec.is_exclusive and self._spec.wait_s == 0:
             raise error
-        owner = self._owners.another()
+        owner = acquisition.registry.owners.another()
         log.debug("%s; it is now requested as %r", error, owner)
-        await self._reserve(begun, owner)
+        await self._reserve(acquisition, owner)
         return owner
 
-    async def _reserve_later(self, begun: Beginning[H], owner: str, error: AlreadyHeld) -> Wanted:
+    async def _reserve_later(
+        self, acquisition: Acquisition, holder: str, error: AlreadyHeld
+    ) -> LockSpec:
         """Wait until the named owner has released it: the cluster would return the same lock."""
-        wanted, now_s = self._wanted, self._requester.now_s
-        until_s = inf if wanted.wait_s is None else now_s() + wanted.wait_s
+        spec, now_s = self._spec, acquisition.requester.now_s
+        until_s = inf if spec.wait_s is None else now_s() + spec.wait_s
         while now_s() < until_s:
-            await self._requester.pause(min(LOOK_S, until_s - now_s()))
+            await acquisition.requester.pause(min(RESERVE_AGAIN_S, until_s - now_s()))
             try:
-                await self._reserve(begun, owner)
+                await self._reserve(acquisition, holder)
             except AlreadyHeld:
                 continue
-            left_s = None if wanted.wait_s is None else max(0.0, until_s - now_s())
-            return replace(wanted, wait_s=left_s)
+            left_s = None if spec.wait_s is None else max(0.0, until_s - now_s())
+            return replace(spec, wait_s=left_s)
         raise error
+
+
+async def _acquire(
+    acquisition: Acquisition, spec: LockSpec, owner: str, instance: str
+) -> Extension:
+    """Acquire it, but don't wait for a lock that is held until this program ends."""
+    outer = holds_of(spec.resources, acquisition.registry.outer)
+    if outer and spec.wait_s != 0:
+        try:
+            at_once = replace(spec, wait_s=0.0)
+            return await LockAcquirer(acquisition, at_once, owner, instance).acquire()
+        except (LockHeld, CoolingDown):
+            for name in {one.resource for one in outer}:
+                state = await acquisition.requester.value(locks.show(name))
+                refuse_endless(outer, state, spec.mode)
+    return await LockAcquirer(acquisition, spec, owner, instance).acquire()
+
+
+def raise_nothing_held(binding: Binding[Any]) -> NoReturn:
+    if binding.is_inherited:
+        raise ForkedError
+    raise RuntimeError(
+        "this thread or task has acquired nothing through this object: keep the result of "
+        "acquire(), and call its release(); a block releases its lock at its end"
+    )

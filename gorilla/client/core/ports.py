@@ -4,7 +4,7 @@ All logic is coroutines over :class:`Io`. The blocking client has one that never
 coroutine over it runs to its end at once (``gorilla.client.core.runner``).
 """
 
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
@@ -107,24 +107,9 @@ class Io(Protocol):
         An answer other than 200 is read to its end, and has no stream.
         """
 
-    def shared_s(self, due_s: float, step_s: float) -> float:  # noqa: ARG002
-        """Return when to send a call that is due at ``due_s``, so that it may go with others.
-
-        Args:
-            due_s: When it is due, on the client's own clock.
-            step_s: By how much it may be earlier (seconds); the same for all that go together.
-
-        """
-        return due_s
-
     async def aside(self, work: Callable[[], T]) -> T:
         """Return the result of a function that may block for some seconds."""
         return work()
-
-    async def side_by_side(self, works: Sequence[Coroutine[Any, Any, None]]) -> None:
-        """Run coroutines, at the same time where that is possible; none of them may fail."""
-        for work in works:
-            await work
 
 
 class Opened(msgspec.Struct, frozen=True):

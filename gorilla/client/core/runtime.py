@@ -7,19 +7,19 @@ raise. They can neither go on under the parent's owner nor release what the pare
 import os
 import random
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Generic, NoReturn, Protocol, TypeVar
+from contextlib import AbstractContextManager, nullcontext
+from typing import Generic, NoReturn, Protocol, TypeVar
 
 from typing_extensions import override
 
+from gorilla.client.calls import Call
 from gorilla.client.core.cleanup import Cleanup
+from gorilla.client.core.hold import HoldRegistry
+from gorilla.client.core.keeper import Keeper
 from gorilla.client.core.owners import Owners, Registry
 from gorilla.client.core.ports import Io
 from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.settings import ClientSettings, own_name
-
-if TYPE_CHECKING:
-    from gorilla.client.calls import Call
-    from gorilla.client.core.hold import Registered
 
 
 class Transport(Protocol):
@@ -33,65 +33,70 @@ class Transport(Protocol):
 T = TypeVar("T", bound=Transport)
 V = TypeVar("V")
 
-Connect = Callable[[ClientSettings], tuple[T, Io, Cleanup]]
-"""Returns a new transport, the :class:`Io` over it, and what clears up after interrupted calls."""
+Watch = Callable[[float], AbstractContextManager[object]]
 
 
 class Runtime(Generic[T]):
     """The connections, owners and holds of a client."""
 
-    def __init__(self, settings: ClientSettings, connect: Connect[T], name: str) -> None:
-        """Begin with nothing; ``name`` is the first part of its owners."""
-        self.transport, io, errands = connect(settings)
+    def __init__(
+        self,
+        settings: ClientSettings,
+        transport: T,
+        io: Io,
+        watch: Watch,
+        owners: Owners,
+        make_keeper: Callable[[Requester], Keeper],
+        cleanup: Cleanup,
+    ) -> None:
         endpoints = Endpoints(settings.endpoints, random.Random(os.urandom(16)))  # noqa: S311
-        self.requester = Requester(io, endpoints, settings)
-        self.owners = Owners(name)
-        self.registered: Registered = Registry(errands)
+        self.transport = transport
+        self.requester = Requester(io, endpoints, settings, watch)
+        self.registry: HoldRegistry = Registry(owners, make_keeper(self.requester), cleanup)
         self.successors: dict[int, Runtime[T]] = {}
         """The runtime that replaces it, by process."""
+
+
+MakeRuntime = Callable[[ClientSettings, str, Watch], Runtime[T]]
+"""Gets the settings, the first part of the owners' names, and the client's ``_watch``."""
 
 
 class Runtimes(Generic[T]):
     """The runtimes of one client, one after the other."""
 
-    def __init__(self, settings: ClientSettings, connect: Connect[T]) -> None:
-        """Make the first one."""
-        self._settings = settings
-        self._connect = connect
-        self._is_named = settings.name != own_name()
-        self._last = self._made()
+    def __init__(self, settings: ClientSettings, make: MakeRuntime[T], watch: Watch) -> None:
+        is_named = settings.name != own_name()
+        self._make: Callable[[], Runtime[T]] = lambda: make(
+            settings, settings.name if is_named else own_name(), watch
+        )
+        self._last = self._make()
         self._inherited: list[Runtime[T]] = []
 
     def current(self) -> Runtime[T]:
         """Return the runtime of this process and event loop."""
         last = self._last
         while last.transport.is_outdated:
-            if last.registered.is_forked:
+            if last.registry.is_forked:
                 # If it were collected, it would take its sockets out of the parent's event loop.
                 self._inherited.append(last)
             # Threads agree without a lock, which a fork could leave locked.
-            last = self._last = last.successors.setdefault(os.getpid(), self._made())
+            last = self._last = last.successors.setdefault(os.getpid(), self._make())
         return last
 
-    async def value(self, call: "Call[V]", endpoint: str | None = None) -> V:
+    async def value(self, call: Call[V], endpoint: str | None = None) -> V:
         """Return the decoded answer; as :meth:`Requester.value`."""
         return await self.current().requester.value(call, endpoint)
-
-    def _made(self) -> Runtime[T]:
-        name = self._settings.name if self._is_named else own_name()
-        return Runtime(self._settings, self._connect, name)
-
-
-T = TypeVar("T", bound=Transport)
 
 
 class ClientBase(Generic[T]):
     """The common part of both faces of a client."""
 
-    def __init__(self, settings: ClientSettings, connect: Connect[T]) -> None:
-        """Ask as ``settings`` say, through what ``connect`` makes in each process and loop."""
+    _watch: Watch = nullcontext
+    """Entered around each call, with how long that may wait (seconds); for subclasses."""
+
+    def __init__(self, settings: ClientSettings, make_runtime: MakeRuntime[T]) -> None:
         self._settings = settings
-        self._runtimes = Runtimes(settings, connect)
+        self._runtimes = Runtimes(settings, make_runtime, self._watch)
 
     @property
     def _io(self) -> T:
@@ -102,12 +107,8 @@ class ClientBase(Generic[T]):
         return self._runtimes.current().requester
 
     @property
-    def _owners(self) -> Owners:
-        return self._runtimes.current().owners
-
-    @property
-    def _registered(self) -> "Registered":
-        return self._runtimes.current().registered
+    def _registry(self) -> HoldRegistry:
+        return self._runtimes.current().registry
 
     @property
     def settings(self) -> ClientSettings:
@@ -116,7 +117,6 @@ class ClientBase(Generic[T]):
 
     @override
     def __repr__(self) -> str:
-        """Show its endpoints."""
         return f"<{type(self).__name__} of {', '.join(self._settings.endpoints)}>"
 
     @override

@@ -1,58 +1,161 @@
-"""Releases what a client holds before it is closed: one logic for both faces."""
+"""Releases what a client holds before it is closed, in batches where that is possible."""
 
-from typing import Final
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
 
-from gorilla.client.core.acquire import RELEASE_S
-from gorilla.client.core.cleanup import ERRAND_S
-from gorilla.client.core.hold import HoldBase, Registered, log
+from gorilla.client.core.batch import is_retryable
+from gorilla.client.core.cleanup import CLEANUP_S, is_interruption
+from gorilla.client.core.extension import ANSWER_S, ATTEMPTS, POLL_S, RELEASE_S, Extension
+from gorilla.client.core.hold import End, HoldBase, HoldRegistry, log
+from gorilla.client.core.keeper import SINGLE_CALLS_MAX
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.session import SessionBase
-from gorilla.client.errors import ClosedError, GorillaError, LockLost
+from gorilla.client.errors import ClosedError, GorillaError, LockLost, NotFound
+from gorilla.wire.operations import OPERATIONS_MAX
 
-ASKING_S: Final = ERRAND_S + 0.5
+if TYPE_CHECKING:
+    from gorilla.client.calls import Call
+
+ACQUIRING_S: Final = CLEANUP_S + 0.5
 """Longest wait for calls that are asking for a lock (seconds)."""
 
-LOOK_S: Final = 0.01
 
-
-async def let_all_go(requester: Requester, registered: Registered) -> None:
-    """Release what is still held, and what is being granted, within a bound.
+async def release_all(requester: Requester, registry: HoldRegistry) -> None:
+    """Release what is still held, and what is being granted.
 
     In a forked process, nothing is done: the locks belong to its parent.
     """
-    if registered.is_forked:
+    if registry.is_forked:
         return
+    await _wait_for_acquires(requester, registry)
+    registry.is_closed = True
+    releases = _Releases(requester, registry)
+    # Sessions come last: the end of one releases what is held in it.
+    for holds in (registry.locks(), registry.sessions()):
+        await releases.run(holds)
+    await registry.cleanup.wait()  # of grants that came too late
+
+
+async def _wait_for_acquires(requester: Requester, registry: HoldRegistry) -> None:
+    # Each of these threads or tasks ends within an attempt, and can't be made to end sooner.
+    until_s = requester.now_s() + ACQUIRING_S
     try:
-        await _wait_for_acquires(requester, registered)
+        while registry.is_acquiring and requester.now_s() < until_s:
+            await requester.pause(POLL_S)
     except ClosedError:
         log.debug("the client was already closed: what it requested expires")
-    until_s = requester.now_s() + RELEASE_S
-    held = registered.all()
-    # Sessions come last: the end of one releases what is held in it.
-    for some in (
-        [one for one in held if not isinstance(one, SessionBase)],
-        [one for one in held if isinstance(one, SessionBase)],
-    ):
-        await requester.io.side_by_side([_let_go(requester, one, until_s) for one in some])
+    await registry.cleanup.wait()
 
 
-async def _let_go(requester: Requester, held: HoldBase, until_s: float) -> None:
-    if requester.now_s() >= until_s:
-        log.warning("%s was still held when its client was closed: it expires", held.name)
-        held.drop()
-        return
-    try:
-        await held.let_go(joins=True)
-    except LockLost as error:
-        log.debug("%s was lost before its client was closed: %s", held.name, error)
-    except GorillaError as error:
-        log.warning("%s could not be released when its client was closed: %s", held.name, error)
+class _Releases:
+    """Releases many holds. It gives up when none was answered for :data:`RELEASE_S`."""
 
+    def __init__(self, requester: Requester, registry: HoldRegistry) -> None:
+        self._requester = requester
+        self._registry = registry
+        self._patience_s = RELEASE_S
+        self._answered_s = requester.now_s()
+        self._pending: dict[Extension, Call[None] | None] = {}
+        """What is not released yet; with its release, once a batch has had that."""
 
-async def _wait_for_acquires(requester: Requester, registered: Registered) -> None:
-    """Wait until no call is asking for a lock, within a bound."""
-    until_s = requester.now_s() + ASKING_S
-    # Each of these threads or tasks ends within an attempt, and none can be made to end sooner.
-    while registered.is_asking and requester.now_s() < until_s:
-        await requester.pause(LOOK_S)
-    await registered.errands.wait()
+    @property
+    def _left_s(self) -> float:
+        return self._answered_s + self._patience_s - self._requester.now_s()
+
+    async def run(self, holds: Sequence[HoldBase]) -> None:
+        is_late = self._left_s <= 0
+        try:
+            for held in holds:
+                if (lost := held.lost) is not None:
+                    log.debug("%s was lost before its client was closed: %s", held.name, lost)
+                    held.end_as(End.RELEASED)
+                elif is_late:
+                    log.warning(
+                        "%s was still held when its client was closed: it expires", held.name
+                    )
+                    held.end_as(End.CLOSED)
+                elif not held.is_over:
+                    self._pending[held.end_as(End.RELEASED)] = None
+            await self._release_pending()
+        except BaseException as error:
+            if is_interruption(error):
+                # Nothing else would release them now.
+                self._patience_s, self._answered_s = CLEANUP_S, self._requester.now_s()
+                self._registry.cleanup.start(self._release_pending(), frozenset())
+            raise
+
+    async def _release_pending(self) -> None:
+        with suppress(ClosedError):  # the single calls report it
+            await self._send_batches()
+        queue = deque(self._pending)
+
+        async def send_single_calls() -> None:
+            while queue:
+                await self._send_single_call(queue.popleft())
+
+        await self._registry.keeper.gather([send_single_calls] * min(len(queue), SINGLE_CALLS_MAX))
+
+    async def _send_batches(self) -> None:
+        requester, batches = self._requester, self._registry.keeper.batches
+        queue = deque(one for one in self._pending if one.kind.fits_batch)
+        if len(queue) <= 1:
+            return
+        until_s = requester.now_s() + min(ANSWER_S, self._left_s / ATTEMPTS)
+        for one in queue:
+            await one.wait_for_turn(until_s)
+        failures = 0
+        while queue and self._left_s > 0:
+            some = [queue.popleft() for _ in range(min(OPERATIONS_MAX, len(queue)))]
+            extensions = [one.unanswered for one in some]
+            calls = [
+                call or self._release_of(one) for one, call in zip(some, extensions, strict=True)
+            ]
+            timeout_s = min(requester.settings.attempt_s, self._patience_s / 2, self._left_s)
+            outcomes = await batches.send(calls, max(POLL_S, timeout_s))
+            queue.extend(some[len(outcomes) :])
+            failure = None
+            for one, extension, outcome in zip(some, extensions, outcomes, strict=False):
+                if outcome is None:
+                    continue
+                if isinstance(outcome, GorillaError) and is_retryable(outcome):
+                    one.note_trouble(failure := outcome)
+                    queue.append(one)
+                    continue
+                self._answered_s = requester.now_s()
+                if extension is None or isinstance(outcome, NotFound):
+                    del self._pending[one]
+                    self._registry.cleanup.uncertain.discard(one.kind.secrets)
+                else:
+                    one.settle(outcome)  # now its secret is known
+                    queue.append(one)
+            failures = 0 if failure is None else failures + 1
+            if failure is not None:
+                await requester.pause(
+                    max(0.0, min(batches.pause_s(failures, failure), self._left_s))
+                )
+
+    def _release_of(self, extension: Extension) -> "Call[None]":
+        call = self._pending[extension]
+        if call is None:
+            call = self._pending[extension] = extension.kind.release(failed=extension.is_failed)
+            self._registry.cleanup.uncertain.add(extension.kind.secrets)
+        return call
+
+    async def _send_single_call(self, extension: Extension) -> None:
+        name = extension.hold.resource
+        why: object = extension.hold.trouble or "no node answers"
+        try:
+            if self._left_s > 0:
+                await extension.release(self._registry.cleanup.uncertain, self._left_s)
+                why = None
+        except LockLost as error:
+            log.debug("%s was lost before its client was closed: %s", name, error)
+            why = None
+        except GorillaError as error:
+            why = error
+        self._pending.pop(extension, None)
+        if why is None:
+            self._answered_s = self._requester.now_s()
+        else:
+            log.warning("%s could not be released when its client was closed: %s", name, why)

@@ -9,7 +9,7 @@ request each. All but the last one say ``keepPlace``, and the last one ends with
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -19,17 +19,11 @@ from gorilla.client.core.retry import WAIT_S_MIN, Answered, Requester
 from gorilla.client.errors import (
     GorillaError,
     InvalidRequest,
-    ModeConflict,
-    OutcomeUnknown,
-    Unavailable,
     WaitReplaced,
     WaitTimeout,
 )
 from gorilla.wire.fields import KEPT_PLACE_S_MAX
-from gorilla.wire.lock_requests import RESOURCES_MAX, AcquireAllBody, AcquireBody
-
-if TYPE_CHECKING:
-    from gorilla.client.core.acquire import Wanted
+from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
 
 T = TypeVar("T")
 B = TypeVar("B", AcquireBody, AcquireAllBody)
@@ -98,7 +92,7 @@ class Slices:
         outage_s = 0.0 if left_s == inf else max(0.0, min(left_s, WAIT_S) - self._most_s)
         return Slice(self._most_s, KEPT_PLACE_S_MAX, outage_s)
 
-    def go_on(self, error: GorillaError) -> bool:
+    def continues_after(self, error: GorillaError) -> bool:
         """Return whether ``error`` ends only a slice, and not the whole wait."""
         if isinstance(error, WaitTimeout):
             self._lost += error.refusal.lost
@@ -135,13 +129,13 @@ async def acquire_in_slices(
     while True:
         one = slices.next()
         try:
-            return (await ask(requester, one, make(sliced(body, one), None))).value
+            return (await ask_slice(requester, one, make(sliced(body, one), None))).value
         except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
-            if not slices.go_on(error):
+            if not slices.continues_after(error):
                 raise
 
 
-async def ask(requester: Requester, one: Slice, call: Call[T]) -> Answered[T]:
+async def ask_slice(requester: Requester, one: Slice, call: Call[T]) -> Answered[T]:
     """Ask for one slice; as :meth:`~gorilla.client.core.retry.Requester.ask`."""
     return await requester.ask(call, deadline_s=requester.settings.deadline_s + one.outage_s)
 
@@ -149,55 +143,3 @@ async def ask(requester: Requester, one: Slice, call: Call[T]) -> Answered[T]:
 def sliced(body: B, one: Slice) -> B:
     """Return the request for one slice."""
     return replace(body, wait=one.wait_s or UNSET, keep_place=one.keep_s or UNSET)
-
-
-PAUSE_S_MAX: Final = 5.0
-"""Longest pause of a wait without a limit while no node can serve (seconds)."""
-
-REPLACED_MAX: Final = 8
-"""How often late requests of earlier calls may end a wait."""
-
-
-class Patience:
-    """The wait of one acquisition: whether to ask again, and how."""
-
-    def __init__(self, requester: Requester, wanted: "Wanted") -> None:
-        """Begin the wait."""
-        self._wanted = wanted
-        self._is_unique = wanted.owner is None or wanted.reuse is False
-        """Whether no other thread, task or program counts as the same holder."""
-        self._slices = Slices(requester, wanted.wait_s)
-        self._replaced = 0
-        self._cleared = 0
-        self._pause_s = 0.1
-
-    def slice(self) -> Slice:
-        """Return how long to queue with the next request, and whether to keep the place then."""
-        return self._slices.next()
-
-    def is_left(self, error: GorillaError) -> bool:
-        """Return whether to ask again after ``error``."""
-        if self._slices.go_on(error):
-            return True
-        if isinstance(error, WaitReplaced):
-            # For a unique holder it was a late request of an earlier call, whose answer nobody
-            # waits for any more.
-            self._replaced += 1
-            return self._is_unique and self._replaced <= REPLACED_MAX
-        is_outage = isinstance(error, Unavailable | OutcomeUnknown)
-        return is_outage and self._wanted.wait_s is None
-
-    def is_own(self, error: ModeConflict) -> bool:
-        """Return whether only something left over from this very owner is in the way.
-
-        The client knows what it holds, and nobody else counts as a unique holder.
-        """
-        self._cleared += 1
-        conflict = error.conflict
-        is_own = conflict is not None and conflict.why != "slots"
-        return is_own and self._is_unique and self._cleared <= RESOURCES_MAX
-
-    def pause_s(self) -> float:
-        """Return how long to pause while no node can serve."""
-        pause_s, self._pause_s = self._pause_s, min(PAUSE_S_MAX, 2 * self._pause_s)
-        return pause_s

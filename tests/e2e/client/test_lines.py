@@ -39,7 +39,7 @@ async def test_a_release_is_done_though_an_extension_gets_no_answer(place: Place
         place.lines.set(State.SILENT, program.node)
         held._hold.sent_s -= 30
         held.nudge()
-        await eventually(lambda: held._extension._unanswered is not None, "it is being extended")
+        await eventually(lambda: held._extension.unanswered is not None, "it is being extended")
 
         await program.do(held.release)
 
@@ -131,7 +131,7 @@ async def test_the_body_of_an_async_block_is_cancelled_when_its_lock_is_lost(pla
                 await asyncio.sleep(60)
 
         task = program.start(job)
-        await eventually(program.client._registered.all, "it is held")
+        await eventually(program.client._registry.locks, "it is held")
         place.lines.set(State.SILENT)
         began_s = now_s()
         with pytest.raises(LockLost) as end:

@@ -33,6 +33,6 @@ async def test_whoever_is_asked_for_its_lock_may_let_go_as_it_is_told(kind):
 
         assert api.node.replica.table.holders("job") == ()
         assert held.lost is None
-        await until(lambda: not [t for t in threading.enumerate() if "keeps" in t.name])
-        assert threading.active_count() <= before + 2
-    assert not [task for task in asyncio.all_tasks() if "keeps" in task.get_name()]
+    assert not [thread for thread in threading.enumerate() if "keeper" in thread.name]
+    assert threading.active_count() <= before + 2
+    assert not [task for task in asyncio.all_tasks() if "keeper" in task.get_name()]

@@ -20,11 +20,13 @@ from yarl import URL
 from gorilla.api.app import build_app
 from gorilla.api.http.answers import Answer
 from gorilla.client._async.factory import AsyncHolds
+from gorilla.client._async.keeper import TaskKeeper
+from gorilla.client._async.tasks import TaskCleanup, TaskOwners
 from gorilla.client.calls import Call
-from gorilla.client.core.cleanup import BackgroundCleanup
-from gorilla.client.core.owners import Owners, Registry
+from gorilla.client.core.owners import Registry
 from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, NotSent, Opened
 from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings
 from tests.support.api.server import dependencies
 from tests.support.service.node import Node
@@ -156,8 +158,13 @@ class MemoryClient(AsyncHolds):
         known = ClientSettings(endpoints=("http://memory-1", "http://memory-2"), **settings)
         endpoints = Endpoints(known.endpoints, random.Random(1))
         self._requester = Requester(self.io, endpoints, known)
-        self._owners = Owners("test")
-        self._registered = self.registered = Registry(BackgroundCleanup())
+        self._runtimes: Any = None  # it has only one
+        self._registry = Registry(TaskOwners("test"), TaskKeeper(self._requester), TaskCleanup())
+        self._registry.keeper._phase = 0.0  # so that every run is the same
+
+    async def close(self) -> None:
+        await release_all(self._requester, self._registry)
+        await self._registry.keeper.close()
 
 
 def client(**settings: Any) -> MemoryClient:

@@ -178,7 +178,7 @@ def soak_async(urls: Sequence[str], cycles: int) -> tuple[Figures, Figures, Figu
                     for actor in range(ACTORS):
                         group.create_task(some(range(done + actor, until, ACTORS)))
                 done = until
-                await client._registered.errands.wait()
+                await client._registry.cleanup.wait()
                 tasks = len(asyncio.all_tasks())
                 figures.append(Figures.now(done, time.monotonic() - began_s, tasks))
         return before, figures[0], figures[1]

@@ -7,23 +7,18 @@ import pytest
 from msgspec import Raw
 
 from gorilla.client import Client, ClientSettings
-from gorilla.client._async.keeper import STOPPED_S
-from gorilla.client.core.acquire import RELEASE_S, let_go
-from gorilla.client.core.cleanup import ERRAND_S, Cleanup
-from gorilla.client.core.extension import Extension, OneLock
+from gorilla.client._async.keeper import JOIN_S
+from gorilla.client.core.cleanup import CLEANUP_S, UncertainReleases
+from gorilla.client.core.extension import RELEASE_S, Extension, OneLock
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.core.runner import run_now
 from gorilla.client.errors import ClosedError, LockLost
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.problems import ProblemCode
-from tests.support.client.memory import Fate, MemoryClient
+from tests.support.client.memory import Fate, MemoryClient, tasks
 from tests.support.client.scripted import ScriptedIo, Step, ok, problem
 from tests.support.service.node import Node, on_virtual_time
-
-
-def tasks() -> set[asyncio.Task[None]]:
-    return asyncio.all_tasks() - {asyncio.current_task()}
 
 
 async def took_s(block: "asyncio.Task[None]") -> float:
@@ -71,7 +66,7 @@ def test_a_release_is_asked_again_while_a_leader_is_elected(urls: tuple[str, ...
         created_at=at, updated_at=at, expire_at=at, fencing_token=1,
     )  # fmt: skip
 
-    run_now(let_go(requester, Cleanup(), Extension(requester, hold, OneLock(body))))
+    run_now(Extension(requester, hold, OneLock(body)).release(UncertainReleases()))
 
     assert len(io.attempts) == 2
 
@@ -90,7 +85,7 @@ async def test_a_block_whose_lock_is_lost_tries_for_a_moment_only_to_leave_nothi
     one.io.fate = lambda _call: Fate.SILENT
     await lost.wait()
 
-    assert await took_s(block) <= ERRAND_S + 0.1
+    assert await took_s(block) <= CLEANUP_S + 0.1
     with pytest.raises(LockLost):
         await block
 
@@ -140,7 +135,7 @@ async def test_a_callback_that_will_not_end_does_not_keep_the_block():
 
     block = asyncio.ensure_future(job())
     await asyncio.sleep(4)
-    assert await took_s(block) <= 1 + 2 * STOPPED_S + 0.1
+    assert await took_s(block) <= 1 + 2 * JOIN_S + 0.1
     with pytest.raises(LockLost):
         await block
     may_end.set()
@@ -150,7 +145,7 @@ async def test_a_callback_that_will_not_end_does_not_keep_the_block():
 def test_a_client_that_hung_up_may_be_closed_while_a_thread_finds_out():
     """The thread that waited for a lock is told in its own time; nobody is to fail for it."""
     client = Client("http://127.0.0.1:1")
-    client._registered.reserve(("db",), "anna")
+    client._registry.reserve(("db",), "anna")
 
     client.hang_up()
     client.close()

@@ -1,33 +1,39 @@
 """Blocks of one lock: entered and left by the same thread or task, and by another one."""
 
 import logging
+from collections import UserString
 from collections.abc import AsyncIterator, Iterator
+from typing import Any
 
 import pytest
 
 from gorilla.client import AsyncClient, Client
-from gorilla.client.core.blocks import Entered
+from gorilla.client.core.blocks import HoldTable, Via
 
 
-def entered(*blocks: tuple[str, str], is_exclusive: bool = False) -> "Entered[str]":
-    of = Entered[str](is_exclusive=is_exclusive)
+class Held(UserString):
+    """Stands for a hold; the table refers to those weakly."""
+
+
+def entered(*blocks: tuple[str, str], is_exclusive: bool = False) -> HoldTable[Any]:
+    of = HoldTable[Any](is_exclusive=is_exclusive)
     for actor, held in blocks:
-        of.push(actor, held)
+        of.add(actor, Via.ENTER, Held(held))
     return of
 
 
 def test_each_leaves_what_it_entered_last():
     of = entered(("t1", "a"), ("t2", "b"), ("t1", "c"))
 
-    assert [of.pop(actor) for actor in ("t1", "t2", "t1")] == [["c"], ["b"], ["a"]]
+    assert [of.pop_entered(actor) for actor in ("t1", "t2", "t1")] == [["c"], ["b"], ["a"]]
 
 
 def test_a_block_may_be_left_elsewhere_when_it_is_the_only_one():
     of = entered(("t1", "a"))
 
-    assert of.pop("t2") == ["a"]
+    assert of.pop_entered("t2") == ["a"]
     with pytest.raises(RuntimeError, match="no open block"):
-        of.pop("t2")
+        of.pop_entered("t2")
 
 
 def test_nobody_leaves_a_block_that_may_be_somebody_elses(caplog: pytest.LogCaptureFixture):
@@ -37,11 +43,11 @@ def test_nobody_leaves_a_block_that_may_be_somebody_elses(caplog: pytest.LogCapt
         pytest.raises(RuntimeError, match="keep the result of acquire"),
         caplog.at_level(logging.ERROR),
     ):
-        of.pop("t4")
+        of.pop_entered("t4")
     assert "is unclear which" in caplog.text
     # When all have ended nothing is held, whichever it was that ended first.
-    assert of.pop("t1") == ["a"]
-    assert of.pop("t2") == ["b", "c"]
+    assert of.pop_entered("t1") == ["a"]
+    assert of.pop_entered("t2") == ["b", "c"]
 
 
 def test_an_exclusive_hold_is_not_let_go_where_an_earlier_block_may_have_ended():
@@ -49,20 +55,20 @@ def test_an_exclusive_hold_is_not_let_go_where_an_earlier_block_may_have_ended()
     of = entered(("t1", "lost"), ("t2", "held"), is_exclusive=True)
 
     with pytest.raises(RuntimeError):
-        of.pop("t2")
-    assert of.pop("t1") == ["lost", "held"]
+        of.pop_entered("t2")
+    assert of.pop_entered("t1") == ["lost", "held"]
 
     of = entered(("t1", "lost"), ("t2", "held"), is_exclusive=True)
-    assert of.pop("t1") == ["lost"]
-    assert of.pop("t3") == ["held"]
+    assert of.pop_entered("t1") == ["lost"]
+    assert of.pop_entered("t3") == ["held"]
 
 
 def test_what_was_interrupted_is_no_block():
     of = entered(("t1", "a"), ("t2", "b"))
-    of.remove("a")
+    of.remove(of.holds()[0])
 
-    assert of.all() == ["b"]
-    assert of.pop("t3") == ["b"]
+    assert of.holds() == ["b"]
+    assert of.pop_entered("t3") == ["b"]
 
 
 def numbers() -> Iterator[int]:

@@ -13,23 +13,14 @@ from typing import Any
 import pytest
 
 from gorilla.client.calls import Call
-from gorilla.client.core.cleanup import ERRAND_S
-from gorilla.client.core.shutdown import let_all_go
-from gorilla.client.errors import LockLost, LossReason, OutcomeUnknown
-from tests.support.client.memory import Fate, MemoryClient
+from gorilla.client.core.cleanup import CLEANUP_S
+from gorilla.client.errors import ClosedError, LockLost, LossReason, OutcomeUnknown
+from tests.support.client.memory import Fate, MemoryClient, holders, tasks
 from tests.support.service.node import Node, on_virtual_time
-
-
-def holders(one: MemoryClient, lock: str = "db") -> list[str]:
-    return [lease.holder for lease in one.io.node.replica.table.holders(lock)]
 
 
 def waiting(one: MemoryClient, lock: str = "db") -> int:
     return len(one.io.node.replica.table._state.waiters.queue(lock))
-
-
-def tasks() -> set[asyncio.Task[Any]]:
-    return asyncio.all_tasks() - {asyncio.current_task()}
 
 
 async def cancelled(task: "asyncio.Task[Any]") -> None:
@@ -50,7 +41,7 @@ async def test_a_grant_that_nobody_reads_is_let_go(wait: float, after_s: float, 
     one.io.fate = lambda _call: Fate.SERVED
     await cancelled(task)
 
-    await asyncio.sleep(ERRAND_S)
+    await asyncio.sleep(CLEANUP_S)
     assert holders(one) == []
     assert tasks() == set()
     assert len({call.key for call in one.io.sent if call.method == "POST"}) == keys
@@ -65,7 +56,7 @@ async def test_who_asks_again_at_once_keeps_what_it_gets():
     lock = one.lock("db", timeout=600)
     task = asyncio.ensure_future(lock.acquire())
     await asyncio.sleep(1)
-    owner = one._owners._tasks[task]
+    owner = one._registry.owners._tasks[task]
     one.io.fate = lambda _call: Fate.SLOW
     await cancelled(task)
 
@@ -117,7 +108,7 @@ async def test_a_late_release_of_several_does_not_end_one_of_them_that_was_asked
 
 
 @on_virtual_time
-async def test_a_late_errand_does_not_end_what_the_same_owner_was_given_again():
+async def test_a_late_cleanup_does_not_end_what_the_same_owner_was_given_again():
     one = MemoryClient(Node())
     one.io.fate = lambda _call: Fate.SLOW
     lock = one.lock("db", timeout=600, owner="anna")
@@ -125,7 +116,7 @@ async def test_a_late_errand_does_not_end_what_the_same_owner_was_given_again():
     await asyncio.sleep(1)
     one.io.fate = lambda call: Fate.SILENT if call.method == "DELETE" else Fate.SERVED
     await cancelled(task)
-    await one.registered.errands.wait()
+    await one._registry.cleanup.wait()
     late = one.io.sent[-1]
     assert late.method == "DELETE"
     one.io.fate = lambda _call: Fate.SERVED
@@ -150,7 +141,7 @@ async def test_several_that_nobody_reads_are_let_go_and_so_is_a_session():
     await cancelled(both)
     await cancelled(opened)
 
-    await asyncio.sleep(ERRAND_S)
+    await asyncio.sleep(CLEANUP_S)
     assert holders(one, "a") == holders(one, "b") == []
     ended = [call for call in one.io.sent if call.method == "DELETE" and "sessions" in call.path]
     assert len(ended) == 1
@@ -187,7 +178,7 @@ async def test_a_cancelled_question_after_a_wait_lets_go_of_the_grant():
 
     await cancelled(second)
 
-    await asyncio.sleep(ERRAND_S)
+    await asyncio.sleep(CLEANUP_S)
     assert holders(one) == []
 
 
@@ -206,7 +197,7 @@ async def test_a_release_that_is_cancelled_is_done_all_the_same():
     assert len(holders(one)) == 1
     await cancelled(releasing)
 
-    await asyncio.sleep(ERRAND_S)
+    await asyncio.sleep(CLEANUP_S)
     assert holders(one) == []
     assert tasks() == set()
     with pytest.raises(LockLost) as after:
@@ -215,7 +206,7 @@ async def test_a_release_that_is_cancelled_is_done_all_the_same():
 
 
 @on_virtual_time
-async def test_without_an_answer_the_errand_is_given_up_soon(caplog: pytest.LogCaptureFixture):
+async def test_without_an_answer_the_cleanup_is_given_up_soon(caplog: pytest.LogCaptureFixture):
     one = MemoryClient(Node())
     one.io.fate = lambda _call: Fate.SILENT
     loop = asyncio.get_running_loop()
@@ -224,15 +215,15 @@ async def test_without_an_answer_the_errand_is_given_up_soon(caplog: pytest.LogC
     await asyncio.sleep(1)
     with caplog.at_level(logging.WARNING):
         await cancelled(task)
-        await one.registered.errands.wait()
+        await one._registry.cleanup.wait()
 
     assert tasks() == set()
-    assert loop.time() - began_s == pytest.approx(1 + ERRAND_S, abs=0.1)
+    assert loop.time() - began_s == pytest.approx(1 + CLEANUP_S, abs=0.1)
     assert caplog.records == []
 
 
 @on_virtual_time
-async def test_a_client_that_is_closed_waits_for_its_errands_and_ends_its_sessions():
+async def test_a_client_that_is_closed_waits_for_its_cleanups_and_ends_its_sessions():
     one = MemoryClient(Node())
     one.io.fate = lambda _call: Fate.SLOW
     task = asyncio.ensure_future(one.lock("db", timeout=600, wait=30).acquire())
@@ -242,7 +233,7 @@ async def test_a_client_that_is_closed_waits_for_its_errands_and_ends_its_sessio
     inside = await session.lock("a").acquire()
     await cancelled(task)
 
-    await let_all_go(one._requester, one.registered)
+    await one.close()
 
     assert holders(one) == holders(one, "a") == []
     assert tasks() == set()
@@ -260,11 +251,26 @@ async def test_a_lock_that_is_given_while_its_client_is_closed_is_let_go():
         MemoryClient.lock(one, "db", timeout=600).acquire(),
     )
     await asyncio.sleep(4)
-    await let_all_go(one._requester, one.registered)
+    await one.close()
 
     assert holders(one) == []
     held = await task
     assert not held._hold.is_held
+
+
+@on_virtual_time
+async def test_a_lock_that_is_granted_after_its_client_has_begun_to_release_is_refused_and_let_go():
+    one = MemoryClient(Node())
+    held = await one.lock("other", timeout=600).acquire()
+    one.io.fate = lambda call: Fate.SLOW
+    task = asyncio.ensure_future(one.lock("db", timeout=600).acquire())
+    await asyncio.sleep(1)
+
+    await one.close()
+
+    with pytest.raises(ClosedError):
+        await task
+    assert holders(one) == holders(one, held.resource) == []
 
 
 @on_virtual_time
@@ -329,7 +335,7 @@ async def test_whoever_was_cancelled_in_the_queue_is_in_nobodys_way(after_s: flo
     await first.release()
     third = await asyncio.ensure_future(one.lock("db", timeout=60).acquire())
 
-    await asyncio.sleep(ERRAND_S)
+    await asyncio.sleep(CLEANUP_S)
     assert holders(one) == [third.owner]
     await third.release()
     assert tasks() == set()

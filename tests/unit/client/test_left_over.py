@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from gorilla.client.core.cleanup import (
-    DOUBTS_MAX,
-    NUMBERS_MAX,
+    FENCING_TOKENS_MAX,
+    UNCERTAIN_RELEASES_MAX,
     SeenFencingTokens,
     UncertainReleases,
 )
@@ -94,17 +94,17 @@ async def test_what_others_hold_in_another_way_is_a_conflict_still():
 
 
 def test_what_is_remembered_of_old_holds_is_bounded():
-    numbers, doubts = SeenFencingTokens(), UncertainReleases()
-    for number in range(1, NUMBERS_MAX + 101):
-        numbers.note(f"lock-{number}", "anna", number)
-        with contextlib.suppress(ValueError), doubts.unless_definite(lambda n=number: [f"s{n}"]):
+    numbers, uncertain = SeenFencingTokens(), UncertainReleases()
+    for number in range(1, FENCING_TOKENS_MAX + 101):
+        numbers.add(f"lock-{number}", "anna", number)
+        with contextlib.suppress(ValueError), uncertain.unless_definite(lambda n=number: [f"s{n}"]):
             raise ValueError
 
-    last = NUMBERS_MAX + 100
+    last = FENCING_TOKENS_MAX + 100
     assert numbers.is_old(f"lock-{last}", "anna", last)
     assert not numbers.is_old(f"lock-{last}", "bert", last)
     assert not numbers.is_old(f"lock-{last}", "anna", last + 1)
     assert not numbers.is_old("lock-1", "anna", 1), "forgotten"
-    assert len(numbers._last) == NUMBERS_MAX
-    assert f"s{last}" in doubts
-    assert len(doubts._secrets) == DOUBTS_MAX
+    assert len(numbers._last) == FENCING_TOKENS_MAX
+    assert f"s{last}" in uncertain
+    assert len(uncertain._secrets) == UNCERTAIN_RELEASES_MAX

@@ -112,7 +112,7 @@ async def test_an_interrupted_copy_gives_back_its_own_grant_and_not_that_of_anot
         for name in ("db", "theirs"):
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(other.lock(name, wait=10, **options).acquire(), 2)
-            await other.registered.errands.wait()
+            await other._registry.cleanup.wait()
 
         assert (len(holders(one)), len(holders(one, "theirs"))) == (0, 1)
 

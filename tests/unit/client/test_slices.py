@@ -8,10 +8,12 @@ import msgspec
 import pytest
 
 from gorilla.client import errors
+from gorilla.client._sync.keeper import ThreadKeeper
 from gorilla.client.calls import groups, locks
-from gorilla.client.core.acquire import Beginning, Wanted, take
+from gorilla.client.core.acquire import Acquisition, LockAcquirer
 from gorilla.client.core.cleanup import Cleanup
-from gorilla.client.core.owners import Registry
+from gorilla.client.core.lock import parse_options
+from gorilla.client.core.owners import Owners, Registry
 from gorilla.client.core.retry import PLACES_SPARED_S, Endpoints, Requester
 from gorilla.client.core.runner import run_now
 from gorilla.client.core.wait import WAITED_S, acquire_in_slices
@@ -41,10 +43,13 @@ def asker_of(io: ScriptedIo, **settings: float) -> Requester:
 
 
 def taken(io: ScriptedIo, wait_s: float | None, owner: str | None = None, **more: float) -> None:
-    wanted = Wanted(resources=("a",), timeout_s=30, wait_s=wait_s, owner=owner)
-    run_now(
-        take(Beginning(Registry(Cleanup())), asker_of(io, **more), wanted, owner or "made-here")
-    )
+    acquire(asker_of(io, **more), owner or "made-here", wait=wait_s, owner=owner)
+
+
+def acquire(requester: Requester, holder: str, **options: Any) -> None:
+    spec, _, _ = parse_options(("a",), {"timeout": 30, **options})
+    registry = Registry(Owners("test"), ThreadKeeper(requester), Cleanup())
+    run_now(LockAcquirer(Acquisition(requester, registry), spec, holder, "").acquire())
 
 
 def called(io: ScriptedIo, wait_s: float, key: str | None = None, **more: Any) -> LockBody:
@@ -152,10 +157,7 @@ def test_that_a_node_keeps_no_places_is_remembered_for_a_while():
     requester = asker_of(io)
 
     def ask() -> None:
-        wanted = Wanted(resources=("a",), timeout_s=30, wait_s=100.0)
-        run_now(
-            take(Beginning(Registry(Cleanup())), requester, wanted, f"owner-{len(io.attempts)}")
-        )
+        acquire(requester, f"owner-{len(io.attempts)}", wait=100.0)
 
     ask()
     ask()

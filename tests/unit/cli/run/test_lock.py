@@ -1,6 +1,7 @@
 """What `gorilla run` tells when nobody knows whether its lock was given."""
 
 import io
+from types import SimpleNamespace
 
 import pytest
 
@@ -15,7 +16,7 @@ class Refusing:
 
     def __init__(self, error: Exception) -> None:
         self.error = error
-        self._owners = Owners("test")
+        self._registry = SimpleNamespace(owners=Owners("test"))
 
     def lock(self, *_args, **_options):
         return self

@@ -11,44 +11,37 @@ from gorilla.wire.lock_requests import GroupBody
 
 log: Final = logging.getLogger("gorilla.client")
 
-TOLD_MAX: Final = 4096
+WARNED_MAX: Final = 4096
 
 SHARE: Final = 0.01
 SLACK_S: Final = 0.05
 """A grant counts as too short if more is missing than this share plus this time (seconds)."""
 
 
-class Remarks:
+class ShortGrantWarnings:
     """Warns of locks that the cluster grants for a shorter time than was asked for."""
 
     def __init__(self) -> None:
-        """Begin with nothing told."""
         self._guard = threading.Lock()
-        self._told: dict[str, None] = {}
+        self._warned: dict[str, None] = {}
 
-    def granted(
+    def check(
         self, name: str, asked_s: float, left_s: float, locks: Sequence[LockBody] = ()
     ) -> None:
         """Warn, once for each ``name``, if it is granted for less than ``asked_s``.
 
-        Args:
-            name: Name of what is granted.
-            asked_s: For how long it was asked for (seconds).
-            left_s: How much of the grant was left in the answer (seconds).
-            locks: The locks in the answer; they tell the full length, of which some may have
-                passed.
-
+        ``left_s`` is what was left of the grant in the answer; ``locks`` tell its full length.
         """
         least_s = asked_s * (1 - SHARE) - SLACK_S
-        if left_s >= least_s or name in self._told:
+        if left_s >= least_s or name in self._warned:
             return
         given_s = max(left_s, min(map(_length_s, locks), default=0.0))
         if given_s >= least_s:
             return
         with self._guard:
-            self._told[name] = None
-            while len(self._told) > TOLD_MAX:
-                del self._told[next(iter(self._told))]
+            self._warned[name] = None
+            while len(self._warned) > WARNED_MAX:
+                del self._warned[next(iter(self._warned))]
         log.warning(
             "%r is granted for %.6g s at a time, not for the requested %.6g s: "
             "the cluster allows no more",

@@ -1,0 +1,63 @@
+"""Owners and cleanup for tasks; the blocking client never loads asyncio."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from weakref import WeakKeyDictionary
+
+from typing_extensions import override
+
+from gorilla.client.core.cleanup import CLEANUP_S, Cleanup, LockKeys, Work, logged
+from gorilla.client.core.owners import Owners
+
+
+class TaskOwners(Owners):
+    """Makes every task an owner of its own."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(name)
+        self._tasks: WeakKeyDictionary[asyncio.Task[object], str] = WeakKeyDictionary()
+
+    @override
+    def current(self) -> str:
+        task = asyncio.current_task()
+        if task is None:
+            return self.another()
+        owner = self._tasks.get(task)
+        if owner is None:
+            owner = self._tasks[task] = self.another()
+        return owner
+
+
+class TaskCleanup(Cleanup):
+    """Cleans up in tasks of the client's own, so that a cancelled task ends at once."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._tasks: dict[asyncio.Task[None], LockKeys] = {}
+
+    @override
+    def start(self, work: Work, keys: LockKeys, /) -> None:
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:
+            # The collector ends a coroutine outside its loop, so no request can be sent.
+            work.close()
+            return
+        task = loop.create_task(logged(work), name="gorilla-cleanup")
+        self._tasks[task] = keys
+        task.add_done_callback(self._tasks.pop)
+
+    @override
+    def start_from_finalizer(self, make: Callable[[], Work], keys: LockKeys, /) -> None:
+        if self._loop is not None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(lambda: self.start(make(), keys))
+
+    @override
+    async def wait(self, keys: LockKeys | None = None, /) -> None:
+        self._loop = self._loop or asyncio.get_running_loop()
+        tasks = [task for task, own in self._tasks.items() if keys is None or own & keys]
+        if tasks:
+            await asyncio.wait(tasks, timeout=2 * CLEANUP_S)

@@ -1,0 +1,421 @@
+"""The keeper extends many holds together, and each fares as if it were the only one."""
+
+import asyncio
+import contextvars
+import random
+from typing import Any
+
+import pytest
+
+from gorilla.client.calls import Call, locks
+from gorilla.client.core.batch import BATCH, Batch, BatchSender
+from gorilla.client.core.cleanup import CLEANUP_S
+from gorilla.client.core.extension import RELEASE_S
+from gorilla.client.core.hold import HoldBase
+from gorilla.client.core.keeper import BATCHES_MAX, SINGLE_CALLS_MAX
+from gorilla.client.core.ports import HttpAnswer
+from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.core.runner import run_now
+from gorilla.client.errors import LockLost, LossReason, NotFound, OutcomeUnknown, Unavailable
+from gorilla.client.settings import ClientSettings
+from gorilla.wire.fields import BODY_BYTES_MAX
+from gorilla.wire.operations import OPERATIONS_MAX
+from gorilla.wire.problems import ProblemCode
+from tests.support.client.memory import Fate, MemoryClient, client, force, holders, tasks
+from tests.support.client.scripted import ScriptedIo, lost, ok, page, problem, refused
+from tests.support.service.node import on_virtual_time
+
+HOLDS = 50
+
+
+async def hold(one: MemoryClient, count: int = HOLDS, over_s: float = 9.0) -> list[Any]:
+    """Acquire locks, one after the other over some seconds."""
+    held = []
+    for number in range(count):
+        held.append(await one.lock(f"shard/{number}", timeout=30, owner="me").acquire())
+        await asyncio.sleep(over_s / count)
+    one.io.sent.clear()
+    return held
+
+
+def sent(one: MemoryClient, what: str) -> int:
+    return sum(
+        call.path == BATCH if what == "batch" else call.method == what for call in one.io.sent
+    )
+
+
+@on_virtual_time
+async def test_many_holds_are_kept_by_few_requests():
+    one = client()
+    held = await hold(one)
+
+    await asyncio.sleep(300)
+
+    assert all(lock.remaining() > 17 for lock in held)
+    assert sent(one, "PUT") == 0
+    assert sent(one, "batch") <= 30 * 5
+    await release(held)
+    assert tasks() == set()
+
+
+async def release(held: list[HoldBase]) -> None:
+    for lock in held:
+        await lock.let_go()
+
+
+@on_virtual_time
+async def test_one_hold_alone_is_extended_by_the_single_call():
+    one = client()
+    [held] = await hold(one, 1)
+
+    await asyncio.sleep(100)
+
+    assert {call.method for call in one.io.sent} == {"PUT"}
+    assert len(one.io.sent) in {9, 10, 11}
+    await release([held])
+
+
+@pytest.mark.parametrize("fate", [Fate.NOT_SENT, Fate.LOST, Fate.UNANSWERED, Fate.SILENT])
+@on_virtual_time
+async def test_what_a_lost_request_asked_for_is_asked_again_under_the_same_keys(fate: Fate):
+    one = client()
+    held = await hold(one)
+    numbers = [lock.fencing_token for lock in held]
+    left = [6]
+
+    def sometimes(call: Call[Any]) -> Fate:
+        if call.path == BATCH and left[0]:
+            left[0] -= 1
+            return fate
+        return Fate.SERVED
+
+    one.io.fate = sometimes
+    await asyncio.sleep(100)
+
+    assert left == [0]
+    assert [lock.fencing_token for lock in held] == numbers
+    await release(held)
+
+
+@on_virtual_time
+async def test_one_that_is_gone_is_told_and_the_others_are_kept():
+    one = client()
+    held = await hold(one)
+    await force(one, "shard/7")
+
+    await asyncio.sleep(60)
+
+    lost = held.pop(7)
+    assert lost.lost.reason is LossReason.NOT_FOUND
+    with pytest.raises(LockLost):
+        await lost.release()
+    assert all(lock.remaining() > 17 for lock in held)
+    await release(held)
+
+
+def answer_batches(one: MemoryClient, answer: HttpAnswer) -> None:
+    """Let something else than the node answer all batches."""
+    send = one.io.send
+
+    async def send_others(endpoint: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
+        if call.path != BATCH:
+            return await send(endpoint, call, timeout_s)
+        one.io.sent.append(call)
+        return answer
+
+    one.io.send = send_others
+
+
+@pytest.mark.parametrize("answer", [problem(ProblemCode.NOT_FOUND), page(403)])
+@on_virtual_time
+async def test_a_node_or_proxy_that_knows_no_batches_is_sent_single_calls(answer: HttpAnswer):
+    one = client()
+    answer_batches(one, answer)
+    held = await hold(one)
+
+    await asyncio.sleep(70)
+
+    assert all(lock.remaining() > 17 for lock in held)
+    # It is asked once in a minute, maybe first while locks were acquired.
+    assert 1 <= sent(one, "batch") <= 4
+    assert sent(one, "PUT") >= 4 * HOLDS
+    await one.close()
+    assert [holders(one, lock.resource) for lock in held] == [[]] * HOLDS
+
+
+@on_virtual_time
+async def test_whoever_is_let_go_while_it_is_extended_with_others_leaves_them_alone():
+    one = client()
+    held = await hold(one, over_s=0.0)
+    one.io.fate = lambda call: Fate.SLOW if call.path == BATCH else Fate.SERVED
+    while not sent(one, "batch"):
+        await asyncio.sleep(0.01)
+
+    gone, kept = held[::2], held[1::2]
+    await asyncio.gather(*(lock.release() for lock in gone))
+    one.io.fate = lambda _call: Fate.SERVED
+    await asyncio.sleep(40)
+
+    assert [holders(one, lock.resource) for lock in gone] == [[]] * len(gone)
+    assert all(lock.remaining() > 17 for lock in kept)
+    await release(kept)
+    assert tasks() == set()
+
+
+@on_virtual_time
+async def test_a_short_hold_costs_two_requests_and_no_task():
+    one = client()
+    for _ in range(100):
+        async with one.lock("db", timeout=3_600):
+            assert tasks() == set()
+            await asyncio.sleep(0.1)
+
+    assert [call.method for call in one.io.sent] == ["POST", "DELETE"] * 100
+    assert len(one._registry.keeper._heap) <= 2
+
+
+@on_virtual_time
+async def test_more_holds_than_fit_a_batch_are_kept_and_released_by_closing():
+    one = client()
+    held = await hold(one, OPERATIONS_MAX + 50, over_s=0.0)
+    await asyncio.sleep(15)
+    assert all(lock.remaining() > 17 for lock in held)
+
+    await one.close()
+
+    assert [call.path for call in one.io.sent] == [BATCH] * 4
+    assert not any(holders(one, lock.resource) for lock in held)
+    assert tasks() == set()
+
+
+@on_virtual_time
+async def test_requests_that_hang_for_long_leases_are_bounded_and_cost_a_short_lease_nothing():
+    one = client()
+    long = [await one.locks([f"long/{n}"], timeout=300).acquire() for n in range(HOLDS)]
+    short = await one.locks(["short"], timeout=1).acquire()
+    hanging = {lock.token for lock in long}
+    one.io.fate = lambda call: (
+        Fate.SILENT if call.path.rpartition("/")[2] in hanging else Fate.SERVED
+    )
+
+    await asyncio.sleep(120)
+
+    short.check()
+    assert SINGLE_CALLS_MAX <= len(tasks()) <= SINGLE_CALLS_MAX + 1 < HOLDS
+    one.io.fate = lambda _call: Fate.SERVED
+    await asyncio.sleep(10)
+    assert all(lock.remaining() > 280 for lock in long)
+    await one.close()
+
+
+@on_virtual_time
+async def test_all_are_told_of_their_loss_in_time_while_no_node_answers():
+    one, loop = client(), asyncio.get_running_loop()
+    told: list[float] = []
+
+    async def on_lost(_error: LockLost) -> None:
+        told.append(loop.time())
+        await asyncio.sleep(60)
+
+    began_s = loop.time()
+    held = [
+        await one.locks([f"{n}"], timeout=30, on_lost=on_lost).acquire()
+        for n in range(SINGLE_CALLS_MAX + BATCHES_MAX)
+    ]
+    one.io.fate = lambda _call: Fate.SILENT
+    await asyncio.sleep(100)
+
+    assert told == [pytest.approx(began_s + 30, abs=0.1)] * len(held)
+    assert tasks() == set()
+
+
+@on_virtual_time
+async def test_a_callback_that_takes_long_delays_no_extension_and_is_called_once_more():
+    one = client()
+    calls, may_end = [], asyncio.Event()
+
+    async def on_extended(_held: object) -> None:
+        calls.append(1)
+        await may_end.wait()
+
+    slow = await one.lock("slow", timeout=30, on_extended=on_extended).acquire()
+    other = await one.lock("other", timeout=30).acquire()
+    await asyncio.sleep(100)
+    assert min(slow.remaining(), other.remaining()) > 17
+    assert len(calls) == 1
+
+    may_end.set()
+    await asyncio.sleep(0.01)
+    assert len(calls) == 2
+    await one.close()
+
+
+@on_virtual_time
+async def test_a_callback_sees_the_context_of_the_task_that_acquired():
+    one, job = client(), contextvars.ContextVar[str]("job")
+    seen = []
+
+    async def acquire(name: str) -> Any:
+        job.set(name)
+        return await one.lock(
+            name, timeout=30, on_extended=lambda _: seen.append(job.get())
+        ).acquire()
+
+    held = await asyncio.gather(acquire("a"), acquire("b"))
+    await asyncio.sleep(11)
+
+    assert sorted(seen) == ["a", "b"]
+    await release(held)
+
+
+@on_virtual_time
+async def test_an_explicit_extension_waits_for_the_batch_that_has_its_lock():
+    one = client()
+    held = await hold(one, 2, over_s=0.0)
+    one.io.fate = lambda call: Fate.SLOW if call.path == BATCH else Fate.SERVED
+    while not sent(one, "batch"):
+        await asyncio.sleep(0.01)
+
+    await held[0].extend(timeout=100)
+    await asyncio.sleep(10)
+
+    assert (await held[0].status()).timeout == pytest.approx(90, abs=1)
+    assert sent(one, "PUT") <= 2, "nothing was repeated"
+    await release(held)
+
+
+@on_virtual_time
+async def test_closing_releases_what_was_extended_without_an_answer():
+    one = client()
+    held = await hold(one, over_s=0.0)
+    one.io.fate = lambda _call: Fate.UNANSWERED
+    while not sent(one, "batch"):
+        await asyncio.sleep(0.01)
+    one.io.fate = lambda _call: Fate.SERVED
+
+    await one.close()
+
+    assert not any(holders(one, lock.resource) for lock in held)
+    assert sent(one, "DELETE") == 0
+
+
+@pytest.mark.parametrize("fate", [Fate.NOT_SENT, Fate.SILENT])
+@on_virtual_time
+async def test_closing_without_a_cluster_takes_no_longer_for_many_than_for_one(
+    fate: Fate, caplog: pytest.LogCaptureFixture
+):
+    one, loop = client(), asyncio.get_running_loop()
+    held = await hold(one, over_s=0.0)
+    one.io.fate = lambda _call: fate
+    began_s = loop.time()
+
+    await one.close()
+
+    assert loop.time() - began_s == pytest.approx(RELEASE_S, abs=0.1)
+    assert caplog.text.count("could not be released when its client was closed") == len(held)
+
+
+@on_virtual_time
+async def test_closing_that_is_interrupted_releases_all_the_same():
+    one = client()
+    held = await hold(one, over_s=0.0)
+    one.io.fate = lambda _call: Fate.SILENT
+    closing = asyncio.ensure_future(one.close())
+    await asyncio.sleep(1)
+    one.io.fate = lambda _call: Fate.SERVED
+
+    closing.cancel()
+    await asyncio.sleep(CLEANUP_S)
+
+    assert closing.cancelled()
+    assert not any(holders(one, lock.resource) for lock in held)
+
+
+@on_virtual_time
+async def test_a_lease_much_shorter_than_was_asked_for_is_kept_with_few_requests():
+    one = client()
+    lock = await one.lock("short", timeout=3_600, owner="me").acquire()
+    lock._hold.expires_s = lock._hold.sent_s + 5.0
+    now_s = one.io.now_s()
+
+    due_s = one._registry.keeper._due_s(lock._kept)
+
+    assert now_s < due_s < now_s + 5.0
+    await lock.release()
+
+
+@on_virtual_time
+async def test_only_what_a_batch_serves_goes_into_one():
+    one = client()
+    held = [await one.locks([name], timeout=30).acquire() for name in "ab"]
+    held += [await one.session(30).open() for _ in range(2)]
+    one.io.sent.clear()
+
+    await asyncio.sleep(11)
+
+    assert (sent(one, "PUT"), sent(one, "batch")) == (2, 1)
+    await release(held)
+
+
+# One batch
+
+
+def test_a_batch_has_no_more_than_a_node_takes():
+    batch = Batch()
+    fitted = [batch.add(locks.extend(f"a{n}", "token", 30)) for n in range(OPERATIONS_MAX + 1)]
+    assert fitted == [True] * OPERATIONS_MAX + [False]
+
+    large = Batch()
+    while large.add(locks.extend("ü" * 200, "token", 30)):
+        continue
+    body = large.call().body
+    assert body is not None
+    assert BODY_BYTES_MAX - 3_000 < len(body) <= BODY_BYTES_MAX
+
+
+def outcomes(answer: Any, count: int) -> tuple[list[Any], bool]:
+    """Return what becomes of so many releases, and whether the next go to another node."""
+    urls = ("http://a", "http://b")
+    endpoints = Endpoints(urls, random.Random(1))
+    first = endpoints.order()[0]
+    sender = BatchSender(Requester(ScriptedIo([answer]), endpoints, ClientSettings(endpoints=urls)))
+    calls = [locks.release(f"a{number}", "token") for number in range(count)]
+    return list(run_now(sender.send(calls, 5.0))), endpoints.order()[0] != first
+
+
+def test_each_call_of_a_batch_has_its_own_outcome():
+    answers = [
+        problem(ProblemCode.LOCK_NOT_FOUND),
+        problem(ProblemCode.NO_QUORUM),
+        problem(ProblemCode.OUTCOME_UNKNOWN),
+        problem(ProblemCode.FORBIDDEN),
+    ]
+    results = [b'{"status":%d,"retryAfter":2,"body":%b}' % (x.status, x.body) for x in answers]
+
+    found, moves_on = outcomes(ok(b'{"results":[{"status":204},%b]}' % b",".join(results)), 5)
+
+    done, gone, not_done, unknown, to_repeat_alone = found
+    assert done.value is None
+    assert isinstance(gone, NotFound)
+    assert isinstance(not_done, Unavailable)
+    assert not_done.refusal.retry_after_s == 2
+    assert isinstance(unknown, OutcomeUnknown)
+    assert to_repeat_alone is None
+    assert moves_on
+
+
+@pytest.mark.parametrize(
+    ("answer", "kind"),
+    [
+        (refused(), Unavailable),
+        (problem(ProblemCode.NO_QUORUM), Unavailable),
+        (lost(), OutcomeUnknown),
+        (page(503), OutcomeUnknown),
+        (ok(b'{"results":[{"status":204}]}'), OutcomeUnknown),
+    ],
+)
+def test_a_batch_has_failed_for_certain_only_if_nothing_was_done(answer: Any, kind: type):
+    found, moves_on = outcomes(answer, 2)
+
+    assert [type(outcome) for outcome in found] == [kind] * 2
+    assert moves_on
