@@ -9,8 +9,6 @@ TYPE_CHECKING = False  # until own modules come first, `typing` may be another p
 if TYPE_CHECKING:
     from typing import NoReturn
 
-PACKAGES = frozenset({"click", "rich", "yaml"})
-"""The packages of the ``cli`` extra, by the names under which they are imported."""
 
 FAILED = 70
 """The exit code of an internal failure, ``Exit.SOFTWARE``. The interpreter's 1 would mean that a
@@ -26,7 +24,7 @@ def main() -> "NoReturn":
         raise
     except BaseException as error:  # the interpreter would end with 1
         try:
-            _tell(error)
+            _report(error)
         finally:
             os._exit(FAILED)  # even if nobody reads stderr, or no memory is left
 
@@ -40,21 +38,17 @@ def _run() -> "NoReturn":
     try:
         from gorilla.cli.app import main as run  # noqa: PLC0415 - it needs packages of an extra
     except ModuleNotFoundError as error:
+        from gorilla.cli.failures import PACKAGES, explained  # noqa: PLC0415
+
         if error.name not in PACKAGES:
             raise
-        sys.exit(_not_installed(error.name))
+        failure = explained(error)
+        sys.stderr.write(f"gorilla: {failure.sentence}\n")
+        sys.exit(int(failure.code))
     run()
 
 
-def _not_installed(package: str) -> int:
-    from gorilla.cli.failures import Exit  # noqa: PLC0415 - not on the way of a command
-    from gorilla.extras import install_command  # noqa: PLC0415
-
-    sys.stderr.write(f"gorilla: {package} is not installed: {install_command('cli')}\n")
-    return int(Exit.USAGE)
-
-
-def _tell(error: BaseException) -> None:
+def _report(error: BaseException) -> None:
     """Report the error, with as little as may be loaded by now."""
     if os.environ.get("GORILLA_DEBUG"):
         sys.excepthook(type(error), error, error.__traceback__)

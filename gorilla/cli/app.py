@@ -7,7 +7,6 @@ from importlib import import_module
 from typing import Final, NamedTuple, NoReturn
 
 import click
-from click.shell_completion import shell_complete
 from typing_extensions import override
 
 from gorilla.cli.failures import OTHER_NODES, CommandError, Exit, Failure, OutputClosed, explained
@@ -18,35 +17,27 @@ from gorilla.cli.terminal.signals import INTERRUPTS
 
 
 class _Noun(NamedTuple):
-    """The module of a noun, and its line in the help of the root."""
-
     module: str
+    """Below this package. It is loaded on use, and has the command under the noun's name."""
     text: str
+    """The line in the help of the root."""
 
 
-# One line per noun. Its module is loaded on use and has the command under the noun's name
-# (``-`` becomes ``_``).
 NOUNS: Final[dict[str, _Noun]] = {
-    "run": _Noun(
-        "gorilla.cli.run.commands", "Run a command while holding a lock, and never longer."
-    ),
-    "elect": _Noun("gorilla.cli.run.commands", "Run a command while elected as the only leader."),
-    "lock": _Noun("gorilla.cli.lock.commands", "Acquire, release, inspect and repair locks."),
-    "cluster": _Noun(
-        "gorilla.cli.cluster.commands", "Show the cluster; change its members and leader."
-    ),
-    "policy": _Noun("gorilla.cli.policy", "Rules for all locks whose names share a prefix."),
-    "token": _Noun("gorilla.cli.token", "Access tokens: who may do what."),
-    "snapshot": _Noun(
-        "gorilla.cli.snapshot", "Snapshots in PostgreSQL, in case every disk is lost."
-    ),
-    "doctor": _Noun("gorilla.cli.cluster.doctor", "Check the whole cluster, and say what to do."),
-    "session": _Noun("gorilla.cli.session", "Keep many locks alive with one session."),
-    "history": _Noun("gorilla.cli.history", "Who held what, when, and why it ended."),
-    "election": _Noun("gorilla.cli.election", "Who leads, and who is waiting to lead."),
-    "completion": _Noun("gorilla.cli.completion", "Completion for bash, zsh and fish."),
-    "bench": _Noun("gorilla.cli.bench", "Measure how long locks take under load."),
-    "context": _Noun("gorilla.cli.context", "The clusters that you work with."),
+    "run": _Noun("run.commands", "Run a command while holding a lock, and never longer."),
+    "elect": _Noun("run.commands", "Run a command while elected as the only leader."),
+    "lock": _Noun("lock.commands", "Acquire, release, inspect and repair locks."),
+    "cluster": _Noun("cluster.commands", "Show the cluster; change its members and leader."),
+    "policy": _Noun("policy", "Rules for all locks whose names share a prefix."),
+    "token": _Noun("token", "Access tokens: who may do what."),
+    "snapshot": _Noun("snapshot", "Snapshots in PostgreSQL, in case every disk is lost."),
+    "doctor": _Noun("cluster.doctor", "Check the whole cluster, and say what to do."),
+    "session": _Noun("session", "Keep many locks alive with one session."),
+    "history": _Noun("history", "Who held what, when, and why it ended."),
+    "election": _Noun("election", "Who leads, and who is waiting to lead."),
+    "completion": _Noun("completion", "Completion for bash, zsh and fish."),
+    "bench": _Noun("bench", "Measure how long locks take under load."),
+    "context": _Noun("context", "The clusters that you work with."),
 }
 
 
@@ -59,18 +50,17 @@ class Root(Noun):
 
     @override
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        place = NOUNS.get(cmd_name)
-        if place is None:
+        noun = NOUNS.get(cmd_name)
+        if noun is None:
             return super().get_command(ctx, cmd_name)
-        found = getattr(import_module(place.module), cmd_name.replace("-", "_"))
+        found = getattr(import_module(f"gorilla.cli.{noun.module}"), cmd_name)
         assert isinstance(found, click.Command)
         return found
 
     @override
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
-            if NOUNS:
-                formatter.write_dl([(name, place.text) for name, place in NOUNS.items()])
+            formatter.write_dl([(name, noun.text) for name, noun in NOUNS.items()])
 
     @override
     def main(  # type: ignore[override]  # click's own overloads promise a result, and we end
@@ -80,12 +70,12 @@ class Root(Noun):
         _prepare_streams()
         name = prog_name or PROGRAM
         if instruction := os.environ.get(COMPLETE_VARIABLE):
-            from gorilla.cli import completion  # noqa: F401, PLC0415 - shells are taught at TAB
+            from gorilla.cli.completion import complete  # noqa: PLC0415 - at TAB only
 
-            sys.exit(shell_complete(self, {}, name, COMPLETE_VARIABLE, instruction))
-        sys.exit(self._ended_with(sys.argv[1:] if args is None else list(args), name))
+            sys.exit(complete(self, name, instruction))
+        sys.exit(self._exit_code(sys.argv[1:] if args is None else list(args), name))
 
-    def _ended_with(self, args: list[str], name: str) -> int:
+    def _exit_code(self, args: list[str], name: str) -> int:
         cli = Cli()
         try:
             with self.make_context(name, args, obj=cli) as context:
@@ -175,12 +165,12 @@ def main() -> NoReturn:
     """Run ``gorilla``."""
     code: int = Exit.INTERRUPTED
     try:
-        INTERRUPTS.hear()
+        INTERRUPTS.install()
         code = _run()
     except KeyboardInterrupt:
         # Ctrl-C came while the end of the command was reported, for which nobody waits.
         INTERRUPTS.is_interrupted = True
-    INTERRUPTS.leave(code)
+    INTERRUPTS.exit(code)
 
 
 def _run() -> int:

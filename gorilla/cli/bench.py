@@ -25,10 +25,9 @@ import click
 import msgspec
 from typing_extensions import override
 
-from gorilla.cli.cluster.doctor import code_of
-from gorilla.cli.failures import CommandError
+from gorilla.cli.failures import CommandError, code_of
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import Seconds, Verb
+from gorilla.cli.options import YES, Seconds, Verb, option
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, counted
 from gorilla.client.calls import Call, locks, sessions
 from gorilla.client.core.ports import Io
@@ -42,6 +41,8 @@ from gorilla.wire.lock_requests import AcquireBody
 
 if TYPE_CHECKING:
     from gorilla.wire.bodies import LockBody
+
+# -- figures, in bounded memory
 
 _SMALLEST_S: Final = 1e-6
 _GROWTH: Final = 1.01
@@ -58,7 +59,6 @@ class Latencies:
     """A histogram of durations (seconds), precise to 1 %. The maximum is exact."""
 
     def __init__(self) -> None:
-        """Begin without any."""
         self.buckets = [0] * _BUCKETS
         """The number of durations in each bucket."""
         self.count = 0
@@ -123,7 +123,6 @@ class Tally:
     """Counts the results of the clients in one run, from the end of the warm-up."""
 
     def __init__(self) -> None:
-        """Begin without results."""
         self.latencies = Latencies()
         self.errors: Counter[str] = Counter()
         self.counting = False
@@ -159,10 +158,7 @@ class Tally:
         )
 
 
-# The operations that the clients of a load repeat. Their caller measures the time.
-#
-# The requests have no idempotency keys. A cluster keeps these for eleven minutes, and those of a
-# load would leave no room for the keys of other clients.
+# -- workloads: the operations that the clients of a load repeat
 
 PREFIX: Final = "bench/"
 TIMEOUT_S: Final = 10
@@ -177,29 +173,23 @@ class Workload(ABC):
     """The operation of one client, and what it holds."""
 
     def __init__(self, run: str, number: int) -> None:
-        """Create one client of a run.
-
-        Args:
-            run: The unique name of the run.
-            number: The number of the client.
-
-        """
+        """Create client ``number`` of the run with the unique name ``run``."""
         self.resource = f"{PREFIX}{run}/{number}"
         self.owner = f"bench-{run}-{number}"
         self._token = ""
 
     @abstractmethod
-    async def once(self, asker: "Requester") -> None:
+    async def once(self, requester: Requester) -> None:
         """Perform one operation."""
 
-    async def finish(self, asker: "Requester") -> None:
+    async def finish(self, requester: Requester) -> None:
         """Release what is held."""
         token, self._token = self._token, ""
         if token:
-            await _value(asker, locks.release(self.resource, token))
+            await _value(requester, locks.release(self.resource, token))
 
-    async def _acquire(self, asker: "Requester", body: AcquireBody) -> "LockBody":
-        lock = await _value(asker, locks.acquire(self.resource, body))
+    async def _acquire(self, requester: Requester, body: AcquireBody) -> "LockBody":
+        lock = await _value(requester, locks.acquire(self.resource, body))
         self._token = lock.token
         return lock
 
@@ -208,9 +198,9 @@ class AcquireRelease(Workload):
     """Acquires and releases a lock that no other client uses."""
 
     @override
-    async def once(self, asker: "Requester") -> None:
-        await self._acquire(asker, AcquireBody(owner=self.owner, timeout=TIMEOUT_S))
-        await self.finish(asker)
+    async def once(self, requester: Requester) -> None:
+        await self._acquire(requester, AcquireBody(owner=self.owner, timeout=TIMEOUT_S))
+        await self.finish(requester)
 
 
 class Contended(Workload):
@@ -222,21 +212,21 @@ class Contended(Workload):
         self.resource = f"{PREFIX}{run}/wanted"
 
     @override
-    async def once(self, asker: "Requester") -> None:
+    async def once(self, requester: Requester) -> None:
         body = AcquireBody(owner=self.owner, timeout=TIMEOUT_S, wait=WAIT_S)
-        await self._acquire(asker, body)
-        await self.finish(asker)
+        await self._acquire(requester, body)
+        await self.finish(requester)
 
 
 class Extend(Workload):
     """Holds a lock and extends it."""
 
     @override
-    async def once(self, asker: "Requester") -> None:
+    async def once(self, requester: Requester) -> None:
         if not self._token:
-            await self._acquire(asker, AcquireBody(owner=self.owner, timeout=TIMEOUT_S))
+            await self._acquire(requester, AcquireBody(owner=self.owner, timeout=TIMEOUT_S))
         try:
-            lock = await _value(asker, locks.extend(self.resource, self._token, TIMEOUT_S))
+            lock = await _value(requester, locks.extend(self.resource, self._token, TIMEOUT_S))
         except GorillaError:
             self._token = ""  # the lock may have been extended, and its new token is unknown
             raise
@@ -247,23 +237,22 @@ class Sessions(Workload):
     """Opens a session, acquires a lock in it, and ends the session."""
 
     def __init__(self, run: str, number: int) -> None:
-        """Create one client."""
         super().__init__(run, number)
         self._session = ""
 
     @override
-    async def once(self, asker: "Requester") -> None:
-        session = await _value(asker, sessions.open(self.owner, TIMEOUT_S))
+    async def once(self, requester: Requester) -> None:
+        session = await _value(requester, sessions.open(self.owner, TIMEOUT_S))
         self._session = session.id
         body = AcquireBody(owner=self.owner, session=session.id)
-        await _value(asker, locks.acquire(self.resource, body))
-        await self.finish(asker)
+        await _value(requester, locks.acquire(self.resource, body))
+        await self.finish(requester)
 
     @override
-    async def finish(self, asker: "Requester") -> None:
+    async def finish(self, requester: Requester) -> None:
         session, self._session = self._session, ""
         if session:
-            await _value(asker, sessions.end(session))
+            await _value(requester, sessions.end(session))
 
 
 WORKLOADS: Final[dict[str, type[Workload]]] = {
@@ -274,13 +263,16 @@ WORKLOADS: Final[dict[str, type[Workload]]] = {
 }
 
 
-async def _value(asker: "Requester", call: "Call[T]") -> T:
-    return await asker.value(replace(call, key=None))
+async def _value(requester: Requester, call: Call[T]) -> T:
+    """Send a call without an idempotency key.
+
+    A cluster keeps these for eleven minutes, and those of a load would leave no room for the keys
+    of other clients.
+    """
+    return await requester.value(replace(call, key=None))
 
 
-# Runs a load of many concurrent clients: with asyncio if aiohttp is installed, else with threads.
-#
-# Both run the same coroutines (see ``gorilla.client.core.runner``).
+# -- the load: the same coroutines run with asyncio if aiohttp is installed, else in threads
 
 WARM_UP_S: Final = 0.5
 PROGRESS_S: Final = 0.5
@@ -312,7 +304,6 @@ class Ended(Exception):  # noqa: N818 - nobody did anything wrong
     """A signal ended the load; ``number`` is the signal."""
 
     def __init__(self, number: int, figures: Figures) -> None:
-        """Store the signal and the figures so far."""
         super().__init__(number, figures)
         self.number = number
         self.figures = figures
@@ -334,30 +325,30 @@ class _Run:
         kind = WORKLOADS[load.workload]
         self.clients = [kind(name, number) for number in range(load.connections)]
 
-    def asker(self, io: Io) -> Requester:
+    def requester(self, io: Io) -> Requester:
         """Return the requester of a client. It begins at a random endpoint to spread the load."""
         rng = random.Random(os.urandom(16))  # noqa: S311 - no secret
         return Requester(io, Endpoints(self._settings.endpoints, rng), self._settings)
 
     async def client(self, client: Workload, io: Io) -> None:
         """Repeat the operation until the run is over, then release everything."""
-        asker = self.asker(io)
+        requester = self.requester(io)
         try:
             while not self.is_over:
                 started_s = time.perf_counter()
                 try:
-                    await client.once(asker)
+                    await client.once(requester)
                 except GorillaError as error:
                     self._failed(code_of(error))
-                    await asker.pause(AFTER_FAILURE_S)
+                    await requester.pause(AFTER_FAILURE_S)
                 else:
                     self._succeeded(time.perf_counter() - started_s)
         finally:
-            await self._finish(client, asker)
+            await self._finish(client, requester)
 
-    async def _finish(self, client: Workload, asker: Requester) -> None:
+    async def _finish(self, client: Workload, requester: Requester) -> None:
         try:
-            await client.finish(asker)
+            await client.finish(requester)
         except GorillaError as error:
             self._failed(code_of(error))
 
@@ -442,8 +433,8 @@ async def _by_tasks(running: _Run, settings: ClientSettings) -> None:
 
     for number in _ENDING:
         loop.add_signal_handler(number, end, number)
-    asked = with_tokens(io, settings)
-    tasks = [asyncio.create_task(running.client(client, asked)) for client in running.clients]
+    authorized = with_tokens(io, settings)
+    tasks = [asyncio.create_task(running.client(client, authorized)) for client in running.clients]
     try:
         for pause_s in running.steps():
             with suppress(TimeoutError):
@@ -465,10 +456,10 @@ async def _by_tasks(running: _Run, settings: ClientSettings) -> None:
 
 def _by_threads(running: _Run, settings: ClientSettings) -> None:
     io = BlockingIo(settings)
-    asked = with_tokens(io, settings)
+    authorized = with_tokens(io, settings)
     threads = [
         threading.Thread(
-            target=lambda client=client: run_now(running.client(client, asked)), daemon=True
+            target=lambda client=client: run_now(running.client(client, authorized)), daemon=True
         )
         for client in running.clients
     ]
@@ -502,12 +493,11 @@ def _signals(running: _Run, wakeup: queue.SimpleQueue[None]) -> Iterator[None]:
             signal.signal(number, handler)
 
 
+# -- the command
+
 CONNECTIONS_MAX: Final = 1_000
 SECONDS_DEFAULT: Final = 5
 SECONDS_MAX: Final = 3_600
-
-# The names of ``workloads.WORKLOADS``, repeated so that the help need not load the client.
-_WORKLOADS: Final = ("acquire-release", "contended", "extend", "sessions")
 
 
 def _counts(_ctx: click.Context, _param: click.Parameter, value: str) -> tuple[int, ...]:
@@ -535,33 +525,28 @@ def _seconds(_ctx: click.Context, _param: click.Parameter, value: float) -> floa
         "gorilla bench --workload extend --workload sessions -o json",
     ],
 )
-@click.option(
-    "--connections",
+@option(
+    "--connections N,N…",
+    f"Numbers of concurrent clients, up to {CONNECTIONS_MAX}; each number gets its own run.",
     default="1,8,64",
     callback=_counts,
-    metavar="N,N…",
-    show_default=True,
-    help=f"Numbers of concurrent clients, up to {CONNECTIONS_MAX}; each number gets its own run.",
 )
-@click.option(
-    "--seconds",
-    type=Seconds(least=0.5),
+@option(
+    "--seconds SECONDS",
+    "Length of each run.",
+    Seconds(least=0.5),
     default=SECONDS_DEFAULT,
     callback=_seconds,
-    show_default=True,
-    metavar="SECONDS",
-    help="Length of each run.",
 )
-@click.option(
+@option(
     "--workload",
-    "workloads",
-    type=click.Choice(_WORKLOADS),
+    "What each client does; repeat for several.",
+    click.Choice(tuple(WORKLOADS)),
+    to="workloads",
     multiple=True,
     default=("acquire-release",),
-    show_default=True,
-    help="What each client does; repeat for several.",
 )
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@YES
 @click.pass_obj
 def bench(
     cli: Cli, connections: tuple[int, ...], seconds: float, workloads: tuple[str, ...], *, yes: bool
@@ -577,7 +562,7 @@ def bench(
     All locks and sessions of the load are released at the end, also after Ctrl-C; otherwise, they
     expire within 10 s. If the cluster is in use, or on other machines, you are asked first.
     """
-    _ask(cli, yes=yes)
+    _confirm(cli, yes=yes)
     loads = [
         Load(workload=workload, connections=count, seconds=seconds)
         for workload in dict.fromkeys(workloads)
@@ -588,16 +573,16 @@ def bench(
     return 128 + ended_by if ended_by else 0
 
 
-def _ask(cli: Cli, *, yes: bool) -> None:
+def _confirm(cli: Cli, *, yes: bool) -> None:
     """Continue if the load can't disturb anybody, or if the user agrees."""
     client = cli.client()
     view = client.cluster.status()
     if view.leader is None:
         raise CommandError(f"{view.node} knows no leader, so there is nothing to measure.")
-    strangers = [url for url in client.settings.endpoints if not _is_loopback(url)]
+    remote = [url for url in client.settings.endpoints if not _is_loopback(url)]
     why = []
-    if strangers:
-        why.append(f"{', '.join(strangers)} is not this machine")
+    if remote:
+        why.append(f"{', '.join(remote)} is not this machine")
     if view.held or view.waiting:
         why.append(f"it is in use ({counted(view.held, 'lock')} held, {view.waiting} waited for)")
     if why:
@@ -615,7 +600,7 @@ def _is_loopback(url: str) -> bool:
         return False
 
 
-def _run(cli: Cli, loads: Sequence["Load"]) -> tuple[list["Figures"], int]:
+def _run(cli: Cli, loads: Sequence[Load]) -> tuple[list[Figures], int]:
     """Return the figures of every run, and the signal that ended them, or 0."""
     if not is_asynchronous():
         cli.out.warn("aiohttp is not installed, so threads generate the load")
@@ -640,24 +625,23 @@ class _Progress:
         self._out = cli.out
         self._live = sys.stderr is not None and sys.stderr.isatty()
 
-    def begin(self, load: "Load") -> None:
+    def begin(self, load: Load) -> None:
         if not self._live:
-            self._out.say(f"{load.workload}, {_clients(load)}, {load.seconds:g} s")
+            self._out.say(
+                f"{load.workload}, {counted(load.connections, 'client')}, {load.seconds:g} s"
+            )
 
-    def __call__(self, load: "Load", figures: "Figures") -> None:
+    def __call__(self, load: Load, figures: Figures) -> None:
         failed = sum(figures.errors.values())
-        self._out.passing(
-            f"{load.workload}, {_clients(load)}: {figures.seconds:.0f} of {load.seconds:g} s, "
+        clients = counted(load.connections, "client")
+        self._out.progress(
+            f"{load.workload}, {clients}: {figures.seconds:.0f} of {load.seconds:g} s, "
             f"{figures.per_second:,.0f}/s, p99 {figures.p99_ms:.1f} ms"
             + (f", {failed} failed" if failed else "")
         )
 
     def clear(self) -> None:
-        self._out.passing("")
-
-
-def _clients(load: "Load") -> str:
-    return f"{load.connections} client{'s' if load.connections > 1 else ''}"
+        self._out.progress("")
 
 
 _COLUMNS: Final = (
@@ -673,7 +657,7 @@ _COLUMNS: Final = (
 )
 
 
-def _row(one: "Figures") -> list[Cell]:
+def _row(one: Figures) -> list[Cell]:
     failed = ", ".join(f"{kind} {count}" for kind, count in one.errors.items())
     return [
         one.workload if one.complete else f"{one.workload} (part)",

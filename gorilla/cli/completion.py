@@ -15,11 +15,14 @@ from click.shell_completion import (
     ZshComplete,
     add_completion_class,
     get_completion_class,
+    shell_complete,
 )
 from typing_extensions import override
 
 from gorilla.cli.invocation import COMPLETE_VARIABLE, PROGRAM, Cli
-from gorilla.cli.options import Noun, Verb
+from gorilla.cli.options import Noun
+
+# -- bash
 
 LINE_VARIABLE: Final = "GORILLA_COMPLETED_LINE"
 BREAKS_VARIABLE: Final = "GORILLA_COMPLETED_BREAKS"
@@ -52,6 +55,7 @@ complete -o nosort -F %(complete_func)s %(prog_name)s
 """
 
 
+@add_completion_class
 class Bash(BashComplete):
     """Parses the line itself, because bash splits it differently."""
 
@@ -114,8 +118,7 @@ def open_quote(line: str) -> str:
     return found
 
 
-add_completion_class(Bash)
-
+# -- zsh
 
 # zsh looks for the #compdef mark only on the first line. It matches and quotes the candidates
 # itself, and does not expect the text before the ``=`` of an option.
@@ -151,6 +154,7 @@ fi
 """
 
 
+@add_completion_class
 class Zsh(ZshComplete):
     """Reads the line up to the cursor; zsh itself matches and quotes."""
 
@@ -166,8 +170,7 @@ class Zsh(ZshComplete):
         return f"{item.type}\t{item.value}\t{' '.join((item.help or '').split())}"
 
 
-add_completion_class(Zsh)
-
+# -- fish
 
 WORDS_VARIABLE: Final = "GORILLA_COMPLETED_WORDS"
 SEPARATOR: Final = "\x1f"
@@ -197,6 +200,7 @@ complete --no-files --keep-order --command %(prog_name)s --arguments "(%(complet
 """
 
 
+@add_completion_class
 class Fish(FishComplete):
     """Reads the words as fish has split them."""
 
@@ -218,10 +222,10 @@ class Fish(FishComplete):
 def unquoted(word: str) -> str:
     """Return the meaning of a fish word that may be incomplete."""
     found, quote = "", ""
-    left = iter(word)
-    for one in left:
+    rest = iter(word)
+    for one in rest:
         if one == "\\":
-            following = next(left, "")
+            following = next(rest, "")
             is_plain = not quote or not following or following in _ESCAPED[quote]
             found += following if is_plain else one + following
         elif one == quote:
@@ -233,7 +237,12 @@ def unquoted(word: str) -> str:
     return found
 
 
-add_completion_class(Fish)
+# -- the commands
+
+
+def complete(root: click.Command, program: str, instruction: str) -> int:
+    """Answer a shell at TAB; return the exit code."""
+    return shell_complete(root, {}, program, COMPLETE_VARIABLE, instruction)
 
 
 _INSTALL: Final = {
@@ -258,26 +267,24 @@ def completion() -> None:
     """Completion for bash, zsh and fish: commands, options, contexts and locks."""
 
 
-def _verb(shell: str) -> Verb:
-    def script(cli: Cli, /) -> None:
+def _add_verb(shell: str) -> None:
+    @completion.command(
+        shell,
+        help=f"Print the script for {shell}. Its first lines say how to install it.",
+        examples=[line for line in _INSTALL[shell] if not line.startswith("#")],
+    )
+    @click.pass_obj
+    def script(cli: Cli) -> None:
         found = get_completion_class(shell)
         assert found is not None
-        completer = found(
-            click.get_current_context().find_root().command, {}, PROGRAM, COMPLETE_VARIABLE
-        )
+        root = click.get_current_context().find_root().command
+        text = found(root, {}, PROGRAM, COMPLETE_VARIABLE).source()
         lines = "\n".join(f"#   {line}" for line in _INSTALL[shell])
-        text = completer.source()
         # zsh expects the #compdef mark on the first line.
         mark, _, rest = text.partition("\n") if text.startswith("#compdef") else ("", "", text)
         first = f"{mark}\n" if mark else ""
         cli.out.write(f"{first}# To install it:\n{lines}\n{rest.rstrip()}\n")
 
-    script.__doc__ = f"Print the script for {shell}. Its first lines say how to install it."
-    examples = [line for line in _INSTALL[shell] if not line.startswith("#")]
-    made = click.command(shell, cls=Verb, examples=examples)(click.pass_obj(script))
-    assert isinstance(made, Verb)
-    return made
-
 
 for _shell in _INSTALL:
-    completion.add_command(_verb(_shell))
+    _add_verb(_shell)

@@ -1,27 +1,41 @@
 """``gorilla context``: manages the clusters in the config file."""
 
-import json
 import os
 import re
 import tempfile
-import tomllib
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
 import msgspec
 
-from gorilla.cli import settings as contexts
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import Noun, context_names
-from gorilla.cli.settings import ConfigFile, Context, parsed_config
+from gorilla.cli.options import (
+    Noun,
+    context_names,
+    flag,
+    option,
+)
+from gorilla.cli.settings import (
+    ConfigFile,
+    Context,
+    GlobalOptions,
+    Sourced,
+    config_path,
+    file_name,
+    no_context,
+    parsed_config,
+    read_config,
+)
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
 from gorilla.client.settings import endpoint_of, endpoints_of
 from gorilla.text import text_in
 
 NAME_CHARS_MAX: Final = 100
 _TOKEN_CHARS_SHOWN: Final = 4
+_LOOSE_END: Final = re.compile(r"^(?:[ \t]*(?:#.*|\r)?\n)*\Z", re.MULTILINE)
+"""The comments and blank lines at the end of a table."""
 
 
 @click.group(cls=Noun)
@@ -32,17 +46,13 @@ def context() -> None:
     """
 
 
-def _complete_name(ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
-    return context_names(ctx, incomplete)
-
-
 def _name_checked(_ctx: click.Context, _param: click.Parameter, value: str) -> str:
     if not 0 < len(value) <= NAME_CHARS_MAX or re.search(r"[\x00-\x20\x7f]", value):
         raise click.BadParameter("a name has 1 to 100 characters, and no spaces")
     return value
 
 
-_NAME: Final = click.argument("name", shell_complete=_complete_name, callback=_name_checked)
+_NAME: Final = click.argument("name", shell_complete=context_names, callback=_name_checked)
 
 
 @context.command("list", examples=["gorilla context list"])
@@ -73,17 +83,13 @@ def list_(cli: Cli, /) -> None:
 def use(cli: Cli, /, name: str) -> None:
     """Make a context the current one."""
     path, file = _read()
-    _existing(path, file, name)
-    save(
-        path,
-        with_current(_text(path), name),
-        msgspec.structs.replace(file, current=name),
-    )
+    _require(path, file, name)
+    _save(path, msgspec.structs.replace(file, current=name))
     cli.out.say(f"{name} is now the current context.")
 
 
 @context.command("show", examples=["gorilla context show", "gorilla context show prod -o json"])
-@click.argument("name", required=False, shell_complete=_complete_name)
+@click.argument("name", required=False, shell_complete=context_names)
 @click.pass_obj
 def show(cli: Cli, /, name: str | None) -> None:
     """Show the settings that commands use, and where each value comes from.
@@ -93,11 +99,11 @@ def show(cli: Cli, /, name: str | None) -> None:
     if name is not None:
         cli.given.context = name
     settings = cli.settings
-    values: dict[str, contexts.Sourced] = {
-        "context": contexts.Sourced(settings.context, settings.context_source),
+    values: dict[str, Sourced] = {
+        "context": Sourced(settings.context, settings.context_source),
         **settings.values,
     }
-    values["token"] = contexts.Sourced(masked(settings.text("token")), values["token"].source)
+    values["token"] = Sourced(_masked(settings.text("token")), values["token"].source)
     rows: list[list[Cell]] = [
         [name, _shown(one.value), Styled(one.source, "dim")] for name, one in values.items()
     ]
@@ -123,11 +129,9 @@ def show(cli: Cli, /, name: str | None) -> None:
     ],
 )
 @_NAME
-@click.option(
-    "--token-file", type=click.Path(), help="File with the token; only you should have access."
-)
-@click.option("--use", "make_current", is_flag=True, help="Make it the current context.")
-@click.option("--replace", is_flag=True, help="Replace an existing context of that name.")
+@option("--token-file", "File with the token; only you should have access.", click.Path())
+@flag("--use", "Make it the current context.", to="make_current")
+@flag("--replace", "Replace an existing context of that name.")
 @click.pass_obj
 def add(
     cli: Cli, /, name: str, token_file: str | None, *, make_current: bool, replace: bool
@@ -139,13 +143,9 @@ def add(
     path, file = _read()
     if name in file.contexts and not replace:
         raise CommandError(f"The context {name} already exists; add --replace to replace it.")
-    made = _made(cli.given, token_file)
+    added = _context_of(cli.given, token_file)
     current = name if make_current or file.current is None else file.current
-    wanted = msgspec.structs.replace(changed(file, name, made), current=current)
-    text = with_context(without_context(_text(path), name), name, made)
-    text = text if current == file.current else with_current(text, current)
-    contexts.parsed_config(whole(wanted).encode(), path)
-    save(path, text, wanted)
+    _save(path, ConfigFile(current, {**file.contexts, name: added}))
     cli.out.say(
         f"Saved the context {name} in {path}"
         + (", as the current one." if current == name else ".")
@@ -158,18 +158,14 @@ def add(
 def remove(cli: Cli, /, name: str) -> None:
     """Remove a context from the config file."""
     path, file = _read()
-    _existing(path, file, name)
-    wanted = changed(file, name, None)
-    text = without_context(_text(path), name)
-    if file.current == name:
-        wanted = msgspec.structs.replace(wanted, current=None)
-        text = with_current(text, None)
-    save(path, text, wanted)
+    _require(path, file, name)
+    others = {other: one for other, one in file.contexts.items() if other != name}
+    _save(path, ConfigFile(None if file.current == name else file.current, others))
     rest = " There is no current context now." if file.current == name else ""
     cli.out.say(f"Removed the context {name} from {path}.{rest}")
 
 
-def masked(token: str | None) -> str | None:
+def _masked(token: str | None) -> str | None:
     """Return a form of a token that distinguishes it from others without revealing it."""
     if token is None:
         return None
@@ -177,7 +173,7 @@ def masked(token: str | None) -> str | None:
     return f"{shown}…({len(token)} characters)"
 
 
-def _made(given: contexts.GlobalOptions, token_file: str | None) -> contexts.Context:
+def _context_of(given: GlobalOptions, token_file: str | None) -> Context:
     if not given.endpoints:
         raise CommandError("A context needs at least one --endpoint.")
     if given.token is not None and token_file is not None:
@@ -186,7 +182,7 @@ def _made(given: contexts.GlobalOptions, token_file: str | None) -> contexts.Con
         endpoints = tuple(map(endpoint_of, endpoints_of(*given.endpoints)))
     except ValueError as error:
         raise CommandError(f"{error}.") from error
-    return contexts.Context(
+    return Context(
         endpoints=endpoints,
         token=given.token,
         token_file=_absolute(token_file, "--token-file"),
@@ -201,21 +197,17 @@ def _made(given: contexts.GlobalOptions, token_file: str | None) -> contexts.Con
 def _absolute(file: str | None, option: str) -> str | None:
     if file is None:
         return None
-    return str(Path(contexts.file_name(file, option)).expanduser().absolute())
+    return str(Path(file_name(file, option)).expanduser().absolute())
 
 
-def _read() -> tuple[Path, contexts.ConfigFile]:
-    path = contexts.config_path(os.environ)
-    return path, contexts.read_config(path)
+def _read() -> tuple[Path, ConfigFile]:
+    path = config_path(os.environ)
+    return path, read_config(path)
 
 
-def _text(path: Path) -> str:
-    return text_in(path) if path.exists() else ""
-
-
-def _existing(path: Path, file: contexts.ConfigFile, name: str) -> None:
+def _require(path: Path, file: ConfigFile, name: str) -> None:
     if name not in file.contexts:
-        raise CommandError(contexts.no_context(path, name, "given", file), Exit.NOT_FOUND)
+        raise CommandError(no_context(path, name, "given", file), Exit.NOT_FOUND)
 
 
 def _shown(value: object) -> Cell:
@@ -226,91 +218,17 @@ def _shown(value: object) -> Cell:
     return ", ".join(map(str, value)) if isinstance(value, tuple) else str(value)
 
 
-MODE: Final = 0o600
-
-_BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]+")
-_HEADER: Final = re.compile(r"\s*\[")
-_CURRENT: Final = re.compile(r"\s*current\s*=")
+# -- writing the file
 
 
-def with_current(text: str, name: str | None) -> str:
-    """Return the text with another current context, or with none."""
-    line = [] if name is None else [f"current = {_quoted(name)}\n"]
-    lines = text.splitlines(keepends=True)
-    for place, old in enumerate(lines):
-        if _HEADER.match(old):
-            break
-        if _CURRENT.match(old):
-            return "".join([*lines[:place], *line, *lines[place + 1 :]]).lstrip("\n")
-    gap = ["\n"] if line and lines and lines[0].strip() else []
-    return "".join([*line, *gap, *lines])
-
-
-def with_context(text: str, name: str, context: Context) -> str:
-    """Return the text with one more context at its end."""
-    body = "".join(
-        f"{field} = {_written(value)}\n"
-        for field in context.__struct_fields__
-        if (value := getattr(context, field)) not in {None, ()}
-    )
-    text = text if not text or text.endswith("\n") else text + "\n"
-    return f"{text}{chr(10) if text else ''}[contexts.{_key(name)}]\n{body}"
-
-
-def without_context(text: str, name: str) -> str:
-    """Return the text without the table of a context, but with comments on the next table."""
-    kept: list[str] = []
-    dropped: list[str] = []
-    inside = False
-    for line in text.splitlines(keepends=True):
-        table = _table_begun(line)
-        if table is not None:
-            kept += _loose_end(dropped) if inside else []
-            inside, dropped = table == {"contexts": {name: {}}}, []
-        (dropped if inside else kept).append(line)
-    return "".join(kept)
-
-
-def _table_begun(line: str) -> dict[str, object] | None:
-    """Return the parsed header of a table, or None for any other line."""
-    if not _HEADER.match(line):
-        return None
-    try:
-        return tomllib.loads(line)
-    except tomllib.TOMLDecodeError:
-        return None
-
-
-def _loose_end(lines: list[str]) -> list[str]:
-    """Return the blank lines and comments at the end, which belong to the next table."""
-    end = len(lines)
-    while end and (not lines[end - 1].strip() or lines[end - 1].lstrip().startswith("#")):
-        end -= 1
-    return lines[end:]
-
-
-def whole(file: ConfigFile) -> str:
-    """Return the text of a new config file."""
-    text = "" if file.current is None else f"current = {_quoted(file.current)}\n"
-    for name, context in file.contexts.items():
-        text = with_context(text, name, context)
-    return text
-
-
-def save(path: Path, edited: str, wanted: ConfigFile) -> None:
-    """Write the file atomically, readable only by its owner.
-
-    Args:
-        path: The path of the file.
-        edited: The new text.
-        wanted: The intended content. If the edited text differs from it, because the file has an
-            unusual form, the whole file is written anew.
+def _save(path: Path, wanted: ConfigFile) -> None:
+    """Change the file to say ``wanted``: atomically, and readable only by its owner.
 
     Raises:
-        CommandError: It can't be written; the old file is unchanged.
+        CommandError: ``wanted`` is invalid, or the file can't be written; the old one is unchanged.
 
     """
-    text = edited if _says(edited, path, wanted) else whole(wanted)
+    text = edited(text_in(path) if path.exists() else "", wanted, path)
     # A symbolic link is kept, and the file to which it leads is replaced.
     target = path.resolve()
     try:
@@ -325,7 +243,7 @@ def _replace(target: Path, data: bytes) -> None:
     handle, name = tempfile.mkstemp(prefix=f".{target.name}.", dir=target.parent)
     try:
         with os.fdopen(handle, "wb") as file:
-            os.fchmod(handle, MODE)
+            os.fchmod(handle, 0o600)
             file.write(data)
             file.flush()
             os.fsync(handle)
@@ -335,31 +253,50 @@ def _replace(target: Path, data: bytes) -> None:
         raise
 
 
-def _says(edited: str, path: Path, wanted: ConfigFile) -> bool:
+def edited(text: str, wanted: ConfigFile, path: Path) -> str:
+    """Return the text of the file at ``path``, changed to say ``wanted``, with people's comments.
+
+    A file of so unusual a form that the change would make it say something else is written anew.
+
+    Raises:
+        CommandError: ``wanted`` is invalid.
+
+    """
+    anew = _changed("", ConfigFile(), wanted)
+    parsed_config(anew.encode(), path)
     try:
-        return parsed_config(edited.encode(), path) == wanted
-    except CommandError:
-        return False
+        text = _changed(text, parsed_config(text.encode(), path), wanted)
+        return text if parsed_config(text.encode(), path) == wanted else anew
+    except (CommandError, ValueError):  # tomlkit refuses, too, with a ValueError
+        return anew
 
 
-def _key(name: str) -> str:
-    return name if _BARE_KEY.fullmatch(name) else _quoted(name)
+def _changed(text: str, old: ConfigFile, new: ConfigFile) -> str:
+    import tomlkit  # noqa: PLC0415 - only for writing
+
+    document = tomlkit.parse(text if not text or text.endswith("\n") else f"{text}\n")
+    if new.current is None:
+        document.pop("current", None)
+    elif new.current != old.current:
+        document["current"] = new.current
+    for name, one in old.contexts.items():
+        if new.contexts.get(name) != one:
+            _remove(document["contexts"], name)
+    for name, one in new.contexts.items():
+        if old.contexts.get(name) != one:
+            fields = msgspec.structs.asdict(one).items()
+            tables = document.setdefault("contexts", tomlkit.table(is_super_table=True))
+            tables[name] = {field: value for field, value in fields if value not in {None, ()}}
+    return tomlkit.dumps(document).lstrip("\n")
 
 
-def _written(value: object) -> str:
-    if isinstance(value, tuple):
-        return f"[{', '.join(_quoted(str(one)) for one in value)}]"
-    return _quoted(value) if isinstance(value, str) else str(value)
+def _remove(tables: Any, name: str) -> None:
+    """Remove a table, but not the comments at its end: people mean them for the next one."""
+    from tomlkit.items import Table as TomlTable  # noqa: PLC0415 - only for writing
 
-
-def _quoted(text: str) -> str:
-    # Every JSON string is a TOML string, except for one character.
-    return json.dumps(text, ensure_ascii=False).replace("\x7f", "\\u007f")
-
-
-def changed(file: ConfigFile, name: str, context: Context | None) -> ConfigFile:
-    """Return the configuration with a context added or replaced, or removed if it is None."""
-    contexts = {key: value for key, value in file.contexts.items() if key != name}
-    if context is not None:
-        contexts[name] = context
-    return msgspec.structs.replace(file, contexts=contexts)
+    names = list(tables)
+    removed, following = tables[name], [tables[one] for one in names[names.index(name) + 1 :]]
+    del tables[name]
+    if isinstance(removed, TomlTable) and following and isinstance(following[0], TomlTable):
+        comments = _LOOSE_END.search(removed.as_string())
+        following[0].trivia.indent = (comments[0] if comments else "") + following[0].trivia.indent

@@ -1,13 +1,14 @@
 """``gorilla election``: shows leaders and candidates."""
 
+from itertools import islice
 from typing import Final
 
 import click
 
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.commands import LIMIT_DEFAULT, STALE, Limited, page_of
-from gorilla.cli.lock.views import given, held_s, state, time_left
-from gorilla.cli.options import Noun, lock_names
+from gorilla.cli.lock.commands import LIMIT_DEFAULT, page_size
+from gorilla.cli.lock.views import held_s, or_none, state, time_left
+from gorilla.cli.options import STALE, Noun, limit_option, lock_names
 from gorilla.cli.terminal.tables import Column
 from gorilla.cli.terminal.times import duration
 from gorilla.client.core.lock import ELECTIONS
@@ -32,22 +33,14 @@ def election() -> None:
 
 
 @election.command("list", examples=["gorilla election list"])
-@click.option(
-    "--limit",
-    metavar="N",
-    type=click.IntRange(min=1),
-    default=LIMIT_DEFAULT,
-    show_default=True,
-    help="Show at most this many.",
-)
+@limit_option(LIMIT_DEFAULT)
 @STALE
 @click.pass_obj
 def list_(cli: Cli, /, *, limit: int, stale: bool) -> None:
     """List the elections that have a leader."""
-    locks = cli.client().list_locks(prefix=ELECTIONS, page=page_of(limit), stale=stale)
-    found = Limited(locks, limit)
+    locks = cli.client().list_locks(prefix=ELECTIONS, page=page_size(limit), stale=stale)
     count = cli.out.show_all(
-        found,
+        islice(locks, limit),
         _COLUMNS,
         lambda one: [
             one.resource.removeprefix(ELECTIONS),
@@ -55,12 +48,12 @@ def list_(cli: Cli, /, *, limit: int, stale: bool) -> None:
             one.fencing_token,
             duration(held_s(one)),
             time_left(one.timeout),
-            given(one.waiting) or "",
+            or_none(one.waiting) or "",
         ],
     )
     if not count:
         cli.out.remark("No election has a leader.")
-    if found.has_more:
+    if next(locks, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N shows more.")
 
 

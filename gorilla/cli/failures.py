@@ -76,11 +76,14 @@ OTHER_NODES: Final = (
 )
 
 
+PACKAGES: Final = frozenset({"click", "rich", "tomlkit", "yaml"})
+"""The packages of the ``cli`` extra, by the names under which they are imported."""
+
+
 class CommandError(Exception):
     """A command can't continue; the message says why and what to do."""
 
     def __init__(self, message: str, code: Exit = Exit.USAGE) -> None:
-        """Store the message, a sentence or two, and the exit code."""
         super().__init__(message)
         self.code = code
 
@@ -105,6 +108,10 @@ def explained(error: BaseException) -> Failure:
         return Failure("Interrupted.", Exit.INTERRUPTED)
     if isinstance(error, OutputClosed | BrokenPipeError):
         return Failure("", Exit.CLOSED_PIPE)
+    if isinstance(error, ModuleNotFoundError) and error.name in PACKAGES:
+        from gorilla.extras import install_command  # noqa: PLC0415 - not on the way of a command
+
+        return Failure(f"{error.name} is not installed: {install_command('cli')}", Exit.USAGE)
     if isinstance(error, OSError):
         return Failure(_of_system(error), Exit.IO)
     if isinstance(error, UnicodeEncodeError) and not error.object.isprintable():
@@ -114,6 +121,15 @@ def explained(error: BaseException) -> Failure:
         f"This is a bug: {type(error).__name__}: {error}. Set GORILLA_DEBUG=1 to see where.",
         Exit.SOFTWARE,
     )
+
+
+def code_of(error: "GorillaError") -> str:
+    """Return the problem code of a failure, or else its kind."""
+    from gorilla.client.errors import OutcomeUnknown  # noqa: PLC0415 - see explained
+
+    if isinstance(error, OutcomeUnknown):
+        return "outcome_unknown"
+    return getattr(error, "code", None) or "unavailable"
 
 
 def _of_system(error: OSError) -> str:
@@ -169,8 +185,8 @@ def _unexpected(error: "RequestRefused") -> str:
 
 
 def _invalid(error: "InvalidRequest") -> str:
-    told = "; ".join(f"{one.field}: {one.message}" for one in error.errors)
-    return f"{told}." if told else _refused(error)
+    fields = "; ".join(f"{one.field}: {one.message}" for one in error.errors)
+    return f"{fields}." if fields else _refused(error)
 
 
 def _unauthenticated(error: "RequestRefused") -> str:
@@ -181,7 +197,7 @@ def _held(error: "LockHeld | WaitTimeout") -> str:
     explanation = error.explain
     if explanation is None:
         return _refused(error)
-    # After a wait, its timeout is told first; the explanation says that the lock is held.
+    # After a wait, its timeout comes first; the explanation says that the lock is held.
     detail = f"{_refused(error)} " if error.code == ProblemCode.WAIT_TIMEOUT else ""
     return f"{detail}{explanation.sentence}"
 

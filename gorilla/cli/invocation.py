@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from gorilla.cli import settings as contexts
 from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.settings import GlobalOptions, Settings, resolved
 from gorilla.cli.terminal.output import Output
 from gorilla.text import visible
 
@@ -27,24 +27,22 @@ class Cli:
 
     def __init__(self) -> None:
         """Resolve nothing yet: a command that asks no node reads no file."""
-        self.given = contexts.GlobalOptions()
-        self._settings: contexts.Settings | None = None
+        self.given = GlobalOptions()
+        self._settings: Settings | None = None
         self._client: Client | None = None
         self._out: Output | None = None
 
     @property
-    def settings(self) -> contexts.Settings:
-        """The settings of this command line. Raises CommandError if they are invalid."""
+    def settings(self) -> Settings:
+        """Raises CommandError if they are invalid."""
         if self._settings is None:
-            self._settings = contexts.resolved(self.given, os.environ)
-            talk = Output(color=self._color)
+            self._settings = resolved(self.given, os.environ)
             for warning in self._settings.warnings:
-                talk.warn(warning)
+                Output(color=self._color).warn(warning)
         return self._settings
 
     @property
     def out(self) -> Output:
-        """The output of this command, for data and messages."""
         if self._out is None:
             form = self.given.output or self.settings.text("output") or "table"
             self._out = Output(form, color=self._color)
@@ -63,11 +61,11 @@ class Cli:
         """
         if self._client is not None and not changes:
             return self._client
-        made = self._made(changes)
-        self.at_end(made.close)
+        client = self._new_client(changes)
+        self.at_end(client.close)
         if not changes:
-            self._client = made
-        return made
+            self._client = client
+        return client
 
     @staticmethod
     def at_end(close: Callable[[], object]) -> None:
@@ -76,7 +74,7 @@ class Cli:
         if context is not None:
             context.find_root().call_on_close(close)
 
-    def _made(self, changes: dict[str, object]) -> "Client":
+    def _new_client(self, changes: dict[str, object]) -> "Client":
         from gorilla.cli.terminal.notices import AnnouncingClient  # noqa: PLC0415 - loads the client, help must be fast
 
         settings = self.settings

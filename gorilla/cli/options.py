@@ -1,46 +1,63 @@
-"""The common parts of all commands: global options, types of arguments, nouns and verbs."""
+"""The common parts of all commands: nouns and verbs, options, and the types of their values."""
 
 import itertools
 import math
 import os
 import re
 import sys
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 import click
 import msgspec
 from typing_extensions import override
 
-from gorilla.cli import settings as contexts
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli
-from gorilla.cli.settings import FORMATS, GlobalOptions
+from gorilla.cli.settings import FORMATS, GlobalOptions, config_path, read_config
 from gorilla.cli.terminal.output import terminal_width
-from gorilla.cli.terminal.times import Moment, moment_of, wall_now
 from gorilla.client.lengths import seconds_of
 from gorilla.text import trimmed
+from gorilla.wire.bodies import HOLDERS_MAX
 from gorilla.wire.fields import TOKEN_CHARS_MAX
+from gorilla.wire.lock_requests import EXCLUSIVE, SHARED
 
 if TYPE_CHECKING:
-    _Kind = click.ParamType[float | int]
+    _NumberType = click.ParamType[float | int]
+    _TextType = click.ParamType[str]
 else:
-    _Kind = click.ParamType  # older versions of click take no parameter
+    _NumberType = _TextType = click.ParamType  # older versions of click take no parameter
+
+_F = TypeVar("_F", bound=Callable[..., Any])
+
+COMPLETION_S_MAX: Final = 1.0
+"""The longest time for a node's answer at TAB (seconds)."""
+
+COMPLETIONS_MAX: Final = 100
+
+_GLOBAL: Final = "given_"
+"""Prefix of the names of global options, because a command may have an argument ``token`` too."""
+
+_DASHED: Final = re.compile(r"-[A-Za-z0-9_.-]{15,}")
+"""Matches a secret that begins with a dash. No option is that long."""
+
+_SHIELD: Final = "\0"
+"""Precedes such a secret so that click does not read it as options. No argument can contain this
+character."""
+
+_AROUND_SECRET_CHARS: Final = 3
+"""Room for a byte-order mark and the end of the line."""
 
 
-class Seconds(_Kind):
-    """A length of time, as the type of an argument."""
+# -- types of values
+
+
+class Seconds(_NumberType):
+    """A length of time: ``least`` seconds or more, and more than ``more_than`` if that is given."""
 
     name = "seconds"
 
     def __init__(self, *, least: float = 0.0, more_than: float | None = None) -> None:
-        """Limit the allowed values.
-
-        Args:
-            least: The shortest allowed length (seconds).
-            more_than: If given, only longer times are allowed (seconds).
-
-        """
         self.least = least
         self.more_than = more_than
 
@@ -66,46 +83,7 @@ WAIT: Final = Seconds()
 """The longest time of a wait; 0 means not to wait."""
 
 
-if TYPE_CHECKING:
-    _Text = click.ParamType[str]
-    _Time = click.ParamType[Moment]
-else:
-    _Text = _Time = click.ParamType
-
-
-class Instant(_Time):
-    """A point in time or a whole day, as the type of an argument."""
-
-    name = "time"
-
-    @override
-    def convert(
-        self, value: object, param: click.Parameter | None, ctx: click.Context | None
-    ) -> Moment:
-        try:
-            return moment_of(str(value), wall_now())
-        except ValueError as error:
-            self.fail(str(error), param, ctx)
-
-
-INSTANT: Final = Instant()
-"""A point in time, in UTC like all times that are shown."""
-
-
-_PREFIX: Final = "given_"
-"""Prefix of the names of global options, because a command may have an argument ``token`` too."""
-
-_DASHED: Final = re.compile(r"-[A-Za-z0-9_.-]{15,}")
-"""Matches a secret that begins with a dash. No option is that long."""
-
-_SHIELD: Final = "\0"
-"""Precedes such a secret so that click does not read it as options. No argument can contain this
-character."""
-
-
-class Secret(_Text):
-    """A secret that proves a hold or a session, as the type of an argument."""
-
+class _Secret(_TextType):
     name = "secret"
 
     @override
@@ -115,59 +93,168 @@ class Secret(_Text):
         return str(value).removeprefix(_SHIELD)
 
 
-SECRET: Final = Secret()
-"""The type of secrets. Its command must be a :class:`SecretVerb`."""
+SECRET: Final = _Secret()
+"""The proof of a hold or a session. Its command must be a :class:`SecretVerb`."""
 
 
-def _keep(context: click.Context, parameter: click.Parameter, value: object) -> None:
-    """Store a global option; one after the noun overrides one before it."""
+def read_secret(given: str | None, variable: str, what: str) -> str:
+    """Return a secret from the command line, from stdin (``-``), or else from ``variable``.
+
+    Raises:
+        CommandError: There is none; the message calls it ``what``.
+
+    """
+    text = given if given is not None else os.environ.get(variable, "")
+    if text != "-":
+        found = text.strip()
+    elif sys.stdin is None:
+        found = ""
+    else:
+        # PowerShell puts a byte-order mark before piped text.
+        found = trimmed(sys.stdin.readline(TOKEN_CHARS_MAX + _AROUND_SECRET_CHARS))
+    if not found:
+        raise CommandError(f"Give {what}: as an argument, on stdin (with `-`), or in {variable}.")
+    return found
+
+
+def json_or_text(text: str) -> object:
+    """Return the value of JSON text, with its numbers as typed, and any other text unchanged."""
+    try:
+        return msgspec.json.Decoder(float_hook=_as_typed).decode(text)
+    except (msgspec.DecodeError, OverflowError):
+        return text
+
+
+def _as_typed(number: str) -> msgspec.Raw:
+    """Return the number as typed, so that the version 4.10 does not become 4.1."""
+    if not math.isfinite(float(number)):
+        raise OverflowError(number)  # no reader could represent it
+    return msgspec.Raw(number)
+
+
+# -- completion of values: quick, and silent if it fails
+
+
+def context_names(_context: click.Context, _parameter: click.Parameter, start: str) -> list[str]:
+    try:
+        file = read_config(config_path(os.environ))
+    except CommandError:
+        return []
+    return sorted(name for name in file.contexts if name.startswith(start))
+
+
+def lock_names(context: click.Context, _parameter: click.Parameter, start: str) -> list[str]:
     cli = context.ensure_object(Cli)
-    if value is not None and value != () and value is not False:
-        setattr(cli.given, str(parameter.name).removeprefix(_PREFIX), value)
+    try:
+        with cli.client(deadline_s=COMPLETION_S_MAX, attempt_s=COMPLETION_S_MAX) as client:
+            found = client.list_locks(prefix=start, page=COMPLETIONS_MAX, stale=True)
+            held = itertools.islice(found, COMPLETIONS_MAX)
+            return list(dict.fromkeys(one.resource for one in held))
+    except Exception:  # errors can't be reported during a completion
+        return []
 
 
-def _complete_context(
-    context: click.Context, _parameter: click.Parameter, incomplete: str
-) -> list[str]:
-    return context_names(context, incomplete)
+# -- options
 
 
-def _global_options() -> list[click.Option]:
-    def option(
-        *names: str,
-        to: str = "",
-        **settings: Any,  # noqa: ANN401 - of click
-    ) -> click.Option:
-        field = to or names[-1].removeprefix("--").replace("-", "_")
-        declared = (*names, _PREFIX + field)
-        return click.Option(declared, expose_value=False, callback=_keep, **settings)
-
-    made = [
-        option("--endpoint", to="endpoints", metavar="URL", multiple=True,
-               help="A node or a load balancer; repeat for several. [GORILLA_ENDPOINTS]"),
-        option("--context", metavar="NAME", shell_complete=_complete_context,
-               help="Context of the config file to use. [GORILLA_CONTEXT]"),
-        option("--token", metavar="TEXT",
-               help="Your token; safer in a file or GORILLA_TOKEN, because `ps` shows options."),
-        option("--ca-file", metavar="FILE", type=click.Path(),
-               help="CA certificates that verify the nodes' certificates. [GORILLA_CA_FILE]"),
-        option("--cert-file", metavar="FILE", type=click.Path(),
-               help="Your client certificate. [GORILLA_CERT_FILE]"),
-        option("--key-file", metavar="FILE", type=click.Path(),
-               help="Its private key. [GORILLA_KEY_FILE]"),
-        option("-o", "--output", metavar="|".join(FORMATS),
-               type=click.Choice(FORMATS, case_sensitive=False),
-               help="Output format for data. [GORILLA_OUTPUT]"),
-        option("--deadline", metavar="SECONDS", type=TIMEOUT,
-               help="Longest time to try; a wait for a lock is added to it."),
-        option("--no-color", is_flag=True, help="Do not use colours. [NO_COLOR]"),
-    ]  # fmt: skip
-    fields = {str(one.name).removeprefix(_PREFIX) for one in made}
-    assert fields == set(GlobalOptions.__struct_fields__), "contexts.Given has a field for each"
-    return made
+class Decorator(Protocol):
+    def __call__(self, command: _F, /) -> _F: ...
 
 
-GLOBAL_OPTIONS: Final = _global_options()
+def option(
+    spec: str, text: str, kind: object = None, *, to: str = "", **settings: Any
+) -> Decorator:
+    """Declare an option as its help shows it: ``option("-t, --timeout SECONDS", "…", TIMEOUT)``.
+
+    Args:
+        spec: The names, and the placeholder of the value.
+        text: The help. The default is added to it, unless that is 0 or empty.
+        kind: The type of the value; by default, text.
+        to: The name of the command's parameter, if it is not that of the option.
+        settings: The other arguments of click's option.
+
+    """
+    names, metavar = _parsed(spec)
+    settings.setdefault("show_default", bool(settings.get("default")))
+    return click.option(
+        *names, *filter(None, [to]), metavar=metavar, help=text, type=kind, **settings
+    )
+
+
+def flag(spec: str, text: str, **settings: Any) -> Decorator:
+    """Declare an option without a value."""
+    return option(spec, text, is_flag=True, **settings)
+
+
+def limit_option(default: int, most: int | None = None) -> Decorator:
+    """Declare ``--limit`` of a command that shows a list."""
+    return option("--limit N", "Show at most this many.", click.IntRange(1, most), default=default)
+
+
+def _parsed(spec: str) -> tuple[list[str], str | None]:
+    *short, last = spec.split(", ")
+    name, _, metavar = last.partition(" ")
+    return [*short, name], metavar or None
+
+
+RESOURCE: Final = click.argument("resource", shell_complete=lock_names)
+PREFIX: Final = option(
+    "--prefix TEXT", "Only locks whose names begin with this text.", shell_complete=lock_names
+)
+HOLDERS: Final = option(
+    "--limit N", "How many may hold the lock at once.", click.IntRange(1, HOLDERS_MAX)
+)
+REASON: Final = option("--reason TEXT", "What you need the lock for; shown to those who wait.")
+STALE: Final = flag(
+    "--stale", "Read a node's own copy: fast, works without a majority, may be outdated."
+)
+YES: Final = flag("-y, --yes", "Do not ask for confirmation.")
+
+
+def mode_of(*, shared: bool, limit: int | None) -> str:
+    """Return the mode of a lock request; refuse options that contradict each other."""
+    if shared and limit is not None and limit > 1:
+        raise CommandError("A shared lock has no limit: leave out --limit or --shared.")
+    return SHARED if shared else EXCLUSIVE
+
+
+def _global(spec: str, text: str, *, to: str = "", **settings: Any) -> click.Option:
+    """Return an option of every command, which is stored in ``Cli.given``."""
+    names, metavar = _parsed(spec)
+    field = to or names[-1].removeprefix("--").replace("-", "_")
+    assert field in GlobalOptions.__struct_fields__
+
+    def store(context: click.Context, _parameter: click.Parameter, value: object) -> None:
+        # One after the noun overrides one before it.
+        cli = context.ensure_object(Cli)
+        if value is not None and value != () and value is not False:
+            setattr(cli.given, field, value)
+
+    settings |= {"metavar": metavar, "help": text, "expose_value": False, "callback": store}
+    return click.Option([*names, _GLOBAL + field], **settings)
+
+
+GLOBAL_OPTIONS: Final = (
+    _global("--endpoint URL", "A node or a load balancer; repeat for several. [GORILLA_ENDPOINTS]",
+            to="endpoints", multiple=True),
+    _global("--context NAME", "Context of the config file to use. [GORILLA_CONTEXT]",
+            shell_complete=context_names),
+    _global("--token TEXT",
+            "Your token; safer in a file or GORILLA_TOKEN, because `ps` shows options."),
+    _global("--ca-file FILE",
+            "CA certificates that verify the nodes' certificates. [GORILLA_CA_FILE]",
+            type=click.Path()),
+    _global("--cert-file FILE", "Your client certificate. [GORILLA_CERT_FILE]", type=click.Path()),
+    _global("--key-file FILE", "Its private key. [GORILLA_KEY_FILE]", type=click.Path()),
+    _global(f"-o, --output {'|'.join(FORMATS)}", "Output format for data. [GORILLA_OUTPUT]",
+            type=click.Choice(FORMATS, case_sensitive=False)),
+    _global("--deadline SECONDS", "Longest time to try; a wait for a lock is added to it.",
+            type=TIMEOUT),
+    _global("--no-color", "Do not use colours. [NO_COLOR]", is_flag=True),
+)  # fmt: skip
+
+
+# -- commands
 
 
 class _WithGlobals(click.Command):
@@ -217,21 +304,7 @@ def _write_options(
 class Verb(_WithGlobals):
     """A command that does something. Its help shows examples."""
 
-    def __init__(
-        self,
-        name: str | None,
-        *,
-        examples: Sequence[str] = (),
-        **settings: Any,  # noqa: ANN401 - of click
-    ) -> None:
-        """Create the command.
-
-        Args:
-            name: The name of the verb.
-            examples: Command lines for the help.
-            settings: The other arguments of click's command.
-
-        """
+    def __init__(self, name: str | None, *, examples: Sequence[str] = (), **settings: Any) -> None:
         super().__init__(name, **settings)
         self.examples = tuple(examples)
 
@@ -265,104 +338,11 @@ class SecretVerb(Verb):
 
 
 class Noun(_WithGlobals, click.Group):
-    """A group of commands about one thing."""
+    """A group of commands about one thing. Without a verb, it shows its help."""
 
     command_class: type[click.Command] | None = Verb
-
-    def __init__(
-        self,
-        name: str | None = None,
-        commands: dict[str, click.Command] | None = None,
-        **settings: Any,  # noqa: ANN401 - of click
-    ) -> None:
-        """Create the group. Without a verb, it shows its help and ends with a usage error."""
-        super().__init__(name, commands, **settings)
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:
         """Return the commands in the order of their definition: the most common ones come first."""
         return list(self.commands)
-
-
-Noun.group_class = Noun
-
-
-TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
-SESSION_VARIABLE: Final = "GORILLA_SESSION"
-
-_AROUND_CHARS: Final = 3
-
-
-def secret(given: str | None, variable: str, what: str) -> str:
-    """Return a secret from the command line, stdin (``-``) or the environment.
-
-    Args:
-        given: The argument on the command line, if there is one.
-        variable: The variable that is used without an argument.
-        what: The name of the secret in messages.
-
-    Raises:
-        CommandError: There is no secret in any of these places.
-
-    """
-    text = given if given is not None else os.environ.get(variable, "")
-    found = _line() if text == "-" else text.strip()
-    if not found:
-        raise CommandError(f"Give {what}: as an argument, on stdin (with `-`), or in {variable}.")
-    return found
-
-
-def _line() -> str:
-    if sys.stdin is None:
-        return ""
-    # PowerShell puts a byte-order mark before piped text.
-    return trimmed(sys.stdin.readline(TOKEN_CHARS_MAX + _AROUND_CHARS))
-
-
-def json_or_text(text: str) -> object:
-    """Return the value of JSON text, with its numbers as typed, and any other text unchanged."""
-    try:
-        return _JSON.decode(text)
-    except (msgspec.DecodeError, OverflowError):
-        return text
-
-
-def _as_typed(number: str) -> msgspec.Raw:
-    """Return the number as typed, so that the version 4.10 does not become 4.1."""
-    if not math.isfinite(float(number)):
-        raise OverflowError(number)  # no reader could represent it
-    return msgspec.Raw(number)
-
-
-_JSON: Final = msgspec.json.Decoder(float_hook=_as_typed)
-
-
-DEADLINE_S: Final = 1.0
-"""The longest time for an answer (seconds)."""
-
-NAMES_MAX: Final = 100
-
-
-def context_names(_context: click.Context, incomplete: str) -> list[str]:
-    """Return the contexts whose names begin with ``incomplete``."""
-    try:
-        file = contexts.read_config(contexts.config_path(os.environ))
-    except CommandError:
-        return []
-    return sorted(name for name in file.contexts if name.startswith(incomplete))
-
-
-def lock_names(context: click.Context, _parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Return held locks whose names begin with ``incomplete``."""
-    cli = context.ensure_object(Cli)
-    try:
-        with cli.client(deadline_s=DEADLINE_S, attempt_s=DEADLINE_S) as client:
-            found = client.list_locks(prefix=incomplete, page=NAMES_MAX, stale=True)
-            names = dict.fromkeys(one.resource for one in itertools.islice(found, NAMES_MAX))
-    except Exception:  # errors can't be reported during a completion
-        return []
-    return list(names)
-
-
-LOCK: Final = lock_names
-"""Completes the name of a lock."""

@@ -4,20 +4,22 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 import click
-import msgspec
 from msgspec import UNSET, UnsetType
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import TIMEOUT, WAIT, Noun
+from gorilla.cli.options import (
+    TIMEOUT,
+    WAIT,
+    Noun,
+    flag,
+    option,
+)
 from gorilla.cli.terminal.tables import Cell, Column, Styled
+from gorilla.cli.terminal.times import exact_duration
 from gorilla.client.errors import NotFound
 from gorilla.wire.bodies import HOLDERS_MAX
 from gorilla.wire.policies import PolicyBody
-
-_DAY_S: Final = 86_400
-_HOUR_S: Final = 3_600
-_MINUTE_S: Final = 60
 
 
 @click.group(cls=Noun)
@@ -31,7 +33,7 @@ def policy() -> None:
 @policy.command(
     "list", examples=["gorilla policy list", "gorilla policy list --resource deploy/shop"]
 )
-@click.option("--resource", metavar="NAME", help="Show only the policy that applies to this lock.")
+@option("--resource NAME", "Show only the policy that applies to this lock.")
 @click.pass_obj
 def list_(cli: Cli, resource: str | None) -> None:
     """List the policies."""
@@ -51,55 +53,37 @@ def list_(cli: Cli, resource: str | None) -> None:
     ],
 )
 @click.argument("prefix")
-@click.option(
-    "--max-timeout", type=TIMEOUT, metavar="SECONDS", help="Longer timeouts are reduced to this."
-)
-@click.option(
-    "--max-lifetime", type=TIMEOUT, metavar="SECONDS", help="No lock is held for longer than this."
-)
-@click.option("--max-wait", type=WAIT, metavar="SECONDS", help="Longer waits are reduced to this.")
-@click.option(
-    "--max-holders",
-    type=click.IntRange(1, HOLDERS_MAX),
-    metavar="N",
-    help="How many may hold a lock at once.",
-)
-@click.option(
-    "--min-gap", type=WAIT, metavar="SECONDS", help="Minimum time from one grant to the next."
-)
-@click.option(
+@option("--max-timeout SECONDS", "Longer timeouts are reduced to this.", TIMEOUT)
+@option("--max-lifetime SECONDS", "No lock is held for longer than this.", TIMEOUT)
+@option("--max-wait SECONDS", "Longer waits are reduced to this.", WAIT)
+@option("--max-holders N", "How many may hold a lock at once.", click.IntRange(1, HOLDERS_MAX))
+@option("--min-gap SECONDS", "Minimum time from one grant to the next.", WAIT)
+@option(
     "--failed-runs-do-not-count",
-    "failed_runs_count",
+    "With --min-gap: a failed run may be repeated immediately.",
+    bool,
+    to="failed_runs_count",
     flag_value=False,
     default=None,
-    type=bool,
-    help="With --min-gap: a failed run may be repeated immediately.",
 )
-@click.option(
-    "--owner",
-    "owners",
-    metavar="NAME",
+@option(
+    "--owner NAME",
+    "Who may acquire the locks, as name or prefix*; repeat for several. Others are refused.",
+    to="owners",
     multiple=True,
-    help="Who may acquire the locks, as name or prefix*; repeat for several. Others are refused.",
 )
-@click.option(
+@option(
     "--no-reuse",
-    "reuse",
+    "Jobs with the same owner name exclude each other too.",
+    bool,
+    to="reuse",
     flag_value=False,
     default=None,
-    type=bool,
-    help="Jobs with the same owner name exclude each other too.",
 )
-@click.option("--no-rules", is_flag=True, help="Set a policy without rules, to exempt its prefix.")
+@flag("--no-rules", "Set a policy without rules, to exempt its prefix.")
 @click.pass_obj
 def set_(
-    cli: Cli,
-    /,
-    prefix: str,
-    *,
-    owners: tuple[str, ...],
-    no_rules: bool,
-    **rules: Any,  # noqa: ANN401 - of click
+    cli: Cli, /, *, prefix: str, owners: tuple[str, ...], no_rules: bool, **rules: Any
 ) -> None:
     """Set the rules for all locks whose names begin with PREFIX; '' means all locks.
 
@@ -169,10 +153,4 @@ def _gap(one: PolicyBody) -> str | None:
 
 
 def _length(seconds: float | UnsetType) -> str | None:
-    """Format the length of a rule so that it can be entered again: ``90s``, ``15m``, ``1h``."""
-    if isinstance(seconds, msgspec.UnsetType):
-        return None
-    for size, unit in ((_DAY_S, "d"), (_HOUR_S, "h"), (_MINUTE_S, "m")):
-        if seconds and seconds % size == 0:
-            return f"{seconds / size:g}{unit}"
-    return f"{seconds:g}s"
+    return None if seconds is UNSET else exact_duration(seconds)

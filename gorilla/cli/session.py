@@ -7,15 +7,16 @@ import click
 
 from gorilla.cli.failures import Exit, explained
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import given, held_s, metadata_text, time_left
+from gorilla.cli.lock.views import held_s, metadata_text, or_none, time_left
 from gorilla.cli.options import (
     SECRET,
-    SESSION_VARIABLE,
     TIMEOUT,
     Noun,
     SecretVerb,
+    flag,
     json_or_text,
-    secret,
+    option,
+    read_secret,
 )
 from gorilla.cli.terminal.notices import is_lowered
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
@@ -23,15 +24,18 @@ from gorilla.cli.terminal.times import duration, shown
 from gorilla.client.errors import SessionNotFound, Unavailable
 from gorilla.wire.sessions import SessionBody, SessionStateBody
 
-ID_HELP: Final = (
+SESSION_VARIABLE: Final = "GORILLA_SESSION"
+_ID_HELP: Final = (
     f"ID is the id that open printed. To hide it from `ps`, pass `-` to read it from stdin, or "
     f"leave it out and set {SESSION_VARIABLE}."
 )
 
+_ID: Final = click.argument("session_id", metavar="[ID]", required=False, type=SECRET)
+
 LISTED_MAX: Final = 1_000
 """The most sessions that a node lists."""
 
-_SIGNS_A_TTL: Final = 3
+_HEARTBEATS_PER_TTL: Final = 3
 """Number of heartbeats per ttl. One is enough, so two may be lost."""
 
 
@@ -50,20 +54,17 @@ def session() -> None:
         "SESSION=$(gorilla session open --ttl 30 --owner worker-3 --quiet)",
     ],
 )
-@click.option(
-    "--ttl",
-    metavar="SECONDS",
-    type=TIMEOUT,
+@option(
+    "--ttl SECONDS",
+    "How long the session lives each time that it is kept alive.",
+    TIMEOUT,
     required=True,
-    help="How long the session lives each time that it is kept alive.",
 )
-@click.option("--owner", metavar="NAME", help="Owner of the session. [a new name each time]")
-@click.option(
-    "--metadata",
-    metavar="JSON",
-    help="Data to attach to the session. Anything that is not JSON is stored as text.",
+@option("--owner NAME", "Owner of the session. [a new name each time]")
+@option(
+    "--metadata JSON", "Data to attach to the session. Anything that is not JSON is stored as text."
 )
-@click.option("-q", "--quiet", is_flag=True, help="Print only the id.")
+@flag("-q, --quiet", "Print only the id.")
 @click.pass_obj
 def open_(cli: Cli, /, ttl: float, owner: str | None, metadata: str | None, *, quiet: bool) -> None:
     """Open a session, and print its id, which is a secret."""
@@ -83,44 +84,37 @@ def open_(cli: Cli, /, ttl: float, owner: str | None, metadata: str | None, *, q
 @session.command(
     "keep",
     cls=SecretVerb,
-    epilog=ID_HELP,
+    epilog=_ID_HELP,
     examples=['gorilla session keep "$SESSION"', 'gorilla session keep "$SESSION" --watch'],
 )
-@click.argument("session_id", metavar="[ID]", required=False, type=SECRET)
-@click.option("--watch", is_flag=True, help="Keep it alive until you press Ctrl-C.")
+@_ID
+@flag("--watch", "Keep it alive until you press Ctrl-C.")
 @click.pass_obj
 def keep(cli: Cli, /, session_id: str | None, *, watch: bool) -> int:
     """Keep a session alive: its ttl begins anew."""
-    secret = _named(session_id)
+    secret = _id_of(session_id)
     body = cli.client().sessions.keep(secret)
     cli.out.show(body, _facts(body, with_id=False))
     if watch:
-        return _keep_on(cli, secret, body)
+        return _keep_alive(cli, secret, body)
     return Exit.OK
 
 
 @session.command(
-    "show", cls=SecretVerb, epilog=ID_HELP, examples=['gorilla session show "$SESSION"']
+    "show", cls=SecretVerb, epilog=_ID_HELP, examples=['gorilla session show "$SESSION"']
 )
-@click.argument("session_id", metavar="[ID]", required=False, type=SECRET)
+@_ID
 @click.pass_obj
 def show(cli: Cli, /, session_id: str | None) -> None:
     """Show a session, what it holds, and what it waits for."""
-    body = cli.client().sessions.show(_named(session_id))
+    body = cli.client().sessions.show(_id_of(session_id))
     cli.out.show(body, *_views(body))
 
 
 @session.command(
     "list", examples=["gorilla session list", "gorilla session list --limit 1000 -o json"]
 )
-@click.option(
-    "--limit",
-    metavar="N",
-    type=click.IntRange(1, LISTED_MAX),
-    default=100,
-    show_default=True,
-    help="The most sessions to show.",
-)
+@option("--limit N", "The most sessions to show.", click.IntRange(1, LISTED_MAX), default=100)
 @click.pass_obj
 def list_(cli: Cli, /, limit: int) -> None:
     """List the sessions that began first.
@@ -143,26 +137,28 @@ def list_(cli: Cli, /, limit: int) -> None:
         cli.out.remark(f"{len(rows)} of {body.count} sessions are shown.")
 
 
-@session.command("end", cls=SecretVerb, epilog=ID_HELP, examples=['gorilla session end "$SESSION"'])
-@click.argument("session_id", metavar="[ID]", required=False, type=SECRET)
+@session.command(
+    "end", cls=SecretVerb, epilog=_ID_HELP, examples=['gorilla session end "$SESSION"']
+)
+@_ID
 @click.pass_obj
 def end(cli: Cli, /, session_id: str | None) -> None:
     """End a session, and release everything that it holds."""
-    cli.client().sessions.end(_named(session_id))
+    cli.client().sessions.end(_id_of(session_id))
     cli.out.say("Ended.")
 
 
-def _named(given_id: str | None) -> str:
-    return secret(given_id, SESSION_VARIABLE, "the id of the session")
+def _id_of(given_id: str | None) -> str:
+    return read_secret(given_id, SESSION_VARIABLE, "the id of the session")
 
 
-def _keep_on(cli: Cli, secret_id: str, body: SessionBody) -> int:
+def _keep_alive(cli: Cli, secret_id: str, body: SessionBody) -> int:
     """Send heartbeats until Ctrl-C, or until the session has ended."""
     client, pause = cli.client(), threading.Event()
     cli.out.remark("Press Ctrl-C to stop. The session then lives on for its ttl.")
     try:
         while True:
-            pause.wait(body.ttl / _SIGNS_A_TTL)
+            pause.wait(body.ttl / _HEARTBEATS_PER_TTL)
             try:
                 body = client.sessions.keep(secret_id)
             except Unavailable as error:
@@ -199,7 +195,7 @@ def _views(body: SessionStateBody) -> list[View]:
             Column("REASON", flexible=True),
         ]
         rows: list[list[Cell]] = [
-            [one.resource, one.fencing_token, duration(held_s(one)), given(one.reason) or ""]
+            [one.resource, one.fencing_token, duration(held_s(one)), or_none(one.reason) or ""]
             for one in body.locks
         ]
         views.append(Table(columns, rows))
@@ -211,7 +207,7 @@ def _views(body: SessionStateBody) -> list[View]:
             Column("REASON", flexible=True),
         ]
         rows = [
-            [", ".join(one.resources), one.position, shown(one.since), given(one.reason) or ""]
+            [", ".join(one.resources), one.position, shown(one.since), or_none(one.reason) or ""]
             for one in body.waits
         ]
         views.append(Table(columns, rows))

@@ -10,12 +10,10 @@ For each value, the first of these that has it wins. ``~/.config/gorilla/config.
     ca_file = "~/.config/gorilla/ca.pem"
 """
 
-import difflib
 import math
 import os
 import stat
-import tomllib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -30,7 +28,7 @@ from gorilla.text import NOT_A_NAME, TextError, bytes_in, decoded, is_content, t
 FORMATS: Final = ("table", "json", "yaml")
 """Formats of data; the first one is for people."""
 
-_READABLE_BY_OTHERS: Final = stat.S_IRGRP | stat.S_IROTH
+_CURRENT: Final = "current in the config file"
 
 _T = TypeVar("_T", bound=msgspec.Struct)
 
@@ -63,15 +61,11 @@ class Context(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ConfigFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The config file."""
-
     current: str | None = None
     contexts: dict[str, Context] = {}
 
 
 class Sourced(NamedTuple):
-    """A value with its source."""
-
     value: object
     source: str
 
@@ -136,6 +130,8 @@ def read_config(path: Path) -> ConfigFile:
 
 def parsed_config(data: bytes, path: Path) -> ConfigFile:
     """Parse the config file; raises the same as :func:`read_config`."""
+    import tomllib  # noqa: PLC0415 - most jobs have no config file
+
     try:
         document = tomllib.loads(decoded(data))
     except TextError as error:
@@ -146,7 +142,9 @@ def parsed_config(data: bytes, path: Path) -> ConfigFile:
     if isinstance(tables, dict):
         # One by one, because for a dictionary msgspec does not say which entry is invalid.
         document["contexts"] = {
-            name: _converted(path, _as_meant(path, name, table), Context, f"contexts.{name}.")
+            name: _converted(
+                path, _with_texts_parsed(path, name, table), Context, f"contexts.{name}."
+            )
             for name, table in tables.items()
         }
     found = _converted(path, document, ConfigFile, "")
@@ -155,7 +153,7 @@ def parsed_config(data: bytes, path: Path) -> ConfigFile:
     return found
 
 
-def _as_meant(path: Path, name: str, table: object) -> object:
+def _with_texts_parsed(path: Path, name: str, table: object) -> object:
     """Return a context's table after converting values that may be text: "30s", or a single URL."""
     if not isinstance(table, dict):
         return table
@@ -175,18 +173,23 @@ def _converted(path: Path, table: object, kind: type[_T], where: str) -> _T:
         return msgspec.convert(table, kind)
     except msgspec.ValidationError as error:
         known = [field.name for field in msgspec.structs.fields(kind)]
-        raise CommandError(f"{path}: {where}{_wrong(str(error), known)}") from error
+        raise CommandError(f"{path}: {where}{_key_problem(str(error), known)}") from error
 
 
-def _wrong(message: str, known: list[str]) -> str:
+def _key_problem(message: str, known: list[str]) -> str:
     """Return a message about the invalid key; for an unknown one, with the most similar key."""
     what, _, place = message.partition(" - at `$")
     if "unknown field" not in what:
         return f"{place.strip('`.') or 'it'}: {what[:1].lower()}{what[1:]}."
     unknown = what.split("`")[1]
+    return f"{unknown}: unknown key; {_suggestion(unknown, known, 'keys')}"
+
+
+def _suggestion(unknown: str, known: Sequence[str], what: str) -> str:
+    import difflib  # noqa: PLC0415 - only for a mistake
+
     near = difflib.get_close_matches(unknown, known, 1)
-    meant = f"did you mean {near[0]}?" if near else f"known keys: {', '.join(known)}."
-    return f"{unknown}: unknown key; {meant}"
+    return f"did you mean {near[0]}?" if near else f"known {what}: {', '.join(known)}."
 
 
 def _check(path: Path, name: str, context: Context) -> None:
@@ -203,116 +206,6 @@ def _check(path: Path, name: str, context: Context) -> None:
         raise CommandError(f"{path}: contexts.{name}.output: must be one of {', '.join(FORMATS)}.")
 
 
-class _Lookup:
-    """Looks up each value in all its sources."""
-
-    def __init__(
-        self, given: GlobalOptions, environ: Mapping[str, str], path: Path, file: ConfigFile
-    ) -> None:
-        self.given = given
-        self.environ = environ
-        self.path = path
-        self.context_name, self.context_source = self._context_named(file)
-        self.context = file.contexts.get(self.context_name or "", Context())
-        self.warnings: list[str] = []
-        self.token_file: str | None = None
-
-    def _context_named(self, file: ConfigFile) -> tuple[str | None, str]:
-        for name, source in (
-            (self.given.context, "option --context"),
-            (self.environ.get("GORILLA_CONTEXT"), "environment GORILLA_CONTEXT"),
-            (file.current, "current in the config file"),
-        ):
-            if name:
-                if name not in file.contexts:
-                    raise CommandError(no_context(self.path, name, source, file))
-                return name, source
-        return None, "none"
-
-    def value(self, name: str, default: object) -> Sourced:
-        variable = f"GORILLA_{name.upper()}"
-        if given := getattr(self.given, name):
-            return Sourced(given, f"option --{name.replace('_', '-')}")
-        if text := self.environ.get(variable, "").strip():
-            return Sourced(text, f"environment {variable}")
-        value = getattr(self.context, name)
-        if value is not None:
-            value = _expanded(value) if name.endswith("_file") else value
-            return Sourced(value, f"context {self.context_name}")
-        return Sourced(default, "default")
-
-    def file(self, name: str) -> Sourced:
-        found = self.value(name, None)
-        if found.value is not None:
-            file_name(str(found.value), f"{name} ({found.source})")
-        return found
-
-    def deadline(self) -> Sourced:
-        found = self.value("deadline", DEADLINE_S)
-        if not isinstance(found.value, str):
-            return found
-        try:
-            seconds = seconds_of(found.value)
-        except ValueError as error:
-            raise CommandError(f"{found.source}: {error}.") from error
-        if seconds <= 0:
-            raise CommandError(f"{found.source}: must be more than 0 seconds.")
-        return Sourced(seconds, found.source)
-
-    def output(self) -> Sourced:
-        found = self.value("output", FORMATS[0])
-        form = str(found.value).lower()
-        if form not in FORMATS:
-            known = ", ".join(FORMATS)
-            raise CommandError(f"{found.source}: {found.value!r}: must be one of {known}.")
-        return Sourced(form, found.source)
-
-    def endpoints(self) -> Sourced:
-        if self.given.endpoints:
-            return Sourced(endpoints_of(*self.given.endpoints), "option --endpoint")
-        for variable in ("GORILLA_ENDPOINTS", "GORILLA_ENDPOINT"):
-            if text := self.environ.get(variable, "").strip():
-                return Sourced(endpoints_of(text), f"environment {variable}")
-        if self.context.endpoints:
-            return Sourced(self.context.endpoints, f"context {self.context_name}")
-        return Sourced((ENDPOINT_DEFAULT,), "default")
-
-    def token(self) -> Sourced:
-        found = self.value("token", None)
-        if found.source.startswith(("option", "environment")):
-            return found
-        if named := self.environ.get("GORILLA_TOKEN_FILE"):
-            token = self.read_token(_expanded(file_name(named, "GORILLA_TOKEN_FILE")))
-            return Sourced(token, f"environment GORILLA_TOKEN_FILE ({named})")
-        if found.value is not None:
-            self.warn_if_readable(self.path)
-            return found
-        if self.context.token_file is not None:
-            file = _expanded(file_name(self.context.token_file, f"{self.path}: token_file"))
-            return Sourced(self.read_token(file), f"context {self.context_name} ({file})")
-        return found
-
-    def read_token(self, file: str) -> str:
-        path = Path(file)
-        try:
-            token = trimmed(text_in(path))
-        except (OSError, TextError) as error:
-            why = getattr(error, "strerror", None) or f"it is {error}"
-            raise CommandError(f"The token file {path} can't be read: {why}.") from error
-        if not token or len(token.split()) != 1:
-            raise CommandError(f"The token file {path} must contain one word, the token.")
-        self.warn_if_readable(path)
-        self.token_file = file
-        return token
-
-    def warn_if_readable(self, path: Path) -> None:
-        # On a read-only volume, as Kubernetes mounts tokens, nobody could follow the advice.
-        if path.stat().st_mode & _READABLE_BY_OTHERS and not os.statvfs(path).f_flag & os.ST_RDONLY:
-            self.warnings.append(
-                f"{path} contains a token, and other users can read it: chmod 600 {quoted(path)}"
-            )
-
-
 def resolved(given: GlobalOptions, environ: Mapping[str, str]) -> Settings:
     """Resolve every value: option before environment before context before default.
 
@@ -325,39 +218,128 @@ def resolved(given: GlobalOptions, environ: Mapping[str, str]) -> Settings:
     """
     path = config_path(environ)
     file = read_config(path)
-    reading = _Lookup(given, environ, path, file)
-    endpoints = reading.endpoints()
-    if _are_strange(reading, endpoints):
-        lent = msgspec.structs.replace(
-            reading.context, token=None, token_file=None, cert_file=None, key_file=None
+    name, chosen_by = _chosen_context(given, environ, path, file)
+    context = file.contexts.get(name or "", Context())
+    in_context = f"context {name}"
+    endpoints = _endpoints(given, environ, context, in_context)
+    if chosen_by == _CURRENT and endpoints.source != "default" and not _are_own(endpoints, context):
+        context = msgspec.structs.replace(
+            context, token=None, token_file=None, cert_file=None, key_file=None
         )
-        reading.context = lent
+
+    def first(field: str, default: object = None) -> Sourced:
+        variable = f"GORILLA_{field.upper()}"
+        if value := getattr(given, field):
+            return Sourced(value, f"option --{field.replace('_', '-')}")
+        if value := environ.get(variable, "").strip():
+            return Sourced(value, f"environment {variable}")
+        if (value := getattr(context, field)) is not None:
+            return Sourced(_expanded(value) if field.endswith("_file") else value, in_context)
+        return Sourced(default, "default")
+
+    token, token_file = first("token"), None
+    if token.source in {in_context, "default"}:
+        if named := environ.get("GORILLA_TOKEN_FILE"):
+            token_file = _expanded(file_name(named, "GORILLA_TOKEN_FILE"))
+            token = Sourced(_token_in(token_file), f"environment GORILLA_TOKEN_FILE ({named})")
+        elif context.token_file is not None:
+            token_file = _expanded(file_name(context.token_file, f"{path}: token_file"))
+            token = Sourced(_token_in(token_file), f"{in_context} ({token_file})")
+    secret = Path(token_file) if token_file else path if token.source == in_context else None
     values = {
         "endpoints": endpoints,
-        "token": reading.token(),
-        "ca_file": reading.file("ca_file"),
-        "cert_file": reading.file("cert_file"),
-        "key_file": reading.file("key_file"),
-        "output": reading.output(),
-        "deadline": reading.deadline(),
+        "token": token,
+        **{field: _file(field, first(field)) for field in ("ca_file", "cert_file", "key_file")},
+        "output": _format(first("output", FORMATS[0])),
+        "deadline": _deadline(first("deadline", DEADLINE_S)),
     }
-    return Settings(
-        path,
-        reading.context_name,
-        reading.context_source,
-        values,
-        tuple(reading.warnings),
-        reading.token_file,
-    )
+    return Settings(path, name, chosen_by, values, _warnings(secret), token_file)
 
 
-def _are_strange(reading: _Lookup, endpoints: Sourced) -> bool:
-    if endpoints.source.startswith(("context", "default")):
-        return False
-    if not reading.context_source.startswith("current"):
-        return False
+def _chosen_context(
+    given: GlobalOptions, environ: Mapping[str, str], path: Path, file: ConfigFile
+) -> tuple[str | None, str]:
+    for name, source in (
+        (given.context, "option --context"),
+        (environ.get("GORILLA_CONTEXT"), "environment GORILLA_CONTEXT"),
+        (file.current, _CURRENT),
+    ):
+        if name:
+            if name not in file.contexts:
+                raise CommandError(no_context(path, name, source, file))
+            return name, source
+    return None, "none"
+
+
+def _endpoints(
+    given: GlobalOptions, environ: Mapping[str, str], context: Context, in_context: str
+) -> Sourced:
+    if given.endpoints:
+        return Sourced(endpoints_of(*given.endpoints), "option --endpoint")
+    for variable in ("GORILLA_ENDPOINTS", "GORILLA_ENDPOINT"):
+        if text := environ.get(variable, "").strip():
+            return Sourced(endpoints_of(text), f"environment {variable}")
+    if context.endpoints:
+        return Sourced(context.endpoints, in_context)
+    return Sourced((ENDPOINT_DEFAULT,), "default")
+
+
+def _are_own(endpoints: Sourced, context: Context) -> bool:
     assert isinstance(endpoints.value, tuple)
-    return not set(map(root_of, endpoints.value)) <= set(map(root_of, reading.context.endpoints))
+    return set(map(root_of, endpoints.value)) <= set(map(root_of, context.endpoints))
+
+
+def _file(field: str, found: Sourced) -> Sourced:
+    if found.value is not None:
+        file_name(str(found.value), f"{field} ({found.source})")
+    return found
+
+
+def _format(found: Sourced) -> Sourced:
+    form = str(found.value).lower()
+    if form not in FORMATS:
+        raise CommandError(f"{found.source}: {found.value!r}: must be one of {', '.join(FORMATS)}.")
+    return Sourced(form, found.source)
+
+
+def _deadline(found: Sourced) -> Sourced:
+    if not isinstance(found.value, str):
+        return found
+    try:
+        seconds = seconds_of(found.value)
+    except ValueError as error:
+        raise CommandError(f"{found.source}: {error}.") from error
+    if seconds <= 0:
+        raise CommandError(f"{found.source}: must be more than 0 seconds.")
+    return Sourced(seconds, found.source)
+
+
+def _token_in(file: str) -> str:
+    path = Path(file)
+    try:
+        token = trimmed(text_in(path))
+    except (OSError, TextError) as error:
+        why = getattr(error, "strerror", None) or f"it is {error}"
+        raise CommandError(f"The token file {path} can't be read: {why}.") from error
+    if not token or len(token.split()) != 1:
+        raise CommandError(f"The token file {path} must contain one word, the token.")
+    return token
+
+
+def _warnings(secret: Path | None) -> tuple[str, ...]:
+    """Return a warning if others can read the file that the token comes from."""
+    # On a read-only volume, as Kubernetes mounts tokens, nobody could follow the advice.
+    if (
+        secret is None
+        or not is_readable_by_others(secret)
+        or os.statvfs(secret).f_flag & os.ST_RDONLY
+    ):
+        return ()
+    return (f"{secret} contains a token, and other users can read it: chmod 600 {quoted(secret)}",)
+
+
+def is_readable_by_others(path: Path) -> bool:
+    return bool(path.stat().st_mode & (stat.S_IRGRP | stat.S_IROTH))
 
 
 def file_name(text: str, source: str) -> str:
@@ -377,11 +359,8 @@ def _expanded(file: str) -> str:
 
 def no_context(path: Path, name: str, source: str, file: ConfigFile) -> str:
     """Return a message about a missing context, with a remedy."""
-    near = difflib.get_close_matches(name, file.contexts, 1)
-    if near:
-        remedy = f"did you mean {near[0]}?"
-    elif file.contexts:
-        remedy = f"known contexts: {', '.join(sorted(file.contexts))}."
+    if file.contexts:
+        remedy = _suggestion(name, sorted(file.contexts), "contexts")
     else:
         remedy = f"add it: gorilla context add {quoted(name)} --endpoint URL"
     return f"{path} has no context {name} ({source}); {remedy}"

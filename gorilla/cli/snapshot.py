@@ -11,20 +11,25 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib.util import find_spec
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn
 
 import click
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import WAIT, Noun
-from gorilla.cli.terminal.tables import Cell, Column, View
+from gorilla.cli.options import (
+    WAIT,
+    YES,
+    Noun,
+    limit_option,
+    option,
+)
+from gorilla.cli.terminal.tables import Cell, Column, counted
+from gorilla.cli.terminal.times import shown
 from gorilla.client.errors import Unavailable
 from gorilla.extras import install_command
+from gorilla.wire.cluster import SnapshotBody
 from gorilla.wire.problems import ProblemCode
-
-if TYPE_CHECKING:
-    from gorilla.wire.cluster import SnapshotBody
 
 LIMIT_DEFAULT: Final = 20
 LIMIT_MAX: Final = 1_000
@@ -46,18 +51,11 @@ def snapshot() -> None:
 
 
 @snapshot.command("list", examples=["gorilla snapshot list", "gorilla snapshot list --limit 3"])
-@click.option(
-    "--limit",
-    type=click.IntRange(1, LIMIT_MAX),
-    default=LIMIT_DEFAULT,
-    show_default=True,
-    metavar="N",
-    help="Show at most this many.",
-)
+@limit_option(LIMIT_DEFAULT, LIMIT_MAX)
 @click.pass_obj
 def list_(cli: Cli, limit: int) -> None:
     """List the snapshots, newest first."""
-    with _database_told():
+    with _database_errors():
         found = cli.client().snapshots.list(limit).snapshots
     count = cli.out.show_all(found, _COLUMNS, _row)
     if not count:
@@ -71,13 +69,14 @@ def create(cli: Cli) -> None:
     client = cli.client()
     # Storing may take long. Asking for the status first shows soon whether any node answers.
     client.cluster.status()
-    with _database_told():
+    with _database_errors():
         made = client.snapshots.take()
-    cli.out.show(made, *_made_views(made))
+    locks = counted(made.lock_count, "lock")
+    cli.out.show(made, f"Stored snapshot {made.id}: {locks}, {_size(made.size_bytes)}.")
 
 
 @contextmanager
-def _database_told() -> Iterator[None]:
+def _database_errors() -> Iterator[None]:
     """Report a problem of the database once, instead of once for each node that was asked."""
     try:
         yield
@@ -99,10 +98,10 @@ _COLUMNS: Final[Sequence[Column]] = (
 )
 
 
-def _row(one: "SnapshotBody") -> list[Cell]:
+def _row(one: SnapshotBody) -> list[Cell]:
     return [
         one.id,
-        one.created_at.replace("T", " "),
+        shown(one.created_at),
         one.node,
         one.cluster_id[:_ID_CHARS],
         one.term,
@@ -110,11 +109,6 @@ def _row(one: "SnapshotBody") -> list[Cell]:
         one.lock_count,
         _size(one.size_bytes),
     ]
-
-
-def _made_views(made: "SnapshotBody") -> list[View]:
-    locks = f"{made.lock_count} {'lock' if made.lock_count == 1 else 'locks'}"
-    return [f"Stored snapshot {made.id}: {locks}, {_size(made.size_bytes)}."]
 
 
 def _size(count: int) -> str:
@@ -128,16 +122,11 @@ def _size(count: int) -> str:
 
 # -- through gorillad
 
-_CONFIG = click.option(
-    "--config", metavar="FILE", help="The nodes' TOML file (default $GORILLA_CONFIG)."
-)
-_ENV_FILE = click.option(
-    "--env-file", metavar="FILE", help="File with NAME=value lines for gorillad."
-)
-_CLUSTER = click.option(
-    "--cluster",
-    metavar="ID|NAME",
-    help="The cluster whose latest snapshot is meant; by default, the one of cluster.name.",
+_CONFIG = option("--config FILE", "The nodes' TOML file (default $GORILLA_CONFIG).")
+_ENV_FILE = option("--env-file FILE", "File with NAME=value lines for gorillad.")
+_CLUSTER = option(
+    "--cluster ID|NAME",
+    "The cluster whose latest snapshot is meant; by default, the one of cluster.name.",
 )
 
 
@@ -152,13 +141,13 @@ _CLUSTER = click.option(
 @_CONFIG
 @_ENV_FILE
 @_CLUSTER
-def verify(snapshot_id: str, config: str | None, env_file: str | None, cluster: str | None) -> None:
+def verify(snapshot_id: str, **source: str | None) -> None:
     """Read a snapshot back from the database, and check its digest.
 
     This runs `gorillad snapshots verify`, and exits with its code. It needs the database, so run
     it on a node's machine.
     """
-    _become(["snapshots", "verify", *_settings(config, env_file, cluster), "--", snapshot_id])
+    _exec_gorillad(["snapshots", "verify", *_source(**source), "--", snapshot_id])
 
 
 @snapshot.command(
@@ -172,45 +161,29 @@ def verify(snapshot_id: str, config: str | None, env_file: str | None, cluster: 
 @_CONFIG
 @_ENV_FILE
 @_CLUSTER
-@click.option(
-    "--max-age",
-    type=WAIT,
-    metavar="SECONDS",
-    help="Fail if the snapshot is older, unless the cluster says that no lock was granted since; "
+@option(
+    "--max-age SECONDS",
+    "Fail if the snapshot is older, unless the cluster says that no lock was granted since; "
     "by default, 24 hours for the latest, and no limit for one that you name.",
+    WAIT,
 )
-@click.option(
-    "--nodes",
-    type=click.Choice(["1", "3", "5"]),
-    default="3",
-    show_default=True,
-    help="The number of scratch nodes.",
+@option("--nodes", "The number of scratch nodes.", click.Choice(["1", "3", "5"]), default="3")
+@option(
+    "--scratch DIR",
+    "Where they keep their data until the end; by default, the directory for temporary files.",
 )
-@click.option(
-    "--scratch",
-    metavar="DIR",
-    help="Where they keep their data until the end; by default, the directory for temporary files.",
-)
-@click.option(
-    "--timeout",
-    type=WAIT,
-    default="30m",
-    show_default=True,
-    metavar="SECONDS",
-    help="Give up after this time.",
-)
+@option("--timeout SECONDS", "Give up after this time.", WAIT, default="30m")
 @click.pass_obj
 def drill(
     cli: Cli,
-    snapshot_id: str,
+    /,
     *,
-    config: str | None,
-    env_file: str | None,
-    cluster: str | None,
+    snapshot_id: str,
     max_age: float | None,
     nodes: str,
     scratch: str | None,
     timeout: float,
+    **source: str | None,
 ) -> None:
     """Prove a backup: restore it into a scratch cluster on this machine, and compare it.
 
@@ -222,20 +195,15 @@ def drill(
     restored cluster does not work or differs from it, 16 too little room on this machine, 17 the
     time was up.
     """
-    more = [
-        *(["--max-age", str(max_age)] if max_age is not None else []),
-        *(["--scratch", scratch] if scratch else []),
-        # JSON is YAML, too.
-        *(["--output", "json"] if cli.out.form in {"json", "yaml"} else []),
-        *("--nodes", nodes, "--timeout", str(timeout)),
-    ]
+    output = "json" if cli.out.form in {"json", "yaml"} else None  # JSON is YAML, too
+    more = _words(max_age=max_age, scratch=scratch, output=output, nodes=nodes, timeout=timeout)
     if gorillad() is None:
         raise CommandError(
             f"{PROGRAM}, which runs the scratch cluster, is not installed here: "
             f"{install_command('server')}",
             Exit.NOT_COMMAND,
         )
-    _become(["snapshots", "drill", *_settings(config, env_file, cluster), *more, "--", snapshot_id])
+    _exec_gorillad(["snapshots", "drill", *_source(**source), *more, "--", snapshot_id])
 
 
 @snapshot.command(
@@ -247,52 +215,35 @@ def drill(
 )
 @_CONFIG
 @_ENV_FILE
-@click.option("--node", metavar="NAME", help="The first member in the configuration.")
-@click.option(
-    "--snapshot",
-    "snapshot_id",
-    metavar="ID|latest",
-    default="latest",
-    show_default=True,
-    help="The snapshot to restore.",
-)
+@option("--node NAME", "The first member in the configuration.")
+@option("--snapshot ID|latest", "The snapshot to restore.", to="snapshot_id", default="latest")
 @_CLUSTER
-@click.option(
-    "--hold",
-    type=WAIT,
-    metavar="SECONDS",
-    help="How long to grant no new locks; the default is the longest timeout that is possible.",
+@option(
+    "--hold SECONDS",
+    "How long to grant no new locks; the default is the longest timeout that is possible.",
+    WAIT,
 )
-@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@YES
 def restore(
-    config: str | None,
-    env_file: str | None,
-    node: str | None,
-    snapshot_id: str,
-    hold: float | None,
-    *,
-    cluster: str | None,
-    yes: bool,
+    *, node: str | None, snapshot_id: str, hold: float | None, yes: bool, **source: str | None
 ) -> None:
     """Create a new cluster from a snapshot, after the loss of every disk.
 
     This runs `gorillad restore`, and exits with its code. No node may run with its old data. Run it
     on the machine of the first member. It says what will happen, and asks for confirmation.
     """
-    more = [
-        *(["--node", node] if node else []),
-        *(["--hold", str(hold)] if hold is not None else []),
-        *(["--yes"] if yes else []),
-    ]
-    _become(["restore", *_settings(config, env_file, cluster), "--snapshot", snapshot_id, *more])
+    more = [*_words(node=node, hold=hold), *(["--yes"] if yes else [])]
+    _exec_gorillad(["restore", *_source(**source), "--snapshot", snapshot_id, *more])
 
 
-def _settings(config: str | None, env_file: str | None, cluster: str | None) -> list[str]:
-    return [
-        *(["--config", config] if config else []),
-        *(["--env-file", env_file] if env_file else []),
-        *(["--cluster", cluster] if cluster else []),
-    ]
+def _source(config: str | None, env_file: str | None, cluster: str | None) -> list[str]:
+    return _words(config=config, env_file=env_file, cluster=cluster)
+
+
+def _words(**options: object) -> list[str]:
+    """Return the options that have a value, as words of a command line."""
+    given = {name: value for name, value in options.items() if value not in {None, ""}}
+    return [word for name in given for word in (f"--{name.replace('_', '-')}", str(given[name]))]
 
 
 def gorillad() -> Path | None:
@@ -307,7 +258,7 @@ def gorillad() -> Path | None:
     return Path(found)
 
 
-def _become(arguments: list[str]) -> NoReturn:
+def _exec_gorillad(arguments: list[str]) -> NoReturn:
     """Replace this process with ``gorillad``.
 
     Raises:

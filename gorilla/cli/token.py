@@ -1,24 +1,22 @@
 """``gorilla token``: access tokens, which prove who sends a request."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, TypeVar
 
 import click
 from msgspec import UNSET
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import TIMEOUT, WAIT, Noun
+from gorilla.cli.options import TIMEOUT, WAIT, Noun, option
 from gorilla.cli.terminal.tables import Cell, Column, Styled
 from gorilla.cli.token_audit import audit
+from gorilla.client import Grant
 from gorilla.client.errors import GorillaError, NotFound
 from gorilla.wire.access import RIGHTS, GrantBody, TokenBody, TokenListBody
 
-if TYPE_CHECKING:
-    from gorilla.client.calls.options import Grant
-
-_MAY: Final = "RIGHT[:PREFIX]"
+_T = TypeVar("_T")
 
 
 @click.group(cls=Noun)
@@ -38,31 +36,28 @@ def token() -> None:
     ],
 )
 @click.argument("name")
-@click.option(
-    "--may",
-    "rights",
-    metavar=_MAY,
+@option(
+    "--may RIGHT[:PREFIX]",
+    "look, lock, break or operate; repeat it. With a prefix, only for locks whose names begin "
+    "with it.",
+    to="rights",
     multiple=True,
     required=True,
-    help="look, lock, break or operate; repeat it. With a prefix, only for locks whose names begin "
-    "with it.",
 )
-@click.option(
-    "--prefix",
-    "prefixes",
-    metavar="TEXT",
-    multiple=True,
-    help="The beginning of the names of the locks, for each --may without its own; repeat it. "
+@option(
+    "--prefix TEXT",
+    "The beginning of the names of the locks, for each --may without its own; repeat it. "
     "Default: all locks.",
-)
-@click.option(
-    "--owner",
-    "owners",
-    metavar="NAME",
+    to="prefixes",
     multiple=True,
-    help="The owner as which it may acquire locks, by name or beginning*; repeat it. Default: any.",
 )
-@click.option("--ttl", type=TIMEOUT, metavar="SECONDS", help="How long it is valid: 90d.")
+@option(
+    "--owner NAME",
+    "The owner as which it may acquire locks, by name or beginning*; repeat it. Default: any.",
+    to="owners",
+    multiple=True,
+)
+@option("--ttl SECONDS", "How long it is valid: 90d.", TIMEOUT)
 @click.pass_obj
 def create(
     cli: Cli,
@@ -101,12 +96,7 @@ def show(cli: Cli, name: str) -> None:
     examples=["gorilla token rotate ci-shop", "gorilla token rotate ci-shop --overlap 0  # lost"],
 )
 @click.argument("name")
-@click.option(
-    "--overlap",
-    type=WAIT,
-    metavar="SECONDS",
-    help="How long the old token stays valid. Default: 1h.",
-)
+@option("--overlap SECONDS", "How long the old token stays valid. Default: 1h.", WAIT)
 @click.pass_obj
 def rotate(cli: Cli, name: str, overlap: float | None) -> None:
     """Replace a token by a new one with the same rights, and print it.
@@ -137,7 +127,7 @@ def revoke(cli: Cli, name: str) -> None:
             "The tokens that it created can't be listed now, and are not revoked with it. Look for"
             " its name in the column BY of `gorilla token list`."
         )
-    elif made := made_by(name, listed.tokens):
+    elif made := created_by(name, listed.tokens):
         cli.out.warn(
             f"The tokens that {name!r} created, itself or through them, are not revoked with it:"
             f" {', '.join(made)}. Revoke those that you don't trust."
@@ -159,9 +149,7 @@ def whoami(cli: Cli) -> None:
         cli.out.show(caller)
 
 
-def grants_of(
-    rights: Sequence[str], prefixes: Sequence[str], owners: Sequence[str]
-) -> "list[Grant]":
+def grants_of(rights: Sequence[str], prefixes: Sequence[str], owners: Sequence[str]) -> list[Grant]:
     """Return the grants that the options describe: one for each set of prefixes."""
     by_prefixes: dict[tuple[str, ...], list[str]] = {}
     for text in rights:
@@ -192,7 +180,7 @@ def _listed(cli: Cli) -> TokenListBody | None:
         return None
 
 
-def made_by(name: str, tokens: Iterable[TokenBody]) -> list[str]:
+def created_by(name: str, tokens: Iterable[TokenBody]) -> list[str]:
     """Return the names of the tokens that ``name`` created, and of those that they created."""
     children = defaultdict[str, list[str]](list)
     for one in tokens:
@@ -221,10 +209,10 @@ def _warn_of_other(cli: Cli, one: TokenBody) -> None:
         )
 
 
-def _found(ask: Any, *given: object, **options: object) -> Any:  # noqa: ANN401 - any call
-    """Return the answer to a call about a token, or say why there is none of that name."""
+def _found(request: Callable[..., _T], name: str, **options: object) -> _T:
+    """Return the answer to a request about a token, or say why there is none of that name."""
     try:
-        return ask(*given, **options)
+        return request(name, **options)
     except NotFound as error:
         raise CommandError(error.detail, Exit.NOT_FOUND) from error
 

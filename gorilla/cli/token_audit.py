@@ -2,31 +2,26 @@
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 import msgspec
 from msgspec import UNSET
 
-from gorilla.cli.cluster.probe import (
-    ClusterProbe,
-    each,
-    looker_of,
-    query_members,
-)
-from gorilla.cli.options import INSTANT, Verb
+from gorilla.cli.cluster.probe import ClusterProbe, each, looker_of, query_members
+from gorilla.cli.invocation import Cli
+from gorilla.cli.options import Verb, flag, option
+from gorilla.cli.terminal.instants import INSTANT, Moment
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
-from gorilla.cli.terminal.times import Moment, wire_time
+from gorilla.cli.terminal.times import wire_time
 from gorilla.client.calls import access
+from gorilla.client.calls.access import AuditQuery
 from gorilla.client.core.ports import AttemptFailed
 from gorilla.client.core.refusals import raised, refusal_of, stranger
 from gorilla.client.errors import GorillaError, Unavailable
 from gorilla.shell import command
+from gorilla.wire.access import RIGHTS
 from gorilla.wire.audit import AuditBody, AuditRecordBody
-
-if TYPE_CHECKING:
-    from gorilla.cli.invocation import Cli
-    from gorilla.client.calls.access import AuditQuery
 
 ANSWER_S_MAX: Final = 10.0
 """Timeout of a node for one page (seconds)."""
@@ -42,9 +37,9 @@ class _Answer(msgspec.Struct, kw_only=True):
     """The answer of one member."""
 
     node: str
-    pages: "list[AuditBody]"
+    pages: list[AuditBody]
     has_more: bool = False
-    error: "GorillaError | None" = None
+    error: GorillaError | None = None
 
 
 @click.command(
@@ -56,20 +51,15 @@ class _Answer(msgspec.Struct, kw_only=True):
         "gorilla token audit --acts --since 2h        # who forced a lock away, and why",
     ],
 )
-@click.option("--since", metavar="TIME", type=INSTANT, help="What happened at this time or later.")
-@click.option("--identity", metavar="NAME", help="Of this identity; '' is who proves none.")
-@click.option("--acts", is_flag=True, help="Uses of the rights break and operate, instead.")
-@click.option(
-    "--limit",
-    metavar="N",
-    type=click.IntRange(min=1),
-    default=LIMIT_DEFAULT,
-    show_default=True,
-    help="At most so many callers, or acts.",
+@option("--since TIME", "What happened at this time or later.", INSTANT)
+@option("--identity NAME", "Of this identity; '' is who proves none.")
+@flag("--acts", "Uses of the rights break and operate, instead.")
+@option(
+    "--limit N", "At most so many callers, or acts.", click.IntRange(min=1), default=LIMIT_DEFAULT
 )
 @click.pass_obj
 def audit(
-    cli: "Cli", /, since: "Moment | None", identity: str | None, *, acts: bool, limit: int
+    cli: Cli, /, since: Moment | None, identity: str | None, *, acts: bool, limit: int
 ) -> None:
     """Show who lacks the right to what it does, and the command that would give it.
 
@@ -91,11 +81,11 @@ def audit(
         cli.out.say(remark, "warn")
 
 
-def _show_refused(cli: "Cli", found: "list[AuditRecordBody]", limit: int) -> None:
+def _show_refused(cli: Cli, found: list[AuditRecordBody], limit: int) -> None:
 
     callers = refused(found)[:limit]
     if not callers:
-        cli.out.show([], *())
+        cli.out.show([])
         cli.out.say("Nobody was refused, or would be.")
         return
     commands = [one.create for one in callers if one.create is not None]
@@ -108,14 +98,12 @@ def _show_refused(cli: "Cli", found: "list[AuditRecordBody]", limit: int) -> Non
         )
 
 
-def _records(
-    cli: "Cli", query: "AuditQuery", *, acts: bool
-) -> "tuple[list[AuditRecordBody], list[str]]":
+def _records(cli: Cli, query: AuditQuery, *, acts: bool) -> tuple[list[AuditRecordBody], list[str]]:
     """Return the records of all members, and what may be missing."""
     # Loaded here, as help must be fast.
 
     looker = looker_of(cli)
-    around = query_members(looker, cli.out.passing)
+    around = query_members(looker, cli.out.progress)
     if around.best is None:
         raise around.no_answer()
     places = {one.name: [f"http://{one.http}"] for one in around.best.members}
@@ -125,22 +113,22 @@ def _records(
         places.setdefault(address.view.node, []).insert(0, address.url)
     kinds = ("act",) if acts else ("warned", "refused")
     answers = each(places.items(), lambda place: _query(looker, query, kinds, *place))
-    told = [page for answer in answers for page in answer.pages]
-    if not told:
+    pages = [page for answer in answers for page in answer.pages]
+    if not pages:
         raise next(answer.error for answer in answers if answer.error is not None)
-    is_whole = any(page.source == "database" for page in told)
+    is_whole = any(page.source == "database" for page in pages)
     remarks = []
     if not is_whole:
         remarks = [f"What {one.node} knows is missing: {one.error}" for one in answers if one.error]
     partly = [one.node for one in answers if one.has_more]
     remarks += [f"Of {node}, only the latest records are here." for node in partly]
-    lost = {page.node: page.lost for page in told if page.lost}
+    lost = {page.node: page.lost for page in pages if page.lost}
     remarks += [f"{node} had to drop {count} records." for node, count in lost.items()]
-    return merged(record for page in told for record in page.records), remarks
+    return merged(record for page in pages for record in page.records), remarks
 
 
 def _query(
-    looker: "ClusterProbe", query: "AuditQuery", kinds: Sequence[str], node: str, urls: list[str]
+    looker: ClusterProbe, query: AuditQuery, kinds: Sequence[str], node: str, urls: list[str]
 ) -> _Answer:
     """Ask one member at the first of its addresses that answers."""
     answer = _Answer(node=node, pages=[])
@@ -159,7 +147,7 @@ def _query(
     return answer
 
 
-def _read(looker: "ClusterProbe", query: "AuditQuery", url: str, answer: _Answer) -> None:
+def _read(looker: ClusterProbe, query: AuditQuery, url: str, answer: _Answer) -> None:
     """Add the pages of one query to ``answer``."""
     cursor: str | None = None
     for _ in range(PAGES_MAX):
@@ -175,7 +163,7 @@ def _read(looker: "ClusterProbe", query: "AuditQuery", url: str, answer: _Answer
     answer.has_more = True
 
 
-RIGHTS: Final = ("look", "lock", "break", "operate")
+# -- refusals by caller, with the command that would allow them
 
 PREFIXES_MAX: Final = 8
 """Most prefixes in a suggested command; with more, the first parts of the names are taken."""
@@ -247,7 +235,7 @@ def refused(records: Iterable[AuditRecordBody]) -> list[Refused]:
     for record in records:
         address = record.address if record.identity is None else None
         callers.setdefault((record.identity, address), []).append(record)
-    found = [_refused(identity, told) for (identity, _), told in callers.items()]
+    found = [_refused(identity, own) for (identity, _), own in callers.items()]
     return sorted(found, key=lambda one: -sum(lack.count for lack in one.lacks))
 
 

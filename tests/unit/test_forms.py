@@ -18,7 +18,8 @@ from gorilla.api.routes.membership import address_of
 from gorilla.cli.failures import CommandError
 from gorilla.cli.options import json_or_text
 from gorilla.cli.settings import read_config
-from gorilla.cli.terminal.times import moment_of, wire_time
+from gorilla.cli.terminal.instants import moment_of
+from gorilla.cli.terminal.times import wire_time
 from gorilla.client.lengths import seconds_of
 from gorilla.client.settings import endpoint_of, endpoints_of
 from gorilla.config import ConfigError, load_config, read_env_file

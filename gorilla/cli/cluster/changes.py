@@ -1,20 +1,18 @@
 """Makes a change of the cluster: shows its effects, asks for consent, and reports the result."""
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 import msgspec
 
 from gorilla.cli.cluster.impact import Kind, Outlook, Stage, Wanted, outlook
 from gorilla.cli.cluster.probe import ClusterProbe, leaders_view
 from gorilla.cli.cluster.status import plan_views, report_views, until_healthy
+from gorilla.cli.invocation import Cli
 from gorilla.cli.terminal.output import terminal_width
 from gorilla.cli.terminal.tables import laid_out
 from gorilla.client.errors import ChangeRefused, OutcomeUnknown, Unavailable
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.membership import ChangeReportBody
-
-if TYPE_CHECKING:
-    from gorilla.cli.invocation import Cli
 
 _STERN: Final = (
     "--force skips the checks that members are up and have caught up. If this leaves the cluster "
@@ -61,7 +59,7 @@ class Ask(Protocol):
         """Request the change once."""
 
 
-def change(cli: "Cli", looker: ClusterProbe, wanted: Wanted, how: CommonOptions, ask: Ask) -> None:
+def change(cli: Cli, looker: ClusterProbe, wanted: Wanted, how: CommonOptions, ask: Ask) -> None:
     """Make a change.
 
     It is requested only once. After a failure, the user decides whether to repeat it.
@@ -113,7 +111,7 @@ def _already(view: ClusterBody, wanted: Wanted) -> str:
     return "the cluster is already in this state"
 
 
-def _made(cli: "Cli", ask: Ask) -> ChangeReportBody:
+def _made(cli: Cli, ask: Ask) -> ChangeReportBody:
     try:
         return ask(dry_run=False)
     except OutcomeUnknown:
@@ -125,7 +123,7 @@ def _made(cli: "Cli", ask: Ask) -> ChangeReportBody:
         raise
 
 
-def _tell(cli: "Cli", found: Outlook, report: ChangeReportBody | None) -> None:
+def _tell(cli: Cli, found: Outlook, report: ChangeReportBody | None) -> None:
     for view in plan_views(found, report, warnings=False):
         cli.out.say("\n".join([*laid_out(view, terminal_width()), ""]))
     for text in found.warnings:

@@ -18,7 +18,7 @@ from gorilla.cli.cluster.status import (
 )
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import Noun, Seconds
+from gorilla.cli.options import Noun, Seconds, flag, option
 from gorilla.cli.policy import policy
 from gorilla.wire.membership import CHANGE_S_DEFAULT, CHANGE_S_MAX, CHANGE_S_MIN, ChangeReportBody
 
@@ -43,14 +43,12 @@ cluster.add_command(policy)
 @cluster.command(
     "status", examples=["gorilla cluster status", "gorilla cluster status --watch --interval 5"]
 )
-@click.option("--watch", is_flag=True, help="Keep showing it until Ctrl-C.")
-@click.option(
-    "--interval",
-    type=Seconds(least=_INTERVAL_S_MIN),
+@flag("--watch", "Keep showing it until Ctrl-C.")
+@option(
+    "--interval SECONDS",
+    "Time between two updates, with --watch.",
+    Seconds(least=_INTERVAL_S_MIN),
     default=1,
-    metavar="SECONDS",
-    show_default=True,
-    help="Time between two updates, with --watch.",
 )
 @click.pass_obj
 def status(cli: Cli, *, watch: bool, interval: float) -> int:
@@ -62,7 +60,7 @@ def status(cli: Cli, *, watch: bool, interval: float) -> int:
     looker = looker_of(cli)
     if watch:
         return 128 + watched(looker, cli.out, interval)
-    around = query_members(looker, cli.out.passing)
+    around = query_members(looker, cli.out.progress)
     cli.out.show(document_of(around), *around_views(around))
     if around.best is None:
         raise around.no_answer()
@@ -76,7 +74,7 @@ def members(cli: Cli) -> int:
 
     If there is no leader, the list is what one member knows, and the exit code is 69.
     """
-    around = query_members(looker_of(cli), cli.out.passing)
+    around = query_members(looker_of(cli), cli.out.progress)
     view = around.best
     if view is None:
         raise around.no_answer()
@@ -99,39 +97,31 @@ def _timeout(_ctx: click.Context, _param: click.Parameter, value: float) -> floa
 def _options(*, force: bool) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Return a decorator that adds the options of every change to a command."""
     made = [
-        click.option("--dry-run", is_flag=True, help="Show what it would do; change nothing."),
-        click.option(
-            "-y",
-            "--yes",
-            is_flag=True,
-            help="Do not ask for confirmation; required without a terminal.",
-        ),
-        click.option(
-            "--watch", is_flag=True, help="Afterwards, wait until the cluster is healthy."
-        ),
-        click.option(
-            "--timeout",
-            type=Seconds(),
-            default=CHANGE_S_DEFAULT,
-            callback=_timeout,
-            metavar="SECONDS",
-            help=f"How long the change may take, up to {CHANGE_S_MAX:g}.  [default: "
+        flag("--dry-run", "Show what it would do; change nothing."),
+        flag("-y, --yes", "Do not ask for confirmation; required without a terminal."),
+        flag("--watch", "Afterwards, wait until the cluster is healthy."),
+        option(
+            "--timeout SECONDS",
+            f"How long the change may take, up to {CHANGE_S_MAX:g}.  [default: "
             f"{CHANGE_S_DEFAULT:g}]",
+            Seconds(),
+            default=CHANGE_S_DEFAULT,
+            show_default=False,
+            callback=_timeout,
         ),
     ]
     if force:
         made.append(
-            click.option(
+            flag(
                 "--force",
-                is_flag=True,
-                help="Skip the checks that members are up and have caught up. This can leave the "
+                "Skip the checks that members are up and have caught up. This can leave the "
                 "cluster without a quorum for good.",
             )
         )
 
     def given(command: Callable[..., None]) -> Callable[..., None]:
-        for option in reversed(made):
-            command = option(command)
+        for add in reversed(made):
+            command = add(command)
         return command
 
     return given
@@ -149,7 +139,7 @@ def _address(name: str, *, required: bool = False) -> Callable[..., Any]:
     )
 
 
-def _common_options(options: dict[str, Any]) -> "CommonOptions":
+def _common_options(options: dict[str, Any]) -> CommonOptions:
 
     return CommonOptions(
         dry_run=options["dry_run"],
@@ -167,7 +157,7 @@ def _make(
     how = _common_options(options)
     more = {"force": how.force} if "force" in options else {}
 
-    def asked(*, dry_run: bool) -> "ChangeReportBody":
+    def asked(*, dry_run: bool) -> ChangeReportBody:
         return ask(dry_run=dry_run, timeout=how.timeout_s, **more)
 
     change(cli, looker_of(cli), wanted, how, asked)
@@ -185,7 +175,7 @@ def _make(
 @_address("http", required=True)
 @_options(force=True)
 @click.pass_obj
-def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:  # noqa: ANN401 - of click
+def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:
     """Add a node to the cluster.
 
     Start the node first, under NAME and with an empty data directory. It receives the data, and
@@ -203,7 +193,7 @@ def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:  
     ],
 )
 @click.argument("member")
-@click.option("--with", "name", metavar="NAME", help="Name of the new node; by default the same.")
+@option("--with NAME", "Name of the new node; by default the same.", to="name")
 @_address("peer")
 @_address("http")
 @_options(force=True)
@@ -215,7 +205,7 @@ def replace(
     name: str | None,
     peer: str | None,
     http: str | None,
-    **options: Any,  # noqa: ANN401
+    **options: Any,
 ) -> None:
     """Replace a member with a new node.
 
@@ -247,7 +237,7 @@ def replace(
 @click.argument("member")
 @_options(force=True)
 @click.pass_obj
-def remove(cli: Cli, /, member: str, **options: Any) -> None:  # noqa: ANN401 - of click
+def remove(cli: Cli, /, member: str, **options: Any) -> None:
     """Remove a member from the cluster for good.
 
     MEMBER is its name or id. Its process exits, and its data directory can't be used again.
@@ -268,7 +258,7 @@ def move(
     member: str,
     peer: str | None,
     http: str | None,
-    **options: Any,  # noqa: ANN401 - of click
+    **options: Any,
 ) -> None:
     """Change the addresses of a member.
 
@@ -284,7 +274,7 @@ def move(
 @click.argument("member", required=False)
 @_options(force=True)
 @click.pass_obj
-def transfer(cli: Cli, /, member: str | None, **options: Any) -> None:  # noqa: ANN401 - of click
+def transfer(cli: Cli, /, member: str | None, **options: Any) -> None:
     """Transfer leadership to another member.
 
     MEMBER is its name or id; by default, the member whose log is closest to the leader's.
@@ -297,7 +287,7 @@ def transfer(cli: Cli, /, member: str | None, **options: Any) -> None:  # noqa: 
 @click.argument("member")
 @_options(force=False)
 @click.pass_obj
-def drain(cli: Cli, /, member: str, **options: Any) -> None:  # noqa: ANN401 - of click
+def drain(cli: Cli, /, member: str, **options: Any) -> None:
     """Keep requests and leadership away from a member.
 
     MEMBER is its name or id. Its /_ready fails, so load balancers send it no requests. It still
@@ -311,7 +301,7 @@ def drain(cli: Cli, /, member: str, **options: Any) -> None:  # noqa: ANN401 - o
 @click.argument("member")
 @_options(force=False)
 @click.pass_obj
-def undrain(cli: Cli, /, member: str, **options: Any) -> None:  # noqa: ANN401 - of click
+def undrain(cli: Cli, /, member: str, **options: Any) -> None:
     """Stop draining a member.
 
     MEMBER is its name or id. Load balancers send it requests again.

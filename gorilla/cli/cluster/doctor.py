@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 from urllib.parse import urlsplit
 
 import click
@@ -26,23 +26,27 @@ from gorilla.cli.cluster.checks import (
 )
 from gorilla.cli.cluster.evidence import Address, Around, Evidence, Look, Passed, Settings, Trips
 from gorilla.cli.cluster.probe import OK, ClusterProbe, each, looker_of, wall_s
-from gorilla.cli.failures import Exit
+from gorilla.cli.failures import Exit, code_of
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import WAIT, Seconds, Verb
+from gorilla.cli.options import (
+    WAIT,
+    Seconds,
+    Verb,
+    flag,
+    option,
+)
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, counted
+from gorilla.client import Client
 from gorilla.client.calls import Call, access, locks
 from gorilla.client.calls.cluster import metrics, ready
 from gorilla.client.core.ports import AttemptFailed, HttpAnswer
 from gorilla.client.core.refusals import raised, refusal_of
-from gorilla.client.errors import GorillaError, OutcomeUnknown, RequestRefused
+from gorilla.client.errors import GorillaError, RequestRefused
 from gorilla.client.settings import ClientSettings, own_name
 from gorilla.diagnosis.findings import Diagnosis, Finding, diagnosis
 from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.lock_requests import AcquireBody
 from gorilla.wire.problems import ProblemCode
-
-if TYPE_CHECKING:
-    from gorilla.client import Client
 
 WATCHED_S: Final = 3
 """Default time for comparing the nodes' clocks (seconds)."""
@@ -63,25 +67,22 @@ _STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": "bad"}
         "gorilla doctor --strict -o json",
     ],
 )
-@click.option(
-    "--seconds",
-    type=Seconds(least=0.5),
+@option(
+    "--seconds SECONDS",
+    "How long to compare the nodes' clocks; longer is more accurate.",
+    Seconds(least=0.5),
     default=WATCHED_S,
-    show_default=True,
-    metavar="SECONDS",
-    help="How long to compare the nodes' clocks; longer is more accurate.",
 )
-@click.option(
-    "--wait",
-    "wait_s",
-    type=WAIT,
+@option(
+    "--wait SECONDS",
+    "Wait this long for a lock through each endpoint: does a load balancer cut it off?",
+    WAIT,
+    to="wait_s",
     default=0,
-    metavar="SECONDS",
-    help="Wait this long for a lock through each endpoint: does a load balancer cut it off?",
 )
-@click.option("--no-lock", is_flag=True, help="Acquire no test lock (under gorilla-doctor/).")
-@click.option("--strict", is_flag=True, help="Exit with code 3 for warnings too.")
-@click.option("--bad-only", is_flag=True, help="Show only problems and warnings.")
+@flag("--no-lock", "Acquire no test lock (under gorilla-doctor/).")
+@flag("--strict", "Exit with code 3 for warnings too.")
+@flag("--bad-only", "Show only problems and warnings.")
 @click.pass_obj
 def doctor(
     cli: Cli, seconds: float, wait_s: float, *, no_lock: bool, strict: bool, bad_only: bool
@@ -109,7 +110,7 @@ def doctor(
     return _code(found, strict=strict)
 
 
-def _findings(evidence: "Evidence") -> Iterator["Finding"]:
+def _findings(evidence: Evidence) -> Iterator[Finding]:
 
     yield from check_entrance(evidence)
     yield from check_cluster(evidence)
@@ -118,7 +119,7 @@ def _findings(evidence: "Evidence") -> Iterator["Finding"]:
     yield from check_tokens(evidence)
 
 
-def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> "Evidence":
+def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evidence:
 
     client = cli.client()
     examination = Examination(looker_of(cli))
@@ -143,7 +144,7 @@ def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> "Evi
     )
 
 
-def _trips(cli: Cli, answered: Sequence["Address"]) -> "Trips":
+def _trips(cli: Cli, answered: Sequence[Address]) -> Trips:
     """Take locks through the endpoints that answered; the others have findings of their own."""
     # The addresses of members don't say whether they have TLS.
     through = tuple(one.url for one in answered if one.given) or cli.client().settings.endpoints
@@ -152,7 +153,7 @@ def _trips(cli: Cli, answered: Sequence["Address"]) -> "Trips":
     return trips_of(cli.client(endpoints=through))
 
 
-def _waited(cli: Cli, address: "Address", wait_s: float) -> "Address":
+def _waited(cli: Cli, address: Address, wait_s: float) -> Address:
 
     if not (address.given and address.looks):
         return address
@@ -161,7 +162,7 @@ def _waited(cli: Cli, address: "Address", wait_s: float) -> "Address":
     return msgspec.structs.replace(address, passed=passed)
 
 
-def _settings(cli: Cli, client: "Client") -> "Settings":
+def _settings(cli: Cli, client: Client) -> Settings:
 
     told, cert_file = cli.settings, client.settings.cert_file
     context = f" (context {told.context})" if told.context else ""
@@ -181,7 +182,7 @@ def _open(*names: str | None) -> Iterator[str]:
             yield name
 
 
-def _views(found: "Diagnosis") -> list[View]:
+def _views(found: Diagnosis) -> list[View]:
     columns = [Column(""), Column("CHECK"), Column("OF", flexible=True)]
     columns.append(Column("FINDING", flexible=True))
     rows: list[list[Cell]] = []
@@ -193,7 +194,7 @@ def _views(found: "Diagnosis") -> list[View]:
     return [Table(columns, rows)] if rows else []
 
 
-def _merged(findings: Iterable["Finding"]) -> Iterator[tuple["Finding", str]]:
+def _merged(findings: Iterable[Finding]) -> Iterator[tuple[Finding, str]]:
     """Merge findings with the same words, and yield each with the names of all that it is about."""
     alike: dict[tuple[str, str, str], list[Finding]] = {}
     for one in findings:
@@ -202,7 +203,7 @@ def _merged(findings: Iterable["Finding"]) -> Iterator[tuple["Finding", str]]:
         yield same[0], ", ".join(dict.fromkeys(one.about for one in same))
 
 
-def _summary(found: "Diagnosis") -> str:
+def _summary(found: Diagnosis) -> str:
     bad = sum(one.grade.value == "bad" for one in found.findings)
     warnings = sum(one.grade.value == "warning" for one in found.findings)
     if found.verdict.value == "unreachable":
@@ -215,7 +216,7 @@ def _summary(found: "Diagnosis") -> str:
     return f"{', '.join(parts)}."
 
 
-def _code(found: "Diagnosis", *, strict: bool) -> Exit:
+def _code(found: Diagnosis, *, strict: bool) -> Exit:
     match found.verdict.value:
         case "unreachable":
             return Exit.UNAVAILABLE
@@ -426,7 +427,7 @@ _AFTER_WAIT_S: Final = 10.0
 """Time by which the held lock outlives the wait for it (seconds)."""
 
 
-def trips_of(client: "Client", count: int = TRIPS) -> Trips:
+def trips_of(client: Client, count: int = TRIPS) -> Trips:
     """Acquire and release a free lock several times, and return how long each round took."""
     resource, owner = _throw_away(), own_name()
     took: list[float] = []
@@ -497,15 +498,6 @@ def passed_of(settings: ClientSettings, url: str, wait_s: float) -> Passed:
 def _code_in(answer: HttpAnswer) -> str:
     refusal = refusal_of(answer)
     return f"status {answer.status}" if refusal is None else refusal.code
-
-
-def code_of(error: GorillaError) -> str:
-    """Return the problem code of a failure, or else its kind."""
-    if isinstance(error, RequestRefused):
-        return error.code
-    if isinstance(error, OutcomeUnknown):
-        return "outcome_unknown"
-    return getattr(error, "code", None) or "unavailable"
 
 
 def _throw_away() -> str:

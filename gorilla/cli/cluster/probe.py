@@ -14,11 +14,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
 from gorilla.cli.cluster.evidence import Address, Around, Look
+from gorilla.cli.invocation import Cli
 from gorilla.client.calls import Call, cluster
 from gorilla.client.core.clock import now_s, steady_s
 from gorilla.client.core.ports import AttemptFailed, HttpAnswer, Io, NotSent
@@ -30,9 +31,6 @@ from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.common import reason_of, split_endpoint
 from gorilla.client.transports.tokens import with_tokens
 from gorilla.wire.cluster import ClusterBody
-
-if TYPE_CHECKING:
-    from gorilla.cli.invocation import Cli
 
 ANSWER_S_MAX: Final = 3.0
 """Timeout of an endpoint (seconds). It is short, because the status is only a look at the cluster,
@@ -136,7 +134,7 @@ def _date_s(text: str | None) -> float | None:
     return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
 
 
-def looker_of(cli: "Cli") -> ClusterProbe:
+def looker_of(cli: Cli) -> ClusterProbe:
     """Return a probe that is closed when the command ends."""
     looker = ClusterProbe(cli.client().settings)
     cli.at_end(looker.close)

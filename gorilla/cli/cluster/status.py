@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
 from itertools import chain
 from typing import Final
 
@@ -13,7 +12,7 @@ from gorilla.cli.cluster.evidence import Address, Around
 from gorilla.cli.cluster.impact import Outlook, Stage, stage_of
 from gorilla.cli.cluster.probe import ClusterProbe, query_members
 from gorilla.cli.failures import CommandError, Exit, explained
-from gorilla.cli.terminal.live import Renewing
+from gorilla.cli.terminal.live import Pages, Repeated
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, counted
 from gorilla.diagnosis.members import has_state, is_up, knows_little
@@ -442,50 +441,6 @@ INTERVAL_S: Final = 1.0
 HEALTHY_S_MAX: Final = 300.0
 """Time for which ``--watch`` waits until the cluster is healthy after a change (seconds)."""
 
-_OTHER_SCREEN: Final = "\x1b[?1049h\x1b[?25l"
-_FIRST_SCREEN: Final = "\x1b[?25h\x1b[?1049l"
-_FROM_THE_TOP: Final = "\x1b[H"
-_REST_OF_LINE: Final = "\x1b[K"
-_REST_OF_SCREEN: Final = "\x1b[J"
-
-
-class Pages:
-    """Shows one page after the other; on a terminal, each replaces the one before it."""
-
-    def __init__(self, out: Output) -> None:
-        """Write the pages to ``out``."""
-        self._out = out
-        self._in_place = out.form == "table" and out.on_terminal
-        self._last = ""
-        self._count = 0
-
-    @contextmanager
-    def open(self) -> Iterator[None]:
-        """Use the terminal's alternate screen, and leave the last page on the normal one."""
-        if not self._in_place:
-            yield
-            return
-        self._out.write(_OTHER_SCREEN)
-        try:
-            yield
-        finally:
-            self._out.write(_FIRST_SCREEN + self._last)
-            self._out.flush()
-
-    def show(self, data: Status | Unanswered, text: str) -> None:
-        """Show the next page."""
-        self._count += 1
-        if self._out.form != "table":
-            self._out.show_next(data, "")
-            return
-        if self._in_place:
-            self._last = text
-            lines = text.replace("\n", f"{_REST_OF_LINE}\n")
-            self._out.write(f"{_FROM_THE_TOP}{lines}{_REST_OF_SCREEN}")
-        else:
-            self._out.write(text if self._count == 1 else f"\n{text}")
-        self._out.flush()
-
 
 def watch(looker: ClusterProbe, out: Output, interval_s: float) -> int:
     """Show the status of the cluster until Ctrl-C, also while nothing answers.
@@ -494,12 +449,11 @@ def watch(looker: ClusterProbe, out: Output, interval_s: float) -> int:
         The signal that ended it.
 
     """
-    pages = Pages(out)
-    with Renewing(lambda: query_members(looker), interval_s) as renewing, pages.open():
-        for around in renewing:
-            blocks = ["\n".join(out.laid_out(one)) for one in around_views(around)]
-            pages.show(document_of(around), "\n\n".join(blocks) + "\n")
-    return renewing.ended_by
+    results = Repeated(lambda: query_members(looker), interval_s)
+    with results, Pages(out, keeps_last=True) as pages:
+        for around in results:
+            pages.show(document_of(around), out.text_of(around_views(around)))
+    return results.ended_by
 
 
 def document_of(around: Around) -> Status | Unanswered:

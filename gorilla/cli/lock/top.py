@@ -5,19 +5,35 @@ import shutil
 import threading
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 import msgspec
 
 from gorilla.cli.failures import Exit, explained
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import given, held_s, time_left
-from gorilla.cli.options import Seconds, Verb
-from gorilla.cli.terminal.live import Renewing
-from gorilla.cli.terminal.output import WIDTH_DEFAULT
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, count_of, laid_out, painted
+from gorilla.cli.lock.views import held_s, or_none, time_left
+from gorilla.cli.options import (
+    PREFIX,
+    Seconds,
+    Verb,
+    flag,
+    option,
+)
+from gorilla.cli.terminal.live import Pages, Repeated
+from gorilla.cli.terminal.output import WIDTH_DEFAULT, Output
+from gorilla.cli.terminal.tables import (
+    Cell,
+    Column,
+    Styled,
+    Table,
+    counted,
+    fair_shares,
+    laid_out,
+    painted,
+)
 from gorilla.cli.terminal.times import duration, read_stamp, wall_now, wire_time
+from gorilla.client import Client
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused, Unavailable
 from gorilla.wire.bodies import HeldLockBody, LockStateBody, WireBody
 from gorilla.wire.cluster import ClusterBody
@@ -30,17 +46,14 @@ from gorilla.wire.events import (
 )
 from gorilla.wire.history import HoldEntryBody, WaitEntryBody
 
-if TYPE_CHECKING:
-    from rich.live import Live
-
-    from gorilla.client import Client
+# -- the figures
 
 SAMPLES_MAX: Final = 4_096
 """The largest number of lengths that are kept, of holds and of waits; the oldest are dropped first.
 """
 
 
-class Contended(WireBody, frozen=True, kw_only=True):
+class ContendedLock(WireBody, frozen=True, kw_only=True):
     """A lock with waiters."""
 
     resource: str
@@ -88,7 +101,7 @@ class TopContent(WireBody, frozen=True, kw_only=True):
     """The content of a page, with the most important entries first."""
 
     cluster: ClusterBody
-    contended: tuple[Contended, ...]
+    contended: tuple[ContendedLock, ...]
     waits: tuple[WaitEntry, ...]
     holds: tuple[HoldEntry, ...]
     lengths: tuple[Lengths, ...]
@@ -98,7 +111,6 @@ class Samples:
     """Lengths of holds and waits. Each grant counts once, even if it is reported several times."""
 
     def __init__(self) -> None:
-        """Begin without any."""
         self._holds: dict[int, tuple[str, float]] = {}
         self._waits: dict[int, tuple[str, float]] = {}
 
@@ -116,7 +128,7 @@ class Samples:
         """Add the lengths in an entry of the history."""
         if isinstance(entry, WaitEntryBody):
             return
-        held, waited = given(entry.held), given(entry.waited)
+        held, waited = or_none(entry.held), or_none(entry.waited)
         if held is not None:
             _keep(self._holds, entry.fencing_token, entry.resource, held)
         if waited is not None:
@@ -125,7 +137,7 @@ class Samples:
     def lengths(self) -> tuple[Lengths, ...]:
         """Return the lengths by lock, beginning with the longest total wait."""
         holds, waits = _by_lock(self._holds), _by_lock(self._waits)
-        told = [
+        found = [
             Lengths(
                 resource=resource,
                 holds=len(holds.get(resource, ())),
@@ -137,8 +149,8 @@ class Samples:
             )
             for resource in sorted(holds.keys() | waits.keys())
         ]
-        order = {one.resource: sum(waits.get(one.resource, ())) for one in told}
-        return tuple(sorted(told, key=lambda one: (-order[one.resource], -one.holds)))
+        order = {one.resource: sum(waits.get(one.resource, ())) for one in found}
+        return tuple(sorted(found, key=lambda one: (-order[one.resource], -one.holds)))
 
 
 def _keep(samples: dict[int, tuple[str, float]], key: int, resource: str, seconds: float) -> None:
@@ -160,7 +172,7 @@ def _median(values: Sequence[float]) -> float | None:
 
 def most_contended(locks: Iterable[HeldLockBody], count: int) -> list[str]:
     """Return the names of the locks with the most waiters."""
-    waiting = {one.resource: given(one.waiting) or 0 for one in locks}
+    waiting = {one.resource: or_none(one.waiting) or 0 for one in locks}
     names = sorted(
         (name for name in waiting if waiting[name]), key=lambda one: (-waiting[one], one)
     )
@@ -202,17 +214,17 @@ def _hold_entry(lock: HeldLockBody) -> HoldEntry:
         owner=lock.owner,
         held=round(held_s(lock), 3),
         left=lock.timeout,
-        reason=given(lock.reason),
+        reason=or_none(lock.reason),
     )
 
 
-def _contended(state: LockStateBody, now: datetime) -> Contended:
+def _contended(state: LockStateBody, now: datetime) -> ContendedLock:
     ends_first = min(state.holders, key=lambda one: one.timeout, default=None)
-    return Contended(
+    return ContendedLock(
         resource=state.resource,
         holder=None if ends_first is None else ends_first.owner,
         holders=len(state.holders),
-        waiting=len(state.waiters) + (given(state.more_waiters) or 0),
+        waiting=len(state.waiters) + (or_none(state.more_waiters) or 0),
         longest_wait=max((one.waited for one in _waits_of(state, now)), default=0.0),
         held=0.0 if ends_first is None else round(held_s(ends_first), 3),
         left=0.0 if ends_first is None else ends_first.timeout,
@@ -220,7 +232,7 @@ def _contended(state: LockStateBody, now: datetime) -> Contended:
 
 
 def _waits_of(state: LockStateBody, now: datetime) -> list[WaitEntry]:
-    moment = _moment(state, now)
+    moment = _cluster_time(state, now)
     return [
         WaitEntry(
             resource=state.resource,
@@ -233,7 +245,7 @@ def _waits_of(state: LockStateBody, now: datetime) -> list[WaitEntry]:
     ]
 
 
-def _moment(state: LockStateBody, now: datetime) -> datetime:
+def _cluster_time(state: LockStateBody, now: datetime) -> datetime:
     """Return the cluster's current time, computed from the remaining time of a hold."""
     for holder in state.holders:
         if holder.timeout:
@@ -243,56 +255,37 @@ def _moment(state: LockStateBody, now: datetime) -> datetime:
     return now
 
 
-def plain(standing_: TopContent, rows: int) -> TopContent:
-    """Return the content with at most ``rows`` entries per part, for programs."""
-    return msgspec.structs.replace(
-        standing_,
-        contended=standing_.contended[:rows],
-        waits=standing_.waits[:rows],
-        holds=standing_.holds[:rows],
-        lengths=standing_.lengths[:rows],
-    )
+def _document(content: TopContent) -> TopContent:
+    """Return the content for programs: the first entries of each part."""
+    parts = ("contended", "waits", "holds", "lengths")
+    first = {part: getattr(content, part)[:ROWS_PLAIN] for part in parts}
+    return msgspec.structs.replace(content, **first)
 
+
+# -- the page
 
 PARTS: Final = 4
-ROWS_MIN: Final = 2 * PARTS
 ROWS_PLAIN: Final = 10
 """Rows per part if there is no terminal to limit them."""
 
-_LINES_OF_PART: Final = 3
-"""A blank line, a title, the names of the columns."""
 
-_HEAD_LINES: Final = 2
+_FRAME_LINES: Final = 2 + 3 * PARTS + 1
+"""The head; for each part a blank line, a title and the names of the columns; the cursor."""
 
+_REASON: Final = Column("REASON", flexible=True)
 _NAMES: Final = (Column("RESOURCE", flexible=True), Column("OWNER", flexible=True))
 
 
-def rows_of(height: int) -> int:
-    """Return how many rows all parts together may have on a terminal with this height."""
-    return max(height - _HEAD_LINES - PARTS * _LINES_OF_PART - 1, ROWS_MIN)
-
-
-def page(
-    standing: TopContent, clock: str, width: int | None, *, rows: int, color: bool = False
-) -> list[str]:
-    """Return the lines of a page.
-
-    Args:
-        standing: The content.
-        clock: The current time as text.
-        width: Cells of a line; None for no limit.
-        rows: The largest number of rows of all parts together.
-        color: Whether to use colours.
-
-    """
-    lines = [*_head(standing, clock, width)]
+def page(content: TopContent, width: int | None, *, rows: int, color: bool) -> list[str]:
+    """Return the lines of a page, whose parts have ``rows`` rows together at most."""
+    lines = _head(content, width)
     parts = [
-        ("Most contended", _contended_table(standing), "Nobody waits for a lock."),
-        ("Longest waits", _waits(standing), ""),
-        ("Longest held", _holds(standing), "No lock is held."),
-        ("Recent holds and waits", _lengths(standing), "No lock was released recently."),
+        ("Most contended", _contended_table(content), "Nobody waits for a lock."),
+        ("Longest waits", _waits_table(content), ""),
+        ("Longest held", _holds_table(content), "No lock is held."),
+        ("Recent holds and waits", _lengths_table(content), "No lock was released recently."),
     ]
-    shares = _shared([len(table.rows) for _, table, _ in parts], rows)
+    shares = fair_shares([len(table.rows) for _, table, _ in parts], rows)
     for (title, table, nothing), share in zip(parts, shares, strict=True):
         if table.rows:
             lines += ["", painted(title, "strong", color=color)]
@@ -302,30 +295,20 @@ def page(
     return lines
 
 
-def _shared(wanted: Sequence[int], rows: int) -> list[int]:
-    """Divide the rows: parts with few entries get all they need, the others equal shares."""
-    given = [0] * len(wanted)
-    order = sorted(range(len(wanted)), key=lambda place: wanted[place])
-    for done, place in enumerate(order):
-        given[place] = min(wanted[place], rows // (len(order) - done))
-        rows -= given[place]
-    return given
-
-
-def _head(standing: TopContent, clock: str, width: int | None) -> list[str]:
-    cluster = standing.cluster
+def _head(content: TopContent, width: int | None) -> list[str]:
+    cluster = content.cluster
     connected = sum(1 for one in cluster.members if one.connected or one.name == cluster.node)
     leader = "no leader" if cluster.leader is None else f"leader {cluster.leader.name}"
     first = (
         f"{cluster.name or 'gorilla'}  {leader}  "
-        f"{connected} of {len(cluster.members)} members  {clock} UTC"
+        f"{connected} of {len(cluster.members)} members  {wall_now():%H:%M:%S} UTC"
     )
-    sessions = count_of(range(cluster.sessions), "session")
+    sessions = counted(cluster.sessions, "session")
     second = f"{cluster.held} held  {cluster.waiting} waiting  {sessions}"
     return [*laid_out(first, width), *laid_out(second, width)]
 
 
-def _contended_table(standing: TopContent) -> Table:
+def _contended_table(content: TopContent) -> Table:
     columns = (
         Column("RESOURCE", flexible=True),
         Column("HOLDER", flexible=True),
@@ -334,21 +317,18 @@ def _contended_table(standing: TopContent) -> Table:
         Column("HELD", right=True),
         Column("LEFT", right=True),
     )
-    return Table(
-        columns,
+    rows: list[list[Cell]] = [
         [
-            [
-                one.resource,
-                _holder(one.holder, one.holders),
-                one.waiting,
-                duration(one.longest_wait),
-                duration(one.held) if one.holders else "",
-                time_left(one.left) if one.holders else "",
-            ]
-            for one in standing.contended
-        ],
-        cuts=True,
-    )
+            one.resource,
+            _holder(one.holder, one.holders),
+            one.waiting,
+            duration(one.longest_wait),
+            duration(one.held) if one.holders else "",
+            time_left(one.left) if one.holders else "",
+        ]
+        for one in content.contended
+    ]
+    return Table(columns, rows, cuts=True)
 
 
 def _holder(name: str | None, count: int) -> Cell:
@@ -357,37 +337,25 @@ def _holder(name: str | None, count: int) -> Cell:
     return name if count == 1 else f"{name} and {count - 1} more"
 
 
-def _waits(standing: TopContent) -> Table:
-    columns = (*_NAMES, Column("#", right=True), Column("WAITED", right=True), _reason())
-    return Table(
-        columns,
-        [
-            [one.resource, one.owner, one.position, duration(one.waited), one.reason or ""]
-            for one in standing.waits
-        ],
-        cuts=True,
-    )
+def _waits_table(content: TopContent) -> Table:
+    columns = (*_NAMES, Column("#", right=True), Column("WAITED", right=True), _REASON)
+    rows: list[list[Cell]] = [
+        [one.resource, one.owner, one.position, duration(one.waited), one.reason or ""]
+        for one in content.waits
+    ]
+    return Table(columns, rows, cuts=True)
 
 
-def _holds(standing: TopContent) -> Table:
-    columns = (*_NAMES, Column("HELD", right=True), Column("LEFT", right=True), _reason())
-    return Table(
-        columns,
-        [
-            [
-                one.resource,
-                one.owner,
-                duration(one.held),
-                time_left(one.left),
-                one.reason or "",
-            ]
-            for one in standing.holds
-        ],
-        cuts=True,
-    )
+def _holds_table(content: TopContent) -> Table:
+    columns = (*_NAMES, Column("HELD", right=True), Column("LEFT", right=True), _REASON)
+    rows: list[list[Cell]] = [
+        [one.resource, one.owner, duration(one.held), time_left(one.left), one.reason or ""]
+        for one in content.holds
+    ]
+    return Table(columns, rows, cuts=True)
 
 
-def _lengths(standing: TopContent) -> Table:
+def _lengths_table(content: TopContent) -> Table:
     columns = (
         Column("RESOURCE", flexible=True),
         Column("HOLDS", right=True),
@@ -397,36 +365,29 @@ def _lengths(standing: TopContent) -> Table:
         Column("MEDIAN", right=True),
         Column("LONGEST", right=True),
     )
-    return Table(
-        columns,
+    rows: list[list[Cell]] = [
         [
-            [
-                one.resource,
-                one.holds,
-                *_pair(one.hold_median, one.hold_longest),
-                one.waits,
-                *_pair(one.wait_median, one.wait_longest),
-            ]
-            for one in standing.lengths
-        ],
-        cuts=True,
-    )
+            one.resource,
+            one.holds,
+            *_pair(one.hold_median, one.hold_longest),
+            one.waits,
+            *_pair(one.wait_median, one.wait_longest),
+        ]
+        for one in content.lengths
+    ]
+    return Table(columns, rows, cuts=True)
 
 
 def _pair(*values: float | None) -> Sequence[Cell]:
     return ["" if value is None else duration(value) for value in values]
 
 
-def _reason() -> Column:
-    return Column("REASON", flexible=True)
-
+# -- the command
 
 REFRESH_S: Final = 2.0
 PAGE_S_MAX: Final = 3.0
 """Time limit for collecting a page, before it reports that nobody answers (seconds)."""
 
-Page = TopContent | RequestRefused | Unavailable
-"""The content of a page: the state of the locks, or an error."""
 
 LOCKS_MAX: Final = 5_000
 """The largest number of locks that are listed for a page, if the node has no overview."""
@@ -442,17 +403,16 @@ LOOK_BACK: Final = timedelta(minutes=15)
 HEIGHT_DEFAULT: Final = 24
 
 
-class TopQueries:
+class Collector:
     """Requests the content of a page from the cluster."""
 
-    def __init__(self, client: "Client", prefix: str | None) -> None:
-        """Prepare; nothing is requested yet."""
+    def __init__(self, client: Client, prefix: str | None) -> None:
         self._client = client
         self._prefix = prefix
         self._guard = threading.Lock()
         self._samples = Samples()
 
-    def recall(self) -> None:
+    def load_history(self) -> None:
         """Load recent lengths of holds and waits from the history, if there is one."""
         since = wire_time(wall_now() - LOOK_BACK)
         try:
@@ -482,23 +442,15 @@ class TopQueries:
                 else:
                     return
 
-    def look_or_tell(self) -> Page:
-        """Return the current state, or the error that prevents it."""
-        try:
-            return self.look()
-        except (RequestRefused, Unavailable) as error:
-            return error
-
-    def look(self) -> TopContent:
-        """Return the current state."""
+    def collect(self) -> TopContent:
         cluster = self._client.cluster.status()
-        waited_for, holds = self._remarkable()
+        waited_for, holds = self._top_locks()
         names = most_contended(waited_for, STATES_MAX)
         states = [self._client.show(name, stale=True) for name in names]
         with self._guard:
             return top_content(cluster, holds, states, self._samples, wall_now())
 
-    def _remarkable(self) -> tuple[Sequence[HeldLockBody], Sequence[HeldLockBody]]:
+    def _top_locks(self) -> tuple[Sequence[HeldLockBody], Sequence[HeldLockBody]]:
         """Return the locks that are waited for most, and those that are held longest."""
         try:
             found = self._client.overview(self._prefix, limit=HOLDS_MAX)
@@ -516,16 +468,9 @@ class TopQueries:
     cls=Verb,
     examples=["gorilla lock top", "gorilla lock top --prefix orders/ --once"],
 )
-@click.option("--prefix", metavar="TEXT", help="Only locks whose names begin with this text.")
-@click.option("--once", is_flag=True, help="Show one page and exit.")
-@click.option(
-    "--interval",
-    metavar="SECONDS",
-    type=Seconds(least=0.2),
-    default=REFRESH_S,
-    show_default=True,
-    help="Time between two updates.",
-)
+@PREFIX
+@flag("--once", "Show one page and exit.")
+@option("--interval SECONDS", "Time between two updates.", Seconds(least=0.2), default=REFRESH_S)
 @click.pass_obj
 def top(cli: Cli, /, prefix: str | None, *, once: bool, interval: float) -> int:
     """Show the most contended locks, the longest waits and holds.
@@ -535,64 +480,52 @@ def top(cli: Cli, /, prefix: str | None, *, once: bool, interval: float) -> int:
     events while the command runs.
     """
     deadline_s = cli.settings.deadline_s if once else min(cli.settings.deadline_s, PAGE_S_MAX)
-    looking = TopQueries(cli.client(deadline_s=deadline_s), prefix)
+    collector = Collector(cli.client(deadline_s=deadline_s), prefix)
     # The first request fails at once if nobody answers.
-    looking.look()
-    looking.recall()
+    collector.collect()
+    collector.load_history()
     if once:
-        found = looking.look()
+        content = collector.collect()
         if cli.out.form == "table":
-            _show_plain(cli, found)
+            cli.out.show_next(content, _plain_page(content, cli.out))
         else:
-            cli.out.show(plain(found, ROWS_PLAIN))
+            cli.out.show(_document(content))
         return Exit.OK
-    looking.follow()
-    with Renewing(looking.look_or_tell, interval) as renewing:
-        if cli.out.on_terminal and cli.out.form == "table":
-            _live(cli, renewing)
-        else:
-            _pages(cli, renewing)
-    return 128 + renewing.ended_by
+    collector.follow()
+    return 128 + _show_repeatedly(collector, cli.out, interval)
 
 
-def _show_plain(cli: Cli, found: TopContent) -> None:
-    """Show a page as part of ordinary output."""
-    width = cli.out.width if cli.out.on_terminal else None
-    lines = page(found, _clock(), width, rows=ROWS_PLAIN * PARTS, color=cli.out.color)
-    cli.out.show_next(plain(found, ROWS_PLAIN), "\n".join(lines))
+def _show_repeatedly(collector: Collector, out: Output, interval_s: float) -> int:
+    """Return the signal that ended it. On a terminal, a failure stands above the last page."""
+
+    def collect() -> TopContent | GorillaError:
+        try:
+            return collector.collect()
+        except (RequestRefused, Unavailable) as error:
+            return error
+
+    last: TopContent | None = None
+    with Repeated(collect, interval_s) as results, Pages(out) as pages:
+        for found in results:
+            if isinstance(found, TopContent):
+                last = found
+            if pages.is_in_place:
+                failure = explained(found).sentence if isinstance(found, GorillaError) else ""
+                pages.show(last, _screen(last, failure, color=out.color))
+            elif isinstance(found, GorillaError):
+                raise found
+            else:
+                pages.show(_document(found), _plain_page(found, out))
+    return results.ended_by
 
 
-def _pages(cli: Cli, renewing: Renewing[Page]) -> None:
-    for count, one in enumerate(renewing):
-        if isinstance(one, GorillaError):
-            raise one
-        if count and cli.out.form == "table":
-            cli.out.write("\n")
-        _show_plain(cli, one)
+def _plain_page(content: TopContent, out: Output) -> str:
+    return "\n".join(page(content, out.table_width, rows=ROWS_PLAIN * PARTS, color=out.color))
 
 
-def _live(cli: Cli, renewing: Renewing[Page]) -> None:
-    from rich.console import Console  # noqa: PLC0415 - only a live page needs it
-    from rich.live import Live  # noqa: PLC0415
-
-    console = Console(no_color=not cli.out.color, highlight=False, markup=False)
-    with Live(console=console, screen=True, auto_refresh=False) as live:
-        last: TopContent | None = None
-        for one in renewing:
-            trouble = explained(one).sentence if isinstance(one, GorillaError) else ""
-            last = last if isinstance(one, GorillaError) else one
-            _draw(live, last, trouble, color=cli.out.color)
-
-
-def _draw(live: "Live", found: TopContent | None, trouble: str, *, color: bool) -> None:
-    from rich.text import Text  # noqa: PLC0415 - as above
-
-    size = shutil.get_terminal_size((WIDTH_DEFAULT, HEIGHT_DEFAULT))
-    lines = laid_out(trouble, size.columns) if trouble else []
-    if found is not None:
-        lines += page(found, _clock(), size.columns, rows=rows_of(size.lines), color=color)
-    live.update(Text.from_ansi("\n".join(lines[: size.lines - 1]), no_wrap=True), refresh=True)
-
-
-def _clock() -> str:
-    return wall_now().strftime("%H:%M:%S")
+def _screen(content: TopContent | None, failure: str, *, color: bool) -> str:
+    width, height = shutil.get_terminal_size((WIDTH_DEFAULT, HEIGHT_DEFAULT))
+    lines = laid_out(failure, width) if failure else []
+    if content is not None:
+        lines += page(content, width, rows=max(height - _FRAME_LINES, 2 * PARTS), color=color)
+    return "\n".join(lines[: height - 1])

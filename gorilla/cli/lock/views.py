@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 import msgspec
 from msgspec import UnsetType
 
-from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View
+from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, joined
 from gorilla.cli.terminal.times import between, duration, shown
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody, WaiterBody
 from gorilla.wire.history import HoldEntryBody
@@ -29,7 +29,7 @@ LIST_COLUMNS: Final = (
 )
 
 
-WHY: Final = {
+WAIT_ENDINGS: Final = {
     "timeout": "timed out",
     "hung_up": "hung up",
     "node_lost": "its node was lost",
@@ -40,7 +40,7 @@ WHY: Final = {
 }
 
 
-def given(value: _T | UnsetType | None) -> _T | None:
+def or_none(value: _T | UnsetType | None) -> _T | None:
     """Return the value of an optional field, or None if the answer does not have it."""
     return None if isinstance(value, UnsetType) else value
 
@@ -55,9 +55,9 @@ def owned(lock: LockBody, *, with_token: bool = True) -> Facts:
             ("fencing token", lock.fencing_token),
             ("left", _left(lock)),
             ("mode", _mode(lock)),
-            ("session", given(lock.session)),
-            ("waited", _length(given(lock.waited))),
-            ("reason", given(lock.reason)),
+            ("session", or_none(lock.session)),
+            ("waited", _length(or_none(lock.waited))),
+            ("reason", or_none(lock.reason)),
             ("metadata", metadata_text(lock.metadata)),
             ("asked to let go", _release_request(lock)),
         ]
@@ -79,21 +79,22 @@ def group(body: GroupBody) -> tuple[View, ...]:
     return Facts([("owner", first.owner), ("group token", body.group)]), Table(columns, rows)
 
 
-def party(one: HeldLockBody | WaiterBody | ExplainedHolderBody | HoldEntryBody) -> str:
+def owner_with_identity(
+    one: HeldLockBody | WaiterBody | ExplainedHolderBody | HoldEntryBody,
+) -> str:
     """Return an owner, with the identity that it proved: ``deploy-7 (ci-shop)``."""
-    identity = given(one.identity)
+    identity = or_none(one.identity)
     return f"{one.owner} ({identity})" if identity else one.owner
 
 
 def list_row(lock: HeldLockBody) -> Sequence[Cell]:
-    """Return the row of a lock in a list."""
     return (
         lock.resource,
-        party(lock),
+        owner_with_identity(lock),
         lock.fencing_token,
         duration(held_s(lock)),
         time_left(lock.timeout),
-        given(lock.waiting) or "",
+        or_none(lock.waiting) or "",
         _note(lock),
     )
 
@@ -124,7 +125,7 @@ def state(body: LockStateBody) -> tuple[View, ...]:
         views.append(_holders(body.holders))
     if body.waiters:
         views.append(_waiters(body.waiters))
-    if more := given(body.more_waiters):
+    if more := or_none(body.more_waiters):
         views.append(f"{more} more wait behind these.")
     return tuple(views)
 
@@ -153,7 +154,7 @@ def _holders(holders: Sequence[HeldLockBody]) -> Table:
         columns,
         [
             [
-                party(one),
+                owner_with_identity(one),
                 one.fencing_token,
                 duration(held_s(one)),
                 time_left(one.timeout),
@@ -174,47 +175,54 @@ def _waiters(waiters: Sequence[WaiterBody]) -> Table:
     )
     return Table(
         columns,
-        [[one.position, party(one), shown(one.since), _waiter_note(one)] for one in waiters],
+        [
+            [one.position, owner_with_identity(one), shown(one.since), _waiter_note(one)]
+            for one in waiters
+        ],
     )
 
 
 def _waiter_note(waiter: WaiterBody) -> str:
-    limit, mode, several = given(waiter.limit), given(waiter.mode), given(waiter.resources)
+    limit, mode, several = or_none(waiter.limit), or_none(waiter.mode), or_none(waiter.resources)
     parts = [
-        "its turn has come" if given(waiter.ready) else "",
+        "its turn has come" if or_none(waiter.ready) else "",
         "wants to share" if mode == SHARED else "",
         f"limit {limit}" if limit else "",
         f"for {len(several)} locks at once: {', '.join(several)}" if several else "",
-        f"session {waiter.session}" if given(waiter.session) else "",
+        f"session {waiter.session}" if or_none(waiter.session) else "",
         waiter.reason or "",
     ]
-    return "; ".join(part for part in parts if part)
+    return joined(parts)
 
 
 def _note(lock: HeldLockBody, *, of_holder: bool = False) -> Cell:
-    holders, limit, asked = given(lock.holders), given(lock.limit), given(lock.release_requested)
+    holders, limit, asked = (
+        or_none(lock.holders),
+        or_none(lock.limit),
+        or_none(lock.release_requested),
+    )
     parts = [
-        "shared" if given(lock.mode) == SHARED else "",
+        "shared" if or_none(lock.mode) == SHARED else "",
         f"limit {limit}" if limit and not of_holder else "",
         f"{holders} hold it" if holders else "",
-        f"session {lock.session}" if given(lock.session) else "",
-        given(lock.reason) or "",
+        f"session {lock.session}" if or_none(lock.session) else "",
+        or_none(lock.reason) or "",
         f"asked to let go by {asked.by}" if asked is not None else "",
     ]
-    text = "; ".join(part for part in parts if part)
+    text = joined(parts)
     return Styled(text, "warn") if asked is not None else text
 
 
 def _left(lock: LockBody) -> Cell:
-    if given(lock.session) is not None and not lock.timeout:
+    if or_none(lock.session) is not None and not lock.timeout:
         return None
     return f"{duration(lock.timeout)}, until {shown(lock.expire_at)} UTC"
 
 
 def _mode(lock: LockBody) -> str | None:
-    if given(lock.mode) == SHARED:
+    if or_none(lock.mode) == SHARED:
         return SHARED
-    limit = given(lock.limit)
+    limit = or_none(lock.limit)
     return f"one of {limit}" if limit else None
 
 
@@ -229,10 +237,10 @@ def metadata_text(metadata: msgspec.Raw) -> str | None:
 
 
 def _release_request(lock: LockBody) -> Cell:
-    asked = given(lock.release_requested)
+    asked = or_none(lock.release_requested)
     if asked is None:
         return None
-    reason = given(asked.reason)
+    reason = or_none(asked.reason)
     return Styled(
         f"by {asked.by}, {shown(asked.at)} UTC" + (f": {reason}" if reason else ""), "warn"
     )
@@ -242,15 +250,15 @@ def explanation(body: ExplanationBody) -> str:
     """Draw a tree of the holders of a lock and what each of them waits for."""
     branches: list[list[str]] = []
     for holder in body.holders:
-        reason = given(holder.reason)
+        reason = or_none(holder.reason)
         left = duration(holder.remaining)
-        held = f"held by {party(holder)} since {shown(holder.since)}, {left} left"
+        held = f"held by {owner_with_identity(holder)} since {shown(holder.since)}, {left} left"
         branches.append([held + (f" ({reason})" if reason else ""), *_chain(holder.waits_for)])
     if body.ahead:
         branches.append(
-            [f"{body.ahead} ahead in the queue", *_chain(given(body.first_waits_for) or ())]
+            [f"{body.ahead} ahead in the queue", *_chain(or_none(body.first_waits_for) or ())]
         )
-    if cooling := given(body.cooling):
+    if cooling := or_none(body.cooling):
         branches.append([f"kept free by its policy for {duration(cooling)}"])
     lines = [body.resource]
     for number, branch in enumerate(branches, start=1):

@@ -9,12 +9,16 @@ from msgspec import UNSET, UnsetType
 
 from gorilla.cli.failures import Exit, explained
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import WHY
-from gorilla.cli.options import LOCK, Verb
+from gorilla.cli.lock.views import WAIT_ENDINGS, or_none
+from gorilla.cli.options import (
+    PREFIX,
+    Verb,
+    option,
+)
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import GAP, Styled, row_lines, shown_safely
+from gorilla.cli.terminal.tables import GAP, Styled, joined, row_lines, shown_safely
 from gorilla.cli.terminal.times import duration
-from gorilla.client._sync.calls import Events
+from gorilla.client import Events
 from gorilla.client.errors import Unavailable
 from gorilla.wire.events import (
     EVENT_BODIES,
@@ -48,6 +52,7 @@ _STYLES: Final = {
     "member": "strong",
     "gap": "bad",
 }
+_EMPTY: Final = Styled("", "")
 _TIME_CELLS: Final = len("10:11:12")
 _DAY_CHARS: Final = len("2025-05-04")
 _TYPE_CELLS: Final = max(map(len, _STYLES))
@@ -66,30 +71,21 @@ _WIDE: Final = 100
         "gorilla lock watch --since 1234 --count 10",
     ],
 )
-@click.option(
-    "--prefix",
-    metavar="TEXT",
-    help="Only locks whose names begin with this text.",
-    shell_complete=LOCK,
-)
-@click.option("--owner", metavar="NAME", help="Only events of this owner.")
-@click.option(
-    "--type",
-    "types",
+@PREFIX
+@option("--owner NAME", "Only events of this owner.")
+@option(
+    "--type TYPE",
+    f"Only events of this type; repeat for several: {', '.join(EVENT_BODIES)}.",
+    click.Choice(list(EVENT_BODIES)),
+    to="types",
     multiple=True,
-    type=click.Choice(list(EVENT_BODIES)),
-    metavar="TYPE",
-    help=f"Only events of this type; repeat for several: {', '.join(EVENT_BODIES)}.",
 )
-@click.option(
-    "--since",
-    metavar="ID",
-    type=click.IntRange(0, EVENT_NUMBER_MAX),
-    help="Begin after the event with this ID. 0: with the oldest stored event.",
+@option(
+    "--since ID",
+    "Begin after the event with this ID. 0: with the oldest stored event.",
+    click.IntRange(0, EVENT_NUMBER_MAX),
 )
-@click.option(
-    "--count", metavar="N", type=click.IntRange(min=1), help="Exit after this many events."
-)
+@option("--count N", "Exit after this many events.", click.IntRange(min=1))
 @click.pass_obj
 def watch(
     cli: Cli,
@@ -107,7 +103,7 @@ def watch(
     """
     with cli.client().events(prefix, owner, types or None, since) as stream:
         try:
-            for event in itertools.islice(_happening(cli, stream), count):
+            for event in itertools.islice(_events(cli, stream), count):
                 cli.out.show_next(event, line(event, cli.out))
         except KeyboardInterrupt:
             last = stream.last_id
@@ -117,7 +113,7 @@ def watch(
     return Exit.OK
 
 
-def _happening(cli: Cli, stream: Events) -> Iterator[StreamBody]:
+def _events(cli: Cli, stream: Events) -> Iterator[StreamBody]:
     """Yield events. After the first one, an outage of the nodes does not end the stream."""
     while True:
         try:
@@ -147,17 +143,11 @@ def _cells(event: StreamBody) -> list[Styled]:
         return []
     if isinstance(event, GapEventBody):
         text = f"{event.from_} to {event.to}: {event.detail}"
-        return [
-            Styled("", ""),
-            Styled("gap", _STYLES["gap"]),
-            Styled("", ""),
-            Styled("", ""),
-            Styled(text, ""),
-        ]
+        return [_EMPTY, Styled("gap", _STYLES["gap"]), _EMPTY, _EMPTY, Styled(text, "")]
     kind = str(event.__struct_config__.tag)
     head = [Styled(event.at[11:], "dim"), Styled(kind, _STYLES[kind])]
     if isinstance(event, MemberEventBody):
-        return [*head, Styled(", ".join(event.members), ""), Styled("", ""), Styled("", "")]
+        return [*head, Styled(", ".join(event.members), ""), _EMPTY, _EMPTY]
     about = [Styled(event.resource, "strong"), Styled(event.owner, "")]
     return [*head, *about, Styled(_detail(event), "dim")]
 
@@ -175,18 +165,24 @@ def _detail(event: EventBody) -> str:
     match event:
         case AcquiredEventBody():
             waited = f"after {duration(event.waited)}" if event.waited else None
-            parts = [_number(event), _for(event.timeout), waited, _mode(event), _text(event.reason)]
+            parts = [
+                _number(event),
+                _for(event.timeout),
+                waited,
+                _mode(event),
+                or_none(event.reason),
+            ]
         case ExtendedEventBody():
             parts = [_number(event), _for(event.timeout)]
         case ReleasedEventBody() | ExpiredEventBody():
-            session = _text(event.session)
+            session = or_none(event.session)
             parts = [
                 _number(event),
                 f"held {duration(event.held)}",
                 f"with session {session}" if session else None,
             ]
         case ForcedEventBody():
-            by = _text(event.by)
+            by = or_none(event.by)
             parts = [
                 _number(event),
                 f"held {duration(event.held)}",
@@ -199,15 +195,15 @@ def _detail(event: EventBody) -> str:
                 f"place {event.position}",
                 f"for {duration(event.wait)} at most",
                 behind,
-                _text(event.reason),
+                or_none(event.reason),
             ]
         case LeftEventBody():
-            parts = [f"after {duration(event.waited)}", WHY[event.why]]
+            parts = [f"after {duration(event.waited)}", WAIT_ENDINGS[event.why]]
         case ReleaseRequestedEventBody():
-            parts = [_number(event), f"asked by {event.by}", _text(event.reason)]
+            parts = [_number(event), f"asked by {event.by}", or_none(event.reason)]
         case _:
-            parts = [_text(getattr(event, "reason", UNSET))]
-    return ", ".join(part for part in parts if part)
+            parts = [or_none(getattr(event, "reason", UNSET))]
+    return joined(parts, ", ")
 
 
 def _number(event: object) -> str:
@@ -223,7 +219,3 @@ def _mode(event: AcquiredEventBody) -> str | None:
         return SHARED
     limit = event.limit
     return f"limit {limit}" if isinstance(limit, int) and limit > 1 else None
-
-
-def _text(value: str | int | UnsetType) -> str | None:
-    return None if isinstance(value, UnsetType) else str(value)

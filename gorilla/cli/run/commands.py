@@ -1,30 +1,38 @@
 """``gorilla run`` and ``gorilla elect``: a command that runs only while a lock is held."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, TypedDict
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
-from click.shell_completion import CompletionItem
-from typing_extensions import Unpack, override
+from typing_extensions import override
 
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.invocation import PROGRAM, Cli
-from gorilla.cli.options import LOCK, TIMEOUT, WAIT, Verb
-from gorilla.cli.run.job import Job, Ran
-from gorilla.cli.run.lock import LockRequest
+from gorilla.cli.options import (
+    HOLDERS,
+    REASON,
+    RESOURCE,
+    TIMEOUT,
+    WAIT,
+    Verb,
+    flag,
+    mode_of,
+    option,
+)
+from gorilla.cli.run.job import Job, Outcome
+from gorilla.cli.run.lock import JobOptions
 from gorilla.cli.run.plan import TIMEOUT_S
 from gorilla.cli.run.wrapper import WaitAborted
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.lock import ELECTION_S, lock_of_election
 from gorilla.client.errors import GorillaError, LockLost, OutcomeUnknown, Unavailable
-from gorilla.wire.bodies import HOLDERS_MAX
-from gorilla.wire.lock_requests import EXCLUSIVE, SHARED
 
-# Finds the end of the options of ``gorilla run``: all words from the command on belong to it.
-#
-# ``flock``, ``timeout``, ``nice`` and ``sudo`` do the same. Release 0.1.0 also took its own options
-# from behind the command, unless ``--`` preceded it. A user who certainly relies on that gets a
-# warning.
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+# -- where the command begins
 
 END: Final = "--"
 OURS_ALONE: Final = frozenset({"--no-wait", "--pass-token", "--wait-all"})
@@ -74,7 +82,12 @@ def _read(args: Sequence[str], options: Mapping[str, click.Option]) -> Iterator[
 
 
 class CommandVerb(Verb):
-    """A verb with one argument of its own, followed by a command with its own arguments."""
+    """A verb with one argument of its own, and then a command: all further words belong to that.
+
+    ``flock``, ``timeout``, ``nice`` and ``sudo`` do the same. Release 0.1.0 also took its own
+    options from behind the command, unless ``--`` preceded it. A user who certainly relies on that
+    gets a warning.
+    """
 
     def command_at(self, ctx: click.Context, args: Sequence[str]) -> int | None:
         """Return the index of the command's first word; None after ``--``, or if it is missing."""
@@ -105,7 +118,7 @@ class CommandVerb(Verb):
         return super().invoke(ctx)
 
     @override
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
         # The options of the command are unknown here.
         return [] if ctx.params.get("command") else super().shell_complete(ctx, incomplete)
 
@@ -132,26 +145,30 @@ def _accepted_before(
     return tuple(dict.fromkeys(names)) if OURS_ALONE.intersection(names) else ()
 
 
+# -- the commands
+
 CODE_MAX: Final = 255
 
+AGAIN_S_MIN: Final = 1.0
+AGAIN_S_MAX: Final = 30.0
+"""Limits of the pause before the next campaign (seconds). It doubles each time, until a term lasts
+longer than the maximum."""
 
-class _RunRequest(TypedDict):
-    """The options of ``run``."""
-
-    wait: float | None
-    no_wait: bool
-    timeout: float
-    shared: bool
-    limit: int | None
-    owner: str | None
-    reason: str | None
-    session: bool
-    kill_after: float | None
-    conflict_exit_code: int
-    quiet: bool
-    pass_token: bool
-    wait_all: bool
-    max_runtime: float | None
+_COMMAND: Final = click.argument(
+    "command", metavar="[--] COMMAND...", nargs=-1, required=True, type=click.UNPROCESSED
+)
+_MAX_RUNTIME: Final = option(
+    "--max-runtime SECONDS",
+    "End the command, and everything that it started, after this time.",
+    TIMEOUT,
+)
+_NO_REUSE: Final = flag("--no-reuse", "Always on: no run gets another's hold.", expose_value=False)
+_kill_after: Final = partial(
+    option,
+    "--kill-after SECONDS",
+    "Time from SIGTERM to SIGKILL when Gorilla ends the command itself. [a quarter of --timeout, "
+    "up to 10]",
+)
 
 
 @click.command(
@@ -163,82 +180,53 @@ class _RunRequest(TypedDict):
         "gorilla run gpu --limit 4 -- python train.py",
     ],
 )
-@click.argument("resource", shell_complete=LOCK)
-@click.argument(
-    "command", metavar="[--] COMMAND...", nargs=-1, required=True, type=click.UNPROCESSED
-)
-@click.option(
-    "--wait",
-    metavar="SECONDS",
-    type=WAIT,
-    help="Longest time to wait for the lock. [no limit]",
-)
-@click.option("--no-wait", is_flag=True, help="Don't wait for the lock.")
-@click.option(
-    "--timeout",
-    metavar="SECONDS",
-    type=TIMEOUT,
+@RESOURCE
+@_COMMAND
+@option("--wait SECONDS", "Longest time to wait for the lock. [no limit]", WAIT)
+@flag("--no-wait", "Don't wait for the lock.")
+@option(
+    "--timeout SECONDS",
+    "How long the lock is held after its last extension; it is extended automatically.",
+    TIMEOUT,
     default=TIMEOUT_S,
-    show_default=True,
-    help="How long the lock is held after its last extension; it is extended automatically.",
 )
-@click.option(
-    "--kill-after",
-    metavar="SECONDS",
-    type=WAIT,
-    help="Time from SIGTERM to SIGKILL when Gorilla ends the command itself. [a quarter of "
-    "--timeout, up to 10]",
+@_kill_after(WAIT)
+@_MAX_RUNTIME
+@flag("--shared", "Share the lock with other shared holders.")
+@HOLDERS
+@option(
+    "--owner NAME",
+    "Name of the holder, for people and policies. Runs of one owner exclude each other too.",
 )
-@click.option(
-    "--max-runtime",
-    metavar="SECONDS",
-    type=TIMEOUT,
-    help="End the command, and everything that it started, after this time.",
-)
-@click.option("--shared", is_flag=True, help="Share the lock with other shared holders.")
-@click.option(
-    "--limit",
-    metavar="N",
-    type=click.IntRange(1, HOLDERS_MAX),
-    help="How many may hold the lock at once.",
-)
-@click.option(
-    "--owner",
-    metavar="NAME",
-    help="Name of the holder, for people and policies. Runs of one owner exclude each other too.",
-)
-@click.option(
-    "--no-reuse", is_flag=True, expose_value=False, help="Always on: no run gets another's hold."
-)
-@click.option(
-    "--reason", metavar="TEXT", help="What you need the lock for; shown to those who wait."
-)
-@click.option(
+@_NO_REUSE
+@REASON
+@flag(
     "--session",
-    is_flag=True,
-    help="Hold the lock in a session. Locks that the command acquires in the session end with it.",
+    "Hold the lock in a session. Locks that the command acquires in the session end with it.",
 )
-@click.option(
+@flag(
     "--pass-token",
-    is_flag=True,
-    help="Pass the lock's secret to the command as GORILLA_LOCK_TOKEN. Implies --session.",
+    "Pass the lock's secret to the command as GORILLA_LOCK_TOKEN. Implies --session.",
 )
-@click.option(
-    "--wait-all",
-    is_flag=True,
-    help="Hold the lock until everything that the command started has ended too.",
-)
-@click.option(
-    "--conflict-exit-code",
-    metavar="N",
-    type=click.IntRange(0, CODE_MAX),
+@flag("--wait-all", "Hold the lock until everything that the command started has ended too.")
+@option(
+    "--conflict-exit-code N",
+    "Exit code when somebody else holds the lock.",
+    click.IntRange(0, CODE_MAX),
     default=int(Exit.CONFLICT),
-    show_default=True,
-    help="Exit code when somebody else holds the lock.",
 )
-@click.option("-q", "--quiet", is_flag=True, help="Don't report who holds the lock while waiting.")
+@flag("-q, --quiet", "Don't report who holds the lock while waiting.")
 @click.pass_obj
-def run(cli: Cli, /, resource: str, command: tuple[str, ...], **asked: Unpack[_RunRequest]) -> int:
+def run(
+    cli: Cli,
+    /,
+    *,
+    command: tuple[str, ...],
+    no_wait: bool,
+    shared: bool,
+    conflict_exit_code: int,
+    **given: Any,
+) -> int:
     """Run a command while a lock is held.
 
     If the lock is lost, or might be lost, the command and everything that it started are ended
@@ -247,10 +235,14 @@ def run(cli: Cli, /, resource: str, command: tuple[str, ...], **asked: Unpack[_R
     GORILLA_FENCING_TOKEN, GORILLA_LOCK_RESOURCE and GORILLA_LOCK_OWNER. The exit code is that of
     the command, or 79 if the lock was lost.
     """
-    wish = _wish_of(cli, resource, asked)
-    with Job(cli, command, wish) as job:
+    if no_wait and given["wait"]:
+        raise CommandError("Use either --wait or --no-wait, not both.")
+    if no_wait:
+        given["wait"] = 0
+    options = _job_options(cli, mode=mode_of(shared=shared, limit=given["limit"]), **given)
+    with Job(cli, command, options) as job:
         try:
-            grip = job.take()
+            lock = job.acquire()
         except WaitAborted as signalled:
             return 128 + signalled.number
         except GorillaError as error:
@@ -258,54 +250,8 @@ def run(cli: Cli, /, resource: str, command: tuple[str, ...], **asked: Unpack[_R
             if failure.code is not Exit.CONFLICT:
                 raise
             cli.out.say(f"{PROGRAM}: {failure.sentence}", "bad")
-            return asked["conflict_exit_code"]
-        return job.run(
-            grip,
-            with_token=asked["pass_token"],
-            waits_for_all=asked["wait_all"],
-            max_runtime_s=asked["max_runtime"],
-        ).code
-
-
-def _wish_of(cli: Cli, resource: str, asked: _RunRequest) -> LockRequest:
-    """Return the requested lock; refuse options that contradict each other."""
-    if asked["no_wait"] and asked["wait"]:
-        raise CommandError("Use either --wait or --no-wait, not both.")
-    if asked["shared"] and (asked["limit"] or 1) > 1:
-        raise CommandError("A shared lock has no limit: leave out --limit or --shared.")
-    return LockRequest(
-        resource=resource,
-        timeout_s=asked["timeout"],
-        wait_s=0 if asked["no_wait"] else asked["wait"],
-        # Two sessions of one owner are two holders, but two requests of one owner are a retry.
-        in_session=asked["session"] or asked["pass_token"] or asked["owner"] is not None,
-        owner=asked["owner"] or cli.owner(),
-        mode=SHARED if asked["shared"] else EXCLUSIVE,
-        limit=asked["limit"],
-        reason=asked["reason"],
-        kill_after_s=asked["kill_after"],
-        is_quiet=asked["quiet"],
-    )
-
-
-AGAIN_S_MIN: Final = 1.0
-AGAIN_S_MAX: Final = 30.0
-"""Limits of the pause before the next campaign (seconds). It doubles each time, until a term lasts
-longer than the maximum."""
-
-
-class _ElectRequest(TypedDict):
-    """The options of ``elect``."""
-
-    timeout: float
-    kill_after: float | None
-    owner: str | None
-    reason: str | None
-    once: bool
-    restart: bool
-    wait_all: bool
-    max_runtime: float | None
-    quiet: bool
+            return conflict_exit_code
+        return job.run(lock).code
 
 
 @click.command(
@@ -317,45 +263,26 @@ class _ElectRequest(TypedDict):
     ],
 )
 @click.argument("name")
-@click.argument(
-    "command", metavar="[--] COMMAND...", nargs=-1, required=True, type=click.UNPROCESSED
-)
-@click.option(
-    "--timeout",
-    metavar="SECONDS",
-    type=TIMEOUT,
+@_COMMAND
+@option(
+    "--timeout SECONDS",
+    "How long a term lasts after its leader has last extended it.",
+    TIMEOUT,
     default=ELECTION_S,
-    show_default=True,
-    help="How long a term lasts after its leader has last extended it.",
 )
-@click.option(
-    "--kill-after",
-    metavar="SECONDS",
-    type=TIMEOUT,
-    help="Time from SIGTERM to SIGKILL when Gorilla ends the command itself. [a quarter of "
-    "--timeout, up to 10]",
-)
-@click.option(
-    "--max-runtime",
-    metavar="SECONDS",
-    type=TIMEOUT,
-    help="End the command, and everything that it started, after this time.",
-)
-@click.option("--owner", metavar="NAME", help="Name of the candidate, for people and policies.")
-@click.option(
-    "--no-reuse", is_flag=True, expose_value=False, help="Always on: no run gets another's hold."
-)
-@click.option("--reason", metavar="TEXT", help="Why you want to lead; shown to those who wait.")
-@click.option("--once", is_flag=True, help="Exit when leadership is lost; don't campaign again.")
-@click.option("--restart", is_flag=True, help="Campaign again when the command exits by itself.")
-@click.option(
-    "--wait-all",
-    is_flag=True,
-    help="Lead until everything that the command started has ended too.",
-)
-@click.option("-q", "--quiet", is_flag=True, help="Don't report who leads while waiting.")
+@_kill_after(TIMEOUT)
+@_MAX_RUNTIME
+@option("--owner NAME", "Name of the candidate, for people and policies.")
+@_NO_REUSE
+@option("--reason TEXT", "Why you want to lead; shown to those who wait.")
+@flag("--once", "Exit when leadership is lost; don't campaign again.")
+@flag("--restart", "Campaign again when the command exits by itself.")
+@flag("--wait-all", "Lead until everything that the command started has ended too.")
+@flag("-q, --quiet", "Don't report who leads while waiting.")
 @click.pass_obj
-def elect(cli: Cli, /, name: str, command: tuple[str, ...], **asked: Unpack[_ElectRequest]) -> int:
+def elect(
+    cli: Cli, /, *, name: str, command: tuple[str, ...], once: bool, restart: bool, **given: Any
+) -> int:
     """Run a command while this process is the leader of election NAME.
 
     Each election has one leader at a time. This process campaigns until it leads, even while no
@@ -364,38 +291,32 @@ def elect(cli: Cli, /, name: str, command: tuple[str, ...], **asked: Unpack[_Ele
     exits by itself, the process exits with the same code. If a signal ends the command, the process
     leads until everything that the command started has ended.
     """
-    wish = LockRequest(
-        resource=_lock_of(name),
-        timeout_s=asked["timeout"],
-        wait_s=None,
-        outlives_outages=True,
-        owner=asked["owner"] or cli.owner(),
-        in_session=asked["owner"] is not None,
-        mode=EXCLUSIVE,
-        reason=asked["reason"],
-        kill_after_s=asked["kill_after"],
-        is_quiet=asked["quiet"],
-    )
-    with Job(cli, command, wish) as job:
-        return _campaign(cli, job, asked)
-
-
-def _lock_of(name: str) -> str:
     try:
-        return lock_of_election(name)
+        resource = lock_of_election(name)
     except ValueError as error:
         raise CommandError(f"{error}.") from error
+    options = _job_options(cli, resource=resource, outlives_outages=True, **given)
+    with Job(cli, command, options) as job:
+        return _campaign(cli, job, once=once, restart=restart)
 
 
-def _campaign(cli: Cli, job: Job, asked: _ElectRequest) -> int:
+def _job_options(cli: Cli, owner: str | None, **fields: Any) -> JobOptions:
+    options = JobOptions(owner=owner or cli.owner(), **fields)
+    # Two sessions of one owner are two holders, but two requests of one owner are a retry.
+    return replace(options, session=options.session or options.pass_token or owner is not None)
+
+
+def _campaign(cli: Cli, job: Job, *, once: bool, restart: bool) -> int:
     """Campaign and lead until the run is over; return the exit code."""
     pause_s = AGAIN_S_MIN
     try:
         while True:
             began_s = now_s()
-            ran = _term(cli, job, asked)
-            if ran is not None and _is_over(job, ran, asked):
-                return ran.code
+            outcome = _term(cli, job)
+            if outcome is not None:
+                must_end = job.wrapper.asked_to_end is not None or job.wrapper.is_unguarded
+                if must_end or (once if outcome.was_lost else not restart):
+                    return outcome.code
             pause_s = AGAIN_S_MIN if now_s() - began_s > AGAIN_S_MAX else pause_s
             job.wrapper.pause(pause_s)
             pause_s = min(AGAIN_S_MAX, 2 * pause_s)
@@ -403,19 +324,13 @@ def _campaign(cli: Cli, job: Job, asked: _ElectRequest) -> int:
         return 128 + signalled.number
 
 
-def _term(cli: Cli, job: Job, asked: _ElectRequest) -> Ran | None:
+def _term(cli: Cli, job: Job) -> Outcome | None:
     """Campaign and lead once; return None if this failed for a reason that may pass."""
     cli.out.remark("Campaigning.")
     try:
-        grip = job.take()
+        lock = job.acquire()
     except (Unavailable, OutcomeUnknown, LockLost) as error:
         cli.out.warn(explained(error).sentence)
         return None
-    cli.out.remark(f"Leading, term {grip.fencing_token}.")
-    return job.run(grip, waits_for_all=asked["wait_all"], max_runtime_s=asked["max_runtime"])
-
-
-def _is_over(job: Job, ran: Ran, asked: _ElectRequest) -> bool:
-    if job.wrapper.asked_to_end is not None or job.wrapper.is_unguarded:
-        return True
-    return asked["once"] if ran.was_lost else not asked["restart"]
+    cli.out.remark(f"Leading, term {lock.fencing_token}.")
+    return job.run(lock)

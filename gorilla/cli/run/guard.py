@@ -21,7 +21,7 @@ from math import inf
 from typing import Final, NoReturn
 
 from gorilla.cli.run.kernel import Watch, adopt_orphans, hurry, name_process
-from gorilla.cli.run.plan import ENDS, Aftermath, Plan, Step, Timing, Why
+from gorilla.cli.run.plan import ENDS, Leftovers, Plan, Step, Why
 from gorilla.cli.run.processes import (
     Command,
     CommandNotStarted,
@@ -36,11 +36,11 @@ from gorilla.cli.run.protocol import (
     Ended,
     EndingNotice,
     Extend,
+    Forward,
     FromGuard,
     LeftoversNotice,
     Link,
     NotStarted,
-    Pass,
     Start,
     Started,
     Stuck,
@@ -53,11 +53,11 @@ AGAIN_S: Final = 0.02
 """Pause between two attempts to kill processes that are new, or slow to die (seconds)."""
 STUCK_AFTER_S: Final = 0.5
 """Time after which a process that survives SIGKILL is reported (seconds)."""
-TELL_S: Final = 0.1
+STDERR_S_MAX: Final = 0.1
 """Time limit of a write to stderr, which may be a full pipe or a terminal stopped by Ctrl-S
 (seconds)."""
 
-_UNHEARD: Final = (
+_IGNORED: Final = (
     signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2,
     signal.SIGALRM, signal.SIGPIPE, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
 )  # fmt: skip
@@ -98,10 +98,10 @@ def _be_guard(command: Command, ours: socket.socket, theirs: socket.socket) -> N
         gc.disable()
         adopt_orphans()
         name_process(NAME)
-        _Watching(command, Link(theirs, ToGuard)).run()
+        _GuardLoop(command, Link(theirs, ToGuard)).run()
         code = 0
     except BaseException:  # the kernel and the wrapper now end the command
-        _tell(traceback.format_exc())
+        _write_stderr(traceback.format_exc())
     finally:
         os._exit(code)
 
@@ -110,23 +110,23 @@ class _WakeupPipe:
     """A pipe that becomes readable when a child has ended. The guard ignores all other signals."""
 
     def __init__(self) -> None:
-        for number in _UNHEARD:
+        for number in _IGNORED:
             signal.signal(number, signal.SIG_IGN)
-        self.file, rope = os.pipe()
-        for end in (self.file, rope):
+        self.file, write_end = os.pipe()
+        for end in (self.file, write_end):
             os.set_blocking(end, False)
-        signal.set_wakeup_fd(rope, warn_on_full_buffer=False)
+        signal.set_wakeup_fd(write_end, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
-    def silence(self) -> None:
+    def drain(self) -> None:
         """Empty the pipe, so that it reports the next end."""
         with contextlib.suppress(BlockingIOError):
             while os.read(self.file, 4096):
                 continue
 
 
-class _Watching:
+class _GuardLoop:
     """The loop of the guard: runs one command after the other until the wrapper hangs up."""
 
     def __init__(self, command: Command, link: Link[ToGuard]) -> None:
@@ -134,25 +134,25 @@ class _Watching:
         self._link = link
         self._watch = Watch()
         self._watch.add(link.fileno())
-        self._bell = _WakeupPipe()
-        self._watch.add(self._bell.file)
-        self._family: ProcessTree | None = None
+        self._wakeup = _WakeupPipe()
+        self._watch.add(self._wakeup.file)
+        self._tree: ProcessTree | None = None
         self._plan: Plan | None = None
-        self._aftermath = Aftermath(waits_for_all=False)
-        self._is_ending_told = False
+        self._leftovers = Leftovers(waits_for_all=False)
+        self._is_ending_reported = False
         self._killing_since_s: float | None = None
-        self._is_stuck_told = False
-        self._is_alone = False
+        self._is_stuck_reported = False
+        self._is_wrapper_gone = False
 
     def run(self) -> None:
         """Run until the wrapper is gone and no command is left."""
-        while not (self._is_alone and self._family is None):
+        while not (self._is_wrapper_gone and self._tree is None):
             ready = self._watch.until(self._wake_s())
-            if not self._is_alone and self._link.fileno() in ready:
-                self._hear()
-            self._bell.silence()
-            if self._family is not None:
-                self._look_after(self._family)
+            if not self._is_wrapper_gone and self._link.fileno() in ready:
+                self._receive()
+            self._wakeup.drain()
+            if self._tree is not None:
+                self._supervise(self._tree)
 
     def _wake_s(self) -> float:
         if self._plan is None:
@@ -161,22 +161,22 @@ class _Watching:
             return now_s() + AGAIN_S
         if self._plan.why is not None:
             return self._plan.wake_s()
-        return min(self._plan.wake_s(), self._aftermath.wake_s())
+        return min(self._plan.wake_s(), self._leftovers.wake_s())
 
     # -- messages
 
-    def _hear(self) -> None:
-        messages = self._link.hear()
+    def _receive(self) -> None:
+        messages = self._link.receive()
         if messages is None:
-            self._is_alone = True
+            self._is_wrapper_gone = True
             self._watch.remove(self._link.fileno())
             if self._plan is not None:
                 self._plan.end(now_s(), Why.WRAPPER_GONE)
             return
         for message in messages:
-            self._obey(message)
+            self._handle(message)
 
-    def _obey(self, message: ToGuard) -> None:
+    def _handle(self, message: ToGuard) -> None:
         match message:
             case Start():
                 self._start(message)
@@ -184,121 +184,120 @@ class _Watching:
                 self._plan.extend(own(deadline))
             case End(why, at_once) if self._plan is not None:
                 (self._plan.kill if at_once else self._plan.end)(now_s(), why)
-            case Pass() if self._family is not None:
-                self._pass(message, self._family)
+            case Forward() if self._tree is not None:
+                self._forward(message, self._tree)
             case _:
                 return  # about a command that has ended meanwhile
 
-    def _pass(self, order: Pass, family: ProcessTree) -> None:
+    def _forward(self, order: Forward, tree: ProcessTree) -> None:
         """Forward a signal to the command, or to everything that it has left."""
-        family.collect()
+        tree.collect()
         if order.number in ENDS:
-            self._aftermath.tell(now_s(), order.number)
-        if family.code is not None and order.to_group:
-            (family.signal_others if order.has_group else family.signal_all)(order.number)
+            self._leftovers.signalled(now_s(), order.number)
+        if tree.code is not None and order.to_group:
+            (tree.signal_others if order.has_group else tree.signal_all)(order.number)
         elif not order.has_group:
-            (family.signal_group if order.to_group else family.signal_command)(order.number)
+            (tree.signal_group if order.to_group else tree.signal_command)(order.number)
         if order.number in ENDS:
-            family.wake()
+            tree.wake()
 
     def _start(self, order: Start) -> None:
         overdue_s = inf if order.max_runtime_s is None else now_s() + order.max_runtime_s
-        timing = Timing(order.kill_after_s, order.margin_s)
-        plan = Plan(timing, own(order.deadline), overdue_s)
+        plan = Plan(order.timing, own(order.deadline), overdue_s)
         if plan.due(now_s()) is not None:
-            self._link.say(Ended(code=None, why=plan.why))
+            self._link.send(Ended(code=None, why=plan.why))
             return
         try:
             environment = {**os.environ, **order.added}
             pid = start(self._command, environment, until_s=plan.wake_s())
         except CommandNotStarted as error:
-            self._link.say(NotStarted(error.number))
+            self._link.send(NotStarted(error.number))
             return
         except OSError as error:
-            self._link.say(NotStarted(error.errno or errno.EAGAIN))
+            self._link.send(NotStarted(error.errno or errno.EAGAIN))
             return
         hurry(self._command.inherited.niceness)
         self._plan = plan
-        self._family = ProcessTree(pid, self._command.group)
-        self._aftermath = Aftermath(waits_for_all=order.waits_for_all)
+        self._tree = ProcessTree(pid, self._command.group)
+        self._leftovers = Leftovers(waits_for_all=order.waits_for_all)
         self._killing_since_s = None
-        self._is_ending_told = self._is_stuck_told = False
-        self._link.say(Started(pid))
+        self._is_ending_reported = self._is_stuck_reported = False
+        self._link.send(Started(pid))
 
     # -- actions
 
-    def _look_after(self, family: ProcessTree) -> None:
+    def _supervise(self, tree: ProcessTree) -> None:
         assert self._plan is not None
-        family.collect()
-        if self._is_over(family):
+        tree.collect()
+        if self._is_over(tree):
             return
         step = self._plan.due(now_s())
         if step is Step.TERM:
-            self._tell_ending(self._plan)
-            family.signal_all(signal.SIGTERM)
-            family.signal_all(signal.SIGCONT)
+            self._report_ending(self._plan)
+            tree.signal_all(signal.SIGTERM)
+            tree.signal_all(signal.SIGCONT)
         elif step is Step.KILL:
-            self._kill(family, self._plan)
-        elif self._plan.why is None and self._aftermath.speaks(now_s()):
-            self._link.say(LeftoversNotice(some_below(os.getpid()), family.code))
+            self._kill(tree, self._plan)
+        elif self._plan.why is None and self._leftovers.is_report_due(now_s()):
+            self._link.send(LeftoversNotice(some_below(os.getpid()), tree.code))
 
-    def _is_over(self, family: ProcessTree) -> bool:
+    def _is_over(self, tree: ProcessTree) -> bool:
         """Return whether the command, and all else that must end, has ended; if so, report it."""
         assert self._plan is not None
-        if family.code is None:
+        if tree.code is None:
             return False
-        self._aftermath.end(now_s(), family.code)
+        self._leftovers.end(now_s(), tree.code)
         # Only the absence of children is certain: lists of processes change while they are read.
-        if family.is_alone() and family.forget():
+        if tree.is_alone() and tree.forget():
             rest: tuple[Process, ...] = ()
-        elif self._plan.why is None and self._aftermath.lets_go(now_s()):
-            rest = family.rest()
-            family.forget()
+        elif self._plan.why is None and self._leftovers.stops_waiting(now_s()):
+            rest = tree.rest()
+            tree.forget()
         else:
             return False
-        self._link.say(Ended(family.code, self._plan.why, rest))
-        self._family, self._plan = None, None
+        self._link.send(Ended(tree.code, self._plan.why, rest))
+        self._tree, self._plan = None, None
         return True
 
-    def _kill(self, family: ProcessTree, plan: Plan) -> None:
+    def _kill(self, tree: ProcessTree, plan: Plan) -> None:
         if self._killing_since_s is None:
             self._killing_since_s = now_s()
-            if not self._is_ending_told:
-                self._tell_ending(plan)
-        family.signal_all(signal.SIGKILL)
-        family.collect()
-        if now_s() - self._killing_since_s > STUCK_AFTER_S and not self._is_stuck_told:
-            self._is_stuck_told = True
-            self._tell_stuck(some_below(os.getpid()))
+            if not self._is_ending_reported:
+                self._report_ending(plan)
+        tree.signal_all(signal.SIGKILL)
+        tree.collect()
+        if now_s() - self._killing_since_s > STUCK_AFTER_S and not self._is_stuck_reported:
+            self._is_stuck_reported = True
+            self._report_stuck(some_below(os.getpid()))
 
-    def _tell_ending(self, plan: Plan) -> None:
+    def _report_ending(self, plan: Plan) -> None:
         assert plan.why is not None
-        self._is_ending_told = True
-        if self._is_alone:
+        self._is_ending_reported = True
+        if self._is_wrapper_gone:
             _say("the process that held the lock has ended, so the command is ended too")
         else:
-            self._link.say(EndingNotice(plan.why))
+            self._link.send(EndingNotice(plan.why))
 
-    def _tell_stuck(self, who: tuple[Process, ...]) -> None:
-        if self._is_alone:
+    def _report_stuck(self, who: tuple[Process, ...]) -> None:
+        if self._is_wrapper_gone:
             _say(f"still running after SIGKILL, and nothing more can be done: {named(who)}")
         else:
-            self._link.say(Stuck(who))
+            self._link.send(Stuck(who))
 
 
 def _say(sentence: str) -> None:
     """Write a sentence to stderr, because the wrapper is no longer there to do it."""
-    _tell(f"gorilla: {sentence}.\n")
+    _write_stderr(f"gorilla: {sentence}.\n")
 
 
-def _tell(text: str) -> None:
-    """Write to stderr in a thread, and give up after ``TELL_S``: a write can't be interrupted."""
+def _write_stderr(text: str) -> None:
+    """Write in a thread, and give up after ``STDERR_S_MAX``: a write can't be interrupted."""
 
     def write() -> None:
         with contextlib.suppress(OSError):
             os.write(2, text.encode(errors="replace"))
 
     with contextlib.suppress(RuntimeError):  # no further thread may be allowed
-        telling = threading.Thread(target=write, daemon=True)
-        telling.start()
-        telling.join(TELL_S)
+        writer = threading.Thread(target=write, daemon=True)
+        writer.start()
+        writer.join(STDERR_S_MAX)

@@ -1,23 +1,23 @@
 """The common part of ``gorilla run`` and ``gorilla elect``: a command, its guard and its lock."""
 
 import atexit
+import errno
 import logging
 import os
 import shutil
 import signal
 from dataclasses import dataclass
-from types import TracebackType
 from typing import TYPE_CHECKING, Final, Self
 
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.invocation import PROGRAM, Cli
 from gorilla.cli.run.guard import start_guard
-from gorilla.cli.run.lock import AcquiredLock, Acquirer, LockRequest
-from gorilla.cli.run.plan import Why, deadly_signal, signal_name
+from gorilla.cli.run.lock import AcquiredLock, Acquirer, JobOptions
+from gorilla.cli.run.plan import Why, deadly_signal, signal_name, timing_of
 from gorilla.cli.run.processes import Command, named
 from gorilla.cli.run.protocol import Ended, NotStarted
 from gorilla.cli.run.watchers import FIRST_S, TIMEOUT_S_MIN, RevocationWatcher, TokenWatcher
-from gorilla.cli.run.wrapper import Task, WaitAborted, Wrapper, belongs_to_terminal
+from gorilla.cli.run.wrapper import WaitAborted, Wrapper, belongs_to_terminal
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
 
@@ -33,14 +33,14 @@ _CODES: Final[dict[Why | None, Exit]] = {
 }
 """Exit codes for commands that were ended for one of these reasons."""
 
-_UNTOLD: Final = (signal.SIGINT, signal.SIGPIPE)
+_UNREPORTED: Final = (signal.SIGINT, signal.SIGPIPE)
 """As in shells, these are not reported: they come from Ctrl-C, and from ``| head``."""
 
-_NOT_FOUND: Final = frozenset({2, 20})  # ENOENT, ENOTDIR
+_NOT_FOUND: Final = frozenset({errno.ENOENT, errno.ENOTDIR})
 
 
 @dataclass(frozen=True)
-class Ran:
+class Outcome:
     """The end of a command that ran under the lock.
 
     Attributes:
@@ -56,28 +56,25 @@ class Ran:
 class Job:
     """A command under a guard, which can be run several times."""
 
-    def __init__(self, cli: Cli, words: tuple[str, ...], wish: LockRequest) -> None:
+    def __init__(self, cli: Cli, words: tuple[str, ...], options: JobOptions) -> None:
         """Start the guard; this process must have no other threads yet.
-
-        Args:
-            cli: The command line.
-            words: The command.
-            wish: The requested lock.
 
         Raises:
             CommandError: The command does not exist, or the lease is too short.
 
         """
-        wish.lease()
+        try:
+            timing_of(options.timeout, options.kill_after)
+        except ValueError as error:
+            raise CommandError(f"--timeout: {error}.") from error
         _check_command(words)
         # Our own messages report what happened.
         logging.getLogger("gorilla.client").addHandler(logging.NullHandler())
         self._cli = cli
         self._words = words
-        self._wish = wish
-        self._client: Client | None = None
-        self._watching: Client | None = None
-        self._token: TokenWatcher | None = None
+        self._options = options
+        self._watch_client: Client | None = None
+        self._token_watcher: TokenWatcher | None = None
         self._was_granted = False
         os.environ.pop("GORILLA_LOCK_TOKEN", None)  # it may belong to another lock
         has_terminal = belongs_to_terminal()
@@ -89,22 +86,15 @@ class Job:
         """Return this job; its guard ends with the block."""
         return self
 
-    def __exit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
-        """End the guard."""
-        if self._token is not None:
-            self._token.end(FIRST_S if self._was_granted else 0.0)
+    def __exit__(self, *_error: object) -> None:
+        if self._token_watcher is not None:
+            self._token_watcher.end(FIRST_S if self._was_granted else 0.0)
         self.wrapper.close()
 
     def say(self, sentence: str) -> None:
-        """Show a message to people."""
         self._cli.out.say(f"{PROGRAM}: {sentence}.", "bad")
 
-    def take(self) -> AcquiredLock:
+    def acquire(self) -> AcquiredLock:
         """Wait for the lock.
 
         Raises:
@@ -112,117 +102,113 @@ class Job:
             GorillaError: The lock can't be acquired.
 
         """
-        client = self._cli.client() if self._client is None else self._client
-        self._token = self._token or TokenWatcher(client.settings, self._cli.out.warn)
-        taker = Acquirer(client, self._wish, self.wrapper.lost, self._cli.out)
+        client = self._cli.client()
+        self._token_watcher = self._token_watcher or TokenWatcher(
+            client.settings, self._cli.out.warn
+        )
+        acquirer = Acquirer(client, self._options, self.wrapper.lost, self._cli.out)
         try:
-            grip = self.wrapper.take(taker.take)
+            lock = self.wrapper.acquire(acquirer.acquire)
         except WaitAborted:
-            if not taker.give_up(lambda: self._cli.client(deadline_s=GIVE_UP_S)):
+            if not acquirer.give_up(lambda: self._cli.client(deadline_s=GIVE_UP_S)):
                 self.say(
-                    f"{self._wish.resource} may have been granted just then; if so, it stays held "
-                    f"for up to {self._wish.timeout_s:g} s"
+                    f"{self._options.resource} may have been granted just then; if so, it stays "
+                    f"held for up to {self._options.timeout:g} s"
                 )
             raise
-        assert isinstance(grip, AcquiredLock)
         self._was_granted = True
-        return grip
+        return lock
 
-    def run(
-        self,
-        grip: AcquiredLock,
-        *,
-        with_token: bool = False,
-        waits_for_all: bool = False,
-        max_runtime_s: float | None = None,
-    ) -> Ran:
+    def run(self, lock: AcquiredLock) -> Outcome:
         """Run the command while the lock is held, then release the lock.
-
-        Args:
-            grip: The acquired lock.
-            with_token: Whether the command gets the lock's secret.
-            waits_for_all: Whether the lock is held until all that the command started has ended.
-            max_runtime_s: The longest runtime of the command; None for no limit.
 
         Raises:
             CommandError: The command can't be executed.
 
         """
-        news = self._news(grip)
+        watcher = self._watch_revocation(lock)
         try:
-            task = Task(grip.lease, grip.facts(with_token=with_token), waits_for_all, max_runtime_s)
-            ended = self.wrapper.run(grip, task)
+            ended = self.wrapper.run(
+                lock.held.remaining,
+                lock.timeout_s,
+                lock.timing,
+                lock.environment(with_token=self._options.pass_token),
+                waits_for_all=self._options.wait_all,
+                max_runtime_s=self._options.max_runtime,
+            )
         except LockLost as lost:
             self.say(f"{lost}; the command was not started")
-            return Ran(Exit.LOST, was_lost=True)
+            return Outcome(Exit.LOST, was_lost=True)
         finally:
-            news.end()
-        if news.told is not None:
-            self.say(news.told)
-        trouble = grip.trouble
+            watcher.end()
+        if watcher.message is not None:
+            self.say(watcher.message)
+        trouble = lock.trouble
         is_failed = isinstance(ended, NotStarted) or ended.code != 0
-        lost_later = self._let_go(grip, is_failed=is_failed)
+        lost_later = self._release(lock, is_failed=is_failed)
         if isinstance(ended, NotStarted):
             raise _not_executed(self._words[0], ended.number)
-        return self._judged(ended, lost_later, trouble)
+        return self._outcome(ended, lost_later, trouble)
 
-    def _news(self, grip: AcquiredLock) -> RevocationWatcher:
+    def _watch_revocation(self, lock: AcquiredLock) -> RevocationWatcher:
         """Watch for a revocation of the lock, if that is faster than the next extension."""
-        if self._watching is None:
+        if self._watch_client is None:
             # A separate client: what it learns about nodes must not influence extensions.
-            self._watching = self._cli.client(deadline_s=self._cli.settings.deadline_s)
-        news = RevocationWatcher(
-            self._watching, self._wish.resource, self._wish.owner, grip.fencing_token
+            self._watch_client = self._cli.client(deadline_s=self._cli.settings.deadline_s)
+        watcher = RevocationWatcher(
+            self._watch_client, self._options.resource, self._options.owner, lock.fencing_token
         )
-        if grip.lease.timeout_s >= TIMEOUT_S_MIN:
-            news.follow(self.wrapper.revoked)
-        return news
+        if lock.timeout_s >= TIMEOUT_S_MIN:
+            watcher.follow(self.wrapper.lost)
+        return watcher
 
-    def _let_go(self, grip: AcquiredLock, *, is_failed: bool) -> LockLost | None:
+    def _release(self, lock: AcquiredLock, *, is_failed: bool) -> LockLost | None:
         """Release the lock; return the error if it was lost before."""
         try:
-            grip.release(failed=is_failed)
+            lock.release(failed=is_failed)
         except LockLost as lost:
             return lost
         except GorillaError as trouble:
             left_s = self.wrapper.deadline_s - now_s()
             if left_s > 0:
                 self.say(
-                    f"the release of {self._wish.resource} is not confirmed, so it may stay held "
-                    f"for {left_s:.0f} s: {explained(trouble).sentence.rstrip('.')}"
+                    f"the release of {self._options.resource} is not confirmed, so it may stay "
+                    f"held for {left_s:.0f} s: {explained(trouble).sentence.rstrip('.')}"
                 )
         return None
 
-    def _judged(self, ended: Ended, lost: LockLost | None, trouble: Exception | None) -> Ran:
+    def _outcome(self, ended: Ended, lost: LockLost | None, trouble: Exception | None) -> Outcome:
         if ended.rest:
             self.say(
                 "the command has ended, but these processes still run without the lock: "
                 f"{named(ended.rest)}"
             )
         if ended.why in {Why.DEADLINE, Why.LOST}:
-            what = f"{lost}" if lost is not None else f"{self._wish.resource!r} was about to expire"
+            what = (
+                f"{lost}" if lost is not None else f"{self._options.resource!r} was about to expire"
+            )
             before = "was not started" if ended.code is None else "was ended"
             why = ""
             if ended.why is Why.DEADLINE and isinstance(trouble, RequestRefused):
                 why = f". {explained(trouble).sentence.rstrip('.')}"
             self.say(f"{what}; the command {before}{why}")
-            return Ran(Exit.LOST, was_lost=True)
+            return Outcome(Exit.LOST, was_lost=True)
         code = _CODES.get(ended.why, Exit.LOST if ended.code is None else ended.code)
         if lost is not None and ended.why is None:
             self.say(
                 f"{lost}; by then, or shortly after, the command had exited by itself with code "
                 f"{code}"
             )
-            return Ran(Exit.LOST, was_lost=True)
+            return Outcome(Exit.LOST, was_lost=True)
         if ended.why is None:
             self._say_signal(code)
         self._note_interrupt(code)
-        return Ran(code)
+        return Outcome(code)
 
     def _say_signal(self, code: int) -> None:
         """Say if a signal killed the command: the shell around sees only an exit code."""
         number = deadly_signal(code)
-        if number is not None and number not in _UNTOLD:
+        if number is not None and number not in _UNREPORTED:
             self.say(
                 f"{signal_name(number)} killed the command, or a program that it ran "
                 f"(exit code {code})"
@@ -248,8 +234,8 @@ def _check_command(words: tuple[str, ...]) -> None:
     if shutil.which(program) is not None:
         return
     if os.sep in program and os.path.exists(program):  # noqa: PTH110 - a name as it was typed
-        raise _not_executed(program, 13)
-    raise _not_executed(program, 2)
+        raise _not_executed(program, errno.EACCES)
+    raise _not_executed(program, errno.ENOENT)
 
 
 def _not_executed(program: str, number: int) -> CommandError:

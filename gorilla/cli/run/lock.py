@@ -2,17 +2,17 @@
 
 import contextlib
 import threading
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
 
 from gorilla.cli.failures import CommandError, Exit, explained
-from gorilla.cli.run.plan import timing_of
-from gorilla.cli.run.wrapper import Lease
-from gorilla.cli.terminal.notices import WaitNews, is_lowered, rule_of
+from gorilla.cli.run.plan import Timing, timing_of
+from gorilla.cli.terminal.notices import WaitLog, is_lowered, refuse_endless_wait, rule_of
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import duration
-from gorilla.client.core.lock import LockOptions, parse_options
+from gorilla.client import Client, HeldLock, HeldSession, LockOptions
+from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import instance_of
 from gorilla.client.errors import (
     CoolingDown,
@@ -23,19 +23,8 @@ from gorilla.client.errors import (
     RequestRefused,
     Unavailable,
 )
-from gorilla.client.outer_holds import (
-    VARIABLE,
-    OuterHold,
-    holds_of,
-    outer_holds,
-    refuse_endless,
-    with_inner,
-)
-
-if TYPE_CHECKING:
-    from gorilla.client import Client
-    from gorilla.client._sync.factory import HeldSession
-    from gorilla.client._sync.locks import HeldLock
+from gorilla.client.outer_holds import VARIABLE, OuterHold, holds_of, outer_holds, with_inner
+from gorilla.wire.lock_requests import EXCLUSIVE
 
 FRESH_SHARE: Final = 0.9
 FRESH_S: Final = 10.0
@@ -48,130 +37,48 @@ AGAIN_S: Final = 1.0
 LONG_S: Final = 10 * 365 * 24 * 3_600.0
 """A wait without limit, which still ends if the cluster can't be reached (seconds)."""
 
-OnLost = Callable[[LockLost], object]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LockRequest:
-    """A requested lock with its conditions.
-
-    Attributes:
-        resource: The name of the lock.
-        timeout_s: The length of its lease.
-        wait_s: The longest time in the queue; None for no limit.
-        outlives_outages: Whether to keep trying while no node can be reached.
-        owner: The owner of the hold.
-        in_session: Whether to acquire the lock in a session of its own.
-        kill_after_s: Time between SIGTERM and SIGKILL; None to derive it from the lease.
-        is_quiet: Whether not to report who is in the way.
-
-    """
+class JobOptions:
+    """What ``gorilla run`` or ``gorilla elect`` was asked for, by the names of their options."""
 
     resource: str
-    timeout_s: float
-    wait_s: float | None
-    outlives_outages: bool = False
     owner: str
-    in_session: bool = False
-    mode: str
+    timeout: float
+    wait: float | None = None
+    """The longest time in the queue; None for no limit."""
+    mode: str = EXCLUSIVE
     limit: int | None = None
     reason: str | None = None
-    kill_after_s: float | None = None
-    is_quiet: bool = False
-
-    def lease(self) -> Lease:
-        """Return the lease with its timing.
-
-        Raises:
-            CommandError: The lease is too short.
-
-        """
-        try:
-            return Lease(self.timeout_s, timing_of(self.timeout_s, self.kill_after_s))
-        except ValueError as error:
-            raise CommandError(f"--timeout: {error}.") from error
-
-    def options(self, wait_s: float | None, on_lost: OnLost) -> LockOptions:
-        """Return the options for the client."""
-        return LockOptions(
-            timeout=None if self.in_session else self.timeout_s,
-            wait=wait_s,
-            mode=self.mode,
-            limit=self.limit,
-            owner=self.owner,
-            reason=self.reason,
-            on_lost=on_lost,
-        )
+    session: bool = False
+    """Whether to acquire the lock in a session of its own."""
+    outlives_outages: bool = False
+    """Whether to keep trying while no node can be reached."""
+    kill_after: float | None = None
+    max_runtime: float | None = None
+    wait_all: bool = False
+    pass_token: bool = False
+    quiet: bool = False
 
 
+@dataclass(frozen=True, slots=True)
 class AcquiredLock:
     """A lock that is held, with its session if it has one."""
 
-    def __init__(
-        self, held: "HeldLock", session: "HeldSession | None", wish: LockRequest, session_s: float
-    ) -> None:
-        """Wrap an acquired lock; call :meth:`freshen` to adapt its lease.
-
-        Args:
-            held: The acquired lock.
-            session: The session of the lock, if it has one.
-            wish: The request.
-            session_s: The time that the session lasts after each heartbeat.
-
-        """
-        self._held = held
-        self._session = session
-        self._session_s = session_s
-        self._fencing_token = held.fencing_token
-        self.lease = wish.lease()
-        self._wish = wish
-
-    @property
-    def lost(self) -> LockLost | None:
-        """The reason why the lock is lost, if it is."""
-        return self._held.lost
+    held: HeldLock
+    session: HeldSession | None
+    fencing_token: int
+    """``held`` no longer says it when it is lost."""
+    timeout_s: float
+    """The length of the lease, which the cluster may have lowered."""
+    timing: Timing
 
     @property
     def trouble(self) -> Exception | None:
         """Why the lock could not be extended lately; None: nothing is wrong."""
-        return (self._session or self._held).trouble
+        return (self.session or self.held).trouble
 
-    @property
-    def fencing_token(self) -> int:
-        """The fencing token of the grant."""
-        return self._fencing_token
-
-    def remaining(self) -> float:
-        """Return for how many more seconds the lock is certainly held. Raises LockLost."""
-        return self._held.remaining()
-
-    def freshen(self) -> None:
-        """Extend the lease if part of it has passed, and adapt the timing to its granted length.
-
-        Raises:
-            GorillaError: The lock could not be extended, or is lost.
-            CommandError: The cluster allows only leases that are too short for the request.
-
-        """
-        if self._session is None and self._is_short(self.remaining()):
-            self._held.extend()
-        # A session is kept alive while its lock is waited for, so its initial length counts.
-        granted_s = self.remaining() if self._session is None else self._session_s
-        if self._is_short(granted_s):
-            try:
-                self.lease = replace(self._wish, timeout_s=granted_s).lease()
-            except CommandError as error:
-                message = (
-                    f"The cluster grants this lock for only {granted_s:.0f} s at a time, which is "
-                    "too short to end a command in time."
-                )
-                raise CommandError(message, Exit.REFUSED) from error
-
-    def _is_short(self, seconds: float) -> bool:
-        wanted_s = self._wish.timeout_s
-        return seconds < max(FRESH_SHARE * wanted_s, wanted_s - FRESH_S)
-
-    def release(self, *, failed: bool = False) -> None:
+    def release(self, *, failed: bool) -> None:
         """Release the lock and end its session; ``failed`` says that the command has failed.
 
         Raises:
@@ -180,56 +87,48 @@ class AcquiredLock:
 
         """
         try:
-            self._held.release(failed=failed)
+            self.held.release(failed=failed)
         except GorillaError:
-            with contextlib.suppress(GorillaError):  # the first error is the one that is reported
-                self._end_session()
+            _end(self.session)  # the first error is the one that is reported
             raise
-        self._end_session()
+        if self.session is not None:
+            self.session.end()
 
-    def _end_session(self) -> None:
-        if self._session is not None:
-            self._session.end()
-
-    def facts(self, *, with_token: bool) -> dict[str, str]:
-        """Return the variables about the lock for the command's environment. Raises LockLost."""
-        facts = {
-            "GORILLA_LOCK_RESOURCE": self._held.resource,
-            "GORILLA_LOCK_OWNER": self._held.owner,
-            "GORILLA_FENCING_TOKEN": str(self.fencing_token),
-            VARIABLE: with_inner(outer_holds(), self._as_outer()),
-        }
-        if self._session is not None:
-            facts["GORILLA_SESSION"] = self._session.id
-        if with_token:
-            facts["GORILLA_LOCK_TOKEN"] = self._held.token
-        return facts
-
-    def _as_outer(self) -> OuterHold:
-        """Return this hold as an outer hold of the processes below."""
-        return OuterHold(
-            resource=self._held.resource,
-            owner=self._held.owner,
+    def environment(self, *, with_token: bool) -> dict[str, str]:
+        """Return the variables about the lock for the command. Raises LockLost."""
+        held = self.held
+        outer = OuterHold(
+            resource=held.resource,
+            owner=held.owner,
             fencing_token=self.fencing_token,
-            granted_at=self._held.granted_at,
+            granted_at=held.granted_at,
         )
+        variables = {
+            "GORILLA_LOCK_RESOURCE": held.resource,
+            "GORILLA_LOCK_OWNER": held.owner,
+            "GORILLA_FENCING_TOKEN": str(self.fencing_token),
+            VARIABLE: with_inner(outer_holds(), outer),
+        }
+        if self.session is not None:
+            variables["GORILLA_SESSION"] = self.session.id
+        if with_token:
+            variables["GORILLA_LOCK_TOKEN"] = held.token
+        return variables
 
 
 class Acquirer:
     """Acquires the lock in its own thread; another thread may give up the wait."""
 
-    def __init__(self, client: "Client", wish: LockRequest, on_lost: OnLost, out: Output) -> None:
-        """Prepare; nothing is requested yet.
-
-        Args:
-            client: The client for the requests.
-            wish: The requested lock.
-            on_lost: Called when the lock is lost.
-            out: The output for messages on who is in the way, and on what differs from the request.
-
-        """
+    def __init__(
+        self,
+        client: Client,
+        options: JobOptions,
+        on_lost: Callable[[LockLost], object],
+        out: Output,
+    ) -> None:
+        """``out`` gets the messages on who is in the way, and on what differs from the request."""
         self._client = client
-        self._wish = wish
+        self._options = options
         self._on_lost = on_lost
         self._out = out
         self._session: HeldSession | None = None
@@ -238,7 +137,7 @@ class Acquirer:
         self._instance = ""
         """That of the thread that asks: under a policy without reuse, only it finds its hold."""
 
-    def take(self) -> AcquiredLock:
+    def acquire(self) -> AcquiredLock:
         """Acquire the lock, and wait for it as long as requested.
 
         Raises:
@@ -247,124 +146,152 @@ class Acquirer:
             HeldOutside: It is held around this program, so the wait would never end.
 
         """
-        wish = self._wish
+        options = self._options
         self._instance = instance_of(self._client._registry.owners.current())  # noqa: SLF001  it is not public
-        if wish.in_session:
-            self._session = self._opened()
+        if options.session:
+            self._session = self._open_session()
             self._session_s = self._session.remaining()
         try:
-            return self._fresh(self._waited())
+            return self._with_timing(self._wait_for_lock())
         except BaseException as error:
-            self._end_session()
-            if isinstance(error, OutcomeUnknown) and not wish.in_session:
+            _end(self._session)
+            if isinstance(error, OutcomeUnknown) and not options.session:
                 self._out.say(
-                    f"If {wish.resource!r} was granted to this run after all, nobody else can get "
-                    f"it for up to {wish.timeout_s:g} s."
+                    f"If {options.resource!r} was granted to this run after all, nobody else can "
+                    f"get it for up to {options.timeout:g} s."
                 )
             raise
 
-    def give_up(self, anew: "Callable[[], Client]") -> bool:
+    def give_up(self, new_client: Callable[[], Client]) -> bool:
         """End the wait, and release what may have been granted meanwhile.
 
         Args:
-            anew: Creates another client, because the waiting one hangs up.
+            new_client: Creates another client, because the waiting one hangs up.
 
         Returns:
             Whether it is certain that nothing is held.
 
         """
         self._over.set()
-        if self._wish.in_session:
-            return self._end_session()
+        if self._options.session:
+            return _end(self._session)
         self._client.hang_up()
-        wish = self._wish
-        options = LockOptions(timeout=wish.timeout_s, mode=wish.mode, limit=wish.limit)
-        call = parse_options((wish.resource,), options)[0].call(wish.owner, self._instance)
+        options = self._options
+        asked = LockOptions(timeout=options.timeout, mode=options.mode, limit=options.limit)
+        call = parse_options((options.resource,), asked)[0].call(options.owner, self._instance)
         try:
-            client = anew()
+            client = new_client()
             lock = client._value(call)  # noqa: SLF001  only this names an instance
-            client.release(wish.resource, lock.token, failed=True)
+            client.release(options.resource, lock.token, failed=True)
         except RequestRefused:
             return True
         except GorillaError:
             return False
         return True
 
-    def _fresh(self, held: "HeldLock") -> AcquiredLock:
-        grip = AcquiredLock(held, self._session, self._wish, self._session_s)
+    def _with_timing(self, held: HeldLock) -> AcquiredLock:
+        """Adapt the timing to the granted lease; release the lock if that fails."""
+        options, fencing_token = self._options, held.fencing_token
         try:
-            grip.freshen()
+            timeout_s = self._granted_s(held)
+            timing = _timing_of_grant(timeout_s, options.kill_after)
         except BaseException:
             with contextlib.suppress(GorillaError):  # the first error is the one that is reported
                 held.release(failed=True)
             raise
-        self._tell_if_lowered(grip.lease.timeout_s)
-        return grip
-
-    def _tell_if_lowered(self, given_s: float) -> None:
-        """Warn if the lock outlives its last extension by less time than requested."""
-        wish = self._wish
-        if is_lowered(wish.timeout_s, given_s):
-            rule = rule_of(self._client, wish.resource, given_s)
+        if is_lowered(options.timeout, timeout_s):
+            rule = rule_of(self._client, options.resource, timeout_s)
             self._out.warn(
-                f"{wish.resource!r} is held for {duration(given_s)} after each extension, not "
-                f"{duration(wish.timeout_s)}: {rule}."
+                f"{options.resource!r} is held for {duration(timeout_s)} after each extension, not "
+                f"{duration(options.timeout)}: {rule}."
             )
+        return AcquiredLock(held, self._session, fencing_token, timeout_s, timing)
 
-    def _opened(self) -> "HeldSession":
-        wish = self._wish
-        wanted = self._client.session(wish.timeout_s, owner=wish.owner, on_lost=self._on_lost)
+    def _granted_s(self, held: HeldLock) -> float:
+        """Extend the lease if part of it has passed, and return its length."""
+        wanted_s = self._options.timeout
+        fresh_s = max(FRESH_SHARE * wanted_s, wanted_s - FRESH_S)
+        if self._session is None and held.remaining() < fresh_s:
+            held.extend()
+        # A session is kept alive while its lock is waited for, so its initial length counts.
+        granted_s = held.remaining() if self._session is None else self._session_s
+        return granted_s if granted_s < fresh_s else wanted_s
+
+    def _open_session(self) -> HeldSession:
+        options = self._options
+        wanted = self._client.session(options.timeout, owner=options.owner, on_lost=self._on_lost)
         while True:
             try:
                 return wanted.open()
             except (Unavailable, OutcomeUnknown):
-                if not wish.outlives_outages:
+                if not options.outlives_outages:
                     raise
                 self._over.wait(AGAIN_S)
 
-    def _waited(self) -> "HeldLock":
-        wish = self._wish
-        around = holds_of([wish.resource], outer_holds())
-        if wish.wait_s == 0:
-            return self._acquire(0)
+    def _wait_for_lock(self) -> HeldLock:
+        options = self._options
+        around = holds_of([options.resource], outer_holds())
+        if options.wait == 0:
+            return self._request(0)
         # First without a wait, to report soon if there is no cluster, or who is in the way.
-        while around or not wish.outlives_outages:
+        while around or not options.outlives_outages:
             try:
-                return self._acquire(0)
+                return self._request(0)
             except (LockHeld, CoolingDown) as error:
-                self._refuse_endless(around)
-                until = "" if wish.wait_s is None else f" up to {wish.wait_s:g} s"
-                if not wish.is_quiet:
+                refuse_endless_wait(self._client, around, options.mode)
+                until = "" if options.wait is None else f" up to {options.wait:g} s"
+                if not options.quiet:
                     self._out.remark(f"Waiting{until}. {explained(error).sentence}")
                 break
             except (Unavailable, OutcomeUnknown):
-                if not wish.outlives_outages:
+                if not options.outlives_outages:
                     raise
                 self._over.wait(AGAIN_S)
-        wait_s = LONG_S if wish.wait_s is None and not wish.outlives_outages else wish.wait_s
-        if wish.is_quiet:
-            return self._acquire(wait_s)
-        changes = wish.outlives_outages
-        with WaitNews(self._client, self._out, [wish.resource], wish.owner, only_changes=changes):
-            return self._acquire(wait_s)
+        wait_s = LONG_S if options.wait is None and not options.outlives_outages else options.wait
+        if options.quiet:
+            return self._request(wait_s)
+        changes = options.outlives_outages
+        with WaitLog(
+            self._client, self._out, [options.resource], options.owner, only_changes=changes
+        ):
+            return self._request(wait_s)
 
-    def _refuse_endless(self, around: Sequence[OuterHold]) -> None:
-        """Refuse to wait for a lock that is held until this program ends."""
-        if around:
-            refuse_endless(around, self._client.show(self._wish.resource), self._wish.mode)
+    def _request(self, wait_s: float | None) -> HeldLock:
+        options = self._options
+        return (
+            (self._session or self._client)
+            .lock(
+                options.resource,
+                timeout=None if options.session else options.timeout,
+                wait=wait_s,
+                mode=options.mode,
+                limit=options.limit,
+                owner=options.owner,
+                reason=options.reason,
+                on_lost=self._on_lost,
+            )
+            .acquire()
+        )
 
-    def _acquire(self, wait_s: float | None) -> "HeldLock":
-        maker = self._client if self._session is None else self._session
-        return maker.lock(
-            self._wish.resource, **self._wish.options(wait_s, self._on_lost)
-        ).acquire()
 
-    def _end_session(self) -> bool:
-        if self._session is not None:
-            try:
-                self._session.end()
-            except LockLost:
-                return True
-            except GorillaError:
-                return False
-        return True
+def _timing_of_grant(timeout_s: float, kill_after_s: float | None) -> Timing:
+    try:
+        return timing_of(timeout_s, kill_after_s)
+    except ValueError as error:
+        message = (
+            f"The cluster grants this lock for only {timeout_s:.0f} s at a time, which is too "
+            "short to end a command in time."
+        )
+        raise CommandError(message, Exit.REFUSED) from error
+
+
+def _end(session: HeldSession | None) -> bool:
+    """End a session; return whether it is certain that it holds nothing."""
+    if session is not None:
+        try:
+            session.end()
+        except LockLost:
+            return True
+        except GorillaError:
+            return False
+    return True

@@ -12,6 +12,8 @@ from typing import Final
 
 from gorilla.client.core.lease import EXTEND_AFTER
 
+# -- how long before the end of a lease
+
 TIMEOUT_S: Final = 60.0
 """Default length of a lease (seconds)."""
 
@@ -82,6 +84,9 @@ def timing_of(timeout_s: float, kill_after_s: float | None = None) -> Timing:
     return Timing(kill_after_s=grace_s, margin_s=margin_s)
 
 
+# -- when to end the command
+
+
 class Why(enum.StrEnum):
     """The reason why a command is ended."""
 
@@ -119,8 +124,8 @@ class Plan:
         """Begin with a lease until ``deadline_s``; the command may run until ``overdue_s``."""
         self._timing = timing
         self._overdue_s = overdue_s
-        self._told_s = inf
-        self._is_told = False
+        self._ending_since_s = inf
+        self._is_signalled = False
         self.deadline_s = deadline_s
         self.why: Why | None = None
 
@@ -132,19 +137,19 @@ class Plan:
         """Decide that the command must end."""
         if self.why is None:
             self.why = why
-            self._told_s = now_s
+            self._ending_since_s = now_s
 
     def kill(self, now_s: float, why: Why) -> None:
         """Decide that the command must be killed at once."""
         self.end(now_s, why)
-        self._is_told = True
-        self._told_s = now_s - self._timing.kill_after_s
+        self._is_signalled = True
+        self._ending_since_s = now_s - self._timing.kill_after_s
 
     def wake_s(self) -> float:
         """Return when to ask for the next step if nothing happens before."""
         if self.why is None:
             return min(self._timing.term_s(self.deadline_s), self._overdue_s)
-        return self._kill_s() if self._is_told else self._told_s
+        return self._kill_s() if self._is_signalled else self._ending_since_s
 
     def due(self, now_s: float) -> Step | None:
         """Return the signal that is due: SIGTERM once, and SIGKILL at every call after its time."""
@@ -155,23 +160,19 @@ class Plan:
         if self.why is None:
             return None
         if now_s >= self._kill_s():
-            self._is_told = True
+            self._is_signalled = True
             return Step.KILL
-        if not self._is_told:
-            self._is_told = True
+        if not self._is_signalled:
+            self._is_signalled = True
             return Step.TERM
         return None
 
     def _kill_s(self) -> float:
-        grace_ends_s = self._told_s + self._timing.kill_after_s
+        grace_ends_s = self._ending_since_s + self._timing.kill_after_s
         return min(grace_ends_s, self._timing.kill_s(self.deadline_s))
 
 
-# Decides whether a run ends with its command, or with the last process that the command started.
-#
-# This is pure code, which is given the time and the events. If a command ends by itself, it may
-# leave a daemon, and nobody waits for that. If a command was ended, the processes that it started
-# may still work on what the lock protects, so the lock is held until they have ended too.
+# -- whom to wait for
 
 ENDS: Final = frozenset({signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM})
 """Signals that tell a command to end."""
@@ -180,7 +181,7 @@ SETTLE_S: Final = 0.5
 """Time to wait after the command's end before its other processes are ignored (seconds). A signal
 to all processes (``systemctl stop``) may reach this one last."""
 
-PATIENCE_S: Final = 2.0
+REPORT_AFTER_S: Final = 2.0
 """Time for which the wait is not reported (seconds)."""
 
 _HARMLESS: Final = frozenset(
@@ -202,57 +203,57 @@ def signal_name(number: int) -> str:
     return {one.value: one.name for one in signal.Signals}.get(number, f"signal {number}")
 
 
-class Aftermath:
-    """The processes that are left of one run, and what to do about them."""
+class Leftovers:
+    """Decides whether a run ends with its command, or with the last process that this started.
+
+    If a command ends by itself, it may leave a daemon, and nobody waits for that. If a command was
+    ended, the processes that it started may still work on what the lock protects, so the lock is
+    held until they have ended too.
+    """
 
     def __init__(self, *, waits_for_all: bool) -> None:
-        """Begin.
-
-        Args:
-            waits_for_all: Whether to wait for all processes, however the command ends.
-
-        """
+        """With ``waits_for_all``, all processes are waited for, however the command ends."""
         self._waits_for_all = waits_for_all
-        self._is_told = False
+        self._is_signalled = False
         self._code: int | None = None
         self._ended_s = inf
-        self._speaks_s = inf
-        self._has_spoken = False
+        self._report_at_s = inf
+        self._is_reported = False
 
     @property
     def _waits(self) -> bool:
         """Whether to wait for the processes that the command leaves."""
         was_ended = self._code is not None and deadly_signal(self._code) is not None
-        return self._waits_for_all or self._is_told or was_ended
+        return self._waits_for_all or self._is_signalled or was_ended
 
-    def tell(self, now_s: float, number: int) -> None:
+    def signalled(self, now_s: float, number: int) -> None:
         """Record that one of ``ENDS`` was sent to the command, or to what is left of it."""
-        is_again, self._is_told = self._is_told, True
-        if self._has_spoken or (number == signal.SIGHUP and self._code is None):
+        is_again, self._is_signalled = self._is_signalled, True
+        if self._is_reported or (number == signal.SIGHUP and self._code is None):
             return  # many programs read their files again at SIGHUP
         # A second signal comes from somebody who wants an answer now.
-        self._speaks_s = min(self._speaks_s, now_s if is_again else now_s + PATIENCE_S)
+        self._report_at_s = min(self._report_at_s, now_s if is_again else now_s + REPORT_AFTER_S)
 
     def end(self, now_s: float, code: int) -> None:
         """Record the exit code of the command; only the first call counts."""
         if self._code is not None:
             return
         self._code, self._ended_s = code, now_s
-        self._has_spoken = False
-        if self._is_told or deadly_signal(code) is not None:
-            self._speaks_s = min(self._speaks_s, now_s + PATIENCE_S)
+        self._is_reported = False
+        if self._is_signalled or deadly_signal(code) is not None:
+            self._report_at_s = min(self._report_at_s, now_s + REPORT_AFTER_S)
 
-    def lets_go(self, now_s: float) -> bool:
+    def stops_waiting(self, now_s: float) -> bool:
         """Return whether to stop watching the processes that the command left."""
         return not self._waits and now_s >= self._ended_s + SETTLE_S
 
-    def speaks(self, now_s: float) -> bool:
+    def is_report_due(self, now_s: float) -> bool:
         """Return whether to report the wait now: once while the command runs, and once after it."""
-        if now_s < self._speaks_s:
+        if now_s < self._report_at_s:
             return False
-        self._speaks_s, self._has_spoken = inf, True
+        self._report_at_s, self._is_reported = inf, True
         return True
 
     def wake_s(self) -> float:
         """Return when to ask again if nothing happens before."""
-        return min(self._speaks_s, inf if self._waits else self._ended_s + SETTLE_S)
+        return min(self._report_at_s, inf if self._waits else self._ended_s + SETTLE_S)

@@ -15,6 +15,8 @@ import msgspec
 
 from gorilla.cli.run.kernel import Watch, die_with_parent
 
+# -- starting the command, as if our caller had started it directly
+
 _NOT_OURS: Final = frozenset({signal.SIGKILL, signal.SIGSTOP})
 _OF_PYTHON: Final = frozenset({signal.SIGPIPE, signal.SIGXFSZ})
 """Python ignores these; a command expects them as they usually are."""
@@ -24,11 +26,10 @@ _NAME_A_PROCESS: Final = ("LISTEN_PID", "WATCHDOG_PID")
 _NAMES_IT_TOO: Final = "LISTEN_PIDFDID"
 
 
-class CommandNotStarted(Exception):  # noqa: N818 - the command's fault, and told as an exit code
+class CommandNotStarted(Exception):  # noqa: N818 - the command's fault, and reported as an exit code
     """The command can't be executed; ``number`` is the errno."""
 
     def __init__(self, number: int) -> None:
-        """Store the errno."""
         super().__init__(os.strerror(number))
         self.number = number
 
@@ -107,32 +108,32 @@ def start(command: Command, environment: Mapping[str, str], *, until_s: float = 
         CommandNotStarted: The command can't be executed.
 
     """
-    trouble, telling = os.pipe()
+    read_end, write_end = os.pipe()
     parent = os.getpid()
     pid = os.fork()
     if pid == 0:
-        _become(command, environment, parent, telling)
-    os.close(telling)
+        _exec(command, environment, parent, write_end)
+    os.close(write_end)
     with contextlib.suppress(OSError):  # the child did so itself, or has ended
         os.setpgid(pid, command.group or pid)
-    if told := _start_error(trouble, until_s):
+    if failure := _start_error(read_end, until_s):
         os.waitpid(pid, 0)
-        raise CommandNotStarted(int(told))
+        raise CommandNotStarted(int(failure))
     return pid
 
 
-def _start_error(trouble: int, until_s: float) -> bytes:
+def _start_error(read_end: int, until_s: float) -> bytes:
     """Return the errno if the new process can't become the command, or nothing once it has."""
     watch = Watch()
-    watch.add(trouble)
+    watch.add(read_end)
     try:
-        return os.read(trouble, 64) if watch.until(until_s) else b""
+        return os.read(read_end, 64) if watch.until(until_s) else b""
     finally:
         watch.close()
-        os.close(trouble)
+        os.close(read_end)
 
 
-def _become(command: Command, environment: Mapping[str, str], parent: int, telling: int) -> None:
+def _exec(command: Command, environment: Mapping[str, str], parent: int, write_end: int) -> None:
     """Replace this process with the command. Never returns."""
     try:
         die_with_parent()
@@ -143,25 +144,21 @@ def _become(command: Command, environment: Mapping[str, str], parent: int, telli
         found = command.inherited.environment(environment)
         os.execvpe(command.words[0], command.words, found)  # noqa: S606 - what it is for
     except OSError as error:
-        os.write(telling, str(error.errno or errno.EIO).encode())
+        os.write(write_end, str(error.errno or errno.EIO).encode())
     except BaseException:  # a copy of the caller must not continue
-        os.write(telling, str(errno.EINVAL).encode())
+        os.write(write_end, str(errno.EINVAL).encode())
     finally:
         os._exit(127)
 
 
-# The tree of a command and everything that it started, seen from its parent process.
-#
-# The parent adopts processes that lose their own parent, so all of them are below it. If it has no
-# child left, then nothing is left, whatever groups and sessions were created. On systems that can't
-# adopt (all but Linux), the command's process group takes the place of the tree.
+# -- the tree of processes
 
 _PROC: Final = Path("/proc")
 _HAS_PIDFD: Final = hasattr(os, "pidfd_open")
-TOLD_MAX: Final = 20
+NAMED_MAX: Final = 20
 """The largest number of processes that a message names."""
 
-_LOOKS: Final = 8
+_PASSES_MAX: Final = 8
 """The largest number of passes over the children, while a command keeps creating others."""
 
 STOPPED: Final = "T"
@@ -183,8 +180,8 @@ def named(who: tuple[Process, ...]) -> str:
     """Return a list of processes in words."""
     if not who:
         return "something that /proc does not show"
-    more = " and others" if len(who) > TOLD_MAX else ""
-    return ", ".join(_named(one) for one in who[:TOLD_MAX]) + more
+    more = " and others" if len(who) > NAMED_MAX else ""
+    return ", ".join(_named(one) for one in who[:NAMED_MAX]) + more
 
 
 def _named(one: Process) -> str:
@@ -246,7 +243,7 @@ def below(root: int) -> Iterator[int]:
     If a parent ends meanwhile, ``root`` inherits its children and is asked for them again.
     """
     seen: set[int] = set()
-    for _ in range(_LOOKS):
+    for _ in range(_PASSES_MAX):
         level = [pid for pid in children_of(root) if pid not in seen]
         if not level:
             return
@@ -287,7 +284,11 @@ def _is_below(pid: int, root: int) -> bool:
 
 
 class ProcessTree:
-    """The command and all processes that it started.
+    """The command and all processes that it started, seen from its parent process.
+
+    The parent adopts processes that lose their own parent, so all of them are below it. If it has
+    no child left, then nothing is left, whatever groups and sessions were created. On systems that
+    can't adopt (all but Linux), the command's process group takes the place of the tree.
 
     Attributes:
         command: The process id of the command.
@@ -388,7 +389,7 @@ class ProcessTree:
     def rest(self) -> tuple[Process, ...]:
         """Return the living processes except the command."""
         living = living_below(self._root)
-        return tuple(islice((one for one in living if one.pid != self.command), TOLD_MAX + 1))
+        return tuple(islice((one for one in living if one.pid != self.command), NAMED_MAX + 1))
 
 
 def has_children() -> bool:
@@ -411,7 +412,7 @@ def living_below(root: int) -> Iterator[Process]:
 
 def some_below(root: int) -> tuple[Process, ...]:
     """Return as many living processes below ``root`` as a message needs."""
-    return tuple(islice(living_below(root), TOLD_MAX + 1))
+    return tuple(islice(living_below(root), NAMED_MAX + 1))
 
 
 def _code_of(pid: int) -> int | None:

@@ -7,7 +7,7 @@ from typing import Final, Generic, TypeVar
 
 import msgspec
 
-from gorilla.cli.run.plan import Why
+from gorilla.cli.run.plan import Timing, Why
 from gorilla.cli.run.processes import Process
 from gorilla.client.core.clock import Moment
 
@@ -23,8 +23,7 @@ class Start(Message, frozen=True):
     """To the guard: start the command."""
 
     deadline: Moment
-    kill_after_s: float
-    margin_s: float
+    timing: Timing
     added: dict[str, str]
     """Variables that are added to the guard's environment."""
     waits_for_all: bool = False
@@ -47,7 +46,7 @@ class End(Message, frozen=True):
     """Whether to kill the command without SIGTERM first."""
 
 
-class Pass(Message, frozen=True):
+class Forward(Message, frozen=True):
     """To the guard: a signal for the command or, after its end, for all that it started."""
 
     number: int
@@ -98,36 +97,36 @@ class Ended(Message, frozen=True):
     """The processes that the command left running."""
 
 
-ToGuard = Start | Extend | End | Pass
+ToGuard = Start | Extend | End | Forward
 FromGuard = Started | NotStarted | LeftoversNotice | EndingNotice | Stuck | Ended
-Told = TypeVar("Told", ToGuard, FromGuard)
+_Received = TypeVar("_Received", ToGuard, FromGuard)
 
 
-class Link(Generic[Told]):
+class Link(Generic[_Received]):
     """One end of the connection: sends any message, and receives those of its kind."""
 
     def __init__(self, end: socket.socket, kind: object) -> None:
         """Use one end of a pair of stream sockets; ``kind`` is the type of received messages."""
         end.setblocking(False)  # noqa: FBT003 - its only argument
         self._end = end
-        self._decoder: msgspec.json.Decoder[Told] = msgspec.json.Decoder(kind)
+        self._decoder: msgspec.json.Decoder[_Received] = msgspec.json.Decoder(kind)
         self._rest = b""
-        self._turn = threading.Lock()
+        self._sending = threading.Lock()
 
     def fileno(self) -> int:
         """Return a file that is readable if there is a message or the other end is closed."""
         return self._end.fileno()
 
-    def say(self, message: Message) -> bool:
+    def send(self, message: Message) -> bool:
         """Send a message without waiting; False if the other end is closed or does not read."""
         line = msgspec.json.encode(message) + b"\n"
-        with self._turn:
+        with self._sending:
             try:
                 return self._end.send(line, socket.MSG_DONTWAIT) == len(line)
             except OSError:
                 return False
 
-    def hear(self) -> list[Told] | None:
+    def receive(self) -> list[_Received] | None:
         """Return the new messages, or None if the other end is closed and none is left."""
         try:
             data = self._end.recv(LINE_BYTES_MAX)

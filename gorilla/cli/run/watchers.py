@@ -6,20 +6,17 @@ or says when the token ends, the hold continues.
 
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec import UNSET
 
 from gorilla.cli.terminal.times import duration, shown
-from gorilla.client import Client
+from gorilla.client import Client, Events
 from gorilla.client.errors import GorillaError, Unauthenticated, Unavailable
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.access import NOTICE_S, CallerBody
 from gorilla.wire.events import ForcedEventBody, ReleasedEventBody, StreamBody
 from gorilla.wire.problems import ProblemCode
-
-if TYPE_CHECKING:
-    from gorilla.client._sync.calls import Events
 
 TIMEOUT_S_MIN: Final = 6.0
 """Length of the shortest leases for which this is used (seconds). Shorter ones are extended so
@@ -33,34 +30,26 @@ _TYPES: Final = ("forced", "released")
 
 
 class RevocationWatcher:
-    """Watches one hold in its own thread.
+    """Notices, in a thread, that a hold was revoked before the next extension would show it.
 
     Attributes:
-        told: A message about the revocation; None if there was none.
+        message: A message about the revocation; None if there was none.
 
     """
 
-    def __init__(self, client: "Client", resource: str, owner: str, fencing_token: int) -> None:
-        """Prepare; nothing is watched yet.
-
-        Args:
-            client: A client that is not used for extensions, so that neither delays the other.
-            resource: The name of the lock.
-            owner: The owner of the hold.
-            fencing_token: The fencing token of the grant.
-
-        """
+    def __init__(self, client: Client, resource: str, owner: str, fencing_token: int) -> None:
+        """``client`` must not be used for extensions, so that neither delays the other."""
         self._client = client
         self._what = (resource, owner, fencing_token)
         self._guard = threading.Lock()
         self._over = threading.Event()
         self._stream: Events | None = None
-        self.told: str | None = None
+        self.message: str | None = None
 
     def follow(self, on_lost: Callable[[], object]) -> None:
         """Start watching, and call ``on_lost`` once if the cluster has ended the hold."""
         threading.Thread(
-            target=self._follow, args=(on_lost,), name="gorilla-news", daemon=True
+            target=self._follow, args=(on_lost,), name="gorilla-revocation", daemon=True
         ).start()
 
     def end(self) -> None:
@@ -81,7 +70,7 @@ class RevocationWatcher:
             try:
                 for event in stream:
                     if self._is_end(event):
-                        self._tell(event, on_lost)
+                        self._report(event, on_lost)
                         return
             except Unavailable as error:
                 if error.code == ProblemCode.OVERLOADED:
@@ -98,20 +87,16 @@ class RevocationWatcher:
             and event.fencing_token == fencing_token
         )
 
-    def _tell(self, event: StreamBody, on_lost: Callable[[], object]) -> None:
+    def _report(self, event: StreamBody, on_lost: Callable[[], object]) -> None:
         with self._guard:
             if self._over.is_set():
                 return
             if isinstance(event, ForcedEventBody):
                 by = f" by {event.by}" if isinstance(event.by, str) else ""
                 reason = event.reason.rstrip(".")
-                self.told = f"{event.resource!r} was force-released{by}: {reason}"
+                self.message = f"{event.resource!r} was force-released{by}: {reason}"
             on_lost()
 
-
-# Announces the end of the access token of ``gorilla run`` and ``gorilla elect``.
-#
-# No promise depends on it: if no node says when the token ends, nothing is said.
 
 EVERY_S: Final = 300.0
 """Interval of the checks (seconds): a rotation gives an end to a token that had none."""
@@ -130,28 +115,28 @@ class TokenWatcher:
         self._settings = settings
         self._warn = warn
         self._every_s = every_s
-        self._looked = threading.Event()
+        self._answered = threading.Event()
         self._over = threading.Event()
         self._was_accepted = False
-        self._told_ms = 0
+        self._announced_ms = 0
         if (settings.token, settings.token_file) == (None, None):
-            self._looked.set()
+            self._answered.set()
         else:
             threading.Thread(target=self._watch, name="gorilla-token-end", daemon=True).start()
 
-    def end(self, patience_s: float) -> None:
-        """Stop watching, after waiting up to ``patience_s`` for the first answer."""
-        self._looked.wait(patience_s)
+    def end(self, wait_s: float) -> None:
+        """Stop watching, after waiting up to ``wait_s`` for the first answer."""
+        self._answered.wait(wait_s)
         self._over.set()
 
     def _watch(self) -> None:
-        while self._look():
-            self._looked.set()
+        while self._check():
+            self._answered.set()
             if self._over.wait(self._every_s):
                 return
-        self._looked.set()
+        self._answered.set()
 
-    def _look(self) -> bool:
+    def _check(self) -> bool:
         """Ask once, and announce what is new; return whether to ask again."""
         try:
             with Client(settings=self._settings) as client:
@@ -170,11 +155,16 @@ class TokenWatcher:
 
     def _announce(self, caller: CallerBody) -> None:
         left_s, ends_ms, grace = caller.expires_in, caller.expire_at_ms, caller.grace_until
-        if left_s is UNSET or ends_ms is UNSET or left_s > NOTICE_S or ends_ms == self._told_ms:
+        if (
+            left_s is UNSET
+            or ends_ms is UNSET
+            or left_s > NOTICE_S
+            or ends_ms == self._announced_ms
+        ):
             return
         if self._settings.token is None and ":" in (caller.identity or ""):
             return  # an issuer's token in a file: whoever put it there renews it
-        self._told_ms = ends_ms
+        self._announced_ms = ends_ms
         kept = "" if grace is UNSET else f"; one that is held can be kept until {shown(grace)} UTC"
         self._say(
             f"the access token of {caller.identity!r} expires in {duration(left_s)}: replace it. "

@@ -8,10 +8,9 @@ import contextlib
 import os
 import signal
 import threading
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable
 from math import inf
-from typing import Final, Protocol
+from typing import Final, Generic, TypeVar
 
 from typing_extensions import override
 
@@ -25,10 +24,10 @@ from gorilla.cli.run.protocol import (
     Ended,
     EndingNotice,
     Extend,
+    Forward,
     FromGuard,
     LeftoversNotice,
     NotStarted,
-    Pass,
     Start,
     Started,
     Stuck,
@@ -36,111 +35,59 @@ from gorilla.cli.run.protocol import (
 from gorilla.client.core.clock import now_s, shared
 from gorilla.client.errors import LockLost
 
+_T = TypeVar("_T")
 
-class JobLock(Protocol):
-    """A held lock that is extended automatically."""
-
-    @property
-    def lost(self) -> LockLost | None:
-        """The reason why the lock is lost, if it is."""
-
-    def remaining(self) -> float:
-        """Return for how many more seconds the lock is certainly held. Raises LockLost."""
-
-    def release(self) -> None:
-        """Release the lock. Raises GorillaError."""
-
-
-Take = Callable[[], JobLock]
-
-
-class WaitAborted(Exception):  # noqa: N818 - a signal asked for it
-    """The wait for the lock was ended by a signal."""
-
-    def __init__(self, number: int) -> None:
-        """Store the number of the signal."""
-        super().__init__(signal.Signals(number).name)
-        self.number = number
-
-
-class AcquireThread(threading.Thread):
-    """A thread that acquires the lock; its bell is a pipe that closes at the end."""
-
-    def __init__(self, take: Take) -> None:
-        super().__init__(name="gorilla-takes", daemon=True)
-        self._take = take
-        self._grip: JobLock | None = None
-        self._error: BaseException | None = None
-        self.bell, self._rope = os.pipe()
-
-    @override
-    def run(self) -> None:
-        try:
-            self._grip = self._take()
-        except BaseException as error:  # raised again by taken()
-            self._error = error
-        finally:
-            os.close(self._rope)
-
-    def taken(self) -> JobLock:
-        """Return the lock, or raise the error. Call it once, after the bell."""
-        os.close(self.bell)
-        if self._error is not None:
-            raise self._error
-        assert self._grip is not None
-        return self._grip
-
-
-@dataclass(frozen=True)
-class Lease:
-    """The length of a lease, and when the command must end before it.
-
-    Attributes:
-        timeout_s: The length of the lease.
-        timing: The times before its end at which the command is ended.
-
-    """
-
-    timeout_s: float
-    timing: Timing
-
-
-@dataclass(frozen=True)
-class Task:
-    """A run of the command under a lock.
-
-    Attributes:
-        lease: The lease of the lock.
-        added: Variables that are added to the command's environment.
-        waits_for_all: Whether the run ends only with everything that the command started.
-        max_runtime_s: The longest runtime of the command; None for no limit.
-
-    """
-
-    lease: Lease
-    added: Mapping[str, str]
-    waits_for_all: bool = False
-    max_runtime_s: float | None = None
-
-
-LOOK_S: Final = 0.5
+CHECK_S_MAX: Final = 0.5
 """Longest interval between two checks of the lease (seconds)."""
 AGAIN_S: Final = 0.02
 """Pause between two attempts to kill the remaining processes (seconds)."""
 STUCK_AFTER_S: Final = 1.0
 """Time after which a process that survives SIGKILL is reported (seconds)."""
 
-INSISTS: Final = 3
-INSISTS_WITHIN_S: Final = 5.0
+PRESSES_TO_KILL: Final = 3
+PRESSES_WITHIN_S: Final = 5.0
 """So many presses of Ctrl-C within this time (seconds) kill everything at once."""
 LATE_S: Final = 5.0
 """Delay allowed to the guard in ending a command after its maximum runtime (seconds)."""
 
 FOR_GROUP: Final = ENDS | {signal.SIGTSTP, signal.SIGCONT, signal.SIGWINCH}
 """Signals for the whole process group, as a terminal sends them. Others go only to the command."""
-PASSED: Final = FOR_GROUP | {signal.SIGUSR1, signal.SIGUSR2}
+FORWARDED: Final = FOR_GROUP | {signal.SIGUSR1, signal.SIGUSR2}
 
-Say = Callable[[str], None]
+
+class WaitAborted(Exception):  # noqa: N818 - a signal asked for it
+    """The wait for the lock was ended by a signal."""
+
+    def __init__(self, number: int) -> None:
+        super().__init__(signal.Signals(number).name)
+        self.number = number
+
+
+class _Call(threading.Thread, Generic[_T]):
+    """A call in a thread of its own; ``done`` is a pipe that becomes readable at its end."""
+
+    def __init__(self, function: Callable[[], _T]) -> None:
+        super().__init__(name="gorilla-acquires", daemon=True)
+        self._function = function
+        self._results: list[_T] = []
+        self._error: BaseException | None = None
+        self.done, self._write_end = os.pipe()
+
+    @override
+    def run(self) -> None:
+        try:
+            self._results.append(self._function())
+        except BaseException as error:  # raised again by result()
+            self._error = error
+        finally:
+            os.close(self._write_end)
+
+    def result(self) -> _T:
+        """Return the result, or raise the error. Call it once, when it is done."""
+        os.close(self.done)
+        if self._error is not None:
+            raise self._error
+        return self._results[0]
 
 
 class Wrapper:
@@ -152,7 +99,7 @@ class Wrapper:
 
     """
 
-    def __init__(self, guard: Guard, *, has_terminal: bool, say: Say) -> None:
+    def __init__(self, guard: Guard, *, has_terminal: bool, say: Callable[[str], None]) -> None:
         """Take over the signals of this process, which must have no other threads yet.
 
         Args:
@@ -162,18 +109,18 @@ class Wrapper:
 
         """
         self._guard = guard
-        self._lease = Lease(inf, Timing(0, 0))
+        self._timing = Timing(0, 0)
         self._has_terminal = has_terminal
         self._say = say
-        ignored = {n for n in PASSED if signal.getsignal(n) is signal.SIG_IGN}
-        self._signals = Signals(PASSED - ignored)
+        ignored = {n for n in FORWARDED if signal.getsignal(n) is signal.SIG_IGN}
+        self._signals = Signals(FORWARDED - ignored)
         self._watch = Watch()
         self._watch.add(self._signals.fileno())
         self._watch.add(guard.link.fileno())
         self.deadline_s = inf
         self.asked_to_end: Arrived | None = None
         self._end: Ended | NotStarted | None = None
-        self._is_loss_told = False
+        self._is_loss_reported = False
         self._is_guarded = True
         self._command = 0
         self._overdue_s = inf
@@ -186,22 +133,21 @@ class Wrapper:
 
     # -- the lock
 
-    def take(self, take: Take) -> JobLock:
-        """Wait until the lock is acquired.
+    def acquire(self, acquire: Callable[[], _T]) -> _T:
+        """Call ``acquire`` in another thread, and wait for its lock or its error.
 
         Raises:
             WaitAborted: A signal came first.
-            GorillaError: The lock can't be acquired.
 
         """
-        taking = AcquireThread(take)
-        taking.start()
-        self._watch.add(taking.bell)
+        call = _Call(acquire)
+        call.start()
+        self._watch.add(call.done)
         try:
-            self._await(inf, taking.bell)
+            self._await(inf, call.done)
         finally:
-            self._watch.remove(taking.bell)
-        return taking.taken()
+            self._watch.remove(call.done)
+        return call.result()
 
     def pause(self, seconds: float) -> None:
         """Wait for ``seconds``.
@@ -212,64 +158,67 @@ class Wrapper:
         """
         self._await(now_s() + seconds, -1)
 
-    def _await(self, until_s: float, bell: int) -> None:
-        """Wait for a bell or a time while no command runs."""
+    def _await(self, until_s: float, file: int) -> None:
+        """Wait for a file or a time while no command runs."""
         while now_s() < until_s:
             ready = self._watch.until(until_s)
             for arrived in self._arrived(ready):
                 if arrived.number in ENDS:
                     raise WaitAborted(arrived.number)
                 self._stop_with_terminal(arrived)
-            if self._guard.link.fileno() in ready and self._guard.link.hear() is None:
+            if self._guard.link.fileno() in ready and self._guard.link.receive() is None:
                 raise CommandError("The guard of the command was killed.", Exit.SOFTWARE)
-            if bell in ready:
+            if file in ready:
                 return
 
-    def lost(self, _error: LockLost) -> None:
+    def lost(self, _error: LockLost | None = None) -> None:
         """End the command because the lock is lost. May be called from any thread."""
-        self.revoked()
-
-    def revoked(self) -> None:
-        """End the command because the cluster has ended the hold. May be called from any thread."""
-        self._guard.link.say(End(Why.LOST))
+        self._guard.link.send(End(Why.LOST))
 
     # -- the command
 
-    def run(self, grip: JobLock, task: Task) -> Ended | NotStarted:
+    def run(
+        self,
+        remaining: Callable[[], float],
+        timeout_s: float,
+        timing: Timing,
+        added: dict[str, str],
+        *,
+        waits_for_all: bool = False,
+        max_runtime_s: float | None = None,
+    ) -> Ended | NotStarted:
         """Run the command while the lock is held.
+
+        Args:
+            remaining: Returns for how many more seconds that is certain, or raises LockLost.
+            timeout_s: The length of the lease.
+            timing: The times before its end at which the command is ended.
+            added: Variables that are added to the command's environment.
+            waits_for_all: Whether the run ends only with everything that the command started.
+            max_runtime_s: The longest runtime of the command; None for no limit.
 
         Raises:
             LockLost: The lock was lost before the command could be started.
 
         """
-        self._lease = task.lease
-        self._end, self._is_loss_told, self._command = None, False, 0
-        self.deadline_s = now_s() + grip.remaining()
-        timing = task.lease.timing
-        self._guard.link.say(
-            Start(
-                shared(self.deadline_s),
-                timing.kill_after_s,
-                timing.margin_s,
-                dict(task.added),
-                task.waits_for_all,
-                task.max_runtime_s,
-            )
-        )
-        self._overdue_s = inf if task.max_runtime_s is None else now_s() + task.max_runtime_s
-        while (end := self._turn(grip)) is None:
+        self._timing = timing
+        self._end, self._is_loss_reported, self._command = None, False, 0
+        self.deadline_s = now_s() + remaining()
+        start = Start(shared(self.deadline_s), timing, added, waits_for_all, max_runtime_s)
+        self._guard.link.send(start)
+        self._overdue_s = inf if max_runtime_s is None else now_s() + max_runtime_s
+        while (end := self._step(remaining, min(CHECK_S_MAX, timeout_s / 20))) is None:
             continue
         return end
 
-    def _turn(self, grip: JobLock) -> Ended | NotStarted | None:
+    def _step(self, remaining: Callable[[], float], interval_s: float) -> Ended | NotStarted | None:
         """Wait for the next event and handle it; return the end of the run once there is one."""
-        self._look_at(grip)
-        look_s = min(LOOK_S, self._lease.timeout_s / 20)
-        ready = self._watch.until(min(now_s() + look_s, self._backstop_s()))
+        self._check_lease(remaining)
+        ready = self._watch.until(min(now_s() + interval_s, self._backstop_s()))
         for arrived in self._arrived(ready):
-            self._pass_on(arrived)
+            self._forward(arrived)
         if self._guard.link.fileno() in ready:
-            self._hear()
+            self._receive()
         if self._end is None and now_s() >= self._backstop_s():
             is_late = now_s() >= self._overdue_s + LATE_S
             self._take_over(Why.OVERDUE if is_late else Why.DEADLINE)
@@ -286,22 +235,22 @@ class Wrapper:
 
     # -- the lease
 
-    def _look_at(self, grip: JobLock) -> None:
+    def _check_lease(self, remaining: Callable[[], float]) -> None:
         """Tell the guard until when the lock is held now."""
         try:
-            deadline_s = now_s() + grip.remaining()
-        except LockLost as error:
-            if not self._is_loss_told:
-                self._is_loss_told = True
-                self.lost(error)
+            deadline_s = now_s() + remaining()
+        except LockLost:
+            if not self._is_loss_reported:
+                self._is_loss_reported = True
+                self.lost()
             return
         if deadline_s > self.deadline_s + 1e-3:
             self.deadline_s = deadline_s
-            self._guard.link.say(Extend(shared(deadline_s)))
+            self._guard.link.send(Extend(shared(deadline_s)))
 
     def _backstop_s(self) -> float:
         """Return the time by which a working guard has acted."""
-        timing = self._lease.timing
+        timing = self._timing
         killed_s = timing.kill_s(self.deadline_s) + timing.margin_s / 4
         return min(killed_s, self._overdue_s + LATE_S)
 
@@ -319,37 +268,37 @@ class Wrapper:
                 (os.kill if self._has_terminal else os.killpg)(self._command, signal.SIGKILL)
         self._watch.remove(self._guard.link.fileno())
         # Say nothing before: a write that nobody reads would block, with the command alive.
-        waiting, began_s, is_told = Watch(), now_s(), False
+        waiting, began_s, is_reported = Watch(), now_s(), False
         for pause_s in end_everything(AGAIN_S):
             waiting.until(now_s() + pause_s)
-            if not is_told and now_s() > began_s + STUCK_AFTER_S:
-                is_told = True
+            if not is_reported and now_s() > began_s + STUCK_AFTER_S:
+                is_reported = True
                 self._say(_TAKEN_OVER[why])
                 self._say_stuck(some_below(os.getpid()))
         waiting.close()
-        if not is_told:
+        if not is_reported:
             self._say(_TAKEN_OVER[why])
         self._end = Ended(128 + signal.SIGKILL, why)
 
     # -- the guard
 
-    def _hear(self) -> None:
-        messages = self._guard.link.hear()
+    def _receive(self) -> None:
+        messages = self._guard.link.receive()
         if messages is None:
             self._take_over(Why.GUARD_GONE)
             return
         for message in messages:
-            self._note(message)
+            self._handle(message)
 
-    def _note(self, message: FromGuard) -> None:
+    def _handle(self, message: FromGuard) -> None:
         match message:
             case Ended() | NotStarted():
                 self._end = message
             case EndingNotice(Why.INTERRUPTED):
-                self._say(f"Ctrl-C was pressed {INSISTS} times, so everything is killed")
+                self._say(f"Ctrl-C was pressed {PRESSES_TO_KILL} times, so everything is killed")
             case EndingNotice(why):
                 self._overdue_s = inf  # the guard enforces it
-                kill_after_s = self._lease.timing.kill_after_s
+                kill_after_s = self._timing.kill_after_s
                 self._say(
                     f"{_ENDING[why]}; the command is told to end, and is killed after "
                     f"{kill_after_s:.3g} s at the latest"
@@ -372,28 +321,26 @@ class Wrapper:
             what = "the command has ended as requested"
         else:
             what = f"the command was ended by {signal_name(number)}"
-        insisting = (
-            f"; press Ctrl-C {INSISTS} times within {INSISTS_WITHIN_S:g} s to kill them"
+        hint = (
+            f"; press Ctrl-C {PRESSES_TO_KILL} times within {PRESSES_WITHIN_S:g} s to kill them"
             if self._has_terminal
             else ""
         )
-        self._say(
-            f"{what}, and the lock is held until these processes end: {named(who)}{insisting}"
-        )
+        self._say(f"{what}, and the lock is held until these processes end: {named(who)}{hint}")
 
     # -- signals
 
     def _arrived(self, ready: set[int]) -> list[Arrived]:
         return self._signals.read() if self._signals.fileno() in ready else []
 
-    def _pass_on(self, arrived: Arrived) -> None:
+    def _forward(self, arrived: Arrived) -> None:
         """Forward a signal to the command, unless the terminal has sent it to the whole group."""
         if arrived.number in ENDS and (arrived.number != signal.SIGHUP or self._is_hung_up()):
             self.asked_to_end = arrived
         is_key = self._has_terminal and arrived.from_terminal
         has_group = is_key and self._command != 0
         if not has_group or arrived.number in ENDS:
-            self._guard.link.say(Pass(arrived.number, arrived.number in FOR_GROUP, has_group))
+            self._guard.link.send(Forward(arrived.number, arrived.number in FOR_GROUP, has_group))
         if is_key and arrived.number == signal.SIGINT:
             self._count_press()
         self._stop_with_terminal(arrived)
@@ -404,9 +351,12 @@ class Wrapper:
 
     def _count_press(self) -> None:
         """Count a press of Ctrl-C, and kill everything after several of them."""
-        self._presses_s = [*self._presses_s, now_s()][-INSISTS:]
-        if len(self._presses_s) == INSISTS and now_s() - self._presses_s[0] <= INSISTS_WITHIN_S:
-            self._guard.link.say(End(Why.INTERRUPTED, at_once=True))
+        self._presses_s = [*self._presses_s, now_s()][-PRESSES_TO_KILL:]
+        if (
+            len(self._presses_s) == PRESSES_TO_KILL
+            and now_s() - self._presses_s[0] <= PRESSES_WITHIN_S
+        ):
+            self._guard.link.send(End(Why.INTERRUPTED, at_once=True))
 
     def _stop_with_terminal(self, arrived: Arrived) -> None:
         """Stop at Ctrl-Z like the command, so that the shell continues.
@@ -418,7 +368,7 @@ class Wrapper:
         if not self._has_terminal or arrived.number != signal.SIGTSTP:
             return
         if not has_shell():
-            self._guard.link.say(Pass(signal.SIGCONT, to_group=True))
+            self._guard.link.send(Forward(signal.SIGCONT, to_group=True))
             return
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTSTP})
         os.kill(os.getpid(), signal.SIGTSTP)

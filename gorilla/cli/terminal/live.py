@@ -1,26 +1,63 @@
-"""Repeats a function and provides its results until Ctrl-C."""
+"""Pages that are shown again and again until Ctrl-C."""
 
 import queue
 import signal
 import threading
 from collections.abc import Callable, Iterator
 from math import inf
-from types import FrameType, TracebackType
+from types import FrameType
 from typing import Final, Generic, NamedTuple, Self, TypeVar
 
+from gorilla.cli.terminal.output import Output
 from gorilla.client.core.clock import now_s
 
 T = TypeVar("T")
 
 _ENDING: Final = (signal.SIGINT, signal.SIGTERM)
 
+_ALTERNATE_SCREEN: Final = "\x1b[?1049h\x1b[?25l"
+_NORMAL_SCREEN: Final = "\x1b[?25h\x1b[?1049l"
+_CLEAR_SCREEN: Final = "\x1b[H\x1b[J"
 
-class _Made(NamedTuple, Generic[T]):
+
+class Pages:
+    """Shows one page after the other; on a terminal, each replaces the one before it.
+
+    Attributes:
+        is_in_place: Whether it does that, on the terminal's alternate screen.
+
+    """
+
+    def __init__(self, out: Output, *, keeps_last: bool = False) -> None:
+        """With ``keeps_last``, the last page stays on the normal screen afterwards."""
+        self.is_in_place = out.form == "table" and out.on_terminal
+        self._out = out
+        self._keeps_last = keeps_last
+        self._last = ""
+
+    def __enter__(self) -> Self:
+        if self.is_in_place:
+            self._out.write(_ALTERNATE_SCREEN)
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        if self.is_in_place:
+            self._out.write(_NORMAL_SCREEN + (self._last if self._keeps_last else ""))
+            self._out.flush()
+
+    def show(self, data: object, text: str) -> None:
+        """Show the next page: ``data`` to programs, and ``text`` to people."""
+        before = _CLEAR_SCREEN if self.is_in_place else "\n" if self._last else ""
+        self._last = f"{text}\n"
+        self._out.show_next(data, before + text)
+
+
+class _Result(NamedTuple, Generic[T]):
     value: T | None
     error: BaseException | None
 
 
-class Renewing(Generic[T]):
+class Repeated(Generic[T]):
     """The results of a function that is repeated at an interval, until a signal comes.
 
     The function runs in its own thread, so Ctrl-C takes effect at once, but never while a result is
@@ -32,18 +69,11 @@ class Renewing(Generic[T]):
 
     """
 
-    def __init__(self, make: Callable[[], T], interval_s: float) -> None:
-        """Prepare; the function is not called yet.
-
-        Args:
-            make: The function; it may take a while.
-            interval_s: The pause between two results (seconds).
-
-        """
-        self._make = make
+    def __init__(self, function: Callable[[], T], interval_s: float) -> None:
+        self._function = function
         self._interval_s = interval_s
         # A signal handler may add an item while the queue is read, which only SimpleQueue allows.
-        self._came = queue.SimpleQueue[_Made[T] | int]()
+        self._results = queue.SimpleQueue[_Result[T] | int]()
         self._wanted = queue.SimpleQueue[None]()
         self._before: dict[int, signal.Handlers | Callable[[int, FrameType | None], object]] = {}
         self.ended_by = 0
@@ -55,16 +85,10 @@ class Renewing(Generic[T]):
             if before is not signal.SIG_IGN and before is not None:
                 self._before[number] = before  # type: ignore[assignment]  # typeshed has int too
                 signal.signal(number, self._end)
-        threading.Thread(target=self._run, name="gorilla-renews", daemon=True).start()
+        threading.Thread(target=self._run, name="gorilla-repeats", daemon=True).start()
         return self
 
-    def __exit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
-        """Restore the previous signal handlers."""
+    def __exit__(self, *_error: object) -> None:
         for number, handler in self._before.items():
             signal.signal(number, handler)
 
@@ -72,24 +96,24 @@ class Renewing(Generic[T]):
         """Yield the results; raise the exceptions of the function."""
         while True:
             self._wanted.put(None)
-            made = self._next(inf)
-            if made is None:
+            result = self._next(inf)
+            if result is None:
                 return
-            if made.error is not None:
-                raise made.error
-            assert made.value is not None
-            yield made.value
+            if result.error is not None:
+                raise result.error
+            assert result.value is not None
+            yield result.value
             self._next(now_s() + self._interval_s)
             if self.ended_by:
                 return
 
-    def _next(self, until_s: float) -> _Made[T] | None:
+    def _next(self, until_s: float) -> _Result[T] | None:
         """Return the next result, or None after a signal or at ``until_s``."""
         if self.ended_by:
             return None
         left_s = until_s - now_s()
         try:
-            found = self._came.get(timeout=None if left_s == inf else max(0.0, left_s))
+            found = self._results.get(timeout=None if left_s == inf else max(0.0, left_s))
         except queue.Empty:
             return None
         return None if isinstance(found, int) else found
@@ -97,12 +121,12 @@ class Renewing(Generic[T]):
     def _end(self, number: int, _frame: FrameType | None) -> None:
         signal.signal(number, signal.SIG_DFL)
         self.ended_by = number
-        self._came.put(number)
+        self._results.put(number)
 
     def _run(self) -> None:
         while True:
             self._wanted.get()
             try:
-                self._came.put(_Made(self._make(), None))
+                self._results.put(_Result(self._function(), None))
             except BaseException as error:  # raised again by the iterator
-                self._came.put(_Made(None, error))
+                self._results.put(_Result(None, error))

@@ -4,8 +4,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from math import inf
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from msgspec import UnsetType
 from typing_extensions import override
@@ -16,10 +15,11 @@ from gorilla.cli.terminal.times import between, duration, shown
 from gorilla.client import Client
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import ClosedError, GorillaError
+from gorilla.client.outer_holds import OuterHold, refuse_endless
+from gorilla.wire.bodies import LockBody
+from gorilla.wire.lock_views import ExplanationBody
 
-if TYPE_CHECKING:
-    from gorilla.wire.bodies import LockBody
-    from gorilla.wire.lock_views import ExplanationBody
+# -- waiting for a node
 
 SILENT_S: Final = 1.0
 """Time without an answer after which the message appears (seconds)."""
@@ -32,7 +32,7 @@ class AnnouncingClient(Client):
         self,
         *endpoints: str,
         say: Callable[[str], object],
-        **options: Any,  # noqa: ANN401 - of the client
+        **options: Any,
     ) -> None:
         """Create the client; ``say`` receives the message."""
         super().__init__(*endpoints, **options)
@@ -46,7 +46,7 @@ class AnnouncingClient(Client):
         if self._is_over or wait_s:
             yield
             return
-        timer = threading.Timer(SILENT_S, self._tell)
+        timer = threading.Timer(SILENT_S, self._announce)
         timer.daemon = True
         timer.start()
         try:
@@ -55,7 +55,7 @@ class AnnouncingClient(Client):
             self._is_over = True
             timer.cancel()
 
-    def _tell(self) -> None:
+    def _announce(self) -> None:
         if not self._is_over:
             settings = self.settings
             self._say(
@@ -64,9 +64,7 @@ class AnnouncingClient(Client):
             )
 
 
-# Logs why a command waits: at the beginning, and then once a minute.
-#
-# At a terminal this is not needed: its user can ask in another one.
+# -- waiting for a lock
 
 BEGIN_S: Final = 0.5
 """Shorter waits are not logged (seconds)."""
@@ -74,29 +72,22 @@ BEGIN_S: Final = 0.5
 AGAIN_S: Final = 60.0
 
 
-class WaitNews:
-    """A block of code that waits for locks, with messages about the wait."""
+class WaitLog:
+    """Logs why a block of code waits for locks: at the beginning, and then once a minute.
+
+    At a terminal this is not needed: its user can ask in another one.
+    """
 
     def __init__(
         self,
-        client: "Client",
+        client: Client,
         out: Output,
         resources: Sequence[str],
         owner: str,
         *,
         only_changes: bool = False,
     ) -> None:
-        """Prepare; nothing is logged yet.
-
-        Args:
-            client: The client for the requests.
-            out: The output for the messages.
-            resources: The names of the locks.
-            owner: The owner that waits.
-            only_changes: Whether to log only changes of the holders, for candidates of an election:
-                they are expected to wait.
-
-        """
+        """With ``only_changes``, log only new holders: candidates of an election expect to wait."""
         self._client = client
         self._out = out
         self._resources = resources
@@ -107,17 +98,10 @@ class WaitNews:
         self._began_s = now_s()
 
     def __enter__(self) -> Self:
-        """Start the messages."""
-        threading.Thread(target=self._run, name="gorilla-tells", daemon=True).start()
+        threading.Thread(target=self._run, name="gorilla-wait-log", daemon=True).start()
         return self
 
-    def __exit__(
-        self,
-        _kind: type[BaseException] | None,
-        _error: BaseException | None,
-        _trace: TracebackType | None,
-    ) -> None:
-        """End the messages."""
+    def __exit__(self, *_error: object) -> None:
         with self._guard:
             self._over.set()
 
@@ -137,10 +121,10 @@ class WaitNews:
                 return  # the request only had to show whether a node answers
             holders = [one.fencing_token for each in found for one in each.holders]
             if why and not (self._only_changes and holders == before):
-                self._tell(why)
+                self._announce(why)
             before = holders
 
-    def _tell(self, why: str) -> None:
+    def _announce(self, why: str) -> None:
         waited_s = now_s() - self._began_s
         so_far = "" if waited_s < AGAIN_S else f", {duration(waited_s)} so far"
         with self._guard:
@@ -148,14 +132,22 @@ class WaitNews:
                 self._out.say(f"gorilla: waiting for {', '.join(self._resources)}{so_far}. {why}")
 
 
-def _is_in_the_way(one: "ExplanationBody") -> bool:
+def refuse_endless_wait(client: Client, around: Sequence[OuterHold], mode: str) -> None:
+    """Raise HeldOutside if one of the holds ``around`` this program is in the way until it ends."""
+    for name in {one.resource for one in around}:
+        refuse_endless(around, client.show(name), mode)
+
+
+def _is_in_the_way(one: ExplanationBody) -> bool:
     return bool(one.holders or one.ahead or one.cooling)
 
 
-def _why(one: "ExplanationBody") -> str:
+def _why(one: ExplanationBody) -> str:
     since = f"Held since {shown(one.holders[0].since)} UTC: " if one.holders else ""
     return f"{since}{one.sentence}"
 
+
+# -- times that were lowered
 
 SLACK_S: Final = 1.0
 SLACK_SHARE: Final = 0.01
@@ -167,11 +159,10 @@ ROUNDED_S: Final = 2.0
 
 
 def is_lowered(asked_s: float, given_s: float) -> bool:
-    """Return whether the granted time is shorter than the requested one."""
     return asked_s - given_s > min(SLACK_S, max(0.1, SLACK_SHARE * asked_s))
 
 
-def tell_of_lock(client: "Client", out: Output, asked_s: float | None, lock: "LockBody") -> None:
+def warn_if_lowered(client: Client, out: Output, asked_s: float | None, lock: LockBody) -> None:
     """Warn if the timeout of a lock was lowered when it was acquired or extended."""
     if asked_s is None:
         return
@@ -185,15 +176,10 @@ def tell_of_lock(client: "Client", out: Output, asked_s: float | None, lock: "Lo
         )
 
 
-def rule_of(client: "Client", resource: str, given_s: float, held_s: float = 0.0) -> str:
+def rule_of(client: Client, resource: str, given_s: float, held_s: float = 0.0) -> str:
     """Return the rule that lowered the timeout of a lock, as far as it is known.
 
-    Args:
-        client: The client for the request.
-        resource: The name of the lock.
-        given_s: The granted time (seconds).
-        held_s: How long the lock had already been held (seconds).
-
+    ``held_s`` is how long the lock had been held when it was given ``given_s``.
     """
     try:
         policies = client.policies.list(resource).policies
@@ -207,5 +193,5 @@ def rule_of(client: "Client", resource: str, given_s: float, held_s: float = 0.0
     return "the cluster allows no more (locks.max_timeout_s)"
 
 
-def _seconds(value: "float | UnsetType") -> float:
+def _seconds(value: float | UnsetType) -> float:
     return inf if isinstance(value, UnsetType) else value

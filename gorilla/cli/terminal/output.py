@@ -45,7 +45,7 @@ class Output:
         """Set the format and the streams.
 
         Args:
-            form: The format of data, one of ``contexts.FORMATS``.
+            form: The format of data, one of ``settings.FORMATS``.
             color: Whether to use colours; None to use them on a terminal unless NO_COLOR is set.
             stdout: The stream for data; None for the current ``sys.stdout``.
             stderr: The stream for messages; None for the current ``sys.stderr``.
@@ -55,8 +55,8 @@ class Output:
         self._color = color
         self._stdout = stdout
         self._stderr = stderr
-        self._unheard = False
-        self._is_passing = False
+        self._is_stderr_closed = False
+        self._shows_progress = False
 
     @property
     def stdout(self) -> TextIO:
@@ -92,6 +92,11 @@ class Output:
         """The width of a line of prose (cells)."""
         return terminal_width(self.stdout) if self.on_terminal else WIDTH_DEFAULT
 
+    @property
+    def table_width(self) -> int | None:
+        """The width of a table's rows (cells); None where they have no limit."""
+        return self.width if self.on_terminal else None
+
     def show(self, data: object, *views: View) -> None:
         """Show data: formatted views for people, the complete data for programs.
 
@@ -105,8 +110,7 @@ class Output:
         elif self.form == "yaml":
             self.write(_yaml(data))
         else:
-            blocks = ["\n".join(self.laid_out(view)) for view in views]
-            self.write("\n\n".join(block for block in blocks if block) + "\n" if blocks else "")
+            self.write(self.text_of(views) + "\n" if views else "")
 
     def show_all(
         self,
@@ -156,7 +160,7 @@ class Output:
     def say(self, text: str, style: str = "") -> None:
         """Write a message, which is not data, to stderr."""
         stream = self._stderr or sys.stderr
-        if stream is None or self._unheard:
+        if stream is None or self._is_stderr_closed:
             return
         color = self._colored(stream)
         width = terminal_width(stream) if stream.isatty() else None
@@ -166,7 +170,7 @@ class Output:
             stream.flush()
         except OSError:
             # Nobody reads the messages, which is no reason for the command to fail.
-            self._unheard = True
+            self._is_stderr_closed = True
 
     def remark(self, text: str) -> None:
         """Write a message about the progress, but only to a terminal: a log does not need it."""
@@ -174,7 +178,7 @@ class Output:
         if stream is not None and stream.isatty():
             self.say(text, "dim")
 
-    def passing(self, text: str) -> None:
+    def progress(self, text: str) -> None:
         """Show the progress on one line of a terminal, which replaces the previous one.
 
         Args:
@@ -182,28 +186,33 @@ class Output:
 
         """
         stream = self._stderr or sys.stderr
-        if stream is None or not stream.isatty() or self._unheard or not (text or self._is_passing):
+        if (
+            stream is None
+            or not stream.isatty()
+            or self._is_stderr_closed
+            or not (text or self._shows_progress)
+        ):
             return
-        self._is_passing = bool(text)
+        self._shows_progress = bool(text)
         shown = cut(visible(text), terminal_width(stream) - 1)
         try:
             stream.write(f"{CLEAR_LINE}{painted(shown, 'dim', color=self._colored(stream))}")
             stream.flush()
         except OSError:
-            self._unheard = True
+            self._is_stderr_closed = True
 
     def warn(self, text: str) -> None:
         """Write a warning about a problem that does not stop the command."""
         self.say(f"gorilla: warning: {text}", "warn")
 
-    def laid_out(self, view: View) -> list[str]:
-        """Return the lines of a view, fitted to the terminal; elsewhere, one per row or fact."""
-        wide = WIDTH_DEFAULT if isinstance(view, str) else None
-        return laid_out(view, self.width if self.on_terminal else wide, color=self.color)
+    def text_of(self, views: Iterable[View]) -> str:
+        """Return views as text, separated by empty lines."""
+        return "\n\n".join(filter(None, ("\n".join(self._lines(view)) for view in views)))
 
-    def painted(self, text: str, style: str) -> str:
-        """Return text in a colour if data is coloured."""
-        return painted(text, style, color=self.color)
+    def _lines(self, view: View) -> list[str]:
+        """Return the lines of a view, fitted to the terminal; elsewhere, one per row or fact."""
+        width = self.width if isinstance(view, str) else self.table_width
+        return laid_out(view, width, color=self.color)
 
     def write(self, text: str) -> None:
         """Write data unchanged.
@@ -227,7 +236,7 @@ class Output:
             raise unwritable(error) from error
 
     def _rows(self, columns: Sequence[Column], rows: list[Sequence[Cell]], *, first: bool) -> None:
-        lines = self.laid_out(Table(columns, rows))
+        lines = self._lines(Table(columns, rows))
         self.write("\n".join(lines if first else lines[1:]) + "\n")
 
     def _json_list(self, items: Iterable[object]) -> int:
@@ -259,11 +268,11 @@ class Output:
 def terminal_width(stream: TextIO | None = None) -> int:
     """Return the width of the terminal (cells): from COLUMNS, from the stream, or the default."""
     try:
-        told = int(os.environ.get("COLUMNS", ""))
+        columns = int(os.environ.get("COLUMNS", ""))
     except ValueError:
-        told = 0
-    if told > 0:
-        return told
+        columns = 0
+    if columns > 0:
+        return columns
     try:
         wide = os.get_terminal_size((stream or sys.__stdout__ or sys.stdout).fileno()).columns
     except (OSError, ValueError, AttributeError):

@@ -15,7 +15,7 @@ from gorilla.cli.failures import Exit
 if TYPE_CHECKING:
     from types import FrameType
 
-GOOD_ORDER_S_MAX: Final = 10.0
+CLEANUP_S_MAX: Final = 10.0
 """Time limit of the clean-up (seconds). It is longer than a client tries to release what it holds.
 """
 
@@ -33,21 +33,20 @@ class Interrupts:
     """
 
     def __init__(self) -> None:
-        """Prepare; no signal is handled yet."""
         self.is_over = False
         self.is_interrupted = False
         self._is_swallowed = False
 
-    def hear(self) -> None:
+    def install(self) -> None:
         """Handle signals from now on, except those that the program's caller has ignored."""
         self.is_over = False
         if signal.getsignal(signal.SIGTERM) is not signal.SIG_IGN:
-            signal.signal(signal.SIGTERM, self._end)
+            signal.signal(signal.SIGTERM, self._terminate)
         if signal.getsignal(signal.SIGINT) is not signal.SIG_IGN:
             signal.signal(signal.SIGINT, self._interrupt)
             sys.unraisablehook = self._swallowed
 
-    def leave(self, code: int) -> NoReturn:
+    def exit(self, code: int) -> NoReturn:
         """End the process.
 
         After Ctrl-C, the interpreter does not clean up, because it could wait for a lock for ever.
@@ -63,7 +62,7 @@ class Interrupts:
                 code = code or Exit.IO
         os._exit(code)
 
-    def _end(self, number: int, _frame: "FrameType | None") -> NoReturn:
+    def _terminate(self, number: int, _frame: "FrameType | None") -> NoReturn:
         if self.is_over:
             _die(number)
         sys.exit(128 + number)
@@ -73,17 +72,17 @@ class Interrupts:
             _die(number)
         signal.signal(number, signal.SIG_DFL)
         self.is_interrupted = True
-        self._wait(GOOD_ORDER_S_MAX)
+        self._set_alarm(CLEANUP_S_MAX)
         raise KeyboardInterrupt
 
     def _swallowed(self, unraisable: "sys.UnraisableHookArgs") -> None:
         if issubclass(unraisable.exc_type, KeyboardInterrupt):
             self._is_swallowed = True
-            self._wait(AGAIN_S)
+            self._set_alarm(AGAIN_S)
             return
         sys.__unraisablehook__(unraisable)
 
-    def _wait(self, seconds: float) -> None:
+    def _set_alarm(self, seconds: float) -> None:
         signal.signal(signal.SIGALRM, self._alarm)
         signal.setitimer(signal.ITIMER_REAL, seconds)
 
@@ -91,7 +90,7 @@ class Interrupts:
         if self.is_over or not self._is_swallowed:
             _die(signal.SIGINT)
         self._is_swallowed = False
-        self._wait(GOOD_ORDER_S_MAX)
+        self._set_alarm(CLEANUP_S_MAX)
         raise KeyboardInterrupt
 
 

@@ -4,8 +4,6 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from rich.cells import cell_len
-
 from gorilla.text import visible
 
 GAP: Final = "  "
@@ -64,6 +62,15 @@ class Facts(NamedTuple):
 View = str | Table | Facts
 
 
+def cell_len(text: str) -> int:
+    """Return how many cells of a terminal a text takes."""
+    if text.isascii() and text.isprintable():
+        return len(text)
+    import rich.cells  # noqa: PLC0415 - most commands print nothing else
+
+    return rich.cells.cell_len(text)
+
+
 def with_visible_spaces(text: str) -> str:
     """Return a printable text in which leading and trailing spaces are visible too."""
     return _OUTER_SPACES.sub(lambda found: "\\x20" * len(found[0]), visible(text))
@@ -119,24 +126,24 @@ def _widths(
         return natural
     flexible = [place for place, column in enumerate(columns) if column.flexible]
     left = width - gaps - sum(natural) + sum(natural[place] for place in flexible)
-    shares = _shared([natural[place] for place in flexible], left)
-    if shares is None:
+    if not flexible:
         return None
+    shares = fair_shares([natural[place] for place in flexible], left)
     for place, share in zip(flexible, shares, strict=True):
+        if share < min(natural[place], FLEXIBLE_CELLS_MIN):
+            return None
         natural[place] = share
     return natural
 
 
-def _shared(wanted: list[int], left: int) -> list[int] | None:
-    """Divide the room: columns that need little get it, the others share the rest equally."""
-    given = [0] * len(wanted)
+def fair_shares(wanted: Sequence[int], room: int) -> list[int]:
+    """Divide room: those that want little get it, and the others share the rest equally."""
+    shares = [0] * len(wanted)
     order = sorted(range(len(wanted)), key=lambda place: wanted[place])
     for done, place in enumerate(order):
-        given[place] = min(wanted[place], left // (len(order) - done))
-        if given[place] < min(wanted[place], FLEXIBLE_CELLS_MIN):
-            return None
-        left -= given[place]
-    return given if left >= 0 and wanted else None
+        shares[place] = min(wanted[place], room // (len(order) - done))
+        room -= shares[place]
+    return shares
 
 
 def row_lines(
@@ -266,11 +273,11 @@ def _fitting(text: str, width: int) -> int:
     return len(text)
 
 
-def count_of(items: Iterable[object], one: str, many: str | None = None) -> str:
-    """Return the number of items in words: ``1 lock``, ``2 locks``."""
-    return counted(sum(1 for _ in items), one, many)
-
-
 def counted(number: int, one: str, many: str | None = None) -> str:
     """Return a number with its noun: ``1 lock``, ``2 locks``."""
     return f"{number} {one if number == 1 else many or one + 's'}"
+
+
+def joined(parts: Iterable[str | None], separator: str = "; ") -> str:
+    """Join the parts that are not empty."""
+    return separator.join(filter(None, parts))

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from gorilla.cli.run.lock import Acquirer, LockRequest
+from gorilla.cli.run.lock import Acquirer, JobOptions
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client
 
@@ -20,13 +20,13 @@ from gorilla.client import Client
     ],
 )
 def test_it_releases_the_lock_under_any_policy(served, mode, rules):
-    wish = LockRequest(resource="report", timeout_s=60.0, wait_s=0.0, owner="ann", mode=mode)
+    options = JobOptions(resource="report", timeout=60.0, wait=0.0, owner="ann", mode=mode)
     with Client(served.url) as own, Client(served.url) as other, ThreadPoolExecutor(1) as thread:
         other.policies.set("report", max_timeout=60, **rules)
-        taker = Acquirer(own, wish, lambda _: None, Output(stderr=io.StringIO()))
-        taken = thread.submit(taker.take).result()
+        acquirer = Acquirer(own, options, lambda _: None, Output(stderr=io.StringIO()))
+        taken = thread.submit(acquirer.acquire).result()
 
-        assert taker.give_up(lambda: other)
+        assert acquirer.give_up(lambda: other)
 
         assert not other.show("report").held
     del taken  # its client has ended it by now

@@ -43,7 +43,7 @@ async def test_a_job_that_runs_is_told_once_of_a_rotation_and_then_of_the_end():
         settings = ClientSettings(endpoints=(api.api.base_url,), token=token)
         watcher = TokenWatcher(settings, told.append, every_s=0.05)
         try:
-            assert await asyncio.to_thread(watcher._looked.wait, PATIENCE_S)
+            assert await asyncio.to_thread(watcher._answered.wait, PATIENCE_S)
             assert told == []
             await api.node.tokens.rotate("ci", overlap_ms=HOUR_MS)
             await until(lambda: len(told) > 0, PATIENCE_S)

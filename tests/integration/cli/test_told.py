@@ -8,8 +8,8 @@ import time
 import pytest
 
 from gorilla.cli.failures import Exit
-from gorilla.cli.terminal import notices as wait_log
-from gorilla.cli.terminal.notices import WaitNews
+from gorilla.cli.terminal import notices
+from gorilla.cli.terminal.notices import WaitLog
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client
 from gorilla.client.outer_holds import VARIABLE
@@ -104,14 +104,14 @@ def test_a_log_tells_why_somebody_waits_unless_that_is_not_wanted(shell):
 def test_a_long_wait_is_told_of_again_and_that_of_a_candidate_when_another_leads(
     shell, served, monkeypatch
 ):
-    monkeypatch.setattr(wait_log, "BEGIN_S", 0.01)
-    monkeypatch.setattr(wait_log, "AGAIN_S", 0.05)
+    monkeypatch.setattr(notices, "BEGIN_S", 0.01)
+    monkeypatch.setattr(notices, "AGAIN_S", 0.05)
     shell.token("a", "--owner", "anna")
     lines = {}
     with Client(served.url) as client:
         for only_changes in (False, True):
             stderr = io.StringIO()
-            with WaitNews(client, Output(stderr=stderr), ["a"], "bert", only_changes=only_changes):
+            with WaitLog(client, Output(stderr=stderr), ["a"], "bert", only_changes=only_changes):
                 time.sleep(1.0)
             ended = stderr.getvalue()
             time.sleep(0.2)
@@ -124,12 +124,12 @@ def test_a_long_wait_is_told_of_again_and_that_of_a_candidate_when_another_leads
 
 
 def test_who_gave_a_wait_up_is_not_told_why_it_lasts(served, monkeypatch):
-    monkeypatch.setattr(wait_log, "BEGIN_S", 0.01)
+    monkeypatch.setattr(notices, "BEGIN_S", 0.01)
     stderr = io.StringIO()
     client = Client(served.url)
     client.hang_up()
 
-    with WaitNews(client, Output(stderr=stderr), ["a"], "bert"):
+    with WaitLog(client, Output(stderr=stderr), ["a"], "bert"):
         time.sleep(0.5)
 
     assert stderr.getvalue() == ""

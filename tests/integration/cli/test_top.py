@@ -32,7 +32,7 @@ async def looked(prefix=None, **options):
         ]
         while len(api.node.replica.table.waiters) < len(waits):
             await asyncio.sleep(0.01)
-        found = await face(lambda c: top.TopQueries(c, prefix).look())
+        found = await face(lambda c: top.Collector(c, prefix).collect())
         for wait in waits:
             wait.cancel()
     contended = [(one.resource, one.waiting) for one in found.contended]

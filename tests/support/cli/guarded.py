@@ -1,8 +1,7 @@
 """A wrapper of ``gorilla run`` without a cluster: its lease is extended, or not, as it is told.
 
 ``python -m tests.support.cli.guarded '{"timeout_s": 3, …}' program arguments …`` ends with
-the code of
-the command, or 79. :func:`running` starts it for a test.
+the code of the command, or 79. :func:`running` starts it for a test.
 """
 
 import contextlib
@@ -22,7 +21,7 @@ from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.plan import Timing
 from gorilla.cli.run.processes import Command, Inherited
 from gorilla.cli.run.protocol import Ended, NotStarted
-from gorilla.cli.run.wrapper import Lease, Task, Wrapper
+from gorilla.cli.run.wrapper import Wrapper
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import LockLost, LossReason
 from tests.support.tree import ROOT
@@ -33,7 +32,7 @@ LOST, NOT_STARTED = 79, 126
 SLOW_S = 4.0
 
 
-class FakeGrip:
+class FakeLock:
     """A lock that is extended for a while only."""
 
     def __init__(self, timeout_s: float, extended_for_s: float, lost_after_s: float) -> None:
@@ -41,7 +40,6 @@ class FakeGrip:
         self._began_s = now_s()
         self._extended_until_s = self._began_s + extended_for_s
         self._lost_s = self._began_s + lost_after_s
-        self.released = False
 
     @property
     def lost(self) -> LockLost | None:
@@ -59,9 +57,6 @@ class FakeGrip:
         if self.lost is not None:
             raise self.lost
         return self.deadline_s - now_s()
-
-    def release(self) -> None:
-        self.released = True
 
 
 class SlowStart(Inherited):
@@ -88,22 +83,21 @@ def main(orders: dict[str, Any], words: list[str]) -> int:
     guard = start_guard(Command(tuple(words), group, inherited))
     wrapper = Wrapper(guard, has_terminal=shares, say=told)
     extended_s = orders.get("extended_for_s", 1e9)
-    grip = wrapper.take(lambda: FakeGrip(timeout_s, extended_s, orders.get("lost_after_s", 1e9)))
-    assert isinstance(grip, FakeGrip)
-    facts = {"wrapper": os.getpid(), "guard": guard.pid, "deadline_s": grip.deadline_s}
+    lock = wrapper.acquire(lambda: FakeLock(timeout_s, extended_s, orders.get("lost_after_s", 1e9)))
+    facts = {"wrapper": os.getpid(), "guard": guard.pid, "deadline_s": lock.deadline_s}
     if "facts" in orders:
         written = Path(orders["facts"] + ".new")
         written.write_text(json.dumps(facts))
         written.rename(orders["facts"])
-    waits_for_all = orders.get("waits_for_all", False)
-    task = Task(
-        Lease(timeout_s, timing),
+    ended = wrapper.run(
+        lock.remaining,
+        timeout_s,
+        timing,
         {"ADDED": "yes"},
-        waits_for_all=waits_for_all,
+        waits_for_all=orders.get("waits_for_all", False),
         max_runtime_s=orders.get("max_runtime_s"),
     )
-    ended = wrapper.run(grip, task)
-    told(f"{ended} at {now_s()} before {grip.deadline_s}")
+    told(f"{ended} at {now_s()} before {lock.deadline_s}")
     wrapper.close()
     if isinstance(ended, NotStarted):
         return NOT_STARTED

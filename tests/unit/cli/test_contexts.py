@@ -2,6 +2,7 @@
 
 import os
 import stat
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -9,7 +10,7 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.cli import context as contexts_file
+from gorilla.cli.context import edited
 from gorilla.cli.failures import CommandError
 from gorilla.cli.settings import (
     ConfigFile,
@@ -19,6 +20,7 @@ from gorilla.cli.settings import (
     parsed_config,
     resolved,
 )
+from gorilla.extras import install_command
 from tests.support.cli.invoking import gorilla, process
 
 CONFIG = """\
@@ -282,7 +284,7 @@ def test_contexts_are_added_used_and_removed_and_comments_stay(home):
     assert gorilla("context", "remove", "test", home=home).code == 0
 
     assert config.read_text() == (
-        '# ours\ncurrent = "new"\n\n'
+        '# ours\ncurrent = "new"  # the one that counts\n\n'
         '[contexts.prod]\nendpoints = ["http://prod:4000"]\n'
         'token = "secret-of-prod"  # change it in May\ndeadline = 30\n\n'
         "# for trying things out\n\n"
@@ -391,13 +393,48 @@ CONTEXTS = st.builds(
 def test_whatever_is_edited_says_what_was_meant(contexts, name, context):
     place = Path("config.toml")
     file = ConfigFile(contexts=contexts, current=next(iter(contexts), None))
-    text = contexts_file.whole(file)
+    text = "# ours\n" + edited("", file, place)
+    added = ConfigFile(current=name, contexts={**contexts, name: context})
+    removed = ConfigFile(contexts={other: contexts[other] for other in contexts if other != name})
 
-    added = contexts_file.with_context(contexts_file.without_context(text, name), name, context)
-    removed = contexts_file.with_current(contexts_file.without_context(added, name), None)
+    for wanted in (file, added, removed):
+        text = edited(text, wanted, place)
 
-    assert parsed_config(text.encode(), place) == file
-    assert parsed_config(added.encode(), place) == contexts_file.changed(file, name, context)
-    assert parsed_config(removed.encode(), place) == msgspec.structs.replace(
-        contexts_file.changed(file, name, None), current=None
-    )
+        assert parsed_config(text.encode(), place) == wanted
+        assert "# ours\n" in text
+
+
+def test_the_comment_above_a_context_stays_when_the_one_before_it_is_removed(home):
+    assert gorilla("context", "remove", "prod", home=home).code == 0
+
+    text = (home / "gorilla" / "config.toml").read_text()
+    assert text.startswith("# ours\n")
+    assert text.endswith(CONFIG[CONFIG.index("\n# for trying") :])
+    assert "prod" not in text
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'contexts = {a = {token = "x"}, b = {deadline = "1m"}}',
+        'contexts.a.token = "x"\ncontexts.b.deadline = 60\ncontexts.a.output = "json"',
+        '[contexts]\na.token = "x"\n[contexts.b]\ndeadline = 60',
+        '[contexts.a]\r\ntoken = "x"\r\n# b\r\n[contexts.b]\r\ndeadline = 60\r\n',
+    ],
+)
+def test_a_file_of_any_form_can_be_edited(text):
+    place = Path("config.toml")
+    wanted = ConfigFile("c", {"b": Context(deadline=60), "c": Context(token="y")})
+
+    assert parsed_config(edited(text, wanted, place).encode(), place) == wanted
+
+
+def test_only_writing_needs_tomlkit_and_says_how_to_install_it(home, monkeypatch):
+    monkeypatch.setitem(sys.modules, "tomlkit", None)
+
+    listed = gorilla("context", "list", home=home)
+    used = gorilla("context", "use", "test", home=home)
+
+    assert (listed.code, used.code) == (0, 2)
+    assert used.sentence == f"tomlkit is not installed: {install_command('cli')}"
+    assert (home / "gorilla" / "config.toml").read_text() == CONFIG

@@ -12,9 +12,9 @@ BEGIN = """
 import gc, os, signal, sys, threading, time
 from gorilla.cli.terminal import signals
 from gorilla.cli.terminal.signals import INTERRUPTS
-signals.GOOD_ORDER_S_MAX = 0.3
+signals.CLEANUP_S_MAX = 0.3
 def press(): os.kill(os.getpid(), signal.SIGINT)
-INTERRUPTS.hear()
+INTERRUPTS.install()
 """
 
 
@@ -36,7 +36,7 @@ try:
     sys.stdout.write("half a line")
     press()
 except KeyboardInterrupt:
-    INTERRUPTS.leave(130)
+    INTERRUPTS.exit(130)
 """
     )
 
@@ -54,7 +54,7 @@ try:
     threading.Event().wait(20)
 except KeyboardInterrupt:
     print("raised again")
-    INTERRUPTS.leave(130)
+    INTERRUPTS.exit(130)
 """
     )
 
@@ -68,7 +68,7 @@ class Fails:
     def __del__(self):
         raise ValueError("as ever")
 Fails()
-INTERRUPTS.leave(0)
+INTERRUPTS.exit(0)
 """
     )
 
@@ -116,7 +116,7 @@ def test_who_is_started_with_a_signal_ignored_goes_on_ignoring_it(number):
     done = ran(
         f"""
 signal.signal({int(number)}, signal.SIG_IGN)
-INTERRUPTS.hear()
+INTERRUPTS.install()
 os.kill(os.getpid(), {int(number)})
 print("goes on")
 """

@@ -6,7 +6,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from hypothesis import given, strategies as st
 
-from gorilla.cli.terminal.times import between, duration, format_instant, moment_of, wire_time
+from gorilla.cli.terminal.instants import format_instant, moment_of
+from gorilla.cli.terminal.times import between, duration, wire_time
 from gorilla.client.lengths import seconds_of
 from gorilla.wire.history import instant_of as wire_instant_of
 

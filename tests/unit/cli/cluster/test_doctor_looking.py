@@ -9,10 +9,10 @@ from gorilla.cli.cluster.doctor import (
     _matching,
     _merged,
     _places,
-    code_of,
     figures_of,
 )
 from gorilla.cli.cluster.probe import _date_s
+from gorilla.cli.failures import code_of
 from gorilla.client.core.ports import HttpAnswer
 from gorilla.client.errors import OutcomeUnknown, Refusal, RequestRefused, Unavailable
 from gorilla.diagnosis.findings import Check, ok, warning

@@ -120,7 +120,7 @@ class Terminal(io.StringIO):
 
 def test_at_a_terminal_a_line_tells_how_far_it_is_and_goes():
     looks, stderr = Looks(n1=REFUSED, n2=Looks.SILENCE), Terminal()
-    query_members(looks, Output(color=False, stderr=stderr).passing)
+    query_members(looks, Output(color=False, stderr=stderr).progress)
     looks.close()
 
     assert "Asking: 1 of 2 answered…" in stderr.getvalue()
@@ -129,9 +129,9 @@ def test_at_a_terminal_a_line_tells_how_far_it_is_and_goes():
 
 def test_a_quick_answer_has_no_such_line_and_a_log_never_has():
     quick, log = Terminal(), io.StringIO()
-    query_members(Looks(n1=view(3)), Output(color=False, stderr=quick).passing)
+    query_members(Looks(n1=view(3)), Output(color=False, stderr=quick).progress)
     looks = Looks(n1=REFUSED, n2=Looks.SILENCE)
-    query_members(looks, Output(color=False, stderr=log).passing)
+    query_members(looks, Output(color=False, stderr=log).progress)
     looks.close()
 
     assert (quick.getvalue(), log.getvalue()) == ("", "")

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gorilla.cli.run.lock import Acquirer, LockRequest
+from gorilla.cli.run.lock import Acquirer, JobOptions
 from gorilla.cli.terminal.output import Output
 from gorilla.client.core.owners import Owners
 from gorilla.client.errors import LockHeld, OutcomeUnknown, Refusal, Unavailable
@@ -35,10 +35,10 @@ class Refusing:
 )
 def test_for_how_long_a_lock_may_be_kept_that_nobody_uses_is_told(error, is_told: bool):
     stderr = io.StringIO()
-    wish = LockRequest(resource="report", timeout_s=60.0, wait_s=0.0, owner="ann", mode="exclusive")
-    taker = Acquirer(Refusing(error), wish, lambda _lost: None, Output(stderr=stderr))
+    options = JobOptions(resource="report", timeout=60.0, wait=0.0, owner="ann", mode="exclusive")
+    acquirer = Acquirer(Refusing(error), options, lambda _lost: None, Output(stderr=stderr))
 
     with pytest.raises(type(error)):
-        taker.take()
+        acquirer.acquire()
 
     assert ("for up to 60 s" in stderr.getvalue()) is is_told

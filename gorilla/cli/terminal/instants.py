@@ -1,0 +1,180 @@
+"""Parses the points in time that people type."""
+
+import re
+from datetime import UTC, date, datetime, timedelta, timezone
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import click
+from typing_extensions import override
+
+from gorilla.cli.terminal.times import wall_now
+from gorilla.client.lengths import doubt_in, plain, seconds_of
+
+EXAMPLES: Final = "use 2025-05-04T03:12:00, 03:12, or 2h for two hours ago"
+
+_DAY: Final = timedelta(days=1)
+_SECOND: Final = timedelta(seconds=1)
+_NOON_H: Final = 12
+_LAST: Final = timedelta(milliseconds=1)
+"""The resolution of the API: the distance from the last instant of a day or second to the next."""
+
+_FLAGS: Final = re.ASCII | re.IGNORECASE
+_DATE: Final = r"(?P<date>[0-9]{4}([-/.])[0-9]{1,2}\2[0-9]{1,2}|today|yesterday)"
+_CLOCK: Final = (
+    r"(?P<hour>[0-9]{1,2})(?::(?P<minute>[0-5][0-9])(?::(?P<second>[0-5][0-9])"
+    r"(?:[.,](?P<fraction>[0-9]{1,9}))?)?|(?= ?[ap]\.?m))(?: ?(?P<half>[ap])\.?m\.?)?"
+)
+_AHEAD: Final = r"[0-9]{2}(?::?[0-9]{2})?"
+_UTC: Final = r"Z|(?:UTC|GMT)(?:[+-](?:[0-9]|[0-9]{1,2}:[0-9]{2}|[0-9]{2}|[0-9]{4}))?"
+_POINT: Final = re.compile(
+    rf"(?:{_DATE}(?:T|,? (?:at )?))?{_CLOCK}(?: ?(?P<zone>{_UTC}|[+-]{_AHEAD}))?", _FLAGS
+)
+# In 2025-05-04-03:12, the end is not a time zone.
+_WHOLE_DAY: Final = re.compile(rf"{_DATE}(?: ?(?P<zone>{_UTC}|\+{_AHEAD}))?", _FLAGS)
+_OFFSET: Final = re.compile(r"([+-])([0-9]{1,2}):?([0-9]{2})?$")
+_OFFSETS: Final = (timedelta(hours=-12), timedelta(hours=14))
+"""The smallest and the largest offset from UTC that exist."""
+
+_EPOCH: Final = re.compile(r"@?(1[0-9]{9})([0-9]{3})?", re.ASCII)
+_AGO: Final = re.compile(r"-(.*[a-z])|(.*[a-z]) ago|(.*[a-z])", _FLAGS)
+
+_YEAR_LAST: Final = re.compile(r"([0-9]{1,2})([-/. ])([0-9]{1,2})\2([0-9]{4})(?![0-9]).*", re.ASCII)
+_ZONE_NAMED: Final = re.compile(r"[0-9][0-9T :./-]*:[0-9]{2} ?(?![ap]m)[a-z]{2,}[a-z/_]*", _FLAGS)
+
+
+class Moment(NamedTuple):
+    """A point in time, or a whole second or day, in UTC."""
+
+    begins: datetime
+    ends: datetime | None = None
+    """The last instant of the second or day; None for a point in time."""
+
+    @property
+    def is_day(self) -> bool:
+        """Whether this is a whole day."""
+        return self.ends is not None and self.ends - self.begins > _SECOND
+
+
+def moment_of(text: str, now: datetime) -> Moment:
+    """Parse a point in time, in UTC unless the text has an offset.
+
+    Examples: ``2025-05-04T03:12:00``, ``2025-05-04 03:12:00 UTC``, ``2025-05-04``, ``yesterday
+    3:12``, ``03:12`` (the most recent one), ``03:12+01:00``, ``2h`` (two hours ago), ``now``.
+
+    Raises:
+        ValueError: The text is invalid or ambiguous.
+
+    """
+    typed = plain(text)
+    try:
+        return _moment_of(typed, now)
+    except (ValueError, OverflowError) as error:
+        remedy = _remedy_for(typed)
+        advice = f": {remedy}" if remedy else f"; {EXAMPLES}"
+        raise ValueError(f"{text!r} is not a time{advice}") from error
+
+
+def _moment_of(typed: str, now: datetime) -> Moment:
+    if typed.lower() == "now":
+        return Moment(now)
+    if found := _POINT.fullmatch(typed):
+        begins = _point_of(found, now).astimezone(UTC)
+        is_second = found["second"] and not found["fraction"]
+        return Moment(begins, begins + (_SECOND - _LAST) if is_second else None)
+    if found := _WHOLE_DAY.fullmatch(typed):
+        zone = _zone_of(found["zone"])
+        day = _date_of(found["date"], now.astimezone(zone))
+        begins = datetime(day.year, day.month, day.day, tzinfo=zone).astimezone(UTC)
+        return Moment(begins, begins + (_DAY - _LAST))
+    if found := _EPOCH.fullmatch(typed):
+        begins = datetime.fromtimestamp(int(found[1]), UTC)
+        if found[2]:
+            return Moment(begins + int(found[2]) * _LAST)
+        return Moment(begins, begins + (_SECOND - _LAST))
+    if found := _AGO.fullmatch(typed):
+        return Moment(now - timedelta(seconds=seconds_of(found[1] or found[2] or found[3])))
+    raise ValueError(typed)
+
+
+def _point_of(found: re.Match[str], now: datetime) -> datetime:
+    hour, minute, second = (int(found[name] or 0) for name in ("hour", "minute", "second"))
+    if half := found["half"]:
+        if not 1 <= hour <= _NOON_H:
+            raise ValueError(hour)
+        hour = hour % _NOON_H + (_NOON_H if half in "pP" else 0)
+    there = now.astimezone(_zone_of(found["zone"]))
+    day = _date_of(found["date"] or "today", there)
+    moment = there.replace(
+        year=day.year, month=day.month, day=day.day, hour=hour, minute=minute, second=second,
+        microsecond=int((found["fraction"] or "")[:6].ljust(6, "0")),
+    )  # fmt: skip
+    return moment if found["date"] or moment <= now else moment - _DAY
+
+
+def _date_of(typed: str, there: datetime) -> date:
+    if typed[0].isdigit():
+        return date(*map(int, re.split(r"\D", typed)))
+    return there.date() - (_DAY if typed.lower() == "yesterday" else timedelta())
+
+
+def _zone_of(typed: str | None) -> timezone:
+    found = _OFFSET.search(typed or "")
+    if found is None:
+        return UTC
+    ahead = timedelta(hours=int(found[2]), minutes=int(found[3] or 0))
+    ahead = -ahead if found[1] == "-" else ahead
+    if not _OFFSETS[0] <= ahead <= _OFFSETS[1] or ahead % timedelta(minutes=15):
+        raise ValueError(typed)
+    return timezone(ahead)
+
+
+def _remedy_for(typed: str) -> str:
+    """Return a remedy for an ambiguous text, or an empty string for a meaningless one."""
+    if found := _YEAR_LAST.fullmatch(typed):
+        first, _, second, year = found.groups()
+        days = dict.fromkeys(((second, first), (first, second)))
+        readings = [day for month, number in days if (day := _day(year, month, number))]
+        return f"use {' or '.join(readings)}" if readings else ""
+    if _AGO.fullmatch(typed) and (remedy := doubt_in(typed)):
+        return remedy
+    return "use an offset from UTC, as in 03:12+01:00" if _ZONE_NAMED.fullmatch(typed) else ""
+
+
+def _day(year: str, month: str, day: str) -> str:
+    try:
+        return date(int(year), int(month), int(day)).isoformat()
+    except ValueError:
+        return ""
+
+
+def format_instant(moment: datetime) -> str:
+    """Format a time in UTC, with the local time if that differs."""
+    text = f"{moment:%Y-%m-%d %H:%M:%S} UTC"
+    try:
+        here = moment.astimezone()
+    except OverflowError:  # the year after 9999, or before 1
+        return text
+    return f"{text} ({here.isoformat(' ', 'seconds')} here)" if here.utcoffset() else text
+
+
+if TYPE_CHECKING:
+    _MomentType = click.ParamType[Moment]
+else:
+    _MomentType = click.ParamType  # older versions of click take no parameter
+
+
+class _Instant(_MomentType):
+    name = "time"
+
+    @override
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Moment:
+        try:
+            return moment_of(str(value), wall_now())
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+INSTANT: Final = _Instant()
+"""The type of an option that is a point in time or a whole day."""
