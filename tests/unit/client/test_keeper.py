@@ -240,7 +240,7 @@ async def test_a_callback_that_takes_long_delays_no_extension_and_is_called_once
 
     slow = await one.lock("slow", timeout=30, on_extended=on_extended).acquire()
     other = await one.lock("other", timeout=30).acquire()
-    await asyncio.sleep(100)
+    await asyncio.sleep(105)
     assert min(slow.remaining(), other.remaining()) > 17
     assert len(calls) == 1
 
