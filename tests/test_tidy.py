@@ -132,8 +132,8 @@ MAY_SCHEDULE = {
     "once, for one connection, request or event": {
         "api/http/tls.py": "take",
         "api/events/feed.py": "_arm _on_news",
-        "api/http/listener.py": "_let_in _pause",
-        "api/http/plain_connection.py": "_serve _go_on",
+        "api/http/listener.py": "_open _pause",
+        "api/http/connection.py": "_start",
         "consensus/driver.py": "_log_leader _fail",
         "consensus/membership/requests.py": "_receive_request",
         "consensus/peers/link.py": "connection_made _close_transport",

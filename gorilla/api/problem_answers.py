@@ -1,12 +1,8 @@
 """The presentation of errors as problems of the contract, with their status."""
 
 import logging
-import math
 from typing import Final
 
-from gorilla.api.http.answers import PROBLEM_JSON, Answer, encode_json
-from gorilla.api.requests import BrokenBodyError
-from gorilla.api.router import MethodNotAllowedError
 from gorilla.service.access.quotas import LimitReachedError, RateExceededError
 from gorilla.service.access.rights import ForbiddenError
 from gorilla.service.errors import (
@@ -23,11 +19,9 @@ from gorilla.service.errors import (
     UpgradeUnfinishedError,
 )
 from gorilla.service.snapshots.archive import MaybeStoredError
-from gorilla.wire.problems import PROBLEMS, ProblemCode, ProblemError
+from gorilla.wire.problems import ProblemCode, ProblemError
 
 log = logging.getLogger(__name__)
-
-RETRY_AFTER_S_DEFAULT: Final = 1.0
 
 CHALLENGE: Final = (("WWW-Authenticate", 'Bearer realm="gorilla"'),)
 
@@ -95,30 +89,3 @@ def _uncertain_problem(error: OutcomeUnknownError | ArchiveError) -> ProblemErro
         detail = f"The snapshot may or may not have been stored: {why}"
         return ProblemError(ProblemCode.OUTCOME_UNKNOWN, detail)
     return ProblemError(ProblemCode.ARCHIVE_UNAVAILABLE, f"Nothing was done: {why}")
-
-
-def problem_answer(problem: ProblemError, request_id: str) -> Answer:
-    """Return the answer for a problem."""
-    kind = PROBLEMS[problem.code]
-    detail = str(problem)
-    body = {
-        "type": f"urn:gorilla:problem:{problem.code}",
-        "title": kind.title,
-        "status": kind.status,
-        "detail": detail,
-        "code": problem.code,
-        "errorMessage": detail,
-        "requestId": request_id,
-        **problem.extra,
-    }
-    answer = Answer(
-        kind.status, encode_json(body), PROBLEM_JSON, close=isinstance(problem, BrokenBodyError)
-    )
-    if kind.status in {429, 503}:
-        retry_after_s = problem.retry_after_s or RETRY_AFTER_S_DEFAULT
-        answer.add_header("Retry-After", str(max(1, math.ceil(retry_after_s))))
-    for name, value in problem.headers:
-        answer.add_header(name, value)
-    if isinstance(problem, MethodNotAllowedError):
-        answer.add_header("Allow", problem.allow)
-    return answer

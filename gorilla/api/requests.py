@@ -1,24 +1,18 @@
 """A call as handlers see it: parameters, query and body, with their limits."""
 
 import asyncio
-import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
-from itertools import chain
-from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar, cast
+from collections.abc import Callable
+from typing import TypeVar
 
-from aiohttp import HttpVersion10, HttpVersion11, web
-from aiohttp.http_exceptions import HttpProcessingError
-from multidict import CIMultiDictProxy
 from typing_extensions import override
 
-from gorilla.api.http.limits import HEADER_BYTES_MAX, HttpLimits
+from gorilla.api.http.request import Request
 from gorilla.api.router import Route, decode_percent, parse_query, split_target
 from gorilla.service.access.rights import ANYBODY
 from gorilla.service.replication.keys import Key
 from gorilla.wire.astray import beside_query
 from gorilla.wire.fields import (
-    BODY_BYTES_MAX,
     Body,
     Errors,
     FieldRuleError,
@@ -27,33 +21,9 @@ from gorilla.wire.fields import (
     printable,
 )
 from gorilla.wire.idempotency import HEADER, fingerprint_of, key_of
-from gorilla.wire.problems import FieldError, InvalidFieldsError, ProblemCode, ProblemError
-
-if TYPE_CHECKING:
-    from gorilla.api.http.connection import Connection
-    from gorilla.api.http.plain import PlainRequest
-
-_REQUEST_ID_CHARS_MAX: Final = 128
-
-_TRACE_PARENT: Final = re.compile(
-    r"(?!ff|00.{53}.)"  # no version, and version 0 with more than it has
-    r"[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f]{2}(?:-.*)?"
-)
+from gorilla.wire.problems import FieldError, InvalidFieldsError
 
 T = TypeVar("T")
-R = TypeVar("R", bound="web.BaseRequest | PlainRequest")
-
-
-class BrokenBodyError(ProblemError):
-    """The body can't be read to its end, so the connection can't be used again."""
-
-
-class Admit(Protocol):
-    """The check that handlers of new acquires make before they do anything."""
-
-    def __call__(self, *, waits: bool) -> None:
-        """Raise an ``OverloadedError`` if the node can't answer another acquire in time."""
-        ...
 
 
 class Call(ABC):
@@ -182,45 +152,22 @@ class Call(ABC):
         return Key(key, told)
 
 
-class RequestCall(Call, ABC, Generic[R]):
+class RequestCall(Call):
     """The call of a single HTTP request."""
 
-    __slots__ = ("_admit", "_hung_up", "_limits", "_request")
+    __slots__ = ("_request",)
 
-    def __init__(
-        self,
-        request: R,
-        parameters: tuple[str, ...],
-        query: str,
-        request_id: str,
-        limits: HttpLimits,
-        admit: "Admit",
-    ) -> None:
-        """Take a request whose route was found.
-
-        Args:
-            request: The request; its body may not have arrived yet.
-            parameters: Path parameters, still percent-encoded.
-            query: Query, still percent-encoded.
-            request_id: Id for its answer.
-            limits: The limits for clients.
-            admit: See :class:`Admit`.
-
-        """
-        super().__init__(parameters, query, request_id)
+    def __init__(self, request: Request, parameters: tuple[str, ...], query: str) -> None:
+        super().__init__(parameters, query, request.request_id)
         self._request = request
-        self._admit = admit
-        self._limits = limits
-        self._hung_up: asyncio.Future[None] | None = None
 
     @override
     def admit(self, *, waits: bool) -> None:
-        self._admit(waits=waits)
+        self._request.admit(waits=waits)
 
     @override
     def is_gone(self) -> bool:
-        transport = self._request.transport
-        return transport is None or transport.is_closing()
+        return self._request.is_gone()
 
     @override
     def transport(self) -> asyncio.Transport | None:
@@ -228,15 +175,11 @@ class RequestCall(Call, ABC, Generic[R]):
 
     @override
     def address(self) -> str:
-        transport = self._request.transport
-        peer = None if transport is None else transport.get_extra_info("peername")
-        return str(peer[0]) if isinstance(peer, tuple) else ""
+        return self._request.address()
 
     @override
     def hung_up(self) -> asyncio.Future[None]:
-        if self._hung_up is None:
-            self._hung_up = cast("Connection", self._request.protocol).hang_up()
-        return self._hung_up
+        return self._request.hung_up()
 
     @override
     def header(self, name: str, rule: Callable[[str], T], default: T) -> T:
@@ -253,18 +196,13 @@ class RequestCall(Call, ABC, Generic[R]):
         key = self.header(HEADER, key_of, None)
         if key is None:
             return None
-        path = split_target(self._request.raw_path)[0]
+        path = split_target(self._request.target)[0]
         return self._key_of(key, self._request.method, path, body)
-
-
-class StreamedCall(RequestCall[web.BaseRequest]):
-    """The call of a request that aiohttp parsed."""
-
-    __slots__ = ()
 
     @override
     async def _content(self) -> bytes:
-        return await _read(self._request, self._limits.body_s_max)
+        body = self._request.body
+        return await self._request.read() if body is None else body
 
 
 def _resource_of(text: str) -> str:
@@ -286,104 +224,8 @@ def _segments_of(path: str) -> list[str]:
     return segments
 
 
-def check_key(request: "web.BaseRequest | PlainRequest", route: Route) -> None:
+def check_key(request: Request, route: Route) -> None:
     """Refuse an idempotency key if the call does not support it: a repeat would not be safe."""
     if HEADER in request.headers and route.writes and not route.takes_key:
         message = f"is not supported by this call: {route.instead_of_key}"
         raise InvalidFieldsError([FieldError(HEADER, message)])
-
-
-def request_id_of(headers: Mapping[str, str]) -> str | None:
-    """Return the client's own request id if it sent a usable one, or None."""
-    given = headers.get("X-Request-Id")
-    if given and len(given) <= _REQUEST_ID_CHARS_MAX and given.isascii() and given.isprintable():
-        return given
-    return None
-
-
-def request_id_of_trace(headers: Mapping[str, str]) -> str | None:
-    """Return the request id for a part of a trace, ``TRACE-SPAN``, or None.
-
-    This is for clients that send a ``traceparent`` (W3C Trace Context) and no id of their own.
-    """
-    found = _TRACE_PARENT.fullmatch(headers.get("traceparent", ""))
-    return None if found is None or request_id_of(headers) else f"{found[1]}-{found[2]}"
-
-
-def check_head(request: web.BaseRequest) -> None:
-    """Refuse headers that are too large in sum (the parser limits each), and HTTP before 1.0."""
-    if request.version < HttpVersion10:
-        raise BrokenBodyError(ProblemCode.INVALID_REQUEST, "HTTP before 1.0 is not supported.")
-    if sum(map(len, chain.from_iterable(request.raw_headers))) > HEADER_BYTES_MAX:
-        detail = f"The headers together exceed {HEADER_BYTES_MAX} bytes."
-        raise BrokenBodyError(ProblemCode.INVALID_REQUEST, detail)
-
-
-async def _read(request: web.BaseRequest, time_s_max: float) -> bytes:
-    if not request.body_exists:
-        return b""
-    length = request.headers.get("Content-Length")
-    if length is not None and int(length) > BODY_BYTES_MAX:
-        raise BrokenBodyError(ProblemCode.BODY_TOO_LARGE)
-    _check_media_type(request.headers)
-    content = request.content
-    if not content.is_eof() or content.exception() is not None:
-        return await _read_rest(request, time_s_max)
-    body = content.read_nowait(-1)
-    if len(body) > BODY_BYTES_MAX:
-        raise BrokenBodyError(ProblemCode.BODY_TOO_LARGE)
-    return body
-
-
-async def _read_rest(request: web.BaseRequest, time_s_max: float) -> bytes:
-    """Read a body that has not arrived completely yet."""
-    if request.headers.get("Expect", "").lower() == "100-continue":
-        _say_continue(request)
-    pieces = bytearray()
-    try:
-        if request.transport is None:
-            raise ConnectionResetError
-        async with asyncio.timeout(time_s_max):
-            while piece := await request.content.readany():
-                pieces += piece
-                if len(pieces) > BODY_BYTES_MAX:
-                    raise BrokenBodyError(ProblemCode.BODY_TOO_LARGE)
-    except TimeoutError as error:
-        detail = f"The body did not arrive within {time_s_max:g} s."
-        raise BrokenBodyError(ProblemCode.INVALID_REQUEST, detail) from error
-    except (web.RequestPayloadError, HttpProcessingError) as error:
-        detail = "The body's transfer coding is invalid."
-        raise BrokenBodyError(ProblemCode.INVALID_REQUEST, detail) from error
-    except ConnectionError as error:
-        # Nobody will read this answer, but it keeps a client's fault out of the error log.
-        detail = "The connection ended before the body did."
-        raise BrokenBodyError(ProblemCode.INVALID_REQUEST, detail) from error
-    return bytes(pieces)
-
-
-def _say_continue(request: web.BaseRequest) -> None:
-    transport = request.transport
-    if transport is not None and request.version >= HttpVersion11:
-        transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-
-
-def _check_media_type(headers: CIMultiDictProxy[str]) -> None:
-    """Refuse a body that is declared as other than JSON in UTF-8; without a type it is accepted."""
-    given = headers.get("Content-Type")
-    if given is not None and given != "application/json":
-        media_type, *parameters = (part.strip().lower() for part in given.split(";"))
-        if not _is_json(media_type) or not all(map(_is_utf8, parameters)):
-            raise ProblemError(ProblemCode.UNSUPPORTED_MEDIA_TYPE)
-    if headers.get("Content-Encoding", "identity").lower() != "identity":
-        raise ProblemError(ProblemCode.UNSUPPORTED_MEDIA_TYPE)
-
-
-def _is_json(media_type: str) -> bool:
-    return media_type == "application/json" or (
-        media_type.startswith("application/") and media_type.endswith("+json")
-    )
-
-
-def _is_utf8(parameter: str) -> bool:
-    name, _, value = parameter.partition("=")
-    return name.strip() != "charset" or value.strip().strip('"') in {"utf-8", "utf8"}

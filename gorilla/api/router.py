@@ -143,7 +143,7 @@ class Router:
             assert route.method not in place.routes
             place.routes[route.method] = route
             if route.method == "GET":
-                # aiohttp leaves the body out; everything else of the answer is the same.
+                # The server leaves the body out; everything else of the answer is the same.
                 place.routes["HEAD"] = route
         self._exact: dict[str, _RouteNode] = {}
         self._of_names = {
@@ -178,7 +178,9 @@ class Router:
         if route is None:
             meant = self._meant(path)
             hint = SLASH if meant is not None and method in meant.routes else ""
-            raise MethodNotAllowedError(method, place.allow, hint)
+            detail = f"This path does not serve {method}; it serves {place.allow}. {hint}".rstrip()
+            allow = (("Allow", place.allow),)
+            raise ProblemError(ProblemCode.METHOD_NOT_ALLOWED, detail, headers=allow)
         return route, parameters
 
     def _match(self, path: str) -> tuple[_RouteNode, tuple[str, ...]]:
@@ -202,16 +204,6 @@ class Router:
             if path.startswith(before) and "/" in path[len(before) :]:
                 return place
         return None
-
-
-class MethodNotAllowedError(ProblemError):
-    """The path exists but does not serve the method; ``allow`` lists the methods that it serves."""
-
-    def __init__(self, method: str, allow: str, hint: str = "") -> None:
-        """Take the method that was tried and those that are served; ``hint`` follows them."""
-        detail = f"This path does not serve {method}; it serves {allow}. {hint}"
-        super().__init__(ProblemCode.METHOD_NOT_ALLOWED, detail.rstrip())
-        self.allow = allow
 
 
 def _place_of(template: str) -> _RouteNode:

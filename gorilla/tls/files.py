@@ -21,6 +21,9 @@ log = logging.getLogger(__name__)
 
 TLS_VERSION_MIN: Final = ssl.TLSVersion.TLSv1_2
 
+TLS_FIRST_BYTE: Final = 0x16
+"""How a handshake begins. Neither an HTTP request nor a frame between nodes begins like that."""
+
 
 class CertificateError(ValueError):
     """Certificate files can't be used; the message names the file and the remedy."""

@@ -40,9 +40,7 @@ from gorilla.tls.clients import ClientCertificate, read_client
 if TYPE_CHECKING:
     import asyncio
 
-    from aiohttp import web
-
-    from gorilla.api.http.plain import PlainRequest
+    from gorilla.api.http.request import Request
 
 log = logging.getLogger(__name__)
 
@@ -172,9 +170,7 @@ class AccessCheck:
         self._slowdown = Slowdown()
         self.is_on = control is not None and control.mode is not AccessMode.OPEN
 
-    async def admit(
-        self, request: "web.BaseRequest | PlainRequest", route: Route, call: Call
-    ) -> None:
+    async def admit(self, request: "Request", route: Route, call: Call) -> None:
         """Find the caller of ``call``, and check the right that its route needs.
 
         Raises:
@@ -199,7 +195,7 @@ class AccessCheck:
             self._control.require_identities()
 
     async def _identified(
-        self, request: "web.BaseRequest | PlainRequest", route: Route, call: Call, *, is_bound: bool
+        self, request: "Request", route: Route, call: Call, *, is_bound: bool
     ) -> tuple[Identity, str]:
         """Return the identity that a request proves, and why it is nobody if that is allowed."""
         assert self._control is not None

@@ -1,71 +1,50 @@
-"""Answers: a status, a body and headers, written to the connection in one piece.
+"""Answers, and their bytes.
 
-aiohttp's own ``Response`` builds a header map for every answer. HTTP is most of the cost of a lock
-call, so here the constant header lines are prepared bytes, and the others are added after them.
+HTTP is most of the cost of a lock call. So an answer has no map of headers: the constant header
+lines are prepared bytes, and the others are added after them.
 """
 
-import asyncio
+import math
+import secrets
 import time
-from collections.abc import Awaitable, Callable
 from email.utils import formatdate
-from functools import partial
 from http import HTTPStatus
+from itertools import count
 from typing import Final
 
 import msgspec
-from aiohttp import HttpVersion11, web
-from aiohttp.abc import AbstractStreamWriter
-from typing_extensions import override
+
+from gorilla.wire.problems import PROBLEMS, ProblemCode, ProblemError
 
 JSON: Final = "application/json"
 PROBLEM_JSON: Final = "application/problem+json"
 
+CLOSE: Final = b"Connection: close\r\n"
+KEEP_ALIVE: Final = b"Connection: keep-alive\r\n"
+
+RETRY_AFTER_S_DEFAULT: Final = 1.0
+
+_NO_CONTENT: Final = HTTPStatus.NO_CONTENT.value
 _STATUS_LINES: Final = {
     status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n".encode() for status in HTTPStatus
 }
 
-PIECE_BYTES: Final = 32 * 1024
-"""Longer bodies are sent in pieces of this size."""
-
 encode_json = msgspec.json.Encoder().encode
 
 
-class Stamp:
-    """The header lines that every answer of a node carries."""
+class BrokenRequestError(ProblemError):
+    """A request can't be read to its end, so the connection ends with the answer."""
 
-    __slots__ = ("_constant", "_date", "_date_s")
-
-    def __init__(self, node: str) -> None:
-        """Take the node's name, which must fit a header."""
-        assert node.isascii()
-        assert node.isprintable()
-        self._constant = (
-            f"X-Gorilla-Node: {node}\r\n"
-            # Answers contain tokens and a state that soon changes, so no cache may keep them.
-            "Cache-Control: no-store\r\n"
-            "X-Content-Type-Options: nosniff\r\n"
-        ).encode()
-        self._date_s = -1
-        self._date = b""
-
-    def lines(self, request_id: str) -> bytes:
-        """Return the lines for one answer."""
-        second = int(time.monotonic())
-        if second != self._date_s:
-            self._date_s = second
-            self._date = f"Date: {formatdate(usegmt=True)}\r\n".encode()
-        return b"%b%bX-Request-Id: %b\r\n" % (self._constant, self._date, request_id.encode())
-
-    def end_connections(self) -> None:
-        """Ask each client, from now on, to close its connection after the answer."""
-        self._constant += b"Connection: close\r\n"
+    def __init__(
+        self, detail: str | None = None, code: ProblemCode = ProblemCode.INVALID_REQUEST
+    ) -> None:
+        super().__init__(code, detail)
 
 
-class Answer(web.StreamResponse):
+class Answer:
     """An answer whose body is complete."""
 
-    source: msgspec.Struct | None = None
-    """The body of the contract that was encoded, if it is one."""
+    __slots__ = ("content", "is_last", "media_type", "more_headers", "source", "status")
 
     def __init__(
         self,
@@ -86,132 +65,31 @@ class Answer(web.StreamResponse):
             close: Whether the connection ends with this answer.
 
         """
-        super().__init__(status=status)
+        self.status = status
         self.content = body
-        self._media_type = media_type
-        self._more = headers
-        self._close = close
-        self._stamp_lines = b""
-        self._reader_s_max = 0.0
-        self._asked_by: web.BaseRequest | None = None
-
-    def stamp(self, lines: bytes, reader_s_max: float) -> None:
-        """Add the node's header lines (see :class:`Stamp`) and the time limit of the reader.
-
-        Args:
-            lines: From :meth:`Stamp.lines`.
-            reader_s_max: Time for which the client may leave the answer unread (seconds).
-
-        """
-        self._stamp_lines = lines
-        self._reader_s_max = reader_s_max
+        self.media_type = media_type
+        self.more_headers = headers
+        self.is_last = close
+        self.source: msgspec.Struct | None = None
+        """The body of the contract that was encoded, if it is one."""
 
     def add_header(self, name: str, value: str) -> None:
-        """Add a header."""
-        self._more = (*self._more, (name, value))
+        self.more_headers = (*self.more_headers, (name, value))
 
-    @property
-    def is_last(self) -> bool:
-        """Whether the connection ends with this answer."""
-        return self._close
-
-    @property
-    def reader_s_max(self) -> float:
-        """Time for which the client may leave the answer unread (seconds)."""
-        return self._reader_s_max
-
-    @property
-    def more_headers(self) -> tuple[tuple[str, str], ...]:
-        """The headers that are specific to this answer."""
-        return self._more
-
-    def encoded(self, *, keep_alive: str, with_body: bool) -> bytes:
-        """Return the bytes of the whole answer.
+    def head(self, common: bytes, connection: bytes = b"") -> bytes:
+        """Return all that is sent before the body.
 
         Args:
-            keep_alive: The Connection header's line, or nothing.
-            with_body: False for an answer to HEAD.
+            common: From :meth:`CommonHeaders.lines`.
+            connection: The line of the Connection header, if there is one.
 
         """
-        parts = [_STATUS_LINES[self.status], self._stamp_lines]
-        if self.status != HTTPStatus.NO_CONTENT:
-            length = len(self.content)
-            parts.append(
-                f"Content-Type: {self._media_type}\r\nContent-Length: {length}\r\n".encode()
-            )
-        if keep_alive or self._more:
-            lines = "".join([f"{name}: {value}\r\n" for name, value in self._more])
-            parts.append((lines + keep_alive).encode("ascii"))
-        parts.append(b"\r\n")
-        if with_body:
-            parts.append(self.content)
-        return b"".join(parts)
-
-    @override
-    async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter | None:
-        """Record the request; the head is sent together with the body."""
-        self._asked_by = request
-        self._keep_alive = request.keep_alive and not self._close
-        return request.writer
-
-    @override
-    async def write_eof(self, data: bytes = b"") -> None:
-        """Send the answer, and wait until a slow reader has taken most of it.
-
-        Raises:
-            ConnectionResetError: The client is gone, or did not read for too long.
-
-        """
-        request = self._asked_by
-        assert request is not None
-        self._eof_sent = True
-        transport = request.transport
-        if transport is None or transport.is_closing():
-            raise ConnectionResetError("the client is gone")
-        line, has_body = self._connection_line(request), self._has_body()
-        if has_body and len(self.content) > PIECE_BYTES:
-            transport.write(self.encoded(keep_alive=line, with_body=False))
-            await wait_for_reader(
-                partial(self._send_pieces, request, transport), transport, self._reader_s_max
-            )
-            return
-        transport.write(self.encoded(keep_alive=line, with_body=has_body))
-        if request.protocol.writing_paused:
-            await wait_for_reader(request.writer.drain, transport, self._reader_s_max)
-
-    async def _send_pieces(self, request: web.BaseRequest, transport: asyncio.Transport) -> None:
-        """Send a long body as fast as it is read: many unread ones would fill the memory."""
-        content = memoryview(self.content)
-        for start in range(0, len(content), PIECE_BYTES):
-            transport.write(content[start : start + PIECE_BYTES])
-            if request.protocol.writing_paused:
-                await request.writer.drain()
-
-    def _connection_line(self, request: web.BaseRequest) -> str:
-        if not self._keep_alive:
-            return "Connection: close\r\n"
-        return "" if request.version >= HttpVersion11 else "Connection: keep-alive\r\n"
-
-    def _has_body(self) -> bool:
-        assert self._asked_by is not None
-        return self._asked_by.method != "HEAD" and self.status != HTTPStatus.NO_CONTENT
-
-
-async def wait_for_reader(
-    drain: Callable[[], Awaitable[None]], transport: asyncio.Transport, reader_s_max: float
-) -> None:
-    """Wait until a slow reader has taken most of what was written: until ``drain`` returns.
-
-    Raises:
-        ConnectionResetError: It did not within ``reader_s_max`` seconds; the connection is cut.
-
-    """
-    try:
-        async with asyncio.timeout(reader_s_max):
-            await drain()
-    except TimeoutError as error:
-        transport.abort()
-        raise ConnectionResetError("the client does not read its answer") from error
+        own = ""
+        if self.status != _NO_CONTENT:
+            own = f"Content-Type: {self.media_type}\r\nContent-Length: {len(self.content)}\r\n"
+        for name, value in self.more_headers:
+            own += f"{name}: {value}\r\n"
+        return b"%b%b%b%b\r\n" % (_STATUS_LINES[self.status], common, own.encode(), connection)
 
 
 def answer_json(
@@ -226,3 +104,66 @@ def answer_json(
 def no_content(headers: tuple[tuple[str, str], ...] = ()) -> Answer:
     """Return an answer for success without a body."""
     return Answer(204, headers=headers)
+
+
+def problem_answer(problem: ProblemError, request_id: str) -> Answer:
+    """Return the problem document for an error."""
+    kind = PROBLEMS[problem.code]
+    detail = str(problem)
+    body = {
+        "type": f"urn:gorilla:problem:{problem.code}",
+        "title": kind.title,
+        "status": kind.status,
+        "detail": detail,
+        "code": problem.code,
+        "errorMessage": detail,
+        "requestId": request_id,
+        **problem.extra,
+    }
+    headers = problem.headers
+    if kind.status in {429, 503}:
+        retry_after_s = problem.retry_after_s or RETRY_AFTER_S_DEFAULT
+        headers = (("Retry-After", str(max(1, math.ceil(retry_after_s)))), *headers)
+    is_last = isinstance(problem, BrokenRequestError)
+    return Answer(kind.status, encode_json(body), PROBLEM_JSON, headers=headers, close=is_last)
+
+
+class CommonHeaders:
+    """The header lines that every answer of a node carries, the request id among them."""
+
+    __slots__ = ("_constant", "_date", "_date_s", "_id_numbers", "_id_prefix")
+
+    def __init__(self, node: str) -> None:
+        assert node.isascii()
+        assert node.isprintable()
+        self._constant = (
+            f"X-Gorilla-Node: {node}\r\n"
+            # Answers contain tokens and a state that soon changes, so no cache may keep them.
+            "Cache-Control: no-store\r\n"
+            "X-Content-Type-Options: nosniff\r\n"
+        ).encode()
+        self._date_s = -1
+        self._date = b""
+        self._id_prefix = secrets.token_hex(6)
+        self._id_numbers = count(1)
+
+    def new_request_id(self) -> str:
+        """Return an id for a request that came without one, unique among all nodes."""
+        return f"{self._id_prefix}-{next(self._id_numbers):x}"
+
+    def lines(self, request_id: str) -> bytes:
+        second = int(time.monotonic())
+        if second != self._date_s:
+            self._date_s = second
+            self._date = f"Date: {formatdate(usegmt=True)}\r\n".encode()
+        return b"%b%bX-Request-Id: %b\r\n" % (self._constant, self._date, request_id.encode())
+
+    def end_connections(self) -> None:
+        """Ask each client, from now on, to close its connection after the answer."""
+        self._constant += CLOSE
+
+    def refusal(self, problem: ProblemError) -> bytes:
+        """Return the last bytes of a connection whose request is not even read."""
+        request_id = self.new_request_id()
+        answer = problem_answer(problem, request_id)
+        return answer.head(self.lines(request_id), CLOSE) + answer.content

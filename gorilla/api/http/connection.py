@@ -1,399 +1,356 @@
-"""Connections, bounded in number: slow clients are cut off, and broken requests get a problem.
+"""Connections: each serves one request after the other, and their number is bounded.
 
-A sweep once a second checks all of them, so that a request needs no timer of its own.
+An idle connection has no task and no timer. A sweep once a second checks the deadlines of all.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sized
-from typing import Any, Final
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final, cast
 
-from aiohttp import web
-from aiohttp.http_exceptions import LineTooLong
 from typing_extensions import override
 
-from gorilla.api.http.answers import Answer, Stamp, answer_json
-from gorilla.api.http.delayed_refusals import DelayedRefusals
-from gorilla.api.http.excess import Excess
-from gorilla.api.http.limits import (
-    HEADER_BYTES_MAX,
-    HEADERS_MAX,
-    LINE_BYTES_MAX,
-    REFUSALS_MAX,
-    HttpLimits,
+from gorilla.api.http.answers import (
+    CLOSE,
+    KEEP_ALIVE,
+    Answer,
+    BrokenRequestError,
+    CommonHeaders,
+    problem_answer,
 )
-from gorilla.api.http.plain import BODY_S_MAX, BodyMissingError, read_plain
-from gorilla.api.http.plain_connection import PlainServing
-from gorilla.api.http.request_ids import RequestIds
+from gorilla.api.http.channel import BUFFER_BYTES_MAX, PIECE_BYTES, Channel
+from gorilla.api.http.limits import REFUSALS_MAX, HttpLimits
+from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
+from gorilla.api.http.parsing import HEAD_END, Head, Parser, parser_factory, read_plain_head
+from gorilla.api.http.request import BodyReader, Handler, Request
 from gorilla.api.http.shedding import Shedding
-from gorilla.api.problem_answers import problem_answer, problem_of
-from gorilla.api.requests import BrokenBodyError
+from gorilla.api.http.streams import StreamAnswer
 from gorilla.service.background import Recurring
-from gorilla.wire.cluster import HealthBody
-from gorilla.wire.problems import ProblemCode
+from gorilla.service.replication.proposals import Proposals
+from gorilla.wire.problems import ProblemCode, ProblemError
 
-_HEAD_BYTES_MAX: Final = LINE_BYTES_MAX + HEADER_BYTES_MAX
-_CLOSE: Final = "Connection: close\r\n"
+if TYPE_CHECKING:
+    import socket
 
-RequestHandler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
-
-
-class Connection(PlainServing):
-    """One client's connection."""
-
-    __slots__ = (
-        "_head_bytes",
-        "_head_since_s",
-        "_hung_up",
-        "_is_coming",
-        "_read_s",
-        "_server",
-        "held",
-        "on_writable",
-        "refused_s",
-    )
-
-    def __init__(
-        self, server: "HttpServer", loop: asyncio.AbstractEventLoop, *, is_coming: bool
-    ) -> None:
-        """Take the server; ``is_coming`` if room for its acquire is already counted."""
-        super().__init__(
-            server,
-            loop=loop,
-            keepalive_timeout=server.limits.keep_alive_s,
-            access_log=None,
-            max_line_size=LINE_BYTES_MAX,
-            max_field_size=LINE_BYTES_MAX,
-            max_headers=HEADERS_MAX,
-            lingering_time=server.limits.linger_s,
-            # A compressed body is refused as a media type; nothing is ever inflated.
-            auto_decompress=False,
-        )
-        self._server = server
-        self._head_bytes = 0
-        self._head_since_s: float | None = None
-        self._read_s = 0.0
-        self._is_coming = is_coming
-        self.refused_s = float("-inf")
-        self.held: bytes | None = None
-        self._hung_up: asyncio.Future[None] | None = None
-        self.on_writable: Callable[[], None] | None = None
-        """Called when a client that had left too much unread has read most of it."""
-
-    @override
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start the time limit of the first request."""
-        super().connection_made(transport)
-        self._server.opening -= 1
-        self._head_since_s = self._loop.time()
-
-    @override
-    def connection_lost(self, exc: BaseException | None) -> None:
-        """Tell the call in progress; its handler goes on, and decides what to do."""
-        if (self._request_in_progress or self.is_answering) and self._hung_up is None:
-            self._server.given_up()
-        super().connection_lost(exc)
-        self.handled()
-        self.held = None
-        hung_up, self._hung_up = self._hung_up, None
-        self.on_writable = None
-        if hung_up is not None and not hung_up.done():
-            hung_up.set_result(None)
-
-    def hang_up(self) -> asyncio.Future[None]:
-        """Return a future for the call in progress, which is done when the connection is lost.
-
-        A client that closes only its own half counts as gone: its connection is closed. While
-        reading is paused, because more requests are queued than aiohttp takes, a lost connection
-        goes unnoticed.
-        """
-        hung_up = self._loop.create_future()
-        if self.transport is None or self.transport.is_closing():
-            hung_up.set_result(None)
-        else:
-            self._hung_up = hung_up
-        return hung_up
-
-    @override
-    def resume_writing(self) -> None:
-        """Resume sending to a client that reads again."""
-        super().resume_writing()
-        if self.on_writable is not None:
-            self.on_writable()
-
-    @override
-    def data_received(self, data: bytes) -> None:
-        """Serve a plain request, or pass the data to aiohttp."""
-        self._read_s = self._loop.time()
-        begun = self._begun
-        if begun:
-            data, self._begun = begun + data, b""
-        if self.is_answering:
-            self._put_off(data)
-        elif not self._take(data, may_begin=not begun):
-            self._parse(data)
-
-    def _take(self, data: bytes, *, may_begin: bool) -> bool:
-        """Refuse or serve a plain request, or wait for its body; return whether that was done.
-
-        A request whose body comes in many pieces is left to aiohttp, which limits their time.
-        """
-        if self._server.shedding.admission.is_limiting and self._refuse(data):
-            return True
-        if self.held is not None:
-            answer, self.held = self.held, None
-            self.tell(answer)
-        try:
-            request = read_plain(data, self) if self._is_idle() else None
-        except BodyMissingError:
-            if not may_begin:
-                return False
-            self._begun = data
-            self._head_since_s = None
-            return True
-        if request is None:
-            return False
-        self._head_since_s = None
-        self._serve(request)
-        return True
-
-    def _parse(self, data: bytes) -> None:
-        """Pass data to aiohttp, and count the bytes of an incomplete request head."""
-        was_waiting = self._is_waiting()
-        super().data_received(data)
-        if self._messages or not was_waiting:
-            self._break_off_body()
-            self._head_bytes = 0
-            if not (was_waiting and self._has_one_request(data)):
-                # The next request may have begun: then aiohttp must read all of it, too.
-                self._head_bytes = 1
-            self._head_since_s = None
-            return
-        if self._head_since_s is None:
-            self._head_since_s = self._loop.time()
-        self._head_bytes += len(data)
-        if self._head_bytes > _HEAD_BYTES_MAX:
-            self._cut(f"The headers together exceed {HEADER_BYTES_MAX} bytes.")
-
-    def _refuse(self, data: bytes) -> bool:
-        """Refuse an acquire for which there is no room, unparsed; return whether that was done."""
-        if not self._is_idle() or self._is_coming or self.held is not None:
-            return False
-        shedding = self._server.shedding
-        if shedding.has_room():
-            # It is counted only until it is served, so a request of another kind does no harm.
-            self._is_coming = True
-            shedding.admission.coming += 1
-            return False
-        refused = shedding.refusal(data, self._server.new_id)
-        if refused is None or self.transport is None:
-            return False
-        self._server.held_back.refuse(self, refused)
-        self._head_since_s = None
-        self._next_keepalive_close_time = self._read_s + self._keepalive_timeout
-        return True
-
-    def _is_waiting(self) -> bool:
-        """Return whether aiohttp waits for a request; the first one may come before it does."""
-        if self._waiter is None:
-            return not self._request_count
-        return not self._waiter.done()
-
-    def _is_idle(self) -> bool:
-        """Return whether aiohttp waits for a request, has no part of it yet, and can take one."""
-        return self._is_waiting() and not (
-            self._head_bytes or self._force_close or self._close or self.writing_paused
-        )
-
-    def tell(self, answer: bytes) -> None:
-        """Send a refusal."""
-        if self.transport is not None:
-            self.transport.write(answer)
-
-    def handled(self) -> float:
-        """Stop counting the request as coming; return when its bytes were read."""
-        if self._is_coming:
-            self._is_coming = False
-            self._server.shedding.admission.coming -= 1
-        return self._read_s
-
-    def _break_off_body(self) -> None:
-        """End the body that a handler waits for if the parser gave up on it.
-
-        aiohttp reports this only to the next request, so the handler would wait in vain. A body is
-        broken exactly when other data follows before it is complete.
-        """
-        request = self._current_request
-        if request is not None and self._messages and not request.content.is_eof():
-            request.content.set_exception(web.RequestPayloadError("broken transfer coding"))
-            request.content.feed_eof()  # or aiohttp would wait for the rest, and log an error
-
-    def sweep(self, now_s: float) -> None:
-        """Cut the connection if its next request is not complete in time (``now_s``: loop time)."""
-        if self._begun and now_s - self._read_s > BODY_S_MAX:
-            # aiohttp waits for the rest, and reports the problem if it never comes.
-            begun, self._begun = self._begun, b""
-            self._parse(begun)
-        since_s = self._head_since_s
-        if since_s is None or now_s - since_s < self._server.limits.head_s_max:
-            return
-        if self._head_bytes:
-            self._cut(f"The headers did not arrive within {self._server.limits.head_s_max:g} s.")
-        else:
-            self.force_close()
-
-    def _cut(self, detail: str) -> None:
-        self._head_since_s = None
-        error = BrokenBodyError(ProblemCode.INVALID_REQUEST, detail)
-        if self.transport is not None:
-            self.transport.write(self._server.refusal(error))
-        self.force_close()
-
-    @override
-    def handle_error(
-        self,
-        request: web.BaseRequest,
-        status: int = 500,
-        exc: BaseException | None = None,
-        message: str | None = None,
-    ) -> web.StreamResponse:
-        """Answer a request that could not be parsed; errors of handlers never get this far."""
-        if isinstance(exc, LineTooLong):
-            detail = f"The request line or a header exceeds {LINE_BYTES_MAX} bytes."
-        else:
-            detail = "This is not a well-formed HTTP/1.1 request."
-        return self._server.problem(BrokenBodyError(ProblemCode.INVALID_REQUEST, detail))
+BODY_GAP_S_MAX: Final = 0.5
+"""Time for which a plain request is not started while its body is missing: many clients send the
+body separately, and a handler that waits for it costs more."""
 
 
-class HttpServer(web.Server):
-    """The HTTP server: it makes a bounded number of connections, and checks them regularly."""
+class Connections:
+    """All connections of a server, and what they share."""
 
     def __init__(
         self,
-        handler: RequestHandler,
-        *,
-        stamp: Stamp,
-        ids: RequestIds,
+        handler: Handler,
+        node: str,
         limits: HttpLimits,
-        shedding: Shedding,
+        metrics: RequestMetrics,
+        proposals: Proposals,
     ) -> None:
-        """Take the handler of all requests.
-
-        Args:
-            handler: Called with each request; it must not raise.
-            stamp: Header lines of this node.
-            ids: Source of request ids.
-            limits: The limits for clients.
-            shedding: Refuses acquires that can't be answered in time.
-
-        """
-        loop = asyncio.get_running_loop()
-        super().__init__(handler, loop=loop)
-        self._stamp = stamp
-        self._ids = ids
-        self.new_id = ids.next
+        self.handler = handler
         self.limits = limits
-        self.shedding = shedding
-        self.opening = 0
-        """Connections that are being made: their protocol exists, and they do not yet."""
-        self.held_back = DelayedRefusals(loop)
-        self.outside: Sized = ()
-        """Connections that are not opened yet, and count all the same."""
-        self._refused: dict[Excess, float] = {}
-        self._sweeping = Recurring(loop, "sweep of connections", self._sweep, limits.sweep_s)
+        self.metrics = metrics
+        self.headers = CommonHeaders(node)
+        self.shedding = Shedding(proposals, metrics, self.headers)
+        self.new_parser = parser_factory()
+        self.requests = 0
+        """Requests since the start."""
+        self.is_closing = False
+        self.open: set[Connection] = set()
+        self.unopened: set[socket.socket] = set()
+        """Sockets that are parked or not through TLS yet; they count all the same."""
+        self.refused: dict[RefusedConnection, float] = {}
+        """With the time of each one's beginning."""
+        self._loop = asyncio.get_running_loop()
+        self._sweeping = Recurring(self._loop, "sweep of connections", self._sweep, limits.sweep_s)
 
-    @override
-    def __call__(self, *, is_coming: bool = False) -> Any:
-        """Return the protocol of a new connection."""
-        if self._count() >= self.limits.connections_max:
-            self.shedding.admission.coming -= is_coming
-            return Excess(self)
-        self.opening += 1
-        return Connection(self, self._loop, is_coming=is_coming)
+    @property
+    def count(self) -> int:
+        return len(self.open) + len(self.unopened)
 
-    def _count(self) -> int:
-        return len(self._connections) + self.opening + len(self.outside)
+    def new_protocol(self, *, is_reserved: bool = False) -> asyncio.Protocol:
+        """Return the protocol of a new connection, which counts until it hears that it is lost.
 
-    def is_packed(self) -> bool:
-        """Return whether there are so many connections that a new one is not even refused."""
-        return self._count() >= self.limits.connections_max + REFUSALS_MAX
-
-    def given_up(self) -> None:
-        """Record that a client hung up on a request that was being served."""
-        self.shedding.admission.given_up(self._loop.time())
-
-    def given_up_at_door(self, count: int) -> None:
-        """Record that ``count`` clients hung up before their connections were opened."""
-        self.shedding.admission.given_up_at_door(self._loop.time(), count)
-
-    def looks_outside(self, count: int) -> bool:
-        """Return whether new connections go to the porch, which has ``count`` callers already."""
-        connections = len(self._connections) + self.opening + count
-        return self.shedding.admission.is_limiting and connections < self.limits.connections_max
-
-    def health_of(self, data: bytes) -> bytes | None:
-        """Return the answer if the request is a plain one for this node's health, or else None."""
-        return self.health(is_last=False) if self.shedding.is_probe(data) else None
-
-    def has_room(self) -> bool:
-        """Return whether there is room for another acquire; if so, it is counted from now on."""
-        if not self.shedding.has_room():
-            return False
-        self.shedding.admission.coming += 1
-        return True
-
-    def refusal_of(self, data: bytes) -> bytes | None:
-        """Return the refusal of a request, judged by its first bytes, or None to let it in."""
-        return self.shedding.refusal(data, self.new_id)
-
-    def not_opened(self, *, is_coming: bool) -> None:
-        """Record that a connection failed before it was made."""
-        self.shedding.admission.coming = max(0, self.shedding.admission.coming - is_coming)
-        self.opening = max(0, self.opening - 1)
+        ``is_reserved``: it takes over a reservation (:meth:`Shedding.reserve`).
+        """
+        if self.count >= self.limits.connections_max:
+            if is_reserved:
+                self.shedding.release()
+            return RefusedConnection(self, self._answer_beyond_limit)
+        connection = Connection(self, is_reserved=is_reserved)
+        self.open.add(connection)
+        return connection
 
     def start_sweeping(self) -> None:
-        """Check all connections now and at regular intervals."""
         self._sweeping.start_now()
+
+    async def close(self, grace_s: float) -> None:
+        """Let requests in progress finish for ``grace_s`` seconds, and cut the rest."""
+        self.is_closing = True
+        self._sweeping.stop()
+        for refused in list(self.refused):
+            refused.abort()
+        serving = {task: one for one in list(self.open) if (task := one.stop()) is not None}
+        if serving:
+            _, late = await asyncio.wait(serving, timeout=grace_s)
+            for task in late:
+                task.cancel()
+                serving[task].close()
+
+    def _answer_beyond_limit(self, request: bytes) -> bytes:
+        if request.startswith(b"GET /_health "):
+            return self.shedding.health(CLOSE)
+        detail = "this node has reached its limit of connections"
+        return self.headers.refusal(ProblemError(ProblemCode.OVERLOADED, detail))
 
     def _sweep(self) -> None:
         now_s = self._loop.time()
-        for connection in self.connections:
-            assert isinstance(connection, Connection)
-            connection.sweep(now_s)
-        for refused, since_s in list(self._refused.items()):
+        for connection in [one for one in self.open if one.deadline_s <= now_s]:
+            connection.expire()
+        for refused, since_s in list(self.refused.items()):
             if now_s - since_s > self.limits.linger_s:
-                refused.cut()
+                refused.abort()
 
-    def stop_sweeping(self) -> None:
-        """Stop the checks, and cut the connections that were refused."""
-        self._sweeping.stop()
-        for refused in list(self._refused):
-            refused.cut()
 
-    def problem(self, error: Exception) -> Answer:
-        """Return the answer to a request that could not be parsed or accepted."""
-        request_id = self._ids.next()
-        return self._stamped(problem_answer(problem_of(error, request_id), request_id), request_id)
+class Connection(Channel):
+    """One client's connection. A task serves one request; later bytes wait in the buffer."""
 
-    def refusal(self, error: Exception) -> bytes:
-        """Return the bytes of a problem that ends the connection."""
-        return self.problem(error).encoded(keep_alive=_CLOSE, with_body=True)
+    __slots__ = (
+        "_all",
+        "_head",
+        "_is_last",
+        "_is_new",
+        "_is_reserved",
+        "_is_waiting_for_body",
+        "_parser",
+        "_task",
+        "deadline_s",
+        "delayed",
+        "refused_s",
+    )
 
-    def health(self, *, is_last: bool = True) -> bytes:
-        """Return the answer to ``GET /_health``; ``is_last`` ends the connection with it."""
-        answer = self._stamped(answer_json(HealthBody()), self._ids.next())
-        return answer.encoded(keep_alive=_CLOSE if is_last else "", with_body=True)
+    def __init__(self, connections: Connections, *, is_reserved: bool) -> None:
+        super().__init__(connections.limits)
+        self.deadline_s = self.loop.time() + self.limits.head_s_max
+        """When it has been idle for too long (loop time); a task minds its own time limits."""
+        self.delayed: bytes | None = None
+        self.refused_s = float("-inf")
+        self._all = connections
+        self._is_reserved = is_reserved
+        self._is_new = True
+        """Whether no request has begun: the time for the first head runs from the connection on."""
+        self._is_last = self.limits.keep_alive_s <= 0
+        """Whether the connection ends with the next answer."""
+        self._is_waiting_for_body = False
+        self._task: asyncio.Task[None] | None = None
+        self._head: Head | None = None
+        """Of the request that is being answered."""
+        self._parser: Parser | None = None
 
-    def _stamped(self, answer: Answer, request_id: str) -> Answer:
-        answer.stamp(self._stamp.lines(request_id), self.limits.reader_s_max)
-        return answer
+    @override
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        if self._all.is_closing:
+            self.close()
 
-    def admit_refused(self, refused: Excess) -> bool:
-        """Keep a connection beyond the bound for a moment; return False if there are too many."""
-        if len(self._refused) >= REFUSALS_MAX:
+    @override
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Tell the request in progress; its handler goes on, and decides what to do."""
+        if self._head is not None and self._hung_up is None:
+            self._all.shedding.admission.given_up(self.loop.time())
+        super().connection_lost(exc)
+        self._release_reservation()
+        self.delayed = None
+        # Commands under way have their own bound. Other work is bounded by that of connections.
+        if self._parser is None:
+            self._all.open.discard(self)
+
+    @override
+    def data_received(self, data: bytes) -> None:
+        if self._task is not None:
+            super().data_received(data)
+            return
+        self.read_s = self.loop.time()
+        self.buffer += data
+        self._next_request()
+
+    def expire(self) -> None:
+        """End an idle connection, or leave a body that is late to the handler."""
+        if self._is_waiting_for_body and not self.is_gone():
+            self._start(read_plain_head(self.buffer))
+        elif self._task is None:
+            self.close()
+
+    def stop(self) -> asyncio.Task[None] | None:
+        """End the connection with the answer to a request that has arrived, or else at once."""
+        self._is_last = True
+        if self._task is None or (self._head is None and HEAD_END not in self.buffer):
+            self.close()
+        return self._task
+
+    def _next_request(self) -> None:
+        """Start to serve what the buffer begins with."""
+        if self.delayed is not None:
+            refusal, self.delayed = self.delayed, None
+            self.write(refusal)
+        elif self._all.shedding.admission.is_limiting and self._shed():
+            return
+        buffer = self.buffer
+        if buffer[0] in b"\r\n":  # RFC 9112 allows empty lines before a request
+            buffer[:] = buffer.lstrip(b"\r\n")
+            if not buffer:
+                return
+        head = read_plain_head(buffer)
+        is_incomplete = head is not None and len(buffer) < head.size + (head.body_size or 0)
+        if is_incomplete and not self._is_waiting_for_body:
+            self._is_waiting_for_body = True
+            self.deadline_s = self.loop.time() + BODY_GAP_S_MAX
+        else:
+            self._start(head)
+
+    def _shed(self) -> bool:
+        """Refuse an acquire for which there is no room, unparsed; return whether that was done."""
+        if self._is_reserved or self.is_full:
             return False
-        self._refused[refused] = self._loop.time()
+        shedding = self._all.shedding
+        # A reservation lasts only until the handler starts, so other requests do no harm.
+        self._is_reserved = shedding.reserve()
+        refusal = None if self._is_reserved else shedding.refusal(self.buffer)
+        if refusal is None:
+            return False
+        self.buffer.clear()
+        self._is_new = self._is_waiting_for_body = False
+        self.deadline_s = self.read_s + self.limits.keep_alive_s
+        shedding.refuse(self, refusal)
         return True
 
-    def forget_refused(self, refused: Excess) -> None:
-        """Forget a connection beyond the bound, which has ended."""
-        self._refused.pop(refused, None)
+    def _release_reservation(self) -> None:
+        if self._is_reserved:
+            self._is_reserved = False
+            self._all.shedding.release()
+
+    def _start(self, plain: Head | None) -> None:
+        self._is_waiting_for_body = False
+        self._task = self.loop.create_task(self._serve(plain))
+
+    async def _serve(self, head: Head | None) -> None:
+        """Serve one request, whose head aiohttp has to read if it is not given."""
+        shared, buffer, is_reusable = self._all, self.buffer, False
+        try:
+            if head is None:
+                head = await self._parse_head()
+            self._head = head
+            shared.requests += 1
+            if self._is_reserved:
+                self._release_reservation()
+            body: bytes | BodyReader
+            end = head.size + (head.body_size or 0)
+            if head.body_size == 0 or (self._parser is None and len(buffer) >= end):
+                body = bytes(buffer[head.size : end])
+                del buffer[:end]
+            else:
+                body = BodyReader(head, self, self._parser)
+                del buffer[: head.size]
+            request_id = head.request_id or shared.headers.new_request_id()
+            if head.fault is None:
+                answer = await shared.handler(
+                    Request(head, request_id, body, self, shared.shedding)
+                )
+            else:
+                answer = problem_answer(BrokenRequestError(head.fault), request_id)
+                shared.metrics.observe(UNKNOWN_ROUTE, head.method, answer.status, 0.0)
+            common = shared.headers.lines(request_id)
+            if isinstance(answer, StreamAnswer):
+                await answer.run(self, head, common)
+            elif (rest := self._send(answer, head, common)) or self.is_full:
+                await self.drain(rest)
+            self._head = None
+            is_read = isinstance(body, bytes) or await body.discard()
+            is_reusable = is_read and head.keep_alive and not answer.is_last
+        except BrokenRequestError as error:
+            self.write(shared.headers.refusal(error))
+        except ConnectionError:
+            is_reusable = False  # the client is gone, which is no fault of the node
+        finally:
+            self._finish(is_reusable=is_reusable)
+
+    async def _parse_head(self) -> Head:
+        deadline_s = self.deadline_s if self._is_new else self.read_s + self.limits.head_s_max
+        self._parser = Parser(self._all.new_parser(), self)
+        return await self._parser.read_head(deadline_s)
+
+    def _send(self, answer: Answer, head: Head, common: bytes) -> bytes:
+        """Send an answer. A long body is returned instead: unread ones would fill the memory."""
+        if self._is_last or answer.is_last or not head.keep_alive:
+            data = answer.head(common, CLOSE)
+        else:
+            data = answer.head(common, KEEP_ALIVE if head.is_http_1_0 else b"")
+        content = b"" if head.method == "HEAD" else answer.content
+        if len(content) > PIECE_BYTES:
+            self.write(data)
+            return content
+        self.write(data + content)
+        return b""
+
+    def _finish(self, *, is_reusable: bool) -> None:
+        """End the request, and go on with the next one or close."""
+        self._task = self._head = self._hung_up = None
+        self._is_new = False
+        if self._parser is not None:
+            self._parser.release()
+            self._parser = None
+        if self.transport is None:
+            self._all.open.discard(self)
+        elif self._is_last or not is_reusable or self.transport.is_closing():
+            self.close()
+        else:
+            self.read_s = now_s = self.loop.time()
+            self.deadline_s = now_s + self.limits.keep_alive_s
+            if self.buffer:
+                self._next_request()
+            if self._is_reading_paused and (
+                self._is_waiting_for_body or len(self.buffer) <= BUFFER_BYTES_MAX
+            ):
+                self._resume_reading()
+
+
+class RefusedConnection(asyncio.Protocol):
+    """A connection that is not served: its first request gets an answer unparsed, and it is closed.
+
+    Further data is read and dropped for a moment: closing with unread bytes would reset the
+    connection, and the client might lose its answer.
+    """
+
+    def __init__(self, connections: Connections, answer_to: Callable[[bytes], bytes]) -> None:
+        self._refused = connections.refused
+        self._answer_to = answer_to
+        self._transport: asyncio.Transport | None = None
+        self._is_answered = False
+
+    @override
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        if len(self._refused) < REFUSALS_MAX:
+            self._refused[self] = asyncio.get_running_loop().time()
+        else:
+            self.abort()
+
+    @override
+    def data_received(self, data: bytes) -> None:
+        if self._is_answered or self._transport is None or self._transport.is_closing():
+            return
+        self._is_answered = True
+        self._transport.write(self._answer_to(data))
+        if self._transport.can_write_eof():
+            self._transport.write_eof()
+        else:
+            self._transport.close()  # TLS ends only as a whole; it drops what still arrives
+
+    @override
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._transport = None
+        self._refused.pop(self, None)
+
+    def abort(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()

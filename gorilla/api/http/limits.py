@@ -13,7 +13,10 @@ HEADER_BYTES_MAX: Final = 16 * 1024
 HEADERS_MAX: Final = 100
 
 PLAIN_BYTES_MAX: Final = 4_096
-"""Longest request that is handled unparsed; longer ones are always parsed, even under overload."""
+"""Longest head that is read without aiohttp, and longest request that is refused unread."""
+
+UNREAD_BYTES_MAX: Final = 64 * 1024
+"""Data that waits here for a client, from which it counts as a slow reader."""
 
 REFUSALS_MAX: Final = 1_024
 """Connections beyond the bound that get a refusal, as many as may come in one turn of the event

@@ -1,29 +1,37 @@
-"""The listener, which accepts all waiting connections in every turn of the event loop.
+"""The listener, which takes a socket from its accept to the connection that serves it.
 
-uvloop accepts only one in a turn. When turns are long, clients then wait until their patience is
-over while the node is idle, and the node would later serve a queue of clients that have gone.
+It accepts all waiting sockets in every turn of the event loop. uvloop accepts only one in a turn.
+When turns are long, clients then wait until their patience is over while the node is idle, and the
+node would later serve a queue of clients that have gone.
+
+An overloaded node *parks* new sockets: their acquires are refused on the bare socket, which costs
+next to nothing. It stays open, as connecting again costs most of all. A socket that brings anything
+else, or an acquire when there is room, is opened with its request unread. Only the node's health is
+also answered here: a monitor that restarts silent nodes must not wait behind a crowd.
 """
 
 import asyncio
+import contextlib
 import logging
 import os
-import select
 import socket
 from collections import deque
-from collections.abc import Sized
-from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from collections.abc import Callable
+from typing import Final
 
-from gorilla.api.http.delayed_refusals import DelayedRefusals
-from gorilla.api.http.porch import Doorkeeper, Porch
+from gorilla.api.http.connection import Connections
+from gorilla.api.http.limits import PLAIN_BYTES_MAX
+from gorilla.api.http.shedding import has_hung_up
+from gorilla.api.http.tls import Tls, TlsAcceptor
 from gorilla.service.background import Recurring
-
-if TYPE_CHECKING:
-    from gorilla.api.http.tls import Entrance
 
 log = logging.getLogger(__name__)
 
-TAKEN_MAX: Final = 1_024
+BACKLOG: Final = 4_096
+"""Connections that may wait to be accepted; the system may allow fewer. Further clients can't
+connect for a second or more, even if the node has time for them."""
+
+ACCEPTED_MAX: Final = 1_024
 """Most connections accepted in one turn of the event loop."""
 
 OPENED_MAX: Final = 128
@@ -38,73 +46,45 @@ CROWD: Final = 8
 PAUSE_S: Final = 0.1
 """Pause in accepting when the process has no room for another connection."""
 
-_HUNG_UP: Final = getattr(select, "POLLRDHUP", 0)
-"""Flag for hang-ups of half a connection; whole ones are always reported."""
-
-
-class Opener(Doorkeeper, Protocol):
-    """The port to the server, which makes the protocols of new connections."""
-
-    held_back: DelayedRefusals
-    outside: Sized
-
-    def __call__(self, *, is_coming: bool = False) -> asyncio.BaseProtocol:
-        """Make a protocol; ``is_coming`` if room for its acquire is already counted."""
-        ...
-
-    def looks_outside(self, count: int) -> bool:
-        """Return whether new connections go to the porch, which has ``count`` callers already."""
-        ...
-
-    def given_up_at_door(self, count: int) -> None:
-        """Record that ``count`` clients hung up before their connections were opened."""
-        ...
-
-    def not_opened(self, *, is_coming: bool) -> None:
-        """Record that the connection of the last protocol failed."""
-        ...
+PARKED_IDLE_S_MAX: Final = 5.0
+"""Time without a request after which a parked socket is opened, and is then like any other."""
 
 
 class Listener:
     """Listens on all addresses of a host."""
 
-    def __init__(
-        self, opener: Opener, bound: asyncio.Server, entrance: "Entrance | None" = None
-    ) -> None:
-        """Take a server that is bound to its addresses and does not accept connections itself.
-
-        With TLS, all connections come through ``entrance``.
-        """
-        self._opener = opener
-        self._entrance = entrance
-        self._bound = bound
-        self._loop = asyncio.get_running_loop()
-        self._opening: set[asyncio.Task[None]] = set()
-        self._arrived: deque[socket.socket] = deque()
-        self._looking = Recurring(
-            self._loop, "opening connections", self._look, 0, lambda: self._arrived
-        )
-        self.porch = Porch(self._loop, opener, self._let_in, opener.held_back)
-        opener.outside = self
-        # Duplicates, because the event loop manages the server's own sockets.
-        self._sockets = [socket.socket(fileno=os.dup(one.fileno())) for one in bound.sockets]
-        self.port: int = self._sockets[0].getsockname()[1]
-
-    def __len__(self) -> int:
-        """Return the number of connections that are not opened for service yet."""
-        return len(self.porch) + (0 if self._entrance is None else len(self._entrance))
-
-    def start(self, backlog: int) -> None:
-        """Start to accept connections.
+    def __init__(self, connections: Connections, bound: asyncio.Server, tls: Tls | None) -> None:
+        """Listen at the addresses of a server that does not accept connections itself.
 
         Raises:
             OSError: The address is in use.
 
         """
+        self._connections = connections
+        self._shedding = connections.shedding
+        self._bound = bound
+        self._loop = asyncio.get_running_loop()
+        self._tls = None if tls is None else TlsAcceptor(connections, tls, self._park_or_open)
+        self._accepted: deque[socket.socket] = deque()
+        self._parked: set[_Parked] = set()
+        self._opening: set[asyncio.Task[None]] = set()
+        self._dispatching = Recurring(
+            self._loop, "opening connections", self._dispatch, 0, lambda: self._accepted
+        )
+        self._sweeping = Recurring(
+            self._loop,
+            "sweep of new connections",
+            self._open_idle,
+            connections.limits.sweep_s,
+            lambda: self._parked,
+        )
+        # Duplicates, because the event loop manages the server's own sockets.
+        self._sockets = [socket.socket(fileno=os.dup(one.fileno())) for one in bound.sockets]
+        self.port: int = self._sockets[0].getsockname()[1]
         for listening in self._sockets:
             listening.setblocking(False)  # noqa: FBT003  the library's own signature
-            listening.listen(backlog)
-            self._loop.add_reader(listening, self._take, listening)
+            listening.listen(BACKLOG)
+            self._loop.add_reader(listening, self._accept, listening)
 
     def stop(self) -> None:
         """Stop accepting connections; existing ones go on."""
@@ -115,16 +95,18 @@ class Listener:
         self._bound.close()
 
     def close(self) -> None:
-        """Close the connections that were not opened for service."""
-        self.porch.close()
-        if self._entrance is not None:
-            self._entrance.close()
-        while self._arrived:
-            self._arrived.pop().close()
+        """Close the sockets that were not opened for service."""
+        self._sweeping.stop()
+        for parked in list(self._parked):
+            self._close_parked(parked)
+        if self._tls is not None:
+            self._tls.close()
+        while self._accepted:
+            self._accepted.pop().close()
 
-    def _take(self, listening: socket.socket) -> None:
+    def _accept(self, listening: socket.socket) -> None:
         """Accept all waiting connections, as the system would give out the oldest ones first."""
-        for _ in range(TAKEN_MAX):
+        for _ in range(ACCEPTED_MAX):
             try:
                 connected, _address = listening.accept()
             except (BlockingIOError, InterruptedError, ConnectionError):
@@ -133,50 +115,8 @@ class Listener:
                 self._pause(listening, error)
                 break
             connected.setblocking(False)  # noqa: FBT003  the library's own signature
-            self._arrived.append(connected)
-        self._looking.start_now()
-
-    def _look(self) -> None:
-        """Open the latest connections first, as their clients have the most patience left.
-
-        Some of the oldest are opened in between, so that none waits for good.
-        """
-        arrived, looked_at, opened, gone = self._arrived, 0, 0, 0
-        is_crowd = len(arrived) > CROWD
-        while arrived and opened < OPENED_MAX:
-            looked_at += 1
-            connected = arrived.pop() if looked_at % OLDEST_EVERY else arrived.popleft()
-            if is_crowd and is_gone(connected.fileno()):
-                connected.close()
-                gone += 1
-            elif self._entrance is not None:
-                self._entrance.take(connected, self._receive)
-                opened += 1
-            else:
-                opened += self._receive(connected)
-        if gone:
-            self._opener.given_up_at_door(gone)
-
-    def _receive(self, connected: socket.socket) -> bool:
-        """Take a connection to the porch, or open it; return whether it was opened."""
-        if self._opener.looks_outside(len(self)):
-            self.porch.take(connected)
-            return False
-        self._let_in(connected, is_coming=False)
-        return True
-
-    def _let_in(self, connected: socket.socket, *, is_coming: bool) -> None:
-        opening = self._loop.create_task(self._open(connected, is_coming=is_coming))
-        self._opening.add(opening)
-        opening.add_done_callback(self._opening.discard)
-
-    async def _open(self, connected: socket.socket, *, is_coming: bool) -> None:
-        try:
-            make = partial(self._opener, is_coming=is_coming)
-            await self._loop.connect_accepted_socket(make, connected)
-        except OSError:
-            self._opener.not_opened(is_coming=is_coming)
-            connected.close()
+            self._accepted.append(connected)
+        self._dispatching.start_now()
 
     def _pause(self, listening: socket.socket, error: OSError) -> None:
         """Stop accepting for a moment: trying again at once would keep the node busy."""
@@ -186,11 +126,135 @@ class Listener:
 
     def _resume(self, listening: socket.socket) -> None:
         if listening in self._sockets:
-            self._loop.add_reader(listening, self._take, listening)
+            self._loop.add_reader(listening, self._accept, listening)
+
+    def _dispatch(self) -> None:
+        """Open the latest connections first, as their clients have the most patience left.
+
+        Some of the oldest are opened in between, so that none waits for good.
+        """
+        accepted, taken, opened, gone = self._accepted, 0, 0, 0
+        is_crowd = len(accepted) > CROWD
+        while accepted and opened < OPENED_MAX:
+            taken += 1
+            connected = accepted.pop() if taken % OLDEST_EVERY else accepted.popleft()
+            if is_crowd and has_hung_up(connected.fileno()):
+                connected.close()
+                gone += 1
+            elif self._tls is not None:
+                self._tls.take(connected)
+                opened += 1
+            else:
+                opened += self._park_or_open(connected)
+        if gone:
+            self._shedding.admission.given_up_at_door(self._loop.time(), gone)
+
+    def _park_or_open(self, connected: socket.socket) -> bool:
+        """Take a socket without TLS; return whether it was opened."""
+        connections = self._connections
+        has_room = connections.count < connections.limits.connections_max
+        if not (has_room and self._shedding.admission.is_limiting):
+            self._open(connected)
+            return True
+        parked = _Parked(connected, self._loop.time(), self._close_parked)
+        self._parked.add(parked)
+        connections.unopened.add(connected)
+        self._sweeping.start()
+        self._loop.add_reader(connected, self._peek, parked)
+        self._peek(parked)  # by now the request has mostly arrived
+        return False
+
+    def _open(self, connected: socket.socket, *, is_reserved: bool = False) -> None:
+        protocol = self._connections.new_protocol(is_reserved=is_reserved)
+        opening = self._loop.create_task(self._connect(connected, protocol))
+        self._opening.add(opening)
+        opening.add_done_callback(self._opening.discard)
+
+    async def _connect(self, connected: socket.socket, protocol: asyncio.Protocol) -> None:
+        try:
+            await self._loop.connect_accepted_socket(lambda: protocol, connected)
+        except OSError as error:
+            protocol.connection_lost(error)
+            connected.close()
+
+    # Parked sockets.
+
+    def _peek(self, parked: "_Parked") -> None:
+        """Answer the next request on the bare socket, or open the socket for it."""
+        shedding = self._shedding
+        try:
+            data = parked.socket.recv(PLAIN_BYTES_MAX + 1, socket.MSG_PEEK)
+        except (BlockingIOError, InterruptedError):
+            return
+        except OSError:
+            data = b""
+        if not data:
+            if parked.delayed is not None:
+                shedding.admission.given_up(self._loop.time())
+            self._close_parked(parked)
+        elif parked.delayed is not None:
+            # It sent another request before its answer, and answers must keep their order.
+            parked.write(parked.delayed)
+            self._open_parked(parked)
+        elif shedding.is_probe(data):
+            parked.consume(data)
+            parked.write(shedding.health())
+        elif shedding.reserve():
+            self._open_parked(parked, is_reserved=True)
+        elif (refusal := shedding.refusal(data)) is not None:
+            parked.consume(data)
+            shedding.refuse(parked, refusal)
+        else:
+            self._open_parked(parked)
+
+    def _open_idle(self) -> None:
+        idle_since_s = self._loop.time() - PARKED_IDLE_S_MAX
+        for parked in list(self._parked):
+            if parked.delayed is None and max(parked.since_s, parked.refused_s) < idle_since_s:
+                self._open_parked(parked)
+
+    def _open_parked(self, parked: "_Parked", *, is_reserved: bool = False) -> None:
+        if self._unpark(parked):
+            self._open(parked.socket, is_reserved=is_reserved)
+
+    def _close_parked(self, parked: "_Parked") -> None:
+        if self._unpark(parked):
+            parked.socket.close()
+
+    def _unpark(self, parked: "_Parked") -> bool:
+        """Forget a socket; return False if it was not parked any more."""
+        if parked not in self._parked:
+            return False
+        parked.delayed = None
+        self._parked.remove(parked)
+        self._connections.unopened.remove(parked.socket)
+        self._loop.remove_reader(parked.socket)
+        return True
 
 
-def is_gone(descriptor: int) -> bool:
-    """Return whether a client has hung up, even if the event loop does not know it yet."""
-    poll = select.poll()
-    poll.register(descriptor, _HUNG_UP)
-    return bool(poll.poll(0))
+class _Parked:
+    __slots__ = ("_close", "delayed", "refused_s", "since_s", "socket")
+
+    def __init__(
+        self, connected: socket.socket, now_s: float, close: Callable[["_Parked"], None]
+    ) -> None:
+        self.socket = connected
+        self.since_s = now_s
+        self.refused_s = float("-inf")
+        self.delayed: bytes | None = None
+        self._close = close
+
+    def consume(self, request: bytes) -> None:
+        """Remove a request from the socket, which has only been peeked at."""
+        with contextlib.suppress(OSError):
+            # If the client hangs up at this moment, sending the answer fails and shows it.
+            self.socket.recv(len(request))
+
+    def write(self, data: bytes) -> None:
+        """Send an answer; a client with so many unread answers that it doesn't fit is cut off."""
+        try:
+            is_sent = self.socket.send(data) == len(data)
+        except OSError:
+            is_sent = False
+        if not is_sent:
+            self._close(self)

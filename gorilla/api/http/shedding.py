@@ -3,28 +3,53 @@
 A refusal must be far cheaper than an answer. Otherwise a node with four times the load that it can
 serve would do nothing but refuse. So while a queue stands, an acquire is refused by its first
 bytes, unparsed.
+
+A client may ignore the advice to come back in a second and ask again in a millisecond. A crowd of
+such clients would take all the time of a node. So their refusals are delayed, which costs nothing.
 """
 
+import asyncio
 import re
+import select
 import time
-from collections.abc import Callable
-from typing import Final
+from collections import deque
+from typing import Final, Protocol
 
-from aiohttp import web
-
-from gorilla.api.http.answers import PROBLEM_JSON, Stamp
+from gorilla.api.http.answers import (
+    RETRY_AFTER_S_DEFAULT,
+    Answer,
+    CommonHeaders,
+    encode_json,
+    problem_answer,
+)
+from gorilla.api.http.channel import Channel
 from gorilla.api.http.limits import PLAIN_BYTES_MAX
-from gorilla.api.http.listener import is_gone
 from gorilla.api.http.metrics import RequestMetrics
-from gorilla.api.http.plain import PlainRequest
-from gorilla.api.problem_answers import problem_answer, problem_of
+from gorilla.service.background import Recurring
 from gorilla.service.errors import OverloadedError
 from gorilla.service.replication.admission import LIMIT_MIN
 from gorilla.service.replication.proposals import Proposals
+from gorilla.wire.cluster import HealthBody
+from gorilla.wire.problems import ProblemCode, ProblemError
 
 STALE_S: Final = 0.25
 """Age from which an acquire is refused while clients hang up, as its client may be the next to do
 so."""
+
+DELAY_STEP_S: Final = 1 / 4_000
+"""Interval between delayed refusals: they take a fifth of a processor at most..."""
+
+DELAY_S_MAX: Final = 0.2
+"""...but none is delayed for longer: impatient clients would hang up and connect again, and that
+costs more than an answer."""
+
+TICK_S: Final = 0.01
+"""Refusals that are due within this time are sent together."""
+
+_OVERLOADED: Final = "this node is overloaded and can't answer in time; nothing was done"
+
+_HUNG_UP: Final = getattr(select, "POLLRDHUP", 0)
+"""Flag for hang-ups of half a connection; whole ones are always reported."""
 
 _ID: Final = rb"[\w.:+=/-]{1,128}"
 _ACQUIRE: Final = re.compile(
@@ -46,41 +71,84 @@ _REQUEST_ID: Final = re.compile(rb"\r\nx-request-id: ?(" + _ID + rb")\r", re.IGN
 _PLACEHOLDER: Final = "@request-id@"
 
 
+class Client(Protocol):
+    """A connection or a parked socket, which can be refused.
+
+    Attributes:
+        delayed: The refusal that waits for its time; set to None if it must no longer be sent.
+        refused_s: Time of its last refusal (loop time, seconds).
+
+    """
+
+    delayed: bytes | None
+    refused_s: float
+
+    def write(self, data: bytes) -> None: ...
+
+
 class Shedding:
     """The decision which acquires are refused at once, and their answers."""
 
-    def __init__(self, proposals: Proposals, metrics: RequestMetrics, stamp: Stamp) -> None:
-        """Decide by the commands of ``proposals``; count refusals in ``metrics``."""
-        self._proposals = proposals
+    def __init__(
+        self, proposals: Proposals, metrics: RequestMetrics, headers: CommonHeaders
+    ) -> None:
         self.admission = proposals.admission
+        self._proposals = proposals
         self._metrics = metrics
-        self._stamp = stamp
-        answer = problem_answer(problem_of(_overloaded(), ""), _PLACEHOLDER)
-        self._content = answer.content.split(_PLACEHOLDER.encode())
-        more = "".join(f"{name}: {value}\r\n" for name, value in answer.more_headers)
-        self._lines = f"Content-Type: {PROBLEM_JSON}\r\n{more}".encode()
+        self._headers = headers
+        self._loop = asyncio.get_running_loop()
+        self._refusal = problem_answer(
+            ProblemError(ProblemCode.OVERLOADED, _OVERLOADED), _PLACEHOLDER
+        )
+        self._around_id = self._refusal.content.split(_PLACEHOLDER.encode())
+        self._health = Answer(200, encode_json(HealthBody()))
+        self._delayed: deque[tuple[float, Client, bytes]] = deque()
+        self._due_s = float("-inf")
+        self._sending = Recurring(
+            self._loop, "delayed refusals", self._send_due, TICK_S, lambda: self._delayed
+        )
 
-    def has_room(self) -> bool:
-        """Return whether there is room for another acquire."""
-        return self.admission.has_room(self._proposals.pending, time.monotonic())
-
-    def is_probe(self, data: bytes) -> bool:
-        """Return whether a request is a plain one for the node's health, and count it if so."""
-        if not data.startswith(b"GET /_h") or _PROBE.fullmatch(data) is None:
+    def reserve(self) -> bool:
+        """Count an acquire that is about to be read; return False if there is no room for it."""
+        if not self.admission.has_room(self._proposals.pending, time.monotonic()):
             return False
-        self._metrics.observe("/_health", "GET", 200, 0.0)
+        self.admission.coming += 1
         return True
 
-    def refusal(self, data: bytes, new_id: Callable[[], str]) -> bytes | None:
-        """Return the refusal of a request, or None if it must be parsed.
+    def release(self) -> None:
+        """End a reservation."""
+        self.admission.coming -= 1
 
-        Args:
-            data: The first bytes of the request.
-            new_id: Returns an id for a request that has none.
+    def check(self, channel: Channel, *, waits: bool) -> None:
+        """Refuse a parsed acquire that comes too late, or whose client has gone.
+
+        Raises:
+            OverloadedError: Nothing was done.
+
+        """
+        pending, admission = self._proposals.pending, self.admission
+        if pending < LIMIT_MIN:
+            return
+        now_s = time.monotonic()
+        if not admission.has_room(pending, now_s, waits=waits):
+            raise OverloadedError(_OVERLOADED)
+        if not admission.is_patient(now_s):
+            transport = channel.transport
+            if (
+                transport is None
+                or transport.is_closing()
+                or has_hung_up(transport.get_extra_info("socket").fileno())
+            ):
+                raise OverloadedError("the caller has gone; nothing was done")
+            if now_s - channel.read_s > STALE_S and not waits:
+                raise OverloadedError(_OVERLOADED)
+
+    def refusal(self, data: bytes | bytearray) -> bytes | None:
+        """Return the refusal of the request in ``data``, and count it.
 
         Returns:
-            None when it is not a plain acquire that has arrived in full, or when it waits for its
-            lock: then it can also wait longer here.
+            None unless it is one plain acquire that has arrived in full. Also None if it waits for
+            its lock: then it can also wait longer here.
 
         """
         found = _ACQUIRE.match(data) if len(data) <= PLAIN_BYTES_MAX else None
@@ -92,43 +160,50 @@ class Shedding:
         template = "/api/v1/locks/{resource}" if is_one else "/api/v1/locks"
         self._metrics.observe(template, "POST", 503, 0.0)
         given = _REQUEST_ID.search(data, 0, found.end())
-        request_id = new_id() if given is None else given[1].decode()
-        content = request_id.encode().join(self._content)
-        answer = b"HTTP/1.1 503 Service Unavailable\r\n%b%bContent-Length: %d\r\n\r\n%b"
-        stamped = self._stamp.lines(request_id)
-        return answer % (stamped, self._lines, len(content), content)
+        request_id = self._headers.new_request_id() if given is None else given[1].decode()
+        answer = self._refusal
+        answer.content = request_id.encode().join(self._around_id)
+        return answer.head(self._headers.lines(request_id)) + answer.content
 
-    def check(self, request: web.BaseRequest | PlainRequest, read_s: float, *, waits: bool) -> None:
-        """Refuse a parsed acquire that comes too late, or whose caller has gone.
-
-        Args:
-            request: The request.
-            read_s: Time at which its bytes were read (monotonic, seconds).
-            waits: Whether it is ready to wait for its lock.
-
-        Raises:
-            OverloadedError: Nothing was done.
-
-        """
-        pending, admission = self._proposals.pending, self.admission
-        if pending < LIMIT_MIN:
-            return
-        now_s = time.monotonic()
-        if not admission.has_room(pending, now_s, waits=waits):
-            raise _overloaded()
-        if not admission.is_patient(now_s):
-            if _is_gone(request):
-                raise OverloadedError("the caller has gone; nothing was done")
-            if now_s - read_s > STALE_S and not waits:
-                raise _overloaded()
-
-
-def _overloaded() -> OverloadedError:
-    return OverloadedError("this node is overloaded and can't answer in time; nothing was done")
-
-
-def _is_gone(request: web.BaseRequest | PlainRequest) -> bool:
-    transport = request.transport
-    if transport is None or transport.is_closing():
+    def is_probe(self, data: bytes) -> bool:
+        """Return whether a request is a plain one for the node's health, and count it if so."""
+        if not data.startswith(b"GET /_h") or _PROBE.fullmatch(data) is None:
+            return False
+        self._metrics.observe("/_health", "GET", 200, 0.0)
         return True
-    return is_gone(transport.get_extra_info("socket").fileno())
+
+    def health(self, connection: bytes = b"") -> bytes:
+        """Return the answer to ``GET /_health``: a node must not be restarted for being busy."""
+        common = self._headers.lines(self._headers.new_request_id())
+        return self._health.head(common, connection) + self._health.content
+
+    def refuse(self, client: Client, refusal: bytes) -> None:
+        """Send a refusal: at once, or with a delay if the client came back too early."""
+        now_s = self._loop.time()
+        is_early = now_s - client.refused_s < RETRY_AFTER_S_DEFAULT
+        client.refused_s = now_s
+        if not is_early:
+            client.write(refusal)
+            return
+        self._due_s = min(max(now_s, self._due_s + DELAY_STEP_S), now_s + DELAY_S_MAX)
+        client.delayed = refusal
+        self._delayed.append((self._due_s, client, refusal))
+        self._sending.start(self._due_s - now_s)
+
+    def send_delayed(self, until_s: float = float("inf")) -> None:
+        """Send the refusals that are due by ``until_s`` (loop time); by default all."""
+        while self._delayed and self._delayed[0][0] <= until_s:
+            _, client, refusal = self._delayed.popleft()
+            if client.delayed is refusal:
+                client.delayed = None
+                client.write(refusal)
+
+    def _send_due(self) -> None:
+        self.send_delayed(self._loop.time() + TICK_S)
+
+
+def has_hung_up(descriptor: int) -> bool:
+    """Return whether a client has hung up, even if the event loop does not know it yet."""
+    poll = select.poll()
+    poll.register(descriptor, _HUNG_UP)
+    return bool(poll.poll(0))

@@ -4,21 +4,14 @@ import asyncio
 import socket
 from collections.abc import Callable
 from enum import StrEnum
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final
 
-from aiohttp import HttpVersion11, web
-from aiohttp.abc import AbstractStreamWriter
-from typing_extensions import override
-
-from gorilla.api.http.answers import Answer, wait_for_reader
-
-if TYPE_CHECKING:
-    from gorilla.api.http.connection import Connection
+from gorilla.api.http.answers import CLOSE, Answer
+from gorilla.api.http.channel import Channel
+from gorilla.api.http.limits import UNREAD_BYTES_MAX
+from gorilla.api.http.parsing import Head
 
 EVENT_STREAM: Final = "text/event-stream"
-
-UNREAD_BYTES_MAX: Final = 64 * 1024
-"""Unread data here from which a reader counts as slow; the kernel keeps as much again."""
 
 GONE_S_MAX: Final = 30
 """Time for which sent data may stay unacknowledged: a machine that vanished sends no hang-up."""
@@ -38,12 +31,7 @@ class Ended(StrEnum):
 
 
 class StreamAnswer(Answer):
-    """A streamed answer: chunked for HTTP/1.1, until the end of the connection for HTTP/1.0.
-
-    Attributes:
-        is_open: Whether data may be written.
-
-    """
+    """A streamed answer: chunked for HTTP/1.1, until the end of the connection for HTTP/1.0."""
 
     def __init__(
         self,
@@ -64,8 +52,7 @@ class StreamAnswer(Answer):
         self._opened = opened
         self._closed = closed
         self._ended: asyncio.Future[Ended] | None = None
-        self._transport: asyncio.Transport | None = None
-        self._connection: Connection | None = None
+        self._channel: Channel | None = None
         self._is_chunked = True
 
     @property
@@ -76,81 +63,60 @@ class StreamAnswer(Answer):
     @property
     def is_full(self) -> bool:
         """Whether the reader has left so much unread that nothing more should be written."""
-        return self._connection is not None and self._connection.writing_paused
+        return self._channel is not None and self._channel.is_full
 
     def on_writable(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever a slow reader has read most of the unread data."""
-        assert self._connection is not None
-        self._connection.on_writable = callback
+        assert self._channel is not None
+        self._channel.on_writable = callback
 
     def send(self, data: bytes) -> None:
         """Write data. The stream must be open."""
-        assert self._transport is not None
-        if self._transport.is_closing():
+        assert self._channel is not None
+        transport = self._channel.transport
+        if transport is None or transport.is_closing():
             self.end(Ended.GONE)
         elif self._is_chunked:
-            self._transport.write(b"%x\r\n%b\r\n" % (len(data), data))
+            transport.write(b"%x\r\n%b\r\n" % (len(data), data))
         else:
-            self._transport.write(data)
+            transport.write(data)
 
     def end(self, why: Ended) -> None:
         """End the stream, if it is open."""
         if self._ended is not None and not self._ended.done():
             self._ended.set_result(why)
 
-    @override
-    async def prepare(self, request: web.BaseRequest) -> AbstractStreamWriter | None:
-        """Record the request."""
-        self._is_chunked = request.version >= HttpVersion11
-        return await super().prepare(request)
-
-    @override
-    def encoded(self, *, keep_alive: str, with_body: bool) -> bytes:
-        """Return the bytes of the head; the body is sent later."""
-        coding = "Transfer-Encoding: chunked\r\n" if self._is_chunked else ""
-        more = "".join([f"{name}: {value}\r\n" for name, value in self.more_headers])
-        lines = f"Content-Type: {self._media_type}\r\n{coding}{more}{keep_alive}\r\n"
-        return b"".join((b"HTTP/1.1 200 OK\r\n", self._stamp_lines, lines.encode("ascii")))
-
-    @override
-    async def write_eof(self, data: bytes = b"") -> None:
-        """Send the head, and wait until the stream is ended or the client is gone.
+    async def run(self, channel: Channel, request: Head, common: bytes) -> None:
+        """Send the head with the ``common`` header lines, and wait until the stream has ended.
 
         Raises:
             ConnectionResetError: The client is gone, or did not read for too long.
 
         """
-        await super().write_eof()
-        request = self._asked_by
-        assert request is not None
-        if not self._has_body():
+        self._is_chunked = not request.is_http_1_0
+        coding = "Transfer-Encoding: chunked\r\n" if self._is_chunked else ""
+        more = "".join(f"{name}: {value}\r\n" for name, value in self.more_headers)
+        own = f"Content-Type: {self.media_type}\r\n{coding}{more}".encode()
+        channel.write(b"HTTP/1.1 200 OK\r\n%b%b%b\r\n" % (common, own, CLOSE))
+        if request.method == "HEAD" or channel.transport is None or channel.is_gone():
             return
-        transport = request.transport
-        assert transport is not None
-        connection = cast("Connection", request.protocol)
-        _bound_buffers(transport)
-        self._transport, self._connection = transport, connection
-        self._ended = ended = asyncio.get_running_loop().create_future()
-        connection.hang_up().add_done_callback(lambda _: self.end(Ended.GONE))
+        _bound_buffers(channel.transport)
+        self._channel = channel
+        self._ended = ended = channel.loop.create_future()
+        channel.hung_up().add_done_callback(lambda _: self.end(Ended.GONE))
         why = Ended.STOPPED
         self._opened(self)
         try:
             why = await ended
         finally:
-            connection.on_writable = None
+            channel.on_writable = None
             self._closed(self, why)
-        await self._finish(request, transport, why)
-
-    async def _finish(
-        self, request: web.BaseRequest, transport: asyncio.Transport, why: Ended
-    ) -> None:
         if why in {Ended.GONE, Ended.SLOW}:
-            transport.abort()
+            channel.abort()
             raise ConnectionResetError("the client is gone, or does not read")
         if self._is_chunked:
-            transport.write(b"0\r\n\r\n")
-        if request.protocol.writing_paused:
-            await wait_for_reader(request.writer.drain, transport, self._reader_s_max)
+            channel.write(b"0\r\n\r\n")
+        await channel.drain()
 
 
 def _bound_buffers(transport: asyncio.Transport) -> None:

@@ -14,10 +14,10 @@ from msgspec import UNSET
 from typing_extensions import override
 
 from gorilla.api.access.check import AccessCheck
-from gorilla.api.http.answers import Answer, answer_json
+from gorilla.api.http.answers import Answer, answer_json, problem_answer
 from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
 from gorilla.api.inner_calls import InnerCall
-from gorilla.api.problem_answers import problem_answer, problem_of
+from gorilla.api.problem_answers import problem_of
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import BODY, NOT_SERVED
 from gorilla.api.router import Route, Router, Success, split_target

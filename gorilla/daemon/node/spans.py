@@ -41,10 +41,9 @@ from gorilla.service.time import EventLoop
 from gorilla.wire.problems import ProblemError
 
 if TYPE_CHECKING:
-    from aiohttp import web
-
     from gorilla.api.app import Api
     from gorilla.api.http.answers import Answer
+    from gorilla.api.http.request import Request
 
 LAST_SPANS_S: Final = 1.0
 """Time for which a stopping node waits until its last spans are sent (seconds)."""
@@ -128,8 +127,8 @@ class Spans:
         """Make spans for the requests to ``api`` from now on."""
         api.entry = partial(self._handle, api)
 
-    async def _handle(self, api: "Api", request: "web.BaseRequest") -> "Answer":
-        if not request.raw_path.startswith(_TRACED):
+    async def _handle(self, api: "Api", request: "Request") -> "Answer":
+        if not request.target.startswith(_TRACED):
             return await api.handle(request)
         template = _template_of(api, request)
         span = self._tracer.start_span(
@@ -187,10 +186,10 @@ class Spans:
                 await ended.wait()
 
 
-def _template_of(api: "Api", request: "web.BaseRequest") -> str:
+def _template_of(api: "Api", request: "Request") -> str:
     """Return the route as the metrics name it; the path itself may hold a token."""
     try:
-        return api.router.find(request.method, split_target(request.raw_path)[0])[0].template
+        return api.router.find(request.method, split_target(request.target)[0])[0].template
     except ProblemError:
         return ""
 

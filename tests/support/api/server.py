@@ -14,8 +14,9 @@ from yarl import URL
 from gorilla.api.app import Api, build_app
 from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
 from gorilla.api.events.feed import EventFeed
+from gorilla.api.http.connection import Connections
 from gorilla.api.http.limits import HttpLimits
-from gorilla.api.http.server import ApiServer, serve
+from gorilla.api.http.server import HttpServer
 from gorilla.api.http.tls import Tls
 from gorilla.dashboard import dashboard_page
 from gorilla.service.membership import MembershipService
@@ -147,13 +148,17 @@ class Snapshots:
 class RunningApi:
     """An API that listens, and what is behind it."""
 
-    def __init__(self, node: Node, api: Api, server: ApiServer) -> None:
+    def __init__(self, node: Node, api: Api, server: HttpServer) -> None:
         self.node = node
         self.api = api
         self.server = server
         self.port = server.port
         self.base_url = f"http://127.0.0.1:{server.port}"
         self.session = aiohttp.ClientSession()
+
+    @property
+    def connections(self) -> Connections:
+        return self.server._connections
 
     async def ask(self, method: str, path: str, **options: Any) -> Answered:
         return await ask(self.session, self.base_url, method, path, **options)
@@ -190,7 +195,8 @@ async def running_api(
     """Serve the API of a node (by default of a new one that leads) on a free port."""
     node = node or Node()
     api = build_app(dependencies(node, snapshots, **changes))
-    server = await serve(api, "127.0.0.1", 0, tls)
+    server = api.server()
+    await server.listen("127.0.0.1", 0, tls)
     running = RunningApi(node, api, server)
     try:
         yield running

@@ -7,18 +7,16 @@ import asyncio
 import contextlib
 import random
 from enum import StrEnum
+from functools import cache
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
-from aiohttp import StreamReader, web
-from aiohttp.base_protocol import BaseProtocol
-from aiohttp.http import HttpVersion11, RawRequestMessage
 from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
-from yarl import URL
 
 from gorilla.api.app import build_app
-from gorilla.api.http.answers import Answer
+from gorilla.api.http.parsing import Head
+from gorilla.api.http.request import Request
 from gorilla.client._async.factory import AsyncHolds
 from gorilla.client._async.keeper import TaskKeeper
 from gorilla.client._async.tasks import TaskCleanup, TaskOwners
@@ -62,6 +60,7 @@ class MemoryIo(Io):
     def __init__(self, node: Node) -> None:
         self.node = node
         self.api = build_app(dependencies(node))
+        self._shared = self.api.server()._connections
         self.fate: Callable[[Call[Any]], Fate] = lambda _call: Fate.SERVED
         self.sent: list[Call[Any]] = []
         self.clock_skew_s = 0.0
@@ -113,41 +112,27 @@ class MemoryIo(Io):
                 await self._serve(call)
 
     async def _serve(self, call: Call[Any]) -> HttpAnswer:
-        payload = StreamReader(BaseProtocol(self._loop), 2**16, loop=self._loop)
         headers = CIMultiDict({"Host": "memory"})
         if call.body is not None:
-            payload.feed_data(call.body)
             headers["Content-Type"] = "application/json"
             headers["Content-Length"] = str(len(call.body))
-        payload.feed_eof()
         if call.key is not None:
             headers["Idempotency-Key"] = call.key
-        answer = await self.api.handle(self._request(call, CIMultiDictProxy(headers), payload))
-        assert isinstance(answer, web.StreamResponse)
-        assert isinstance(answer, Answer)
-        more = {name.lower(): value for name, value in answer._more}
-        more["content-type"] = answer._media_type
-        return HttpAnswer(answer.status, more, answer.content)
-
-    def _request(
-        self, call: Call[Any], headers: CIMultiDictProxy[str], payload: StreamReader
-    ) -> web.Request:
+        body = call.body or b""
+        head = Head(call.method, call.path, CIMultiDictProxy(headers), 0, len(body), None)
         # Who goes away cancels the call instead of hanging up.
-        protocol: Any = SimpleNamespace(
-            handled=self._loop.time,
-            hang_up=self._loop.create_future,
-            peername=None,
-            sockname=None,
-            ssl_context=None,
+        channel: Any = SimpleNamespace(
+            read_s=self._loop.time(),
+            hung_up=cache(self._loop.create_future),
             transport=SimpleNamespace(is_closing=bool, get_extra_info=lambda _: None),
         )
-        url = URL(call.path, encoded=True)
-        version = HttpVersion11
-        message = RawRequestMessage(
-            call.method, call.path, version, headers, (), False, None, False, False, url
+        request_id = self._shared.headers.new_request_id()
+        answer = await self.api.handle(
+            Request(head, request_id, body, channel, self._shared.shedding)
         )
-        nothing: Any = None
-        return web.Request(message, payload, protocol, nothing, nothing, self._loop)
+        more = {name.lower(): value for name, value in answer.more_headers}
+        more["content-type"] = answer.media_type
+        return HttpAnswer(answer.status, more, answer.content)
 
 
 class MemoryClient(AsyncHolds):

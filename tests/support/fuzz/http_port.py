@@ -9,8 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from gorilla.api.app import build_app
-from gorilla.api.http.connection import HttpServer
-from gorilla.api.http.tls import Entrance, Tls
+from gorilla.api.http.tls import Tls, TlsAcceptor
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.identity.issuers import LEEWAY_S, TrustedIssuer, TrustedIssuers
 from gorilla.identity.keys import KeyCache
@@ -147,15 +146,13 @@ class HttpPort:
     def _renew(self):
         """Begin with a new node: what it remembers would take more and more memory."""
         if self._count:
-            self._server.stop_sweeping()
+            self._server._sweeping.stop()
             self._node.consensus.lose_leader()
         self._node = Node()
         access = self._node.access(self._mode, verifiers=[trusted(self._tokens)])
         made = {"access": access, "tokens": self._node.tokens, "audit": self._node.audit(access)}
         api = build_app(dependencies(self._node, **made))
-        self._server = HttpServer(
-            api.handle, stamp=api.stamp, ids=api.ids, limits=api.limits, shedding=api.shedding
-        )
+        self._server = api.server()._connections
         self._server.start_sweeping()
         routes = [(route.method, route.template, route.example) for route in api.router.routes]
         self._requests = Requests(self._tokens, routes)
@@ -164,7 +161,7 @@ class HttpPort:
         self._count += 1
         index, tasks = self._node.consensus.index, len(asyncio.all_tasks())
         caller = Caller(self._count % 2**24)
-        caller.protocol = self._server()
+        caller.protocol = self._server.new_protocol()
         caller.protocol.connection_made(caller)
         await self._send(caller, data)
         if self._mode is AccessMode.ENFORCE:
@@ -174,7 +171,7 @@ class HttpPort:
         caller.close()
         await asyncio.sleep(SETTLED_S)
         await passed(lambda: len(asyncio.all_tasks()) <= tasks, "a call never ends")
-        assert not self._server.connections
+        assert not self._server.count
         assert caller.answers.startswith(b"HTTP/1.1 ") or not caller.answers
         assert not self._complaints.found, self._complaints.found[0]
 
@@ -251,24 +248,26 @@ class Beginnings(HttpPort):
 
     async def take(self, data):
         self._count += 1
-        entrance = Entrance(self._server, self._tls)
+        acceptor = TlsAcceptor(self._server, self._tls, partial(self._open, set()))
         mine, theirs = socket.socketpair()
         theirs = Distant(fileno=theirs.detach())
         with mine:
             mine.setblocking(False)
             theirs.setblocking(False)
-            entrance.take(theirs, partial(self._admit, set()))
+            acceptor.take(theirs)
             if data:
                 mine.send(data[:100_000])
             await passed(partial(has_ended, mine), "the connection is never closed")
         await asyncio.sleep(SETTLED_S)
-        await passed(lambda: not len(entrance), "a handshake never ends")
-        await passed(lambda: not self._server.connections, "a connection never ends")
+        await passed(lambda: not self._server.unopened, "a handshake never ends")
+        await passed(lambda: not self._server.open, "a connection never ends")
         assert not self._complaints.found, self._complaints.found[0]
 
-    def _admit(self, kept, connected):
+    def _open(self, kept, connected):
         loop = asyncio.get_running_loop()
-        kept.add(loop.create_task(loop.connect_accepted_socket(self._server, connected)))
+        kept.add(
+            loop.create_task(loop.connect_accepted_socket(self._server.new_protocol, connected))
+        )
 
 
 def has_ended(connected):

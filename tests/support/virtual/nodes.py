@@ -13,14 +13,12 @@ from typing import Any, Self, TypeVar
 from typing_extensions import override
 
 from gorilla.api import app
-from gorilla.api.app import Api
 from gorilla.api.http import answers, shedding
-from gorilla.api.http.connection import HttpServer
-from gorilla.api.http.server import ApiServer
+from gorilla.api.http.server import HttpServer
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.config.sections import ClusterSection, ConsensusSection
 from gorilla.config.values import Secret
-from gorilla.daemon.node import process as daemon, services
+from gorilla.daemon.node import services
 from gorilla.daemon.node.process import NodeProcess
 from gorilla.logs import NodeLog
 from tests.support.consensus.simdisk import SimDisk
@@ -176,7 +174,7 @@ class VirtualCluster:
         for module in (answers, app, shedding):
             enter(replaced(module, time=time))
         enter(replaced(sim_scheduler, LOOK_COST_S=LOOK_S))
-        enter(replaced(daemon, serve=_serve))
+        enter(replaced(HttpServer, listen=_listen, close=_close))
         enter(
             replaced(
                 services,
@@ -189,33 +187,12 @@ class VirtualCluster:
         logging.disable(logging.CRITICAL)
 
 
-class _Server(ApiServer):
-    """A server whose process is killed in the end: nothing of it ends in order."""
-
-    @override
-    async def close(self, grace_s: float) -> None:
-        """Do nothing: its connections go with the process."""
-
-
-class _Listening:
-    """A listener that has opened all connections."""
-
-    def __init__(self, port: int) -> None:
-        self.port = port
-
-    def __len__(self) -> int:
-        return 0
-
-    def stop(self) -> None:
-        """Do nothing: callers of a node that stops get its refusal."""
+async def _listen(server: HttpServer, host: str, port: int, _tls: None) -> None:
+    """Serve at a simulated address, where there are no sockets to accept."""
+    await asyncio.get_running_loop().create_server(server._connections.new_protocol, host, port)
+    server.port = port
+    server._connections.start_sweeping()
 
 
-async def _serve(api: Api, host: str, port: int, _tls: None) -> ApiServer:
-    """Serve an API at a simulated address, else as :func:`gorilla.api.http.server.serve` does."""
-    server = HttpServer(
-        api.entry, stamp=api.stamp, ids=api.ids, limits=api.limits, shedding=api.shedding
-    )
-    await asyncio.get_running_loop().create_server(server, host, port)
-    server.start_sweeping()
-    listening: Any = _Listening(port)
-    return _Server(server, listening, api.stamp)
+async def _close(_server: HttpServer, _grace_s: float) -> None:
+    """Do nothing: the process is killed in the end, and its connections go with it."""

@@ -62,6 +62,9 @@ BROKEN = {
     "folded header": b"GET / HTTP/1.1\r\n" + HOST + b"X: a\r\n b\r\n\r\n",
     "nul in header": b"GET / HTTP/1.1\r\n" + HOST + b"X: a\x00b\r\n\r\n",
     "bare carriage return": b"GET / HTTP/1.1\r\n" + HOST + b"X: a\rb\r\n\r\n",
+    "bare line feeds": b"GET / HTTP/1.1\nHost: gorilla\n\n",
+    "bare line feed before the end": b"GET /\n\r\n" + HOST + b"\r\n",
+    "empty coding": _acquire(BODY, LENGTH, b"Transfer-Encoding:"),
     "bad length": _acquire(BODY, b"Content-Length: many"),
     "negative length": _acquire(BODY, b"Content-Length: -1"),
     "two lengths": _acquire(BODY, LENGTH, LENGTH),
@@ -75,9 +78,12 @@ BROKEN = {
 
 
 @pytest.mark.parametrize("name", BROKEN)
-async def test_broken_requests_get_a_problem_and_the_connection_ends(name: str) -> None:
+async def test_broken_requests_get_a_problem_and_the_connection_ends(name: str, caplog) -> None:
     async with running_api() as api:
-        _expect_refusal(await send_raw(api.port, BROKEN[name]))
+        answer = await send_raw(api.port, BROKEN[name])
+    _expect_refusal(answer)
+    assert ("exceeds 8192 bytes" in answer.json["detail"]) == name.startswith("long ")
+    assert not caplog.records
 
 
 async def test_endless_headers_are_cut_off_before_they_end() -> None:
@@ -90,7 +96,14 @@ async def test_endless_headers_are_cut_off_before_they_end() -> None:
 
 
 @pytest.mark.parametrize(
-    "chunks", [b"zz\r\nabc\r\n0\r\n\r\n", b"2\r\n{}xx0\r\n\r\n", b"-1\r\n\r\n"]
+    "chunks",
+    [
+        b"zz\r\nabc\r\n0\r\n\r\n",
+        b"2\r\n{}xx0\r\n\r\n",
+        b"-1\r\n\r\n",
+        b"2\n{}\n0\n\n",
+        b"2\r\n{}\r\n0\r\nno trailer\r\n\r\n",
+    ],
 )
 async def test_broken_chunks_are_refused(chunks: bytes) -> None:
     async with running_api() as api:

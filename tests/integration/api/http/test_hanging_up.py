@@ -175,7 +175,7 @@ async def hung_up_without_a_leader(api, request):
         writer.write(request)
         await until(lambda: commands.submitted > before)
     # Those whose handlers go on still count as connections.
-    await until(lambda: all(one.transport is None for one in api.server._server.connections))
+    await until(lambda: all(one.transport is None for one in api.connections.open))
     api.node.consensus.elect()
     await acquired(api.node, "later", "later")
     batches = api.node.consensus.offered[offered:]

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import uvloop
 
-from gorilla.api.http import delayed_refusals
+from gorilla.api.http import shedding
 from gorilla.service.replication.admission import CROWDED_LIMIT
 from tests.support.api.server import (
     RawAnswer,
@@ -47,10 +47,6 @@ def came(api: RunningApi, name: str) -> socket.socket:
     return caller
 
 
-def held_back(api: RunningApi) -> delayed_refusals.DelayedRefusals:
-    return api.server._server.held_back
-
-
 def let_a_queue_stand(api: RunningApi, limit: int = 0) -> None:
     """Let there be no room for another acquire, as after a while of too many."""
     admission = api.node.proposals.admission
@@ -67,7 +63,7 @@ async def answered(api: RunningApi, request: bytes) -> RawAnswer:
 
 
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
-def test_all_who_wait_at_the_door_are_let_in_within_a_few_turns(new_loop) -> None:
+def test_all_who_wait_to_be_accepted_are_opened_within_a_few_turns(new_loop) -> None:
     async def test() -> int:
         async with running_api() as api:
             callers = [socket.create_connection(("127.0.0.1", api.port)) for _ in range(CROWD)]
@@ -112,7 +108,7 @@ async def test_an_acquire_is_refused_unparsed_and_nothing_is_proposed() -> None:
     assert f"{told} 3.0" in metrics
 
 
-def test_who_was_refused_at_the_door_keeps_the_connection_and_is_served_later(on_loop) -> None:
+def test_who_was_refused_while_parked_keeps_the_connection_and_is_served_later(on_loop) -> None:
     async def test() -> None:
         async with running_api() as api:
             let_a_queue_stand(api)
@@ -131,7 +127,7 @@ def test_who_was_refused_at_the_door_keeps_the_connection_and_is_served_later(on
     on_loop(test)
 
 
-async def test_a_probe_is_answered_at_the_door() -> None:
+async def test_a_probe_is_answered_while_parked() -> None:
     async with running_api() as api:
         let_a_queue_stand(api)
         async with raw_connection(api.port) as (reader, writer):
@@ -143,12 +139,12 @@ async def test_a_probe_is_answered_at_the_door() -> None:
             assert (await read_raw(reader)).headers["x-request-id"] == "mine"
 
 
-@pytest.mark.parametrize("is_let_in", [False, True])
+@pytest.mark.parametrize("is_opened", [False, True])
 def test_who_asks_again_and_again_is_refused_later_than_who_comes_anew(
-    on_loop, monkeypatch, is_let_in
+    on_loop, monkeypatch, is_opened
 ) -> None:
-    monkeypatch.setattr(delayed_refusals, "EVERY_S", 3_600.0)
-    monkeypatch.setattr(delayed_refusals, "HELD_S_MAX", 3_600.0)
+    monkeypatch.setattr(shedding, "DELAY_STEP_S", 3_600.0)
+    monkeypatch.setattr(shedding, "DELAY_S_MAX", 3_600.0)
 
     async def test() -> None:
         async with running_api() as api:
@@ -157,7 +153,7 @@ def test_who_asks_again_and_again_is_refused_later_than_who_comes_anew(
                 await ask_again(api, reader, writer)
 
     async def ask_again(api, reader, writer) -> None:
-        if is_let_in:
+        if is_opened:
             writer.write(b"GET /_ready HTTP/1.1\r\nHost: x\r\n\r\n")
             assert (await read_raw(reader)).status == 200
             await asyncio.sleep(0)
@@ -171,13 +167,13 @@ def test_who_asks_again_and_again_is_refused_later_than_who_comes_anew(
             assert (await answered(api, acquire("b"))).status == 503
         assert not again.done()
 
-        held_back(api).answer_all()
+        api.connections.shedding.send_delayed()
         assert (await again).status == 503
 
     on_loop(test)
 
 
-def test_who_came_last_is_let_in_first_as_the_others_may_soon_hang_up(on_loop) -> None:
+def test_who_came_last_is_served_first_as_the_others_may_soon_hang_up(on_loop) -> None:
     async def test() -> None:
         async with running_api() as api:
             callers = [came(api, f"{n:02}") for n in range(CROWD)]
@@ -192,7 +188,7 @@ def test_who_came_last_is_let_in_first_as_the_others_may_soon_hang_up(on_loop) -
     on_loop(test)
 
 
-def test_a_crowd_that_hung_up_at_the_door_costs_nothing_and_the_rest_is_told(on_loop) -> None:
+def test_a_crowd_that_hung_up_unread_costs_nothing_and_the_rest_is_told(on_loop) -> None:
     async def test() -> None:
         async with running_api() as api:
             gone = [came(api, f"gone-{n}") for n in range(CROWD)]

@@ -5,9 +5,10 @@ import gc
 
 import pytest
 
-from gorilla.api.http import plain_connection
+from gorilla.api.http import channel, connection
+from gorilla.api.http.connection import BODY_GAP_S_MAX
 from gorilla.api.http.limits import HttpLimits
-from gorilla.api.http.plain import BODY_S_MAX, read_plain
+from gorilla.api.http.parsing import read_plain_head
 from tests.support.api.server import raw_connection, read_raw, running_api, until
 from tests.support.service.node import Fate
 
@@ -32,7 +33,6 @@ PLAIN = {
 }
 
 NOT_PLAIN = {
-    "two at once": acquire("a") + acquire("b"),
     "no host": acquire("a").replace(b"Host: x\r\n", b""),
     "chunked": acquire("a", "Transfer-Encoding: chunked"),
     "compressed": acquire("a", "Content-Encoding: gzip"),
@@ -49,28 +49,33 @@ NOT_PLAIN = {
     "another charset": acquire("a", "Content-Type: application/json; charset=latin-1"),
     "an old version": acquire("a").replace(b"HTTP/1.1", b"HTTP/1.0"),
     "a stream": b"GET /api/v1/events HTTP/1.1\r\nHost: x\r\n\r\n",
-    "large": acquire("a", body=b'{"owner":"%s"}' % (b"x" * 5_000)),
+    "large": acquire("a", body=b'{"owner":"%s"}' % (b"x" * 70_000)),
+    "a large head": acquire("a", "X-A: " + "b" * 5_000),
     "more headers than are taken": acquire("a", *(f"X-{n}: 1" for n in range(100))),
 }
 
 
 @pytest.mark.parametrize("name", PLAIN)
 async def test_plain_requests_are_known(name) -> None:
-    request = read_plain(PLAIN[name], protocol=None)
-    assert request is not None
-    assert (request.method, request.body) == ("POST", BODY)
-    assert request.headers.get("X-Request-Id", "mine") == "mine"
+    head = read_plain_head(PLAIN[name] + acquire("next"))
+    assert head is not None
+    assert (head.method, head.size, head.body_size) == (
+        "POST",
+        len(PLAIN[name]) - len(BODY),
+        len(BODY),
+    )
+    assert head.request_id == ("mine" if b"mine" in PLAIN[name] else None)
 
 
 @pytest.mark.parametrize("name", NOT_PLAIN)
 async def test_all_others_are_left_to_aiohttp(name) -> None:
-    assert read_plain(NOT_PLAIN[name], protocol=None) is None
+    assert read_plain_head(NOT_PLAIN[name]) is None
 
 
 async def test_a_body_may_come_by_itself_soon_or_late_or_never() -> None:
     limits = HttpLimits(body_s_max=1.0, sweep_s=0.1)
     async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
-        for pause_s in (0.0, 0.02, 2 * BODY_S_MAX):
+        for pause_s in (0.0, 0.02, 2 * BODY_GAP_S_MAX):
             writer.write(acquire("a")[:-5])
             await asyncio.sleep(pause_s)
             writer.write(acquire("a")[-5:])
@@ -102,8 +107,79 @@ async def test_both_ways_give_the_same_answers() -> None:
     assert [one.status for one in answers[0]] == [200, 409, 400, 204]
 
 
+def limit_buffer(monkeypatch, bytes_max: int) -> None:
+    for module in (channel, connection):
+        monkeypatch.setattr(module, "BUFFER_BYTES_MAX", bytes_max)
+
+
+@pytest.mark.parametrize("bytes_max", [10_000, 10], ids=["reading goes on", "reading pauses"])
+async def test_a_request_that_arrives_before_an_answer_is_answered_next(monkeypatch, bytes_max):
+    limit_buffer(monkeypatch, bytes_max)
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        consensus = api.node.consensus
+        usual, consensus.fate = consensus.fate, Fate.DELAY
+        writer.write(acquire("first"))
+        await until(lambda: consensus.offered)
+        writer.write(acquire("second"))
+        (served,) = api.connections.open
+        await until(lambda: served.buffer)
+        assert served.transport.is_reading() == (bytes_max > 10)
+
+        consensus.fate = usual
+        consensus.deliver_delayed()
+        writer.write(acquire("third"))
+
+        names = [(await read_raw(reader)).json["resource"] for _ in range(3)]
+    assert names == ["first", "second", "third"]
+
+
+def chunked(lock: str, *chunks: bytes, end: bytes = b"0\r\n\r\n") -> bytes:
+    head = f"POST /api/v1/locks/{lock} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+    return head.encode() + b"".join(b"%x\r\n%b\r\n" % (len(one), one) for one in chunks) + end
+
+
+HIDDEN = acquire("hidden")
+UPGRADE = ("Connection: Upgrade", "Upgrade: websocket")
+OTHERS = {
+    "a page": (b"GET /docs HTTP/1.1\r\nHost: x\r\n\r\n", 200),
+    "chunks": (chunked("a", BODY[:5], b"\r\n\r\n".join([BODY[5:], b""])), 200),
+    "many chunks": (chunked("a", BODY, *[b" "] * 5_000), 200),
+    "an extension and a trailer": (chunked("a", BODY, end=b"0;a=b\r\nX-A: b\r\n\r\n"), 200),
+    "an upgrade": (acquire("a", *UPGRADE), 200),
+    "empty lines": (b"\r\n" + acquire("a", "TE: trailers") + b"\r\n", 200),
+    "a request as body": (acquire("a", "TE: trailers", body=HIDDEN), 400),
+    "a request as body of an upgrade": (acquire("a", *UPGRADE, body=HIDDEN), 400),
+    "a request as chunk": (chunked("a", b"0\r\n\r\n" + HIDDEN), 400),
+    "a request as unread body": (acquire("a/b/c", "TE: trailers", body=HIDDEN), 404),
+    "a request as unread plain body": (acquire("a/b/c", body=HIDDEN), 404),
+    "a request as unread chunk": (chunked("a/b/c", b"0\r\n\r\n" + HIDDEN), 404),
+}
+
+
+@pytest.mark.parametrize("pieces", [1, 7])
+@pytest.mark.parametrize("name", OTHERS)
+async def test_another_request_ends_where_it_says_and_the_next_is_plain_again(name, pieces):
+    other, status = OTHERS[name]
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        parsers, new_parser = [], api.connections.new_parser
+        api.connections.new_parser = lambda: parsers.append(1) or new_parser()
+        size = len(other) // pieces + 1
+        *first, last = [other[start : start + size] for start in range(0, len(other), size)]
+        for piece in first:
+            writer.write(piece)
+            await asyncio.sleep(0.002)
+        writer.write(last + acquire("next"))
+
+        assert (await read_raw(reader)).status == status
+        assert (await read_raw(reader)).json["resource"] == "next"
+        writer.write(acquire("last"))
+        assert (await read_raw(reader)).json["resource"] == "last"
+        assert len(parsers) <= 1
+        assert not api.node.replica.table.holders("hidden")
+
+
 async def test_requests_sent_on_before_the_answer_are_served_in_order(monkeypatch) -> None:
-    monkeypatch.setattr(plain_connection, "LATER_BYTES_MAX", 1_000)
+    limit_buffer(monkeypatch, 1_000)
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         for number in range(100):
             writer.write(acquire(f"lock-{number}"))
@@ -183,7 +259,7 @@ async def test_a_body_that_is_announced_too_large_is_refused_before_it_comes() -
     limits = HttpLimits(linger_s=0.0)
     async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
         writer.write(acquire("a", body=b"").replace(b"Length: 0", b"Length: 99999999"))
-        assert (await read_raw(reader, timeout_s=BODY_S_MAX / 2)).status == 413
+        assert (await read_raw(reader, timeout_s=BODY_GAP_S_MAX / 2)).status == 413
 
 
 async def test_a_connection_is_not_idle_while_the_body_of_a_request_is_on_its_way() -> None:
@@ -226,15 +302,15 @@ async def test_who_goes_in_the_moment_of_an_answer_is_served_nothing_more(
             api.node.consensus.fate = Fate.DELAY
             writer.write(acquire("a", line))
             await until(lambda api=api: api.node.consensus.offered)
-            (connection,) = api.server._server.connections
+            (served,) = api.connections.open
             writer.write(next_request)
-            await until(lambda one=connection: one._later or one._messages)
+            await until(lambda one=served: one.buffer)
             api.node.consensus.fate = Fate.DELIVER
             api.node.consensus.deliver_delayed()
             for _ in range(turns):
                 await asyncio.sleep(0)
-            if connection.transport is not None:
-                connection.transport.abort()
+            if served.transport is not None:
+                served.transport.abort()
             await until(lambda api=api: api.server.connections == 0)
     gc.collect()
     assert not caplog.records

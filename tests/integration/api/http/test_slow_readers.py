@@ -25,20 +25,20 @@ def reluctant(port: int) -> socket.socket:
 async def test_an_answer_is_sent_as_fast_as_it_is_read(tmp_path, has_tls):
     secured = Secured(tmp_path)
     async with running_api(tls=secured.tls if has_tls else None) as api:
-        for listening in api.server._listening._sockets:
+        for listening in api.server._listener._sockets:
             listening.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 8_192)
         whole = await api.ask("GET", "/openapi.json")
         assert len(whole.content) > 2 * KEPT_BYTES_MAX
         await api.session.close()
-        await until(lambda: not api.server._server.connections)
+        await until(lambda: not api.connections.open)
 
         options = {"ssl": secured.client(), "server_hostname": "localhost"} if has_tls else {}
         reader, writer = await asyncio.open_connection(
             sock=reluctant(api.port), limit=4_096, **options
         )
         writer.write(ASKED)
-        await until(lambda: any(one.writing_paused for one in api.server._server.connections))
-        [connection] = api.server._server.connections
+        await until(lambda: any(one.is_full for one in api.connections.open))
+        [connection] = api.connections.open
         assert connection.transport.get_write_buffer_size() <= KEPT_BYTES_MAX
 
         answer = await reader.read(-1)

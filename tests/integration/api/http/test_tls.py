@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import uvloop
 
-from gorilla.api.http import tls as entrance
+from gorilla.api.http import tls
 from gorilla.api.http.limits import HttpLimits
 from tests.support.api.secured import Secured
 from tests.support.api.server import raw_connection, read_raw, running_api, send_raw, until
@@ -145,7 +145,9 @@ def test_a_renewed_certificate_is_for_new_connections_and_breaks_none(secured, o
     on_loop(test)
 
 
-def test_clients_that_begin_and_do_not_go_on_keep_nobody_out_and_are_cut_off(secured, on_loop):
+def test_clients_that_begin_and_do_not_go_on_keep_nobody_out_and_are_cut_off(
+    secured, on_loop, monkeypatch
+):
     async def test() -> None:
         limits = HttpLimits(head_s_max=0.3, sweep_s=0.05)
         async with running_api(tls=secured.tls, limits=limits) as api:
@@ -161,11 +163,8 @@ def test_clients_that_begin_and_do_not_go_on_keep_nobody_out_and_are_cut_off(sec
             for one in (*silent, *half):
                 one.close()
 
-    entrance_s, entrance.HANDSHAKE_S_MAX = entrance.HANDSHAKE_S_MAX, 0.5
-    try:
-        on_loop(test)
-    finally:
-        entrance.HANDSHAKE_S_MAX = entrance_s
+    monkeypatch.setattr(tls, "HANDSHAKE_S_MAX", 0.5)
+    on_loop(test)
 
 
 def test_a_node_that_stops_ends_what_has_not_shown_itself(secured, on_loop):
@@ -249,7 +248,7 @@ def test_one_connection_more_than_a_node_takes_is_refused_with_tls_too(secured, 
             secured.connection(api.port),
         ):
             # A client is done with a handshake before the node is.
-            await until(lambda: len(api.server._server.connections) == 2)
+            await until(lambda: len(api.connections.open) == 2)
             async with secured.connection(api.port) as (reader, writer):
                 writer.write(acquire("db"))
                 answer = await read_raw(reader)

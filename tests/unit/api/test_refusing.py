@@ -5,7 +5,8 @@ import json
 import msgspec
 import pytest
 
-from gorilla.api.problem_answers import problem_answer, problem_of
+from gorilla.api.http.answers import problem_answer
+from gorilla.api.problem_answers import problem_of
 from gorilla.api.refusals import refusal, refused
 from gorilla.domain import limits
 from gorilla.domain.access import Right

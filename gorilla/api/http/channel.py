@@ -1,0 +1,169 @@
+"""The bytes of one connection, with flow control in both directions. Nothing here knows HTTP."""
+
+import asyncio
+import contextlib
+import socket
+from typing import TYPE_CHECKING, Final, cast
+
+from typing_extensions import override
+
+from gorilla.api.http.limits import HttpLimits
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+BUFFER_BYTES_MAX: Final = 64 * 1024
+"""Received bytes that nobody has taken yet, from which reading pauses."""
+
+PIECE_BYTES: Final = 32 * 1024
+"""Longer bodies are sent in pieces of this size."""
+
+
+class Channel(asyncio.Protocol):
+    """A connection that one task at a time reads from and writes to."""
+
+    __slots__ = (
+        "_hung_up",
+        "_is_reading_paused",
+        "_waiter",
+        "buffer",
+        "is_full",
+        "limits",
+        "loop",
+        "on_writable",
+        "read_s",
+        "transport",
+    )
+
+    def __init__(self, limits: HttpLimits) -> None:
+        self.limits = limits
+        self.loop = asyncio.get_running_loop()
+        self.transport: asyncio.Transport | None = None
+        """None once the connection is lost."""
+        self.buffer = bytearray()
+        """Received bytes; a reader deletes what it has taken."""
+        self.read_s = 0.0
+        """When the last bytes arrived (loop time)."""
+        self.is_full = False
+        """Whether the client has left so much unread that nothing more should be written."""
+        self.on_writable: Callable[[], None] | None = None
+        """Called when such a client has read most of it."""
+        self._is_reading_paused = False
+        self._waiter: asyncio.Future[None] | None = None
+        self._hung_up: asyncio.Future[None] | None = None
+
+    @override
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # Cast, not checked: the transports of uvloop are no subclass of asyncio's.
+        self.transport = cast("asyncio.Transport", transport)
+        connected = transport.get_extra_info("socket")
+        if connected is not None:
+            with contextlib.suppress(OSError):  # it may be gone already
+                connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    @override
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.transport = self.on_writable = None
+        if self._hung_up is not None and not self._hung_up.done():
+            self._hung_up.set_result(None)
+        self.wake()
+
+    @override
+    def data_received(self, data: bytes) -> None:
+        self.read_s = self.loop.time()
+        self.buffer += data
+        if len(self.buffer) > BUFFER_BYTES_MAX and not self._is_reading_paused:
+            assert self.transport is not None
+            self._is_reading_paused = True
+            self.transport.pause_reading()
+        self.wake()
+
+    @override
+    def pause_writing(self) -> None:
+        self.is_full = True
+
+    @override
+    def resume_writing(self) -> None:
+        self.is_full = False
+        self.wake()
+        if self.on_writable is not None:
+            self.on_writable()
+
+    def is_gone(self) -> bool:
+        """Return whether the connection is lost or closing."""
+        return self.transport is None or self.transport.is_closing()
+
+    def hung_up(self) -> asyncio.Future[None]:
+        """Return a future that is done when the connection is lost.
+
+        A client that closes only its own half counts as gone. While reading is paused, a lost
+        connection goes unnoticed.
+        """
+        if self._hung_up is None:
+            self._hung_up = self.loop.create_future()
+            if self.is_gone():
+                self._hung_up.set_result(None)
+        return self._hung_up
+
+    async def receive(self) -> None:
+        """Wait until the buffer may have grown, or until :meth:`wake`.
+
+        Raises:
+            ConnectionResetError: Nothing more will come.
+
+        """
+        self._resume_reading()
+        await self._wait()
+
+    def wake(self) -> None:
+        """Make the task that waits look again."""
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+    def write(self, data: bytes | memoryview) -> None:
+        """Send data, unless the client is gone."""
+        if self.transport is not None and not self.transport.is_closing():
+            self.transport.write(data)
+
+    async def drain(self, rest: bytes = b"") -> None:
+        """Send ``rest`` as fast as it is read, and wait until the client has taken most of it.
+
+        Raises:
+            ConnectionResetError: It is gone, or took too long; then the connection is cut.
+
+        """
+        unsent = memoryview(rest)
+        try:
+            async with asyncio.timeout(self.limits.reader_s_max):
+                while unsent or self.is_full:
+                    if self.is_full or self.is_gone():
+                        await self._wait()
+                    else:
+                        self.write(unsent[:PIECE_BYTES])
+                        unsent = unsent[PIECE_BYTES:]
+        except TimeoutError as error:
+            self.abort()
+            raise ConnectionResetError("the client does not read its answer") from error
+
+    def close(self) -> None:
+        """End the connection after what was written is sent."""
+        if self.transport is not None and not self.transport.is_closing():
+            self.transport.close()
+
+    def abort(self) -> None:
+        """End the connection at once."""
+        if self.transport is not None:
+            self.transport.abort()
+
+    async def _wait(self) -> None:
+        if self.is_gone():
+            raise ConnectionResetError("the client is gone")
+        self._waiter = self.loop.create_future()
+        await self._waiter
+
+    def _resume_reading(self) -> None:
+        if self._is_reading_paused and not self.is_gone():
+            assert self.transport is not None
+            self._is_reading_paused = False
+            self.transport.resume_reading()

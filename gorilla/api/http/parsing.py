@@ -1,0 +1,298 @@
+"""The two readers of a request's head: a pattern for plain ones, and aiohttp for all others.
+
+A *plain* head concerns locks, sessions or a batch, has arrived in full and has nothing unusual
+about it. It needs no parser and none of its tasks, which take five times as long as the system
+needs for HTTP.
+
+aiohttp gets every other request in a handler of its own, and never a byte beyond the request's end.
+So neither reader can begin in the middle of what the other has read, and the next request of the
+connection may be plain again. Only this file uses aiohttp.
+"""
+
+import asyncio
+import logging
+import re
+from collections.abc import Callable, Mapping
+from functools import lru_cache
+from itertools import chain
+from typing import Any, Final, cast
+
+import msgspec
+from aiohttp import HttpVersion10, HttpVersion11, web
+from aiohttp.http import HttpProcessingError
+from multidict import CIMultiDict, CIMultiDictProxy
+from typing_extensions import override
+
+from gorilla.api.http.answers import BrokenRequestError
+from gorilla.api.http.channel import Channel
+from gorilla.api.http.limits import HEADER_BYTES_MAX, HEADERS_MAX, LINE_BYTES_MAX, PLAIN_BYTES_MAX
+from gorilla.wire.fields import BODY_BYTES_MAX
+
+HEAD_END: Final = b"\r\n\r\n"
+
+INVALID_CODING: Final = "The body's transfer coding is invalid."
+_TOO_LARGE: Final = f"The headers together exceed {HEADER_BYTES_MAX} bytes."
+
+Headers = CIMultiDictProxy[str]
+
+
+class Head(msgspec.Struct, gc=False):
+    """The request line and the headers of a request."""
+
+    method: str
+    target: str
+    """As it was sent."""
+    headers: Headers
+    size: int
+    """Its bytes, which are still in the buffer."""
+    body_size: int | None
+    """None: the body is chunked."""
+    request_id: str | None
+    """The client's own."""
+    keep_alive: bool = True
+    is_http_1_0: bool = False
+    fault: str | None = None
+    """Why it is refused, although it could be parsed."""
+
+
+# Plain heads.
+
+_PLAIN_HEAD: Final = re.compile(
+    rb"(GET|POST|PUT|DELETE) (/api/v1/(?:locks|sessions|batch)[!-~]*) HTTP/1\.1\r\n"
+    rb"((?:[\w!#$%&'*+.^`|~-]+:[\t -~]*\r\n)+)\r\n"
+)
+_UNUSUAL: Final = ("Transfer-Encoding", "Content-Encoding", "Expect", "Upgrade", "TE", "Trailer")
+_MEDIA_TYPES: Final = {"application/json", "application/json; charset=utf-8"}
+
+
+def read_plain_head(buffer: bytes | bytearray) -> Head | None:
+    """Return the head at the beginning of ``buffer``; None if it must be left to aiohttp."""
+    found = _PLAIN_HEAD.match(buffer, 0, PLAIN_BYTES_MAX)
+    if found is None:
+        return None
+    method, target, lines = found.groups()
+    plain = _plain_headers(lines)
+    if plain is None:
+        return None
+    headers, body_size, request_id = plain
+    return Head(method.decode(), target.decode(), headers, found.end(), body_size, request_id)
+
+
+@lru_cache(maxsize=1_024)
+def _plain_headers(lines: bytes) -> tuple[Headers, int, str | None] | None:
+    """Return the headers, the size of the body and the request id; None if they are not plain.
+
+    The result is cached, as most requests of a client have the same headers.
+    """
+    headers = CIMultiDict[str]()
+    for line in lines.decode("ascii").split("\r\n")[:-1]:
+        name, _, value = line.partition(":")
+        if name in headers:
+            return None
+        headers[name] = value.strip(" \t")
+    length = headers.get("Content-Length", "0")
+    is_plain = (
+        length.isdigit()
+        and int(length) <= BODY_BYTES_MAX
+        and "Host" in headers
+        and len(headers) <= HEADERS_MAX
+        and headers.get("Connection", "keep-alive").lower() == "keep-alive"
+        and headers.get("Content-Type", "application/json").lower() in _MEDIA_TYPES
+        and not any(name in headers for name in _UNUSUAL)
+    )
+    return (CIMultiDictProxy(headers), int(length), request_id_of(headers)) if is_plain else None
+
+
+# All others.
+
+_BARE_LINE_FEED: Final = re.compile(rb"[^\r]\n")
+_UNANSWERED: Final = re.compile(rb"PRI |[^ ]+ *\r\n")
+"""Heads that aiohttp neither passes on nor refuses: HTTP/2's preface, and one without a target."""
+
+
+def parser_factory() -> Callable[[], asyncio.Protocol]:
+    """Return aiohttp's server, set up to make the protocols that :class:`Parser` takes."""
+    return web.Server(
+        _pass_on,
+        handler_cancellation=True,
+        logger=_aiohttp_log,
+        access_log=None,
+        max_line_size=LINE_BYTES_MAX,
+        max_field_size=LINE_BYTES_MAX,
+        max_headers=HEADERS_MAX,
+        # A compressed body is refused as a media type; nothing is ever inflated.
+        auto_decompress=False,
+    )
+
+
+class Parser(asyncio.Transport):
+    """aiohttp's handler for one request, and the transport that it takes for its connection.
+
+    aiohttp never gets an answer to send. So if it writes or closes, it has refused the request.
+    """
+
+    def __init__(self, protocol: asyncio.Protocol, channel: Channel) -> None:
+        super().__init__({})
+        self._protocol = protocol
+        self._channel = channel
+        self._parsed: asyncio.Future[web.BaseRequest | None] = channel.loop.create_future()
+        self._is_released = False
+        protocol.connection_made(self)
+
+    async def read_head(self, deadline_s: float) -> Head:
+        """Read the head at the beginning of the channel's buffer, by ``deadline_s`` (loop time).
+
+        Raises:
+            BrokenRequestError: It is malformed, too large or too slow.
+            ConnectionResetError: The client is gone.
+
+        """
+        try:
+            async with asyncio.timeout_at(deadline_s):
+                size = await self._feed_head()
+                request = await self._parsed
+        except TimeoutError as error:
+            detail = f"The headers did not arrive within {self._channel.limits.head_s_max:g} s."
+            raise BrokenRequestError(detail) from error
+        if request is None:
+            raise self._malformed(size)
+        is_chunked = "Transfer-Encoding" in request.headers
+        if is_chunked and (request.content.is_eof() or "Content-Length" in request.headers):
+            raise self._malformed(size)  # its end would be a matter of opinion
+        if not is_chunked:
+            self.release()
+        return Head(
+            request.method,
+            request.raw_path,
+            request.headers,
+            size,
+            None if is_chunked else request.content_length or 0,
+            request_id_of(request.headers),
+            request.keep_alive,
+            request.version < HttpVersion11,
+            _fault_of(request),
+        )
+
+    def decode(self, chunks: bytes, *, is_last: bool) -> bytes:
+        """Return the content of the next part of a chunked body.
+
+        Raises:
+            BrokenRequestError: It is invalid, or aiohttp does not agree on where it ends.
+
+        """
+        request = self._parsed.result()
+        assert request is not None
+        pieces = []
+        try:
+            self._protocol.data_received(chunks)
+            while piece := request.content.read_nowait():
+                pieces.append(piece)
+        except (web.RequestPayloadError, HttpProcessingError) as error:
+            raise BrokenRequestError(INVALID_CODING) from error
+        if request.content.is_eof() != is_last:
+            raise BrokenRequestError(INVALID_CODING)
+        return b"".join(pieces)
+
+    def release(self) -> None:
+        """End aiohttp's handler and its tasks."""
+        if not self._is_released:
+            self._is_released = True
+            self._protocol.connection_lost(None)
+
+    def finish(self, request: web.BaseRequest | None) -> None:
+        """Take aiohttp's result; None if it refuses the request."""
+        if not self._parsed.done():
+            self._parsed.set_result(request)
+            self._channel.wake()
+
+    async def _feed_head(self) -> int:
+        """Pass on the head as it arrives, so that nonsense is refused at once; return its size."""
+        buffer, fed = self._channel.buffer, 0
+        while not self._parsed.done():
+            end = buffer.find(HEAD_END, max(0, fed - len(HEAD_END)))
+            size = len(buffer) if end < 0 else end + len(HEAD_END)
+            # With other line ends, aiohttp might see the end of the head elsewhere.
+            if _BARE_LINE_FEED.search(buffer, max(0, fed - 1), size):
+                break
+            if end >= 0 and _UNANSWERED.match(buffer):
+                break
+            self._protocol.data_received(bytes(buffer[fed:size]))
+            fed = size
+            if end >= 0:
+                return size
+            if size > LINE_BYTES_MAX + HEADER_BYTES_MAX:
+                raise self._malformed(size, _TOO_LARGE)
+            await self._channel.receive()
+        raise self._malformed(fed)
+
+    def _malformed(
+        self, size: int, detail: str = "This is not a well-formed HTTP/1.1 request."
+    ) -> BrokenRequestError:
+        if max(map(len, self._channel.buffer[:size].split(b"\r\n"))) > LINE_BYTES_MAX:
+            detail = f"The request line or a header exceeds {LINE_BYTES_MAX} bytes."
+        return BrokenRequestError(detail)
+
+    @override
+    def write(self, data: Any) -> None:
+        self.finish(None)
+
+    @override
+    def close(self) -> None:
+        self.finish(None)
+
+    @override
+    def is_closing(self) -> bool:
+        return self._is_released
+
+    @override
+    def pause_reading(self) -> None:
+        """Do nothing: it gets only what is read from it at once."""
+
+    @override
+    def resume_reading(self) -> None:
+        """Do nothing, as reading never pauses."""
+
+
+async def _pass_on(request: web.BaseRequest) -> web.StreamResponse:
+    """Hand a request to its parser, and keep aiohttp's handler busy until it is released."""
+    if request.transport is not None:
+        cast("Parser", request.transport).finish(request)
+    never: asyncio.Future[web.StreamResponse] = asyncio.get_running_loop().create_future()
+    return await never
+
+
+def _fault_of(request: web.BaseRequest) -> str | None:
+    if request.version < HttpVersion10:
+        return "HTTP before 1.0 is not supported."
+    # aiohttp limits each header, but not their sum.
+    if sum(map(len, chain.from_iterable(request.raw_headers))) > HEADER_BYTES_MAX:
+        return _TOO_LARGE
+    return None
+
+
+def _is_fault_of_the_node(record: logging.LogRecord) -> bool:
+    """Keep malformed requests out of the log: anybody could fill it."""
+    return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError))
+
+
+_aiohttp_log: Final = logging.getLogger(__name__)
+_aiohttp_log.addFilter(_is_fault_of_the_node)
+
+
+# Request ids.
+
+_REQUEST_ID_CHARS_MAX: Final = 128
+
+_TRACE_PARENT: Final = re.compile(
+    r"(?!ff|00.{53}.)"  # no version, and version 0 with more than it has
+    r"[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f]{2}(?:-.*)?"
+)
+
+
+def request_id_of(headers: Mapping[str, str]) -> str | None:
+    """Return the client's own request id, or else ``TRACE-SPAN`` of its W3C ``traceparent``."""
+    given = headers.get("X-Request-Id")
+    if given and len(given) <= _REQUEST_ID_CHARS_MAX and given.isascii() and given.isprintable():
+        return given
+    found = _TRACE_PARENT.fullmatch(headers.get("traceparent", ""))
+    return None if found is None else f"{found[1]}-{found[2]}"

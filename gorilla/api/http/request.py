@@ -1,0 +1,232 @@
+"""A request as the API sees it, and the reading of its body."""
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from gorilla.api.http.answers import Answer, BrokenRequestError
+from gorilla.api.http.channel import Channel
+from gorilla.api.http.limits import LINE_BYTES_MAX
+from gorilla.api.http.parsing import INVALID_CODING, Head, Headers, Parser
+from gorilla.api.http.shedding import Shedding
+from gorilla.wire.fields import BODY_BYTES_MAX
+from gorilla.wire.problems import ProblemCode, ProblemError
+
+_CHUNK_SIZE: Final = re.compile(rb"([0-9A-Fa-f]+)(?:;[^\r\n]*)?\r\n")
+_CHUNK_END: Final = re.compile(rb"\r\n")
+_TRAILER: Final = re.compile(rb"([^\r\n]*)\r\n")
+
+
+class Request:
+    """A request whose head has arrived.
+
+    Attributes:
+        target: Path and query, as they were sent.
+        request_id: The client's own, or a new one.
+        body: None as long as it takes :meth:`read` to get it.
+
+    """
+
+    __slots__ = (
+        "_channel",
+        "_reader",
+        "_shedding",
+        "body",
+        "headers",
+        "method",
+        "request_id",
+        "target",
+    )
+
+    def __init__(
+        self,
+        head: Head,
+        request_id: str,
+        body: "bytes | BodyReader",
+        channel: Channel,
+        shedding: Shedding,
+    ) -> None:
+        self.method = head.method
+        self.target = head.target
+        self.headers = head.headers
+        self.request_id = request_id
+        self.body, self._reader = (body, None) if isinstance(body, bytes) else (None, body)
+        self._channel = channel
+        self._shedding = shedding
+
+    async def read(self) -> bytes:
+        """Return the body; without one it is empty.
+
+        Raises:
+            ProblemError: It is too large, too slow, broken, or of another media type than JSON.
+
+        """
+        if self.body is None:
+            assert self._reader is not None
+            self.body = await self._reader.read()
+        return self.body
+
+    def admit(self, *, waits: bool) -> None:
+        """Admit a new acquire; its handler calls this before it does anything.
+
+        Raises:
+            OverloadedError: The node can't answer another one in time.
+
+        """
+        self._shedding.check(self._channel, waits=waits)
+
+    def hung_up(self) -> asyncio.Future[None]:
+        """Return a future that is done when the client's connection is lost, the same each time.
+
+        The handler itself is never cancelled. Wait for the future with ``asyncio.wait``, which does
+        not cancel it, and for no longer than the request lasts.
+        """
+        return self._channel.hung_up()
+
+    def is_gone(self) -> bool:
+        """Return whether the client's connection is already lost."""
+        transport = self._channel.transport
+        return transport is None or transport.is_closing()
+
+    @property
+    def transport(self) -> asyncio.Transport | None:
+        """The client's connection; None once it is lost."""
+        return self._channel.transport
+
+    def address(self) -> str:
+        """Return the address that the request came from; empty if it is not known."""
+        transport = self._channel.transport
+        peer = None if transport is None else transport.get_extra_info("peername")
+        return str(peer[0]) if isinstance(peer, tuple) else ""
+
+
+Handler = Callable[[Request], Awaitable[Answer]]
+"""Answers every request; it must not raise."""
+
+
+class BodyReader:
+    """Takes a body out of the channel's buffer, and leaves what follows it there.
+
+    Of a chunked body it only finds the end. aiohttp decodes it, and must find the same end.
+    """
+
+    def __init__(self, head: Head, channel: Channel, parser: Parser | None) -> None:
+        self._head = head
+        self._channel = channel
+        self._parser = parser
+        self._left = head.body_size or 0
+        """Bytes to come of the body, or of the present chunk."""
+        self._next_line = _CHUNK_SIZE if head.body_size is None else None
+        """The pattern of the line that follows them; None at the end of the body."""
+        self._is_broken = False
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the buffer now begins with the next request."""
+        return not (self._left or self._next_line or self._is_broken)
+
+    async def read(self) -> bytes:
+        """See :meth:`Request.read`."""
+        head, channel = self._head, self._channel
+        if (head.body_size or 0) > BODY_BYTES_MAX:
+            raise BrokenRequestError(code=ProblemCode.BODY_TOO_LARGE)
+        _check_media_type(head.headers)
+        body = bytearray(self._take())
+        if not self.is_complete:
+            if head.headers.get("Expect", "").lower() == "100-continue" and not head.is_http_1_0:
+                channel.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            time_s_max = channel.limits.body_s_max
+            try:
+                async with asyncio.timeout(time_s_max):
+                    while not self.is_complete and len(body) <= BODY_BYTES_MAX:
+                        await channel.receive()
+                        body += self._take()
+            except TimeoutError as error:
+                detail = f"The body did not arrive within {time_s_max:g} s."
+                raise BrokenRequestError(detail) from error
+            except ConnectionError as error:
+                # Nobody will read this answer, but it keeps a client's fault out of the error log.
+                raise BrokenRequestError("The connection ended before the body did.") from error
+        if len(body) > BODY_BYTES_MAX:
+            raise BrokenRequestError(code=ProblemCode.BODY_TOO_LARGE)
+        return bytes(body)
+
+    async def discard(self) -> bool:
+        """Drop the unread rest for a moment; return whether the connection can be used again.
+
+        Closing with unread bytes would reset the connection, and the client might lose its answer.
+        """
+        if self._is_broken:
+            return False
+        try:
+            if not self.is_complete:
+                self._take()
+            async with asyncio.timeout(self._channel.limits.linger_s):
+                while not self.is_complete:
+                    await self._channel.receive()
+                    self._take()
+        except (TimeoutError, BrokenRequestError):
+            return False
+        return True
+
+    def _take(self) -> bytes:
+        """Return the content of as much of the body as has arrived."""
+        buffer = self._channel.buffer
+        try:
+            size = self._advance(buffer)
+            data = bytes(buffer[:size])
+            del buffer[:size]
+            if self._head.body_size is not None:
+                return data
+            assert self._parser is not None
+            return self._parser.decode(data, is_last=self.is_complete)
+        except BrokenRequestError:
+            self._is_broken = True
+            raise
+
+    def _advance(self, buffer: bytearray) -> int:
+        """Return how many bytes of the buffer belong to the body, and count them as taken."""
+        size = 0
+        while True:
+            data_size = min(self._left, len(buffer) - size)
+            size += data_size
+            self._left -= data_size
+            if self._left or self._next_line is None:
+                return size
+            end = buffer.find(b"\n", size, size + LINE_BYTES_MAX) + 1
+            if not end and len(buffer) - size < LINE_BYTES_MAX:
+                return size
+            line = self._next_line.fullmatch(buffer, size, end)
+            if line is None:
+                raise BrokenRequestError(INVALID_CODING)
+            size = end
+            if self._next_line is _CHUNK_SIZE:
+                self._left = int(line[1], 16)
+                self._next_line = _CHUNK_END if self._left else _TRAILER
+            elif self._next_line is _CHUNK_END:
+                self._next_line = _CHUNK_SIZE
+            elif not line[1]:
+                self._next_line = None
+
+
+def _check_media_type(headers: Headers) -> None:
+    """Refuse a body that is declared as other than JSON in UTF-8; without a type it is accepted."""
+    given = headers.get("Content-Type")
+    if given is not None and given != "application/json":
+        media_type, *parameters = (part.strip().lower() for part in given.split(";"))
+        if not _is_json(media_type) or not all(map(_is_utf8, parameters)):
+            raise ProblemError(ProblemCode.UNSUPPORTED_MEDIA_TYPE)
+    if headers.get("Content-Encoding", "identity").lower() != "identity":
+        raise ProblemError(ProblemCode.UNSUPPORTED_MEDIA_TYPE)
+
+
+def _is_json(media_type: str) -> bool:
+    return media_type == "application/json" or (
+        media_type.startswith("application/") and media_type.endswith("+json")
+    )
+
+
+def _is_utf8(parameter: str) -> bool:
+    name, _, value = parameter.partition("=")
+    return name.strip() != "charset" or value.strip().strip('"') in {"utf-8", "utf8"}
