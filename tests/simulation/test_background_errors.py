@@ -2,7 +2,7 @@
 
 import logging
 
-from gorilla.consensus.peers.network import LinkRegistry
+from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.daemon.node import metrics, process as daemon
 from gorilla.daemon.node.services import Services
 from gorilla.service.events import MemberRecorder
@@ -34,7 +34,7 @@ def test_failing_work_goes_on_and_shows_in_the_log_the_metrics_and_the_doctors_f
         logging.disable(logging.NOTSET)
         assert grades(cluster) == []
 
-        with replaced(LinkRegistry, cut_removed=fail), replaced(MemberRecorder, step=fail):
+        with replaced(PeerNetwork, _cut_removed=fail), replaced(MemberRecorder, step=fail):
             time.run(time.now + 10)
 
         for work in ("heartbeat of peer links", "record of the members"):

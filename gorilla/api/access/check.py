@@ -35,7 +35,7 @@ from gorilla.service.access.rights import (
     UnauthenticatedError,
 )
 from gorilla.service.errors import AccessError, NotServedError
-from gorilla.tls.clients import ClientCertificate, read_client
+from gorilla.tls.names import ClientCertificate, read_client
 
 if TYPE_CHECKING:
     import asyncio

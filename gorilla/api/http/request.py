@@ -30,8 +30,8 @@ class Request:
 
     __slots__ = (
         "_channel",
-        "_reader",
         "_shedding",
+        "_source",
         "body",
         "headers",
         "method",
@@ -51,7 +51,8 @@ class Request:
         self.target = head.target
         self.headers = head.headers
         self.request_id = request_id
-        self.body, self._reader = (body, None) if isinstance(body, bytes) else (None, body)
+        self.body = body if isinstance(body, bytes) else None
+        self._source = body
         self._channel = channel
         self._shedding = shedding
 
@@ -63,8 +64,8 @@ class Request:
 
         """
         if self.body is None:
-            assert self._reader is not None
-            self.body = await self._reader.read()
+            assert isinstance(self._source, BodyReader)
+            self.body = await self._source.read()
         return self.body
 
     def admit(self, *, waits: bool) -> None:
@@ -121,9 +122,8 @@ class BodyReader:
         """The pattern of the line that follows them; None at the end of the body."""
         self._is_broken = False
 
-    @property
-    def is_complete(self) -> bool:
-        """Whether the buffer now begins with the next request."""
+    def _is_complete(self) -> bool:
+        """Return whether the buffer now begins with the next request."""
         return not (self._left or self._next_line or self._is_broken)
 
     async def read(self) -> bytes:
@@ -133,13 +133,13 @@ class BodyReader:
             raise BrokenRequestError(code=ProblemCode.BODY_TOO_LARGE)
         _check_media_type(head.headers)
         body = bytearray(self._take())
-        if not self.is_complete:
+        if not self._is_complete():
             if head.headers.get("Expect", "").lower() == "100-continue" and not head.is_http_1_0:
                 channel.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             time_s_max = channel.limits.body_s_max
             try:
                 async with asyncio.timeout(time_s_max):
-                    while not self.is_complete and len(body) <= BODY_BYTES_MAX:
+                    while not self._is_complete() and len(body) <= BODY_BYTES_MAX:
                         await channel.receive()
                         body += self._take()
             except TimeoutError as error:
@@ -160,10 +160,10 @@ class BodyReader:
         if self._is_broken:
             return False
         try:
-            if not self.is_complete:
+            if not self._is_complete():
                 self._take()
             async with asyncio.timeout(self._channel.limits.linger_s):
-                while not self.is_complete:
+                while not self._is_complete():
                     await self._channel.receive()
                     self._take()
         except (TimeoutError, BrokenRequestError):
@@ -180,7 +180,7 @@ class BodyReader:
             if self._head.body_size is not None:
                 return data
             assert self._parser is not None
-            return self._parser.decode(data, is_last=self.is_complete)
+            return self._parser.decode(data, is_last=self._is_complete())
         except BrokenRequestError:
             self._is_broken = True
             raise

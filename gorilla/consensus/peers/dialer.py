@@ -12,34 +12,9 @@ import contextlib
 import socket
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Protocol
 
 from gorilla.config.addresses import Address
 from gorilla.consensus.peers.link import Link
-
-
-class DialerOwner(Protocol):
-    """The owner of a dialer, which it asks and tells. All calls come from the event loop."""
-
-    def address_of(self, name: str) -> Address | None:
-        """Return the present address of the member; None when it is no longer a member."""
-        ...
-
-    def is_linked(self, name: str) -> bool:
-        """Return whether there is a link to it, by whoever dialled."""
-        ...
-
-    def tries_otherwise(self, name: str) -> bool:
-        """Return whether the next attempt will be of another kind, which needs no pause before."""
-        ...
-
-    def unreachable(self, name: str) -> None:
-        """Nobody listens at its address."""
-        ...
-
-    def troubled(self, name: str, reason: str) -> None:
-        """It was not reached, for this reason."""
-        ...
 
 
 @dataclass(frozen=True)
@@ -54,40 +29,43 @@ class Pace:
     """Time without a link in which the lesser member only probes."""
 
 
-Connect = Callable[[str, int], Awaitable[Link | None]]
-"""Connects to an IP address and port; returns a link in its handshake, or None for a probe."""
-
-
 class Dialer:
     """Keeps one member linked, or probes whether it is up."""
 
     def __init__(
         self,
-        name: str,
-        owner: DialerOwner,
-        connect: Connect,
+        *,
+        address: Callable[[], Address | None],
+        is_linked: Callable[[], bool],
+        connect: Callable[[str, int], Awaitable[Link]],
+        failed: Callable[[OSError | ValueError], None],
+        retries_at_once: Callable[[], bool],
+        probes_first: bool,
         pace: Pace,
         jitter: Callable[[], float],
-        probe: Connect | None = None,
     ) -> None:
         """Prepare; :meth:`run` does the work.
 
         Args:
-            name: Name of the member.
-            owner: Asked for the address, told of failures.
-            connect: Dials.
+            address: Returns the member's present address; None when it is no longer a member.
+            is_linked: Tells whether there is a link to it, by whoever dialled.
+            connect: Connects to an IP address and port, and returns the link in its handshake.
+            failed: Told why an attempt has failed.
+            retries_at_once: Tells whether the next attempt is of another kind, and needs no pause.
+            probes_first: Whether the other side is the one to dial.
             pace: How often.
             jitter: Returns random numbers from 0 to 1.
-            probe: Set if the other side is the one to dial: used first, for a while.
 
         """
-        self._name = name
-        self._probe = probe
-        self._unlinked_at = asyncio.get_running_loop().time()
-        self._owner = owner
+        self._address = address
+        self._is_linked = is_linked
         self._connect = connect
+        self._failed = failed
+        self._retries_at_once = retries_at_once
+        self._probes_first = probes_first
         self._pace = pace
         self._jitter = jitter
+        self._unlinked_at = asyncio.get_running_loop().time()
         self._changed = asyncio.Event()
         self._pause_s = pace.pause_s_min
         self._lookup: asyncio.Task[list[tuple[str, int]]] | None = None
@@ -104,9 +82,7 @@ class Dialer:
                 await self._until_unlinked()
                 self._changed.clear()
                 await self._attempt()
-                if not self._owner.is_linked(self._name) and not self._owner.tries_otherwise(
-                    self._name
-                ):
+                if not self._is_linked() and not self._retries_at_once():
                     await self._pause()
         finally:
             if self._lookup is not None:
@@ -116,9 +92,9 @@ class Dialer:
         """Wait while there is a link; one that lasted resets the pause."""
         loop = asyncio.get_running_loop()
         began = loop.time()
-        if not self._owner.is_linked(self._name):
+        if not self._is_linked():
             return
-        while self._owner.is_linked(self._name):
+        while self._is_linked():
             self._changed.clear()
             await self._changed.wait()
         self._unlinked_at = loop.time()
@@ -138,22 +114,22 @@ class Dialer:
 
     async def _attempt(self) -> None:
         try:
-            address = self._owner.address_of(self._name)
+            address = self._address()
             if address is None:
                 return
             async with asyncio.timeout(self._pace.attempt_s):
                 link = await self._reach(address)
         except (OSError, ValueError) as error:  # timeouts and name resolution included
-            self._owner.troubled(self._name, _sentence(error))
-            if isinstance(error, ConnectionRefusedError):
-                self._owner.unreachable(self._name)
+            self._failed(error)
         else:
             if link is not None:
                 await link.settled  # bounded by the link's own deadline
 
     async def _reach(self, address: Address) -> Link | None:
         failures: list[OSError] = []
-        connect = self._connector()
+        unlinked_s = asyncio.get_running_loop().time() - self._unlinked_at
+        is_probe = self._probes_first and unlinked_s < self._pace.probing_s
+        connect = _probe if is_probe else self._connect
         for host, port in await self._resolve(address):
             try:
                 return await connect(host, port)
@@ -162,13 +138,6 @@ class Dialer:
         # "Refused" means that the process is dead: report it only if every address refused.
         failures.sort(key=lambda error: isinstance(error, ConnectionRefusedError))
         raise failures[0]
-
-    def _connector(self) -> Connect:
-        """Return how to connect now: dial, or only probe while the other side may yet dial."""
-        passed_s = asyncio.get_running_loop().time() - self._unlinked_at
-        if self._probe is None or passed_s >= self._pace.probing_s:
-            return self._connect
-        return self._probe
 
     async def _resolve(self, address: Address) -> list[tuple[str, int]]:
         """Resolve anew for each attempt, but never twice at once: a dead DNS piles up nothing."""
@@ -180,7 +149,14 @@ class Dialer:
         return await asyncio.shield(self._lookup)
 
 
-def _sentence(error: OSError | ValueError) -> str:
+async def _probe(host: str, port: int) -> Link | None:
+    loop = asyncio.get_running_loop()
+    transport, _ = await loop.create_connection(asyncio.Protocol, host, port)
+    transport.abort()
+    return None
+
+
+def failure_text(error: OSError | ValueError) -> str:
     match error:
         case ConnectionRefusedError():
             return "connection refused"

@@ -17,7 +17,7 @@ While the cluster secret is changed, a node knows two. It dials with a proof by 
 with the one that the other side has used. Releases that know one secret read the first proof only.
 
 The handshake does not protect what follows it, which is neither encrypted nor signed. TLS on the
-connection does that (``encryption.py``).
+connection does that (``tls.py``).
 """
 
 import hashlib
@@ -27,7 +27,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Annotated, ClassVar, Final, Literal, Protocol, TypeVar
+from typing import Annotated, ClassVar, Final, Literal, TypeVar
 
 import msgspec
 from msgspec import Meta
@@ -77,7 +77,7 @@ class HandshakeError(Exception):
     """The other side does not follow the handshake: not a node of ours, or one that is broken."""
 
 
-class Speaker(msgspec.Struct, frozen=True, kw_only=True):
+class NodeDescription(msgspec.Struct, frozen=True, kw_only=True):
     """A node's description of itself. Unknown fields of later versions are ignored."""
 
     name: Label
@@ -125,7 +125,7 @@ class Established:
 
 
 @dataclass(frozen=True)
-class Refused:
+class LinkRefused:
     """There will be no link. ``by_peer`` tells who refused whom; ``peer_name`` may be a lie."""
 
     refusal: Refusal
@@ -137,7 +137,7 @@ Admit = Callable[[PeerInfo], Refusal | None]
 """Decides about a peer that has proved to know the secret; None admits it."""
 
 
-class _Hello(Speaker, frozen=True, kw_only=True):
+class _Hello(NodeDescription, frozen=True, kw_only=True):
     magic: Literal["gorilla-peer"]
     nonce: Nonce
 
@@ -158,32 +158,17 @@ class _RefusedBody(msgspec.Struct, frozen=True):
     proof: Proof | None = None
 
 
-class Handshake(Protocol):
-    """The interface of either side of a handshake."""
-
-    outcome: Established | Refused | None
-    """None while it goes on. Once set, the messages returned along with it are the last ones."""
-    me: Speaker
-    """This side's description of itself."""
-
-    def receive(self, message: Message) -> Sequence[Message]:
-        """Take a message and return what to answer.
-
-        Raises:
-            HandshakeError: It makes no sense here.
-
-        """
-        ...
-
-
-class _Side(ABC):
-    """The common part of dialer and acceptor: proofs, refusals, the order of messages."""
+class Handshake(ABC):
+    """One side of a handshake: proofs, refusals, the order of messages."""
 
     _role: ClassVar[str]
     _other_role: ClassVar[str]
 
-    def __init__(self, me: Speaker, secret: Secret, admit: Admit, other: Secret = _NONE) -> None:
-        self.outcome: Established | Refused | None = None
+    def __init__(
+        self, me: NodeDescription, secret: Secret, admit: Admit, other: Secret = _NONE
+    ) -> None:
+        self.outcome: Established | LinkRefused | None = None
+        """None while it goes on. Once set, the messages returned with it are the last ones."""
         self.me = me
         self._secrets = (secret, other) if other else (secret,)
         self._secret = secret
@@ -194,7 +179,12 @@ class _Side(ABC):
         self._peer: _Hello | None = None
 
     def receive(self, message: Message) -> Sequence[Message]:
-        """Take a message and return what to answer (see :class:`Handshake`)."""
+        """Take a message and return what to answer.
+
+        Raises:
+            HandshakeError: It makes no sense here.
+
+        """
         if self.outcome is not None:
             raise HandshakeError("a message after the end of the handshake")
         kind = message.get("type")
@@ -237,7 +227,7 @@ class _Side(ABC):
 
     def _refuse(self, reason: str, text: str) -> Sequence[Message]:
         name = self._peer.name if self._peer else None
-        self.outcome = Refused(Refusal(reason, text), by_peer=False, peer_name=name)
+        self.outcome = LinkRefused(Refusal(reason, text), by_peer=False, peer_name=name)
         message: Message = {"type": "refused", "reason": str(reason), "text": text}
         if reason not in _TOLD_TO_ANYONE:
             message["proof"] = self._prove(f"{self._role} refuses", str(reason), text)
@@ -257,16 +247,18 @@ class _Side(ABC):
             # Anybody may send an unproved reason: only the lack of trust is certain.
             refusal = Refusal(Reason.AUTHENTICATION_FAILED, AUTHENTICATION_FAILED_TEXT)
         name = self._peer.name if self._peer else None
-        self.outcome = Refused(refusal, by_peer=True, peer_name=name)
+        self.outcome = LinkRefused(refusal, by_peer=True, peer_name=name)
 
 
-class DialerHandshake(_Side):
+class DialerHandshake(Handshake):
     """The side that opened the connection."""
 
     _role = "dialer"
     _other_role = "acceptor"
 
-    def __init__(self, me: Speaker, secret: Secret, admit: Admit, other: Secret = _NONE) -> None:
+    def __init__(
+        self, me: NodeDescription, secret: Secret, admit: Admit, other: Secret = _NONE
+    ) -> None:
         """Begin; :meth:`start` returns the first message.
 
         ``other`` is another secret that is accepted. The first is the one that old releases see.
@@ -309,13 +301,15 @@ class DialerHandshake(_Side):
         return ({"type": "ready"},)
 
 
-class AcceptorHandshake(_Side):
+class AcceptorHandshake(Handshake):
     """The side that was called."""
 
     _role = "acceptor"
     _other_role = "dialer"
 
-    def __init__(self, me: Speaker, secret: Secret, admit: Admit, other: Secret = _NONE) -> None:
+    def __init__(
+        self, me: NodeDescription, secret: Secret, admit: Admit, other: Secret = _NONE
+    ) -> None:
         """Begin; the other side speaks first (see :class:`DialerHandshake`)."""
         super().__init__(me, secret, admit, other)
         self._awaited = "hello"
@@ -382,7 +376,7 @@ def _info(peer: _Hello, protocol: int) -> PeerInfo:
     )
 
 
-def _no_common_protocol(acceptor: Speaker, dialer: Speaker) -> str:
+def _no_common_protocol(acceptor: NodeDescription, dialer: NodeDescription) -> str:
     older, newer = sorted((acceptor, dialer), key=lambda speaker: speaker.protocol_max)
     return (
         f"no common peer protocol: {older.name} (Gorilla {older.version}) speaks "

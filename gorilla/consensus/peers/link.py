@@ -1,4 +1,9 @@
-"""One connection to another node: from its first byte to its end, and never revived."""
+"""One connection to another node: from its first byte to its end, and never revived.
+
+Messages travel in frames. A frame is four bytes of length, four bytes of CRC-32 (both big-endian,
+both of the body), then the body: one message in MessagePack. The checksum finds accidents and
+strangers, not forgers.
+"""
 
 import asyncio
 import contextlib
@@ -6,7 +11,6 @@ import socket
 import struct
 import zlib
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any, Final, Protocol, cast
 
 import msgspec
@@ -17,8 +21,8 @@ from gorilla.consensus.peers.handshake import (
     Established,
     Handshake,
     HandshakeError,
+    LinkRefused,
     PeerInfo,
-    Refused,
 )
 from gorilla.consensus.ports import Message
 
@@ -110,7 +114,7 @@ def _decode(body: bytes, checksum: int) -> Message:
 PING: Final[Message] = {"type": "peer.ping"}
 _PING_FRAME: Final = encode_frame(PING)
 
-LAST_WORDS_S: Final = 1.0
+CLOSE_S_MAX: Final = 1.0
 """Maximum time for a closing link to send what was written (seconds)."""
 
 
@@ -129,7 +133,7 @@ class LinkOwner(Protocol):
         """A message came over an established link."""
         ...
 
-    def refused(self, link: "Link", refused: Refused) -> None:
+    def refused(self, link: "Link", refused: LinkRefused) -> None:
         """The handshake ended in a refusal, by this side or the other; the link closes."""
         ...
 
@@ -138,40 +142,35 @@ class LinkOwner(Protocol):
         ...
 
 
-@dataclass(frozen=True)
-class LinkLimits:
-    """Bounds of one link."""
-
-    handshake_s: float
-    """Deadline for all of the handshake, from the connection on (seconds)."""
-    unsent_bytes_max: int
-    """Bytes waiting to be sent at which the link is cut."""
-
-
 class Link(asyncio.Protocol):
-    """A connection, its handshake, its frames and its pulse."""
+    """A connection, its handshake, its frames and its heartbeat."""
 
     def __init__(
-        self, owner: LinkOwner, handshake: Handshake, limits: LinkLimits, dialled: str | None = None
+        self,
+        owner: LinkOwner,
+        handshake: Handshake,
+        dialled: str | None = None,
+        *,
+        handshake_s: float,
+        unsent_bytes_max: int,
     ) -> None:
         """Wait for the connection.
 
         Args:
             owner: Told of everything.
             handshake: This side of it.
-            limits: Its bounds.
             dialled: Name of the member that this side called; None when it was called.
+            handshake_s: Deadline for all of the handshake, from the connection on.
+            unsent_bytes_max: Bytes waiting to be sent at which the link is cut.
 
         """
         self.dialled = dialled
         self.info: PeerInfo | None = None
         """Set once the link is established."""
-        self.generation = 0
-        """Set by the owner: later connections have larger ones."""
         self.remote = "?"
         self.certificate_names: frozenset[str] | None = None
         """Names in the certificate of the other side; None without TLS."""
-        self.refused: Refused | None = None
+        self.refused: LinkRefused | None = None
         """Set if one side refused the other."""
         self.is_closed = False
         self.why = ""
@@ -183,37 +182,36 @@ class Link(asyncio.Protocol):
         """Event loop time (seconds) of the last byte."""
         self._owner = owner
         self._handshake = handshake
-        self._limits = limits
+        self._handshake_s = handshake_s
+        self._unsent_bytes_max = unsent_bytes_max
         self._decoder = FrameDecoder()
         self._transport: asyncio.Transport | None = None
         self._deadline: asyncio.TimerHandle | None = None
         self._outbox: list[bytes] = []
         self._outbox_bytes = 0
-        self._silent_pulses = 0
-        self._sent_since_pulse = False
+        self._silent_beats = 0
+        self._sent_since_beat = False
 
     # asyncio's side.
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin the handshake."""
         loop = asyncio.get_running_loop()
         # uvloop's transports are none of asyncio's classes.
         self._transport = cast("asyncio.Transport", transport)
         self.remote = _remote(self._transport)
         self.heard_at = loop.time()
         _send_at_once(self._transport)
-        self._deadline = loop.call_later(self._limits.handshake_s, self._too_late)
+        self._deadline = loop.call_later(self._handshake_s, self._time_out)
         self._owner.opened(self)
         if not self.is_closed and isinstance(self._handshake, DialerHandshake):
             self._write([self._handshake.start()])
 
     @override
     def data_received(self, data: bytes) -> None:
-        """Handle received bytes."""
         if self.is_closed:
             return
-        self._silent_pulses = 0
+        self._silent_beats = 0
         self.heard_at = asyncio.get_running_loop().time()
         try:
             for message in self._decoder.messages(data):
@@ -251,7 +249,7 @@ class Link(asyncio.Protocol):
         """Write to this transport from now on: it adds TLS to the connection."""
         self._transport = transport
 
-    def refuse(self, refused: Refused) -> None:
+    def refuse(self, refused: LinkRefused) -> None:
         """End the link because one side refuses the other."""
         self.refused = refused
         self._owner.refused(self, refused)
@@ -273,7 +271,7 @@ class Link(asyncio.Protocol):
         if self.is_closed or not self._outbox:
             return
         assert self._transport is not None
-        if self.unsent_bytes > self._limits.unsent_bytes_max:
+        if self.unsent_bytes > self._unsent_bytes_max:
             self.close(
                 f"it is too slow: {self.unsent_bytes} bytes are waiting to be sent", abort=True
             )
@@ -281,25 +279,25 @@ class Link(asyncio.Protocol):
         data = self._outbox[0] if len(self._outbox) == 1 else b"".join(self._outbox)
         self._outbox.clear()
         self._outbox_bytes = 0
-        self._sent_since_pulse = True
+        self._sent_since_beat = True
         self._transport.write(data)
 
-    def pulse(self, pulses_max: int) -> None:
-        """Send a heartbeat, and expect one: ``pulses_max`` pulses without a byte end the link.
+    def heartbeat(self, beats_max: int) -> None:
+        """Send a heartbeat, and expect one: ``beats_max`` beats without a byte end the link.
 
-        Pulses are counted rather than seconds, so that a node that was itself paused does not take
+        Beats are counted rather than seconds, so that a node that was itself paused does not take
         that for silence of the others.
         """
         if self.is_closed or self.info is None:
             return
-        self._silent_pulses += 1
-        if self._silent_pulses > pulses_max:
+        self._silent_beats += 1
+        if self._silent_beats > beats_max:
             self.close("it was silent for too long", abort=True)
             return
         assert self._transport is not None
-        if not self._sent_since_pulse:
+        if not self._sent_since_beat:
             self._transport.write(_PING_FRAME)
-        self._sent_since_pulse = False
+        self._sent_since_beat = False
 
     def close(self, why: str, *, abort: bool = False) -> None:
         """End the link; what was written still goes out, for a moment, unless ``abort``."""
@@ -342,7 +340,7 @@ class Link(asyncio.Protocol):
         for message in messages:
             self._transport.write(encode_frame(message))
 
-    def _too_late(self) -> None:
+    def _time_out(self) -> None:
         self.close("the handshake took too long", abort=True)
 
     def _cancel_deadline(self) -> None:
@@ -361,7 +359,7 @@ def _close_transport(transport: asyncio.Transport, *, abort: bool) -> None:
         transport.abort()
         return
     transport.close()
-    asyncio.get_running_loop().call_later(LAST_WORDS_S, transport.abort)
+    asyncio.get_running_loop().call_later(CLOSE_S_MAX, transport.abort)
 
 
 def _send_at_once(transport: asyncio.Transport) -> None:

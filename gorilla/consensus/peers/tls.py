@@ -1,23 +1,31 @@
-"""TLS under one link: a transport for the link, and the protocol of the connection below it.
+"""TLS between the nodes: who uses it, whose certificates count, and what is refused.
 
-The link opens before TLS begins, so the bounds on strangers and on the time of a handshake cover
-TLS too. The end of a connection is not announced (``close_notify``): a frame that was cut short is
-dropped in any case.
+A node with certificates begins TLS on every connection that it opens. A node without them, of any
+release, takes that for a damaged frame and hangs up at once. Then the next connection, made without
+a pause, is plain. On a connection that it accepts, a node looks at the first byte: a frame never
+begins like TLS.
+
+Nobody on the way can talk two nodes out of TLS: in the handshake, each says whether it uses TLS,
+and both refuse a plain connection if both do. The cluster secret protects what they say.
 """
 
 import asyncio
-import contextlib
 import ssl
 from collections.abc import Callable
 from typing import Any, Final
 
 from cryptography import x509
-from cryptography.x509.oid import NameOID
 from typing_extensions import override
 
-from gorilla.consensus.peers.handshake import PeerInfo, Reason, Refusal, Refused
+from gorilla.consensus.peers.handshake import LinkRefused, PeerInfo, Reason, Refusal
 from gorilla.consensus.peers.link import Link
-from gorilla.tls.files import CertificateFiles
+from gorilla.tls.files import TLS_FIRST_BYTE, CertificateFiles
+from gorilla.tls.names import member_names
+
+REFRESH_EVERY_S: Final = 5.0
+"""Time between two looks at the certificate files (seconds)."""
+
+SETTINGS: Final = "tls.cert_file, tls.key_file and tls.peer_ca_file"
 
 _RECORD_BYTES: Final = 16 * 1024
 """The most that TLS puts into one record."""
@@ -28,264 +36,6 @@ _NOT_VALID_YET: Final = 9
 _EXPIRED: Final = 10
 _UNKNOWN_AUTHORITY: Final = frozenset({2, 18, 19, 20, 21})
 """Results of OpenSSL's verification (X509_V_ERR_…)."""
-
-
-def _any_certificate(_names: frozenset[str]) -> Refusal | None:
-    return None
-
-
-def _nothing() -> None:
-    return None
-
-
-class SecureStream(asyncio.Transport, asyncio.Protocol):
-    """Encrypts what a link writes and decrypts what it receives."""
-
-    def __init__(
-        self,
-        link: Link,
-        context: ssl.SSLContext,
-        object_to: Callable[[frozenset[str]], Refusal | None] = _any_certificate,
-        on_silent_end: Callable[[], None] = _nothing,
-    ) -> None:
-        """Prepare one side of TLS; the context says which.
-
-        Args:
-            link: Gets the decrypted bytes.
-            context: Of a server or a client, with the certificate of this node.
-            object_to: Checks the names in the other side's certificate, before the link speaks.
-            on_silent_end: Called if the other side ends the connection without a byte.
-
-        """
-        super().__init__()
-        self._link = link
-        self._object_to = object_to
-        self._on_silent_end = on_silent_end
-        self._received, self._encrypted = ssl.MemoryBIO(), ssl.MemoryBIO()
-        is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
-        self._tls = context.wrap_bio(self._received, self._encrypted, server_side=is_server)
-        self._connection: asyncio.Transport | None = None
-        self._is_ready = False
-        self._heard = False
-        self._waiting: list[bytes] = []
-
-    def take_over(self, connection: asyncio.Transport) -> None:
-        """Use an open connection whose link is registered already."""
-        self._connection = connection
-        self._link.write_to(self)
-
-    # The protocol of the connection.
-
-    @override
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin TLS."""
-        self._connection = transport  # type: ignore[assignment]  # of a stream
-        self._link.connection_made(self)
-        if not self._link.is_closed:
-            self._shake_hands()
-
-    @override
-    def data_received(self, data: bytes) -> None:
-        """Decrypt received bytes for the link."""
-        if self._link.is_closed:
-            return
-        self._heard = True
-        self._received.write(data)
-        if not self._is_ready:
-            self._shake_hands()
-        if self._is_ready:
-            self._read()
-
-    @override
-    def eof_received(self) -> bool:
-        """Close: a half-open connection is of no use."""
-        return False
-
-    @override
-    def connection_lost(self, exc: Exception | None) -> None:
-        """Tell the link."""
-        if not self._heard and not self._link.is_closed:
-            self._on_silent_end()
-        self._link.connection_lost(exc)
-        # Now rather than when the garbage collector runs: they take much memory.
-        del self._tls, self._received, self._encrypted
-
-    # The transport of the link.
-
-    @override
-    def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Encrypt and send; before TLS is ready, keep it."""
-        if not self._is_ready:
-            self._waiting.append(bytes(data))
-            return
-        if len(data) <= _RECORD_BYTES:
-            self._tls.write(data)
-            self._send()
-            return
-        rest = memoryview(data)
-        for start in range(0, len(rest), _RECORD_BYTES):  # small buffers are faster than large ones
-            self._tls.write(rest[start : start + _RECORD_BYTES])
-            self._send()
-
-    @override
-    def get_write_buffer_size(self) -> int:
-        """Return how many bytes the socket has not taken yet."""
-        assert self._connection is not None
-        return self._connection.get_write_buffer_size() + sum(map(len, self._waiting))
-
-    @override
-    def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Return what is known of the connection."""
-        assert self._connection is not None
-        return self._connection.get_extra_info(name, default)
-
-    @override
-    def close(self) -> None:
-        """Close the connection after what was written is sent."""
-        assert self._connection is not None
-        self._connection.close()
-
-    @override
-    def abort(self) -> None:
-        """Close the connection at once."""
-        assert self._connection is not None
-        self._connection.abort()
-
-    # Inside.
-
-    def _shake_hands(self) -> None:
-        try:
-            self._tls.do_handshake()
-        except ssl.SSLWantReadError:
-            self._send()
-            return
-        except ssl.SSLError as error:
-            self._send()  # an alert, which says why
-            self._fail(error)
-            return
-        names = _names_shown(self._tls.getpeercert(binary_form=True))
-        refusal = self._object_to(names)
-        if refusal is not None:
-            self._link.refuse(Refused(refusal, by_peer=False, peer_name=None))
-            return
-        self._link.certificate_names = names
-        self._is_ready = True
-        for data in self._waiting:
-            self.write(data)
-        self._waiting.clear()
-        self._send()
-
-    def _read(self) -> None:
-        link = self._link
-        try:
-            while self._received.pending or self._tls.pending():
-                data = self._tls.read(_RECORD_BYTES)
-                if not data:
-                    break  # the end was announced; that of the connection follows
-                link.data_received(data)
-                if link.is_closed:
-                    return
-        except ssl.SSLWantReadError:
-            return  # the rest of a record is to come
-        except ssl.SSLError as error:
-            self._send()
-            self._fail(error)
-        else:
-            self._send()  # an answer of TLS itself, if there is one
-
-    def _send(self) -> None:
-        assert self._connection is not None
-        if self._encrypted.pending:
-            self._connection.write(self._encrypted.read())
-
-    def _fail(self, error: ssl.SSLError) -> None:
-        """End the link; say why if a certificate is to blame."""
-        refused = _refused(error)
-        if refused is None or self._link.info is not None:
-            self._link.close(f"TLS failed: {_reason(error)}")
-        else:
-            self._link.refuse(refused)
-
-
-def member_names(certificate: x509.Certificate) -> frozenset[str]:
-    """Return the names of members that a certificate is for: common names and DNS names."""
-    names = {
-        str(one.value) for one in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    }
-    with contextlib.suppress(x509.ExtensionNotFound):
-        more = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        names.update(more.get_values_for_type(x509.DNSName))
-    return frozenset(names)
-
-
-def _names_shown(certificate: bytes | None) -> frozenset[str]:
-    """Return the names in a verified certificate (DER); none if it was not shown or is odd."""
-    if not certificate:
-        return frozenset()
-    try:
-        return member_names(x509.load_der_x509_certificate(certificate))
-    except ValueError:
-        return frozenset()
-
-
-def _refused(error: ssl.SSLError) -> Refused | None:
-    """Return who refuses whose certificate; None if it was something else."""
-    if isinstance(error, ssl.SSLCertVerificationError):
-        refusal = Refusal(Reason.CERTIFICATE, _fault_of_theirs(error))
-        return Refused(refusal, by_peer=False, peer_name=None)
-    reason = error.reason or ""
-    if "ALERT" not in reason:
-        return None
-    return Refused(
-        Refusal(Reason.CERTIFICATE, _fault_of_ours(reason)), by_peer=True, peer_name=None
-    )
-
-
-def _fault_of_theirs(error: ssl.SSLCertVerificationError) -> str:
-    if error.verify_code == _EXPIRED:
-        return "its certificate has expired: renew it"
-    if error.verify_code == _NOT_VALID_YET:
-        return "its certificate is not valid yet: compare the clocks of the two machines"
-    if error.verify_code in _UNKNOWN_AUTHORITY:
-        return (
-            "no authority in this node's tls.peer_ca_file has issued its certificate: add the "
-            "authority there, or issue the certificate again"
-        )
-    return f"its certificate is not accepted: {error.verify_message}"
-
-
-def _fault_of_ours(reason: str) -> str:
-    if "UNKNOWN_CA" in reason:
-        return (
-            "no authority in its tls.peer_ca_file has issued this node's certificate: add the "
-            "authority there, or issue the certificate again"
-        )
-    if "EXPIRED" in reason:
-        return "this node's certificate has expired, or the clocks differ: renew it"
-    return f"it ended TLS ({reason.lower().replace('_', ' ')})"
-
-
-def _reason(error: ssl.SSLError) -> str:
-    return (error.reason or str(error)).lower().replace("_", " ")[:_TEXT_CHARS_MAX]
-
-
-# TLS between the nodes: who uses it, whose certificates count, and what is refused.
-#
-# A node with certificates begins TLS on every connection that it opens. A node without them, of any
-# release, takes that for a damaged frame and hangs up at once. Then the next connection, made
-# without a pause, is plain. On a connection that it accepts, a node looks at the first byte: a
-# frame never begins like TLS.
-#
-# Nobody on the way can talk two nodes out of TLS: in the handshake, each says whether it uses TLS,
-# and both refuse a plain connection if both do. The cluster secret protects what they say.
-
-LOOK_EVERY_S: Final = 5.0
-"""Time between two looks at the certificate files (seconds)."""
-
-SETTINGS: Final = "tls.cert_file, tls.key_file and tls.peer_ca_file"
-
-_TLS_HANDSHAKE: Final = 0x16
-"""First byte of TLS; a frame begins with 0 or 1, the highest byte of its length."""
 
 
 class PeerTls:
@@ -304,17 +54,17 @@ class PeerTls:
         self._without: set[str] = set()
         self._silent: set[str] = set()
         """Members that hung up since they last used TLS."""
-        self._looked_at_s = 0.0
+        self._refreshed_s = 0.0
 
     def follow_files(self, now_s: float) -> None:
         """Use changed certificates for new connections; call this often (event loop time)."""
-        if now_s - self._looked_at_s >= LOOK_EVERY_S:
-            self._looked_at_s = now_s
+        if now_s - self._refreshed_s >= REFRESH_EVERY_S:
+            self._refreshed_s = now_s
             self._files.refresh()
 
     def accepted(self, link: Link) -> asyncio.Protocol:
         """Return the protocol of a connection that was accepted for ``link``."""
-        return _Entrance(link, lambda: SecureStream(link, self._files.server))
+        return _FirstByte(link, lambda: SecureStream(link, self._files.server))
 
     def dialled(self, link: Link, name: str) -> asyncio.Protocol:
         """Return the protocol of a connection to the member ``name``."""
@@ -392,13 +142,13 @@ class PeerTls:
             f"it does not begin TLS, which this node requires: set {SETTINGS} on {name}, or "
             f"tls.required = false on this node"
         )
-        link.refuse(Refused(Refusal(Reason.TLS_REQUIRED, text), by_peer=False, peer_name=name))
+        link.refuse(LinkRefused(Refusal(Reason.TLS_REQUIRED, text), by_peer=False, peer_name=name))
 
 
-class _Entrance(asyncio.Protocol):
+class _FirstByte(asyncio.Protocol):
     """The protocol of an accepted connection until its first byte, which tells TLS from frames."""
 
-    def __init__(self, link: Link, secure: Callable[[], SecureStream]) -> None:
+    def __init__(self, link: Link, secure: Callable[[], "SecureStream"]) -> None:
         self._link = link
         self._secure = secure
         self._transport: asyncio.Transport | None = None
@@ -414,13 +164,13 @@ class _Entrance(asyncio.Protocol):
         assert self._transport is not None
         if self._link.is_closed:
             return
-        follower: asyncio.Protocol = self._link
-        if data[0] == _TLS_HANDSHAKE:
+        protocol: asyncio.Protocol = self._link
+        if data[0] == TLS_FIRST_BYTE:
             stream = self._secure()
             stream.take_over(self._transport)
-            follower = stream
-        self._transport.set_protocol(follower)
-        follower.data_received(data)
+            protocol = stream
+        self._transport.set_protocol(protocol)
+        protocol.data_received(data)
 
     @override
     def eof_received(self) -> bool:
@@ -429,6 +179,235 @@ class _Entrance(asyncio.Protocol):
     @override
     def connection_lost(self, exc: Exception | None) -> None:
         self._link.connection_lost(exc)
+
+
+class SecureStream(asyncio.Transport, asyncio.Protocol):
+    """TLS under one link: a transport for the link, and the protocol of the connection below it.
+
+    The link opens before TLS begins, so the bounds on strangers and on the time of a handshake
+    cover TLS too. The end of a connection is not announced (``close_notify``): a frame that was cut
+    short is dropped in any case.
+    """
+
+    def __init__(
+        self,
+        link: Link,
+        context: ssl.SSLContext,
+        object_to: Callable[[frozenset[str]], Refusal | None] = lambda _names: None,
+        on_silent_end: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Prepare one side of TLS; the context says which.
+
+        Args:
+            link: Gets the decrypted bytes.
+            context: Of a server or a client, with the certificate of this node.
+            object_to: Checks the names in the other side's certificate, before the link speaks.
+            on_silent_end: Called if the other side ends the connection without a byte.
+
+        """
+        super().__init__()
+        self._link = link
+        self._object_to = object_to
+        self._on_silent_end = on_silent_end
+        self._received, self._encrypted = ssl.MemoryBIO(), ssl.MemoryBIO()
+        is_server = context.protocol == ssl.PROTOCOL_TLS_SERVER
+        self._tls = context.wrap_bio(self._received, self._encrypted, server_side=is_server)
+        self._connection: asyncio.Transport | None = None
+        self._is_ready = False
+        self._heard = False
+        self._waiting: list[bytes] = []
+
+    def take_over(self, connection: asyncio.Transport) -> None:
+        """Use an open connection whose link is registered already."""
+        self._connection = connection
+        self._link.write_to(self)
+
+    # The protocol of the connection.
+
+    @override
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._connection = transport  # type: ignore[assignment]  # of a stream
+        self._link.connection_made(self)
+        if not self._link.is_closed:
+            self._shake_hands()
+
+    @override
+    def data_received(self, data: bytes) -> None:
+        if self._link.is_closed:
+            return
+        self._heard = True
+        self._received.write(data)
+        if not self._is_ready:
+            self._shake_hands()
+        if self._is_ready:
+            self._read()
+
+    @override
+    def eof_received(self) -> bool:
+        """Close: a half-open connection is of no use."""
+        return False
+
+    @override
+    def connection_lost(self, exc: Exception | None) -> None:
+        if not self._heard and not self._link.is_closed:
+            self._on_silent_end()
+        self._link.connection_lost(exc)
+        # Now rather than when the garbage collector runs: they take much memory.
+        del self._tls, self._received, self._encrypted
+
+    # The transport of the link.
+
+    @override
+    def write(self, data: bytes | bytearray | memoryview) -> None:
+        """Encrypt and send; before TLS is ready, keep it."""
+        if not self._is_ready:
+            self._waiting.append(bytes(data))
+            return
+        if len(data) <= _RECORD_BYTES:
+            self._tls.write(data)
+            self._send()
+            return
+        rest = memoryview(data)
+        for start in range(0, len(rest), _RECORD_BYTES):  # small buffers are faster than large ones
+            self._tls.write(rest[start : start + _RECORD_BYTES])
+            self._send()
+
+    @override
+    def get_write_buffer_size(self) -> int:
+        assert self._connection is not None
+        return self._connection.get_write_buffer_size() + sum(map(len, self._waiting))
+
+    @override
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        assert self._connection is not None
+        return self._connection.get_extra_info(name, default)
+
+    @override
+    def close(self) -> None:
+        assert self._connection is not None
+        self._connection.close()
+
+    @override
+    def abort(self) -> None:
+        assert self._connection is not None
+        self._connection.abort()
+
+    # Inside.
+
+    def _shake_hands(self) -> None:
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            self._send()
+            return
+        except ssl.SSLError as error:
+            self._send()  # an alert, which says why
+            self._fail(error)
+            return
+        names = _names_shown(self._tls.getpeercert(binary_form=True))
+        refusal = self._object_to(names)
+        if refusal is not None:
+            self._link.refuse(LinkRefused(refusal, by_peer=False, peer_name=None))
+            return
+        self._link.certificate_names = names
+        self._is_ready = True
+        for data in self._waiting:
+            self.write(data)
+        self._waiting.clear()
+        self._send()
+
+    def _read(self) -> None:
+        link = self._link
+        try:
+            while self._received.pending or self._tls.pending():
+                data = self._tls.read(_RECORD_BYTES)
+                if not data:
+                    break  # the end was announced; that of the connection follows
+                link.data_received(data)
+                if link.is_closed:
+                    return
+        except ssl.SSLWantReadError:
+            return  # the rest of a record is to come
+        except ssl.SSLError as error:
+            self._send()
+            self._fail(error)
+        else:
+            self._send()  # an answer of TLS itself, if there is one
+
+    def _send(self) -> None:
+        assert self._connection is not None
+        if self._encrypted.pending:
+            self._connection.write(self._encrypted.read())
+
+    def _fail(self, error: ssl.SSLError) -> None:
+        """End the link; say why if a certificate is to blame."""
+        refused = _refused(error)
+        if refused is None or self._link.info is not None:
+            self._link.close(f"TLS failed: {_reason(error)}")
+        else:
+            self._link.refuse(refused)
+
+
+def _names_shown(certificate: bytes | None) -> frozenset[str]:
+    """Return the names in a verified certificate (DER); none if it was not shown or is odd."""
+    if not certificate:
+        return frozenset()
+    try:
+        return member_names(x509.load_der_x509_certificate(certificate))
+    except ValueError:
+        return frozenset()
+
+
+def _refused(error: ssl.SSLError) -> LinkRefused | None:
+    """Return who refuses whose certificate; None if it was something else."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        refusal = Refusal(Reason.CERTIFICATE, _fault_of_theirs(error))
+        return LinkRefused(refusal, by_peer=False, peer_name=None)
+    reason = error.reason or ""
+    if "ALERT" not in reason:
+        return None
+    return LinkRefused(
+        Refusal(Reason.CERTIFICATE, _fault_of_ours(reason)), by_peer=True, peer_name=None
+    )
+
+
+def _fault_of_theirs(error: ssl.SSLCertVerificationError) -> str:
+    if error.verify_code == _EXPIRED:
+        return "its certificate has expired: renew it"
+    if error.verify_code == _NOT_VALID_YET:
+        return "its certificate is not valid yet: compare the clocks of the two machines"
+    if error.verify_code in _UNKNOWN_AUTHORITY:
+        return (
+            "no authority in this node's tls.peer_ca_file has issued its certificate: add the "
+            "authority there, or issue the certificate again"
+        )
+    return f"its certificate is not accepted: {error.verify_message}"
+
+
+def _fault_of_ours(reason: str) -> str:
+    if "UNKNOWN_CA" in reason:
+        return (
+            "no authority in its tls.peer_ca_file has issued this node's certificate: add the "
+            "authority there, or issue the certificate again"
+        )
+    if "EXPIRED" in reason:
+        return "this node's certificate has expired, or the clocks differ: renew it"
+    return f"it ended TLS ({reason.lower().replace('_', ' ')})"
+
+
+def _reason(error: ssl.SSLError) -> str:
+    return (error.reason or str(error)).lower().replace("_", " ")[:_TEXT_CHARS_MAX]
+
+
+# TLS between the nodes: who uses it, whose certificates count, and what is refused.
+#
+# A node with certificates begins TLS on every connection that it opens. A node without them, of any
+# release, takes that for a damaged frame and hangs up at once. Then the next connection, made
+# without a pause, is plain. On a connection that it accepts, a node looks at the first byte: a
+# frame never begins like TLS.
+#
+# Nobody on the way can talk two nodes out of TLS: in the handshake, each says whether it uses TLS,
+# and both refuse a plain connection if both do. The cluster secret protects what they say.
 
 
 def _listed(names: frozenset[str]) -> str:

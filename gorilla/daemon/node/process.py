@@ -17,70 +17,48 @@ from prometheus_client import CollectorRegistry
 
 from gorilla.api.app import build_app
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.http.server import HttpServer
-from gorilla.api.http.server import ListenError
-from gorilla.config import ClusterConfig
-from gorilla.config import MemberConfig
-from gorilla.consensus.disk import DirectoryDisk
-from gorilla.consensus.disk import DiskInUseError
+from gorilla.api.http.server import HttpServer, ListenError
+from gorilla.config import ClusterConfig, MemberConfig
+from gorilla.consensus.disk import DirectoryDisk, DiskInUseError
 from gorilla.consensus.driver import Driver
 from gorilla.consensus.formation.actions import public_reason
-from gorilla.consensus.formation.node import FormationError
-from gorilla.consensus.formation.node import FormationOptions
-from gorilla.consensus.formation.node import form
-from gorilla.consensus.formation.node import roster
-from gorilla.consensus.gate import ConsensusGate
-from gorilla.consensus.gate import MembershipGate
-from gorilla.consensus.identity import Identity
-from gorilla.consensus.identity import IdentityError
-from gorilla.consensus.identity import load_or_create
-from gorilla.consensus.journal import CorruptJournalError
-from gorilla.consensus.journal import Journal
-from gorilla.consensus.journal import JournalFailedError
+from gorilla.consensus.formation.node import FormationError, FormationOptions, form, roster
+from gorilla.consensus.gate import ConsensusGate, MembershipGate
+from gorilla.consensus.identity import Identity, IdentityError, load_or_create
+from gorilla.consensus.journal import CorruptJournalError, Journal, JournalFailedError
 from gorilla.consensus.membership.requests import ClusterChanges
 from gorilla.consensus.peers.handshake import require_protection
-from gorilla.consensus.peers.network import PeerNetwork
-from gorilla.consensus.peers.network import PortInUseError
+from gorilla.consensus.peers.network import PeerNetwork, PortInUseError
 from gorilla.consensus.ports import Offload
 from gorilla.consensus.raft.engine import Engine
-from gorilla.consensus.raft.library import FailStopError
-from gorilla.consensus.raft.library import LibraryMismatchError
-from gorilla.consensus.raft.library import check_library
+from gorilla.consensus.raft.library import FailStopError, LibraryMismatchError, check_library
 from gorilla.consensus.raft.roster import RemovedError
 from gorilla.consensus.raft.settings import EngineSettings
-from gorilla.consensus.remedies import error_text
-from gorilla.consensus.remedies import is_full
-from gorilla.consensus.snapshots.format import CorruptSnapshotError
-from gorilla.consensus.snapshots.format import SnapshotError
+from gorilla.consensus.remedies import error_text, is_full
+from gorilla.consensus.snapshots.format import CorruptSnapshotError, SnapshotError
 from gorilla.consensus.snapshots.store import SnapshotFailedError
-from gorilla.daemon.failures import CommandError
-from gorilla.daemon.failures import Exit
+from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.node.access import warn_about_access
 from gorilla.daemon.node.local_operator import LocalOperator
-from gorilla.daemon.node.metrics import BackgroundErrors
-from gorilla.daemon.node.metrics import RaftCounts
-from gorilla.daemon.node.metrics import Sources
-from gorilla.daemon.node.metrics import register_metrics
-from gorilla.daemon.node.services import Services
-from gorilla.daemon.node.services import http_limits
-from gorilla.daemon.node.startup import StartProgress
-from gorilla.daemon.node.startup import StoppedError
-from gorilla.daemon.node.startup import log_progress
-from gorilla.daemon.node.startup import objection
-from gorilla.daemon.node.startup import open_journal
-from gorilla.daemon.node.startup import open_snapshots
-from gorilla.daemon.node.startup import without_collector
+from gorilla.daemon.node.metrics import BackgroundErrors, RaftCounts, Sources, register_metrics
+from gorilla.daemon.node.services import Services, http_limits
+from gorilla.daemon.node.startup import (
+    StartProgress,
+    StoppedError,
+    log_progress,
+    objection,
+    open_journal,
+    open_snapshots,
+    without_collector,
+)
 from gorilla.daemon.node.tls import peer_options
 from gorilla.dashboard import dashboard_page
 from gorilla.domain.versions import ClusterVersionError
 from gorilla.extras import DISTRIBUTION
-from gorilla.logs import NodeLog
-from gorilla.logs import set_up_logging
+from gorilla.logs import NodeLog, set_up_logging
 from gorilla.service.background import keep_running
 from gorilla.service.membership import MembershipService
-from gorilla.service.ports import Clock
-from gorilla.service.ports import Member
-from gorilla.service.ports import Role
+from gorilla.service.ports import Clock, Member, Role
 from gorilla.service.time import SystemClock
 
 log = logging.getLogger(__name__)
@@ -339,7 +317,7 @@ class NodeProcess:
         network.follow_roster(lambda: engine.roster.members, engine.roster.is_removed)
         changes = ClusterChanges(
             driver,
-            network.newcomers,
+            network,
             random.Random(secrets.randbits(64)),  # noqa: S311  numbers, not secrets
             on_drain=services.cluster.drain,
         )

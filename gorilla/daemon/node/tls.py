@@ -11,11 +11,12 @@ from gorilla.api.http.tls import Tls
 from gorilla.config import ClusterConfig, MemberConfig
 from gorilla.config.sections import TlsSection
 from gorilla.consensus.peers.network import PeerOptions
-from gorilla.consensus.peers.tls import PeerTls, member_names
+from gorilla.consensus.peers.tls import PeerTls
 from gorilla.service.background import Recurring
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.ports import Clock
 from gorilla.tls.files import CertificateError, CertificateFiles, Check
+from gorilla.tls.names import member_names
 from gorilla.tls.strict import warnings_of_node
 
 log = logging.getLogger(__name__)

@@ -26,7 +26,7 @@ from gorilla.service.errors import GorillaError, StartingError
 from gorilla.service.ports import Clock
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
-from gorilla.tls.clients import ClientCertificate
+from gorilla.tls.names import ClientCertificate
 
 TOKEN_PREFIX: Final = "gorilla_"  # noqa: S105  the beginning of every token, not a token
 """Scanners for secrets recognise tokens by it."""

@@ -225,16 +225,16 @@ async def invite(inviter, newcomer, **changes):
     joiner = Member(**({"id": identity.node_id, "name": "n4", "peer": peer, "http": ""} | changes))
     deadline_s = asyncio.get_running_loop().time() + DEADLINE_S
     members = load(inviter.disk).members
-    await inviter.network.newcomers.invite(joiner, members, deadline_s)
+    await inviter.network.invite(joiner, members, deadline_s)
 
 
 @on_both_loops
 async def test_a_newcomer_waits_is_invited_and_linked_with_everybody():
     async with town_of(*NAMES) as town:
         founders, newcomer = await a_cluster_and_a_newcomer(town)
-        found = founders[1].network.newcomers.unformed("n4")
+        found = founders[1].network.unformed("n4")
         assert (found.id, found.cluster_id) == (load(newcomer.disk).node_id, None)
-        assert founders[1].network.newcomers.unformed("n3") is None
+        assert founders[1].network.unformed("n3") is None
 
         await invite(founders[1], newcomer)
 
@@ -242,7 +242,7 @@ async def test_a_newcomer_waits_is_invited_and_linked_with_everybody():
         identity = await newcomer.formed()
         assert identity.cluster_id == load(founders[0].disk).cluster_id
         await all_linked(*founders, newcomer)
-        assert founders[1].network.newcomers.unformed("n4").cluster_id == identity.cluster_id
+        assert founders[1].network.unformed("n4").cluster_id == identity.cluster_id
         await invite(founders[1], newcomer)
 
 
@@ -292,12 +292,12 @@ async def test_a_newcomer_is_found_where_it_is_said_to_be_though_it_does_not_lis
         newcomer = town.machine("n0", listed=("n5", "n0"))
         await newcomer.start()
 
-        founders[2].network.newcomers.dial((town.members["n0"],))
+        founders[2].network.dial((town.members["n0"],))
 
         await newcomer.progress.until(
             lambda: "waiting to be added" in str(newcomer.progress.of("waiting")[-1:])
         )
-        assert founders[2].network.newcomers.unformed("n0") is not None
+        assert founders[2].network.unformed("n0") is not None
 
 
 def test_only_the_addresses_of_members_follow_the_configuration():

@@ -82,7 +82,7 @@ async def test_nagle_is_off_on_both_sides():
     async with cluster_of("n1", "n2") as cluster:
         await until_all_linked(cluster)
         for network in cluster.networks.values():
-            [link] = network._registry.current.values()
+            [link] = network._current.values()
             sock = link._transport.get_extra_info("socket")
             assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY) != 0
 
@@ -218,7 +218,7 @@ async def test_idle_nodes_stay_linked_by_their_pings():
         for name in ("n1", "n2"):
             await cluster.start(name, ping_every_s=0.02, dead_after_s=0.2)
         await until_all_linked(cluster)
-        [link] = cluster.networks["n1"]._registry.current.values()
+        [link] = cluster.networks["n1"]._current.values()
 
         _done, pending = await asyncio.wait([link.gone], timeout=0.6)
 
@@ -344,7 +344,7 @@ async def test_a_learner_is_dialled_though_the_roster_lacks_it():
         network.drop(learner.id)
         await handler.until(lambda: handler.up() == [])
 
-        network.newcomers.dial((learner,))
+        network.dial((learner,))
 
         await handler.until(lambda: handler.up() == [learner.id])
 

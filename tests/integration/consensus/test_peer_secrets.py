@@ -7,7 +7,12 @@ import msgspec
 import pytest
 
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.handshake import AcceptorHandshake, Established, Refused, Speaker
+from gorilla.consensus.peers.handshake import (
+    AcceptorHandshake,
+    Established,
+    LinkRefused,
+    NodeDescription,
+)
 from gorilla.consensus.peers.link import FrameDecoder, encode_frame
 from tests.support.consensus.peers import cluster_of, on_both_loops, until_all_linked
 
@@ -44,7 +49,7 @@ class FirstRelease:
         self.outcomes = []
 
     async def serve(self, reader, writer):
-        me = Speaker(name="n1", id="id-n1", version="0.1.0", cluster_id="cluster")
+        me = NodeDescription(name="n1", id="id-n1", version="0.1.0", cluster_id="cluster")
         handshake, decoder = AcceptorHandshake(me, self.secret, lambda _info: None), FrameDecoder()
         while handshake.outcome is None and (data := await reader.read(65_536)):
             for message in decoder.messages(data):
@@ -56,7 +61,7 @@ class FirstRelease:
 
 
 @pytest.mark.parametrize(
-    ("secret", "expected"), [(OLD, [Established]), (NEW, [Refused, Established])]
+    ("secret", "expected"), [(OLD, [Established]), (NEW, [LinkRefused, Established])]
 )
 @on_both_loops
 async def test_a_member_that_knows_one_secret_is_called_with_the_right_one(secret, expected):

@@ -101,7 +101,7 @@ async def test_a_removal_that_was_heard_of_before_the_node_had_started_is_told_t
         )
         await late.start()
         async with asyncio.timeout(DEADLINE_S):
-            while not late._registry._refusals:
+            while not late._refusals:
                 await asyncio.sleep(0.01)
 
         handler = Recorder()
@@ -116,13 +116,13 @@ async def test_a_removed_member_is_no_newcomer_though_its_link_is_still_there():
     async with cluster_of("n1", "n2") as cluster:
         await until_all_linked(cluster)
         network = cluster.networks["n1"]
-        assert network.newcomers.unformed("n2") is None
+        assert network.unformed("n2") is None
 
         network.follow_roster(lambda: ())
-        assert network.newcomers.unformed("n2").id == "id-n2"
+        assert network.unformed("n2").id == "id-n2"
 
         network.follow_roster(lambda: (), {"id-n2"}.__contains__)
-        assert network.newcomers.unformed("n2") is None
+        assert network.unformed("n2") is None
 
 
 @on_both_loops
@@ -223,7 +223,7 @@ async def test_a_crowd_of_silent_strangers_is_bounded_and_keeps_nobody_out():
         member = await HandmadePeer.linked(address, "n2")
 
         await handler.until(lambda: handler.up() == ["id-n2"])
-        assert len(network._registry._strangers) <= STRANGERS_MAX
+        assert len(network._strangers) <= STRANGERS_MAX
         await member.close()
         for _, writer in crowd:
             writer.close()

@@ -58,7 +58,7 @@ def said(caplog):
 
 def encrypted(network):
     """The names of the peers whose links have TLS."""
-    links = network._registry.current.values()
+    links = network._current.values()
     return {link.info.name for link in links if link.certificate_names is not None}
 
 
@@ -259,14 +259,14 @@ async def test_halves_of_handshakes_and_garbage_are_bounded_in_number_and_time(i
             reader, writer = await asyncio.open_connection(*address)
             writer.write(greetings[number % len(greetings)])
             streams.append((reader, writer))
-            assert len(network._registry._strangers) <= STRANGERS_MAX
+            assert len(network._strangers) <= STRANGERS_MAX
 
         async with asyncio.timeout(DEADLINE_S):
             for reader, writer in streams:
                 with contextlib.suppress(ConnectionError):
                     await reader.read()
                 writer.close()
-        assert not network._registry.all
+        assert not network._links
         await cluster.start("n2", tls=issued.tls("n2"))
         await until_all_linked(cluster)
 

@@ -17,7 +17,7 @@ EXIT_REMOVED = 71
 
 async def newcomer_of(network, name):
     async with asyncio.timeout(3 * DEADLINE_S):
-        while (info := network.newcomers.unformed(name)) is None:
+        while (info := network.unformed(name)) is None:
             await asyncio.sleep(0.05)
     return info
 
@@ -40,7 +40,7 @@ async def test_an_empty_node_is_invited_comes_back_after_a_restart_and_ends_when
         assert info.cluster_id is None
         joiner = Member(id=info.id, name="n2", peer=peers["n2"], http="")
         deadline_s = asyncio.get_running_loop().time() + DEADLINE_S
-        await network.newcomers.invite(joiner, (n1,), deadline_s)
+        await network.invite(joiner, (n1,), deadline_s)
         await handler.until(lambda: handler.up() == [info.id])
 
         await asyncio.to_thread(nodes.kill, "n2")

@@ -87,7 +87,7 @@ class ChangingNode:
     def flush(self):
         pass
 
-    # -- consensus.peers.joining.PeerAccess
+    # -- consensus.peers.network.PeerAccess
 
     def dial(self, nodes):
         self.dialled = tuple(nodes)

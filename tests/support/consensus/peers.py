@@ -12,7 +12,7 @@ import uvloop
 from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.peers.dialer import Pace
-from gorilla.consensus.peers.handshake import DialerHandshake, Established, Speaker
+from gorilla.consensus.peers.handshake import DialerHandshake, Established, NodeDescription
 from gorilla.consensus.peers.link import FRAME_BYTES_MAX, FrameDecoder, encode_frame
 from gorilla.consensus.peers.network import PeerNetwork, PeerOptions
 from gorilla.service.ports import Member
@@ -189,7 +189,7 @@ class HandmadePeer:
 
     @staticmethod
     def dialer(name, *, node_id=None, cluster_id="cluster", secret=SECRET, **more):
-        me = Speaker(
+        me = NodeDescription(
             name=name, id=node_id or f"id-{name}", version="1.2.3", cluster_id=cluster_id, **more
         )
         return DialerHandshake(me, secret, lambda _info: None)

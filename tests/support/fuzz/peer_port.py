@@ -7,13 +7,12 @@ import tempfile
 from pathlib import Path
 
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, Speaker
+from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, NodeDescription
 from gorilla.consensus.peers.link import (
     STRANGER_BYTES_MAX,
     FrameDecoder,
     FrameError,
     Link,
-    LinkLimits,
     encode_frame,
 )
 from gorilla.consensus.peers.tls import PeerTls
@@ -23,9 +22,10 @@ from tests.support.security.certificates import Certificates
 
 SECRET = Secret("nobody who sends this knows it")
 N1, N2 = (
-    Speaker(name=name, id=f"id-{name}", version="1.2.3", cluster_id="c", tls=True)
+    NodeDescription(name=name, id=f"id-{name}", version="1.2.3", cluster_id="c", tls=True)
     for name in ("n1", "n2")
 )
+LIMITS = {"handshake_s": 2.0, "unsent_bytes_max": 2**20}
 KEPT_BYTES_MAX = STRANGER_BYTES_MAX + 8
 ANSWER_BYTES_MAX = 16 * 1_024
 ODD_VALUES = (
@@ -76,10 +76,10 @@ class Connection(asyncio.Transport):
 
 
 class Guard:
-    """Owns links, none of which may ever be let in."""
+    """Owns links, none of which may ever be established."""
 
     def established(self, link):
-        raise AssertionError("a stranger was let in")
+        raise AssertionError("a stranger was linked")
 
     def received(self, link, message):
         raise AssertionError("a stranger was listened to")
@@ -140,7 +140,7 @@ class Handshakes:
         return damaged(data, rng) if rng.random() < 0.3 else data
 
     def take(self, data):
-        link = Link(Guard(), self._handshake(), LinkLimits(2.0, 2**20))
+        link = Link(Guard(), self._handshake(), **LIMITS)
         feed(link, link, data)
         assert link._decoder.pending_bytes <= KEPT_BYTES_MAX + len(data) * link.is_closed
 
@@ -176,7 +176,7 @@ class TlsBeginnings:
 
     def take(self, data):
         kind, me = (AcceptorHandshake, N1) if self._is_called else (DialerHandshake, N2)
-        link = Link(Guard(), kind(me, SECRET, admit), LinkLimits(2.0, 2**20))
+        link = Link(Guard(), kind(me, SECRET, admit), **LIMITS)
         protocol = self._tls.accepted(link) if self._is_called else self._tls.dialled(link, "n1")
         feed(link, protocol, data)
 
@@ -193,7 +193,7 @@ class InsideTls(Handshakes):
         self._client.check_hostname, self._client.verify_mode = False, ssl.CERT_NONE
 
     def take(self, data):
-        link = Link(Guard(), AcceptorHandshake(N1, SECRET, admit), LinkLimits(2.0, 2**20))
+        link = Link(Guard(), AcceptorHandshake(N1, SECRET, admit), **LIMITS)
         connection = Connection()
         connection.protocol = self._tls.accepted(link)
         connection.protocol.connection_made(connection)

@@ -42,7 +42,7 @@ from gorilla.service.replication.proposals import ProposalLimits, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.settings import LockSettings
-from gorilla.tls.clients import ClientCertificate
+from gorilla.tls.names import ClientCertificate
 from tests.support.domain.builders import raised
 
 ORIGIN = "gorilla-1/a"

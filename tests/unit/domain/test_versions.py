@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from gorilla.consensus.peers.handshake import Speaker
+from gorilla.consensus.peers.handshake import NodeDescription
 from gorilla.domain import codec
 from gorilla.domain.commands import (
     Batch,
@@ -304,5 +304,5 @@ async def test_a_former_release_or_a_used_state_leaves_it_to_the_operator(first_
 def test_a_peer_that_tells_no_level_supports_the_first():
     told = {"name": "n1", "id": "one", "version": "0.1"}
 
-    assert msgspec.convert(told, Speaker).level == 1
-    assert msgspec.convert({**told, "level": 4}, Speaker).level == 4
+    assert msgspec.convert(told, NodeDescription).level == 1
+    assert msgspec.convert({**told, "level": 4}, NodeDescription).level == 4

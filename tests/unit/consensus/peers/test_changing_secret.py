@@ -10,16 +10,16 @@ from gorilla.consensus.peers.handshake import (
     AcceptorHandshake,
     DialerHandshake,
     Established,
+    LinkRefused,
+    NodeDescription,
     Reason,
     Refusal,
-    Refused,
-    Speaker,
 )
 
 OLD, NEW, WRONG = Secret("the old secret"), Secret("the new secret"), Secret("another secret")
 ME = {
-    "dialer": Speaker(name="n2", id="id-of-n2", version="1.1.0", cluster_id="c"),
-    "acceptor": Speaker(name="n1", id="id-of-n1", version="1.0.0", cluster_id="c"),
+    "dialer": NodeDescription(name="n2", id="id-of-n2", version="1.1.0", cluster_id="c"),
+    "acceptor": NodeDescription(name="n1", id="id-of-n1", version="1.0.0", cluster_id="c"),
 }
 
 
@@ -75,7 +75,7 @@ def test_a_member_that_reads_one_proof_is_reached_with_its_secret_first(known):
     turned_down = converse((other, known), (known,), read=of_first_release)
 
     assert isinstance(reached[0], Established)
-    assert turned_down[0] == Refused(
+    assert turned_down[0] == LinkRefused(
         Refusal(Reason.AUTHENTICATION_FAILED, "authentication failed"), by_peer=True, peer_name="n1"
     )
 
@@ -106,6 +106,6 @@ def test_neither_proof_opens_the_side_that_made_it():
         victim.start()
         victim.receive(challenge)
         victim.receive({"type": "welcome", "proof": proof})
-        assert isinstance(victim.outcome, Refused)
+        assert isinstance(victim.outcome, LinkRefused)
     dialer.receive({"type": "welcome", "proof": proofs["another"]})
-    assert isinstance(dialer.outcome, Refused)
+    assert isinstance(dialer.outcome, LinkRefused)

@@ -13,16 +13,16 @@ from gorilla.consensus.peers.handshake import (
     DialerHandshake,
     Established,
     HandshakeError,
+    LinkRefused,
+    NodeDescription,
     Reason,
     Refusal,
-    Refused,
-    Speaker,
     require_protection,
 )
 
 SECRET = Secret("correct horse battery staple")
-N1 = Speaker(name="n1", id="id-of-n1", version="1.0.0", cluster_id="c")
-N2 = Speaker(name="n2", id="id-of-n2", version="1.1.0", cluster_id="c")
+N1 = NodeDescription(name="n1", id="id-of-n1", version="1.0.0", cluster_id="c")
+N2 = NodeDescription(name="n2", id="id-of-n2", version="1.1.0", cluster_id="c")
 STRANGE_TEXT = Refusal(Reason.NOT_A_MEMBER, "n2 is not a member")
 
 
@@ -104,8 +104,8 @@ def test_a_dialer_with_a_wrong_secret_is_told_only_that_authentication_failed(wr
     talk = converse(dialer, acceptor)
 
     expected = Refusal(Reason.AUTHENTICATION_FAILED, "authentication failed")
-    assert dialer.outcome == Refused(expected, by_peer=True, peer_name="n1")
-    assert acceptor.outcome == Refused(expected, by_peer=False, peer_name="n2")
+    assert dialer.outcome == LinkRefused(expected, by_peer=True, peer_name="n1")
+    assert acceptor.outcome == LinkRefused(expected, by_peer=False, peer_name="n2")
     assert talk.by_acceptor[-1] == {
         "type": "refused",
         "reason": "authentication_failed",
@@ -121,7 +121,7 @@ def test_an_acceptor_without_the_secret_is_found_out_by_the_dialer():
     answer = dialer.receive({"type": "welcome", "proof": bytes(32)})
 
     assert answer[0]["reason"] == "authentication_failed"
-    assert isinstance(dialer.outcome, Refused)
+    assert isinstance(dialer.outcome, LinkRefused)
 
 
 def test_a_proof_cannot_be_reflected_to_the_dialer_that_made_it():
@@ -131,7 +131,7 @@ def test_a_proof_cannot_be_reflected_to_the_dialer_that_made_it():
 
     dialer.receive({"type": "welcome", "proof": proof["proof"]})
 
-    assert isinstance(dialer.outcome, Refused)
+    assert isinstance(dialer.outcome, LinkRefused)
 
 
 def test_the_acceptors_own_proof_does_not_open_it():
@@ -154,7 +154,7 @@ def test_a_recorded_conversation_cannot_be_replayed():
     [answer] = acceptor.receive(talk.by_dialer[1])
 
     assert answer["reason"] == "authentication_failed"
-    assert isinstance(acceptor.outcome, Refused)
+    assert isinstance(acceptor.outcome, LinkRefused)
 
 
 def test_a_recorded_acceptor_cannot_be_replayed_to_a_dialer():
@@ -165,7 +165,7 @@ def test_a_recorded_acceptor_cannot_be_replayed_to_a_dialer():
     for message in talk.by_acceptor:
         dialer.receive(message)
 
-    assert isinstance(dialer.outcome, Refused)
+    assert isinstance(dialer.outcome, LinkRefused)
 
 
 @pytest.mark.parametrize(
@@ -178,7 +178,7 @@ def test_nobody_in_between_can_alter_who_claims_what(claim, value):
     [proof] = dialer.receive(challenge)
     acceptor.receive(proof)
 
-    assert isinstance(acceptor.outcome, Refused)
+    assert isinstance(acceptor.outcome, LinkRefused)
 
 
 def test_a_member_that_the_acceptor_does_not_admit_learns_the_reason():
@@ -186,8 +186,8 @@ def test_a_member_that_the_acceptor_does_not_admit_learns_the_reason():
 
     converse(dialer, acceptor)
 
-    assert dialer.outcome == Refused(STRANGE_TEXT, by_peer=True, peer_name="n1")
-    assert acceptor.outcome == Refused(STRANGE_TEXT, by_peer=False, peer_name="n2")
+    assert dialer.outcome == LinkRefused(STRANGE_TEXT, by_peer=True, peer_name="n1")
+    assert acceptor.outcome == LinkRefused(STRANGE_TEXT, by_peer=False, peer_name="n2")
 
 
 def test_a_member_that_the_dialer_does_not_admit_learns_the_reason():
@@ -195,8 +195,8 @@ def test_a_member_that_the_dialer_does_not_admit_learns_the_reason():
 
     converse(dialer, acceptor)
 
-    assert dialer.outcome == Refused(STRANGE_TEXT, by_peer=False, peer_name="n1")
-    assert acceptor.outcome == Refused(STRANGE_TEXT, by_peer=True, peer_name="n2")
+    assert dialer.outcome == LinkRefused(STRANGE_TEXT, by_peer=False, peer_name="n1")
+    assert acceptor.outcome == LinkRefused(STRANGE_TEXT, by_peer=True, peer_name="n2")
 
 
 def test_a_reason_that_is_not_proved_is_not_believed():
@@ -205,7 +205,7 @@ def test_a_reason_that_is_not_proved_is_not_believed():
 
     dialer.receive({"type": "refused", "reason": "wrong_identity", "text": "wipe your disk"})
 
-    assert isinstance(dialer.outcome, Refused)
+    assert isinstance(dialer.outcome, LinkRefused)
     assert dialer.outcome.refusal.reason == "authentication_failed"
     assert "wipe" not in dialer.outcome.refusal.text
 
@@ -216,7 +216,7 @@ def test_nodes_without_a_common_protocol_refuse_each_other_with_both_versions():
 
     converse(dialer, acceptor)
 
-    assert isinstance(dialer.outcome, Refused)
+    assert isinstance(dialer.outcome, LinkRefused)
     assert dialer.outcome.refusal.reason == Reason.PROTOCOL
     assert dialer.outcome.refusal.text == (
         "no common peer protocol: n1 (Gorilla 1.0.0) speaks 1 to 1, n2 (Gorilla 1.1.0) speaks "
@@ -249,7 +249,7 @@ def test_control_characters_of_a_stranger_never_reach_a_log():
 
     dialer.receive({"type": "refused", "reason": "protocol", "text": "a\x1b[2Jb\nc"})
 
-    assert isinstance(dialer.outcome, Refused)
+    assert isinstance(dialer.outcome, LinkRefused)
     assert dialer.outcome.refusal.text == "a?[2Jb?c"
     with pytest.raises(HandshakeError, match="malformed"):
         make_acceptor().receive(make_dialer().start() | {"name": "n1\n"})

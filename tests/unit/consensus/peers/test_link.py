@@ -5,21 +5,20 @@ import asyncio
 import pytest
 
 from gorilla.config.values import Secret
-from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, Speaker
+from gorilla.consensus.peers.handshake import AcceptorHandshake, DialerHandshake, NodeDescription
 from gorilla.consensus.peers.link import (
     FRAME_BYTES_MAX,
     PING,
     FrameDecoder,
     FrameError,
     Link,
-    LinkLimits,
     encode_frame,
 )
 
 SECRET = Secret("a secret for the test")
-LIMITS = LinkLimits(handshake_s=5.0, unsent_bytes_max=10_000)
-ME = Speaker(name="n1", id="one", version="1", cluster_id="c")
-PEER = Speaker(name="n2", id="two", version="1", cluster_id="c")
+LIMITS = {"handshake_s": 5.0, "unsent_bytes_max": 10_000}
+ME = NodeDescription(name="n1", id="one", version="1", cluster_id="c")
+PEER = NodeDescription(name="n2", id="two", version="1", cluster_id="c")
 
 
 class Pipe(asyncio.Transport):
@@ -82,7 +81,7 @@ class Owner:
 @pytest.fixture
 async def link(pipe):
     """An established link whose handshake's writes are forgotten."""
-    link = Link(Owner(), AcceptorHandshake(ME, SECRET, lambda _: None), LIMITS)
+    link = Link(Owner(), AcceptorHandshake(ME, SECRET, lambda _: None), **LIMITS)
     link.connection_made(pipe)
     dialer = DialerHandshake(PEER, SECRET, lambda _: None)
     link.data_received(encode_frame(dialer.start()))
@@ -112,11 +111,11 @@ async def test_what_was_sent_goes_out_in_one_write_when_flushed(link, pipe):
 
 
 async def test_pings_fill_the_silence_only(link, pipe):
-    link.pulse(100)
+    link.heartbeat(100)
     link.send({"a": 1})
     link.flush()
-    link.pulse(100)
-    link.pulse(100)
+    link.heartbeat(100)
+    link.heartbeat(100)
 
     assert pipe.messages() == [PING, {"a": 1}, PING]
 
@@ -125,7 +124,7 @@ async def test_pings_are_not_delivered_and_any_byte_counts_as_life(link):
     frame = encode_frame(PING)
     for _ in range(5):
         for position in range(len(frame)):
-            link.pulse(3)
+            link.heartbeat(3)
             link.data_received(frame[position : position + 1])
 
     assert owner(link).told == ["opened", "established"]
@@ -133,10 +132,10 @@ async def test_pings_are_not_delivered_and_any_byte_counts_as_life(link):
 
 async def test_silence_ends_the_link(link, pipe):
     for _ in range(3):
-        link.pulse(3)
+        link.heartbeat(3)
     assert not link.is_closed
 
-    link.pulse(3)
+    link.heartbeat(3)
 
     assert pipe.ended == "abort"
     assert owner(link).told[-1] == "closed: it was silent for too long"
@@ -165,7 +164,7 @@ async def test_nothing_is_written_to_a_closed_link(link, pipe):
     link.close("over")
     link.send({"a": 1})
     link.flush()
-    link.pulse(1)
+    link.heartbeat(1)
 
     assert pipe.writes == []
     assert link.gone.done() is False
@@ -203,14 +202,14 @@ async def test_a_stranger_is_held_to_small_frames_and_a_member_is_not(link, pipe
     link.data_received(big)
     assert owner(link).told[-1] == {"data": bytes(100_000)}
 
-    stranger = Link(Owner(), AcceptorHandshake(ME, SECRET, lambda _: None), LIMITS)
+    stranger = Link(Owner(), AcceptorHandshake(ME, SECRET, lambda _: None), **LIMITS)
     stranger.connection_made(Pipe())
     stranger.data_received(big)
     assert "exceeds the bound of 4096" in owner(stranger).told[-1]
 
 
 async def test_what_follows_the_handshake_in_the_same_chunk_is_delivered(pipe):
-    link = Link(Owner(), AcceptorHandshake(ME, SECRET, lambda _: None), LIMITS)
+    link = Link(Owner(), AcceptorHandshake(ME, SECRET, lambda _: None), **LIMITS)
     link.connection_made(pipe)
     dialer = DialerHandshake(PEER, SECRET, lambda _: None)
     link.data_received(encode_frame(dialer.start()))

@@ -3,9 +3,8 @@
 import asyncio
 from types import SimpleNamespace
 
-import pytest
-
-from gorilla.consensus.peers.network import LINK_LOST, LinkRegistry, Newcomers
+from gorilla.config.values import Secret
+from gorilla.consensus.peers.network import LINK_LOST, PeerNetwork
 from gorilla.service.ports import Member
 
 
@@ -16,8 +15,8 @@ def member(name):
 class Forgetful:
     """A formation whose invitations get lost with the link, until it has seen ``enough``."""
 
-    def __init__(self, registry, enough):
-        self.registry, self.enough, self.invited = registry, enough, 0
+    def __init__(self, network, enough):
+        self.network, self.enough, self.invited = network, enough, 0
 
     def linked(self, info):
         pass
@@ -30,40 +29,42 @@ class Forgetful:
         answer = asyncio.get_running_loop().create_future()
         is_lost = self.invited < self.enough
         if is_lost:
-            link = self.registry.current[joiner.id]
-            self.registry.closed(link, "reset")
+            link = self.network._current[joiner.id]
+            self.network.closed(link, "reset")
         answer.set_result(LINK_LOST if is_lost else None)
         return answer
 
 
 class LinkTo:
-    """A link as the registry sees it."""
+    """A link as the network sees it."""
 
     formation, remote, certificate_names = True, "there", None
 
-    def __init__(self, name, generation):
+    def __init__(self, name):
         self.info = SimpleNamespace(id=f"id-{name}", name=name, version="1", cluster_id=None)
-        self.generation = generation
 
 
-@pytest.fixture
-async def registry():
-    return LinkRegistry(member("a"), "c", lambda: [member("a")], None, lambda _: None)
+def establish(network, name):
+    link = LinkTo(name)
+    network.opened(link)
+    network.established(link)
+    return link
 
 
-async def test_a_link_that_comes_and_goes_at_once_is_waited_for_again(registry):
-    registry.formation = formation = Forgetful(registry, enough=2)
-    registry.established(LinkTo("d", 1))
+async def test_a_link_that_comes_and_goes_at_once_is_waited_for_again():
+    network = PeerNetwork(member("a"), "c", Secret(), lambda: [member("a")])
+    formation = Forgetful(network, enough=2)
+    network.serve_formation(formation)
+    establish(network, "d")
     deadline_s = asyncio.get_running_loop().time() + 10
-    invited = asyncio.ensure_future(Newcomers(registry, None).invite(member("d"), (), deadline_s))
-    while not (registry._awaited or invited.done()):
+    invited = asyncio.ensure_future(network.invite(member("d"), (), deadline_s))
+    while not (network._awaited or invited.done()):
         await asyncio.sleep(0)
 
-    brief = LinkTo("d", 2)
-    registry.established(brief)
-    registry.closed(brief, "reset")
+    brief = establish(network, "d")
+    network.closed(brief, "reset")
     await asyncio.sleep(0.01)
-    registry.established(LinkTo("d", 3))
+    establish(network, "d")
 
     await invited
     assert formation.invited == 2

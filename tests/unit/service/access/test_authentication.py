@@ -10,7 +10,7 @@ from gorilla.domain.access import AccessGrant, NoteAccessTokens, Right
 from gorilla.service.access.authentication import AccessMode, CertificateRule, CertificateRules
 from gorilla.service.access.rights import NOTHING, Identity, UnauthenticatedError
 from gorilla.service.errors import NotServedError
-from gorilla.tls.clients import ClientCertificate
+from gorilla.tls.names import ClientCertificate
 from tests.support.api.access import grant
 from tests.support.service.node import Node, on_virtual_time
 

@@ -10,7 +10,7 @@ from cryptography.x509.oid import NameOID
 
 from gorilla.domain.limits import IDENTITY_CHARS_MAX
 from gorilla.service.access.authentication import PREFIX
-from gorilla.tls.clients import NAME_CHARS_MAX, read_client
+from gorilla.tls.names import NAME_CHARS_MAX, read_client
 
 ENDS = datetime(2030, 1, 2, 3, 4, 5, tzinfo=UTC)
 

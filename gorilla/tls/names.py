@@ -1,5 +1,6 @@
-"""What a client's certificate says of the client."""
+"""Whom a certificate is for: which members of the cluster, or which client."""
 
+import contextlib
 from functools import lru_cache
 from typing import Final
 
@@ -18,6 +19,17 @@ _UNREADABLE: Final = (
     x509.DuplicateExtension,
     x509.UnsupportedGeneralNameType,
 )
+
+
+def member_names(certificate: x509.Certificate) -> frozenset[str]:
+    """Return the names of members that a certificate is for: common names and DNS names."""
+    names = {
+        str(one.value) for one in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    }
+    with contextlib.suppress(x509.ExtensionNotFound):
+        more = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        names.update(more.get_values_for_type(x509.DNSName))
+    return frozenset(names)
 
 
 class ClientCertificate(msgspec.Struct, frozen=True):
