@@ -26,11 +26,6 @@ from gorilla.consensus.peers.handshake import (
 )
 from gorilla.consensus.ports import Message
 
-# Frames: how a message travels over a byte stream.
-#
-# A frame is four bytes of length, four bytes of CRC-32 (both big-endian, both of the body), then
-# the body: one message in MessagePack. The checksum finds accidents and strangers, not forgers.
-
 STRANGER_BYTES_MAX: Final = 4 * 1024
 """Largest body that is read before the other side has proved who it is."""
 

@@ -399,16 +399,5 @@ def _reason(error: ssl.SSLError) -> str:
     return (error.reason or str(error)).lower().replace("_", " ")[:_TEXT_CHARS_MAX]
 
 
-# TLS between the nodes: who uses it, whose certificates count, and what is refused.
-#
-# A node with certificates begins TLS on every connection that it opens. A node without them, of any
-# release, takes that for a damaged frame and hangs up at once. Then the next connection, made
-# without a pause, is plain. On a connection that it accepts, a node looks at the first byte: a
-# frame never begins like TLS.
-#
-# Nobody on the way can talk two nodes out of TLS: in the handshake, each says whether it uses TLS,
-# and both refuse a plain connection if both do. The cluster secret protects what they say.
-
-
 def _listed(names: frozenset[str]) -> str:
     return ", ".join(sorted(names)[:5]) or "nobody"

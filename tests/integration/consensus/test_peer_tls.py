@@ -283,7 +283,7 @@ class Renewing:
     def follow_files(self):
         """Let every member look at its files; nobody may lose a link by that."""
         for side in self.sides.values():
-            side.follow_files(side._looked_at_s + 60)
+            side.follow_files(side._refreshed_s + 60)
         assert not any(handler.of("disconnected") for handler in self.cluster.handlers.values())
 
     def trust(self, *authorities):
