@@ -6,14 +6,13 @@ from collections.abc import Callable
 
 from gorilla.api.access.acts import recorded
 from gorilla.api.access.check import AccessCheck
-from gorilla.api.access.visibility import filtered
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.http.answers import Answer, problem_answer
 from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
 from gorilla.api.http.request import Handler, Request
 from gorilla.api.http.server import HttpServer
-from gorilla.api.problem_answers import problem_of
+from gorilla.api.problems import problem_of
 from gorilla.api.requests import (
     RequestCall,
     check_key,
@@ -22,6 +21,7 @@ from gorilla.api.router import Router, split_target
 from gorilla.api.routes import routes
 from gorilla.api.routes.batch import OperationCalls
 from gorilla.api.routes.pages import Documents
+from gorilla.api.visibility import filtered
 from gorilla.service.replication.proposals import Proposals
 
 log = logging.getLogger(__name__)

@@ -206,7 +206,7 @@ class ProblemError(Exception):
     """A request that is answered with a problem.
 
     Raised while a request is read; refusals and failures of the service become one in
-    ``gorilla.api.problem_answers``.
+    ``gorilla.api.problems``.
     """
 
     def __init__(

@@ -14,7 +14,7 @@ from typing_extensions import override
 from gorilla.api.access.check import NEEDS
 from gorilla.api.http.answers import Answer
 from gorilla.api.inner_calls import InnerCall
-from gorilla.api.problem_answers import problem_of
+from gorilla.api.problems import problem_of
 from gorilla.api.requests import Call
 from gorilla.api.router import Handler, Route, decode_percent, parse_query
 from gorilla.domain.access import Right

@@ -6,9 +6,9 @@ from typing import Any, Final, assert_never
 import msgspec
 from msgspec import UNSET
 
-from gorilla.api.access.visibility import visible
 from gorilla.api.http.answers import encode_json
 from gorilla.api.presentation import link_body, requester
+from gorilla.api.visibility import visible
 from gorilla.domain.events import (
     Acquired,
     Event,

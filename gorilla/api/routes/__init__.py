@@ -13,8 +13,8 @@ from gorilla.api.routes.events import event_routes
 from gorilla.api.routes.groups import GroupCalls, group_routes
 from gorilla.api.routes.history import HistoryCalls, history_routes
 from gorilla.api.routes.locks import LockCalls, lock_routes
-from gorilla.api.routes.machines import METRICS_TYPE, MachineCalls
 from gorilla.api.routes.membership import MembershipCalls, membership_routes
+from gorilla.api.routes.monitoring import METRICS_TYPE, MachineCalls
 from gorilla.api.routes.overviews import OverviewCalls, overview_routes
 from gorilla.api.routes.pages import Documents
 from gorilla.api.routes.policies import PolicyCalls, policy_routes

@@ -17,7 +17,7 @@ from gorilla.api.access.check import AccessCheck
 from gorilla.api.http.answers import Answer, answer_json, problem_answer
 from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
 from gorilla.api.inner_calls import InnerCall
-from gorilla.api.problem_answers import problem_of
+from gorilla.api.problems import problem_of
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import BODY, NOT_SERVED
 from gorilla.api.router import Route, Router, Success, split_target

@@ -6,7 +6,7 @@ from msgspec import UNSET, UnsetType
 
 from gorilla.api.http.answers import Answer, answer_json, no_content
 from gorilla.api.presentation import lock_body
-from gorilla.api.refusals import refused
+from gorilla.api.problems import refused
 from gorilla.api.replays import opened
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import (

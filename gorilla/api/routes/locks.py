@@ -15,7 +15,7 @@ from gorilla.api.presentation import (
     lock_body,
     waiter_body,
 )
-from gorilla.api.refusals import refused, refused_token
+from gorilla.api.problems import refused, refused_token
 from gorilla.api.replays import opened
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import (

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from gorilla.api.http.answers import Answer, answer_json, no_content
 from gorilla.api.presentation import policy_body
-from gorilla.api.refusals import refused
+from gorilla.api.problems import refused
 from gorilla.api.replays import opened
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import (

@@ -3,7 +3,7 @@
 from typing import Final
 
 from gorilla.api.http.answers import Answer, answer_json, no_content
-from gorilla.api.refusals import holder_changed, refused
+from gorilla.api.problems import holder_changed, refused
 from gorilla.api.replays import opened
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import (

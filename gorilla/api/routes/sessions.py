@@ -9,7 +9,7 @@ from gorilla.api.presentation import (
     session_body,
     session_state_body,
 )
-from gorilla.api.refusals import refused
+from gorilla.api.problems import refused
 from gorilla.api.replays import opened
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import (

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from gorilla.api.access.check import AccessCheck
 from gorilla.api.http.answers import Answer, answer_json, no_content
-from gorilla.api.refusals import refused
+from gorilla.api.problems import refused
 from gorilla.api.requests import Call
 from gorilla.api.route_parts import BODY, NOT_SERVED, PAGE_MAX, WRITE, page_size_in
 from gorilla.api.router import Parameter, Route, Success

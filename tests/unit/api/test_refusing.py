@@ -6,8 +6,7 @@ import msgspec
 import pytest
 
 from gorilla.api.http.answers import problem_answer
-from gorilla.api.problem_answers import problem_of
-from gorilla.api.refusals import refusal, refused
+from gorilla.api.problems import problem_of, refusal, refused
 from gorilla.domain import limits
 from gorilla.domain.access import Right
 from gorilla.domain.events import Link

@@ -7,7 +7,7 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
-from gorilla.api.routes.machines import MachineCalls
+from gorilla.api.routes.monitoring import MachineCalls
 
 
 def test_made_up_methods_create_no_new_series():
