@@ -33,7 +33,7 @@ from tests.support.client.scripted import (
     refused,
 )
 from tests.support.selection import examples
-from tests.unit.client.test_asking_waits import LOCK
+from tests.unit.client.test_retry import LOCK
 
 COMMON: list[Outcome] = [
     ok(LOCK),
