@@ -10,8 +10,7 @@ from prometheus_client import CollectorRegistry
 from gorilla.api.http.answers import Answer, answer_json
 from gorilla.api.requests import Call
 from gorilla.api.router import Route, Success
-from gorilla.diagnosis.examination import examine
-from gorilla.diagnosis.node import NodeReport
+from gorilla.diagnosis.checks import NodeReport, examine
 from gorilla.service.access.authentication import AccessControl
 from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.cluster import ClusterService, ClusterStatus

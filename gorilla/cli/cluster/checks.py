@@ -12,18 +12,21 @@ from msgspec import UNSET
 from gorilla.cli.cluster.evidence import Address, Certificate, Evidence, Look, Trips
 from gorilla.cli.failures import OTHER_NODES
 from gorilla.cli.terminal.times import duration
-from gorilla.diagnosis.cluster import check_lag, check_quorum, check_view, until_up
-from gorilla.diagnosis.findings import Check, Finding, bad, note, ok, warning
-from gorilla.diagnosis.members import has_state, is_up
-from gorilla.diagnosis.node import (
+from gorilla.diagnosis.checks import (
     UNTIL_STARTED,
     check_access as check_node_access,
     check_expiry,
+    check_lag,
     check_machine,
+    check_quorum,
     check_ready,
     check_renewal,
+    check_view,
     unfinished_access,
+    until_up,
 )
+from gorilla.diagnosis.findings import Check, Finding, bad, note, ok, warning
+from gorilla.diagnosis.troubles import has_state, is_up
 from gorilla.shell import command, quoted
 from gorilla.wire.access import NOTICE_S, is_expiring
 from gorilla.wire.cluster import ClusterBody

@@ -13,7 +13,7 @@ from gorilla.client.errors import (
     Unauthenticated,
     Unavailable,
 )
-from gorilla.diagnosis.node import NodeReport
+from gorilla.diagnosis.checks import NodeReport
 from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.cluster import ClusterBody, MemberBody
 from gorilla.wire.problems import ProblemCode

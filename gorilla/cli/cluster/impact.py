@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.diagnosis.members import is_up, votes
+from gorilla.diagnosis.troubles import is_up, votes
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.membership import ChangeReportBody
 

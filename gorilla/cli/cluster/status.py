@@ -15,8 +15,8 @@ from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.terminal.live import Pages, Repeated
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, counted
-from gorilla.diagnosis.members import has_state, is_up, knows_little
-from gorilla.diagnosis.node import CERTIFICATE_DAYS_LOW
+from gorilla.diagnosis.checks import CERTIFICATE_DAYS_LOW
+from gorilla.diagnosis.troubles import has_state, is_up, knows_little
 from gorilla.wire.cluster import ClusterBody, MemberBody
 from gorilla.wire.membership import ChangeReportBody
 

@@ -3,9 +3,8 @@
 import pytest
 from msgspec import structs
 
-from gorilla.diagnosis.examination import examine
+from gorilla.diagnosis.checks import FREE_BYTES_MIN, NodeReport, examine
 from gorilla.diagnosis.findings import Grade, Verdict
-from gorilla.diagnosis.node import FREE_BYTES_MIN, NodeReport
 from gorilla.domain.access import Right
 from gorilla.wire.exposure import AccessHealthBody
 from tests.support.api.access import grant, guarded_api

@@ -6,8 +6,8 @@ from gorilla.cli.cluster import checks
 from gorilla.cli.cluster.checks import check_machines, rate_of, wall_offset_of
 from gorilla.cli.cluster.evidence import Address
 from gorilla.daemon.commands import doctor as examining
+from gorilla.diagnosis.checks import FREE_BYTES_MIN
 from gorilla.diagnosis.findings import Check, Grade
-from gorilla.diagnosis.node import FREE_BYTES_MIN
 from gorilla.domain import limits
 from tests.support.cli.doctor_cases import (
     WALL_S,
