@@ -26,17 +26,16 @@ from tools.docs.docstrings import described, fields_of, signature_of, taken_apar
 from tools.docs.markdown import fenced, page_of, table
 
 HEAD: Final = """\
-# The Python client
+# Python API
 
-Written from `gorilla/client/` by `make docs`; change it there. How to work with it:
-[the Python client](../guides/python-client.md).
+Written from `gorilla/client/` by `make docs`; change it there. For how to use it, see
+[Python](../guides/python-client.md) and [Python in detail](python.md).
 
-Everything here is of `Client`, which blocks. `AsyncClient` has the same names: `await` its methods,
-enter its blocks with `async with`, go through what it lists with `async for`. [What it has
-more](#asyncclient).
+This page describes `Client`, which blocks. [`AsyncClient`](#asyncclient) has the same names, with
+`await`, `async with` and `async for`.
 
-Every method that asks the cluster may raise `RequestRefused`, `Unavailable` or `OutcomeUnknown`, or
-a [kind of them](#errors). Lengths of time are seconds.
+Every method that calls the cluster may raise `RequestRefused`, `Unavailable`, `OutcomeUnknown` or
+a [subclass](#errors). Durations are in seconds.
 
 ## What is public
 
@@ -55,16 +54,16 @@ present one.
 """
 
 ASYNC_TEXT: Final = """\
-From `gorilla.client`, with the extra `async`; one client for one event loop. It and what it gives
-are called as above with `Async` before the name: `AsyncHeldLock`. Where a thread is spoken of, it
-is a task. Locks and elections take one more option:
+It needs the extra `async`, and serves one event loop at a time. Its classes have the names above
+with the prefix `Async`, such as `AsyncHeldLock`; read "task" for "thread". Locks and elections take
+one more option:
 """
 
 ANSWERS_TEXT: Final = """\
-Answers are the bodies of the API, with names in Python's way (`fencing_token` for `fencingToken`).
-A field with `?` is `msgspec.UNSET`, which is false, when it does not apply. What each field means:
-`/openapi.json`. `StreamBody` is the union of all that a stream of events yields, `EventBody` that
-of the events themselves, and `EntryBody` that of the entries of the history.
+Answers are the API's bodies, with names in snake case (`fencing_token` for `fencingToken`);
+`/openapi.json` describes each field. A field marked `?` is `msgspec.UNSET`, which is false, when it
+does not apply. `StreamBody` is the union of everything that an event stream yields, `EventBody` of
+the events themselves, and `EntryBody` of the entries of the history.
 """
 
 MADE: Final = frozenset({Client, FencingGuard})
@@ -100,14 +99,14 @@ SECTIONS: Final = (
         "HeldLock",
         "held.",
         (Part(HeldView), Part(LockView), Part(HeldLock)),
-        note="`held.owner` is under whom. Every look at it but this one, `lost` and `resource`\n"
+        note="`held.owner` is its owner. Every attribute but `owner`, `lost` and `resource`\n"
         "raises `LockLost` once it is lost, and `ForkedError` in another process.",
     ),
     Section(
         "HeldGroup",
         "held.",
         (Part(HeldGroup), Part(GroupView)),
-        note="It has all that a `HeldLock` has; its `fencing_token` is the largest.",
+        note="It has every member of `HeldLock`; its `fencing_token` is the largest.",
     ),
     Section("Session", "session.", (Part(Session, ("open",)),)),
     Section(
@@ -118,7 +117,7 @@ SECTIONS: Final = (
             Part(SessionBase, ("id", "number")),
             Part(HeldView, ("lost", "check", "remaining")),
         ),
-        note="`lock`, `semaphore` and `locks` are those of a client; what they make lives in it.",
+        note="`lock`, `semaphore` and `locks` work as on a client, for locks in this session.",
     ),
     Section(
         "Calls of the API", "client.", (Part(PlainCalls),), (AcquireOptions, HistoryQuery)
@@ -213,10 +212,7 @@ def _default(value: object) -> str:
 
 def _errors() -> Iterator[str]:
     yield "## Errors"
-    yield (
-        "All of `gorilla.client`. What to do about each: "
-        "[the guide](../guides/python-client.md#errors)."
-    )
+    yield ("[Python in detail](python.md#errors) says what to do about each.")
     head = ("error", "kind of", "codes", "attributes", "meaning")
     yield table(head, map(_error, exported_errors()))
     yield "Reasons of `LockLost`:"
