@@ -14,11 +14,11 @@ from gorilla.service.audit.archive import AuditArchive
 from gorilla.service.cluster import ClusterService
 from gorilla.service.history.queries import HistoryService
 from gorilla.service.locks.overviews import OverviewService
-from gorilla.service.locks.policies import PolicyService
-from gorilla.service.locks.repairs import RepairService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.membership import MembershipService
+from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.submission import Submitter
 from gorilla.service.snapshots.archive import StoredSnapshot
 
 
@@ -55,11 +55,11 @@ class ApiDependencies(msgspec.Struct, frozen=True, kw_only=True):
     """This node's name, for the ``X-Gorilla-Node`` header."""
     version: str
     """Release of this node, as the API document and the cluster view show it."""
+    commands: Submitter
+    reads: ReadPoints
     locks: LockService
     overviews: OverviewService
-    repairs: RepairService
     sessions: SessionService
-    policies: PolicyService
     cluster: ClusterService
     registry: CollectorRegistry
     dashboard: Page

@@ -6,14 +6,16 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from gorilla.api.http.answers import Answer, answer_json, encode_json
+from gorilla.api.http.answers import encode_json
+from gorilla.domain import lease_clock
 from gorilla.domain.commands import SHARED, Policy
 from gorilla.domain.events import Link
 from gorilla.domain.explanations import Explanation
 from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
+from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Lease, Session
 from gorilla.domain.state.waiters import EXCLUSIVE
-from gorilla.service.locks.reads import LeaseView, WaiterView
+from gorilla.service.locks.reads import LeaseView, LockView, WaiterView
 from gorilla.service.locks.sessions import ListedSession, SessionView
 from gorilla.wire.bodies import (
     HeldLockBody,
@@ -23,6 +25,7 @@ from gorilla.wire.bodies import (
     WaiterBody,
 )
 from gorilla.wire.fields import NAME_CHARS_MAX, is_deeper
+from gorilla.wire.lock_requests import GroupBody
 from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody
 from gorilla.wire.policies import PolicyBody
 from gorilla.wire.sessions import (
@@ -45,9 +48,9 @@ SHOWN_DEPTH_MAX: Final = 200
 def lock_body(
     lease: Lease,
     remaining_ms: int,
-    expires_wall_ms: int,
+    expires_wall_ms: int = 0,
     *,
-    least_ms: int = 1,
+    may_be_over: bool = False,
     repeated: bool | UnsetType = UNSET,
 ) -> LockBody:
     """Present a lease to its holder.
@@ -55,18 +58,18 @@ def lock_body(
     Args:
         lease: The lease.
         remaining_ms: Time for which its holder may rely on it.
-        expires_wall_ms: The end of that time by the wall clock.
-        least_ms: Least time to show, since a live lease always has some time left.
+        expires_wall_ms: The end of that time by the wall clock; default: as the lease says.
+        may_be_over: Whether the answer is a repeated one; a live lease always shows some time left.
         repeated: For an acquire, whether its holder had it before.
 
     """
-    holder = lease.holder
+    holder, expires_wall_ms = lease.holder, expires_wall_ms or lease.expires_wall_ms
     body = LockBody(
         id=lease.fencing_token,
         owner=owner_of(holder) if SEPARATOR in holder else holder,
         resource=lease.lock,
         token=lease.secret,
-        timeout=seconds(max(least_ms, remaining_ms)),
+        timeout=seconds(max(0 if may_be_over else 1, remaining_ms)),
         metadata=_metadata(lease.metadata),
         created_at=timestamp(lease.created_wall_ms),
         created_at_ms=lease.created_wall_ms,
@@ -78,6 +81,34 @@ def lock_body(
         repeated=repeated,
     )
     return _with_more(body, lease)
+
+
+def group_body(
+    leases: tuple[Lease, ...],
+    remaining_ms: int,
+    *,
+    may_be_over: bool,
+    repeated: bool | UnsetType = UNSET,
+) -> GroupBody:
+    """Present a group to its holder; ``remaining_ms`` is of the lock that ends first."""
+    locks = tuple(
+        lock_body(lease, left_ms, may_be_over=may_be_over, repeated=repeated)
+        for lease, left_ms in zip(leases, _left_ms(leases, remaining_ms), strict=True)
+    )
+    return GroupBody(locks=locks, group=leases[0].group, repeated=repeated)
+
+
+def _left_ms(leases: tuple[Lease, ...], remaining_ms: int) -> list[int]:
+    """Return the time left of each lease; a policy may let some last longer than others."""
+    first_ms = min(lease.expires_at_ms for lease in leases)
+    if not remaining_ms:
+        return [0] * len(leases)
+    return [
+        remaining_ms
+        if lease.expires_at_ms == NEVER_MS
+        else remaining_ms + lease_clock.remaining_ms(first_ms, lease.expires_at_ms)
+        for lease in leases
+    ]
 
 
 def held_lock_body(view: LeaseView) -> HeldLockBody:
@@ -117,8 +148,8 @@ def _with_more(body: Shown, lease: Lease) -> Shown:
         return body
     return replace(
         body,
-        mode=mode_or_unset(lease.slots),
-        limit=limit_or_unset(lease.slots),
+        mode=_mode_or_unset(lease.slots),
+        limit=_limit_or_unset(lease.slots),
         session=lease.session or UNSET,
         waited=seconds(lease.waited_ms) if lease.waited_ms else UNSET,
         reason=lease.reason or UNSET,
@@ -127,14 +158,14 @@ def _with_more(body: Shown, lease: Lease) -> Shown:
 
 
 def _release_requested(lease: Lease) -> ReleaseRequestBody | UnsetType:
-    wish = lease.wish
-    if wish is None:
+    request = lease.wish
+    if request is None:
         return UNSET
     return ReleaseRequestBody(
-        by=requester(wish.by),
-        reason=wish.reason or UNSET,
-        at=timestamp(wish.wall_ms),
-        at_ms=wish.wall_ms,
+        by=requester(request.by),
+        reason=request.reason or UNSET,
+        at=timestamp(request.wall_ms),
+        at_ms=request.wall_ms,
     )
 
 
@@ -143,29 +174,29 @@ def requester(by: str) -> str:
     return by[:NAME_CHARS_MAX]
 
 
-def answer_lock_state(body: LockStateBody, headers: tuple[tuple[str, str], ...]) -> Answer:
-    """Answer with the state of a lock, without the last waiters if it is too large to be read."""
-    answer = answer_json(body, headers=headers)
-    while (excess := len(answer.content) - READABLE_BYTES_MAX) > 0 and body.waiters:
+def lock_state_body(view: LockView) -> LockStateBody:
+    body = LockStateBody(
+        resource=view.lock,
+        held=view.held,
+        mode="shared" if view.slots == SHARED else "exclusive",
+        limit=max(1, view.slots),
+        holders=tuple(map(held_lock_body, view.holders)),
+        waiters=tuple(map(_waiter_body, view.waiters)),
+        more_waiters=view.more_waiters or UNSET,
+        fencing_token=view.fencing_token,
+    )
+    return readable_state(body)
+
+
+def readable_state(body: LockStateBody) -> LockStateBody:
+    """Return the state of a lock, without the last waiters if it is too large to be read."""
+    while body.waiters and (excess := len(encode_json(body)) - READABLE_BYTES_MAX) > 0:
         kept = list(body.waiters)
         while excess > 0 and kept:
             excess -= len(encode_json(kept.pop()))
         more = len(body.waiters) - len(kept) + (body.more_waiters or 0)
         body = replace(body, waiters=tuple(kept), more_waiters=more)
-        answer = answer_json(body, headers=headers)
-    return answer
-
-
-def answer_session_state(body: SessionStateBody) -> Answer:
-    """Answer with the state of a session, without the locks' metadata if it is too large.
-
-    No lock is ever left out: clients take one that is missing as lost.
-    """
-    answer = answer_json(body)
-    if len(answer.content) <= READABLE_BYTES_MAX:
-        return answer
-    locks = tuple(replace(lock, metadata=msgspec.Raw(b"[]")) for lock in body.locks)
-    return answer_json(replace(body, locks=locks, metadata_left_out=True))
+    return body
 
 
 def _metadata(stored: bytes) -> msgspec.Raw:
@@ -175,18 +206,17 @@ def _metadata(stored: bytes) -> msgspec.Raw:
     return msgspec.Raw(stored)
 
 
-def mode_or_unset(slots: int) -> Literal["shared"] | UnsetType:
+def _mode_or_unset(slots: int) -> Literal["shared"] | UnsetType:
     """Return the mode unless it is the default."""
     return "shared" if slots == SHARED else UNSET
 
 
-def limit_or_unset(slots: int) -> int | UnsetType:
+def _limit_or_unset(slots: int) -> int | UnsetType:
     """Return the limit unless it is the default, or the mode is shared."""
     return slots if slots > 1 else UNSET
 
 
-def waiter_body(view: WaiterView) -> WaiterBody:
-    """Present a waiter."""
+def _waiter_body(view: WaiterView) -> WaiterBody:
     waiter = view.waiter
     return WaiterBody(
         owner=owner_of(waiter.holder),
@@ -195,8 +225,8 @@ def waiter_body(view: WaiterView) -> WaiterBody:
         since=timestamp(waiter.since_wall_ms),
         since_ms=waiter.since_wall_ms,
         reason=waiter.reason or None,
-        mode=mode_or_unset(waiter.slots),
-        limit=limit_or_unset(waiter.slots),
+        mode=_mode_or_unset(waiter.slots),
+        limit=_limit_or_unset(waiter.slots),
         session=waiter.session or UNSET,
         resources=waiter.locks if waiter.is_group else UNSET,
         ready=view.ready or UNSET,
@@ -216,8 +246,8 @@ def explanation_body(found: Explanation) -> ExplanationBody:
             remaining=seconds(holder.remaining_ms),
             reason=holder.reason or UNSET,
             fencing_token=holder.fencing_token,
-            mode=mode_or_unset(holder.slots),
-            limit=limit_or_unset(holder.slots),
+            mode=_mode_or_unset(holder.slots),
+            limit=_limit_or_unset(holder.slots),
             waits_for=tuple(map(link_body, holder.waits_for)),
         )
         for holder in found.holders
@@ -243,7 +273,7 @@ def link_body(link: Link) -> LinkBody:
     return LinkBody(owner=link.waiter, waits_for=link.lock, held_by=link.holder, holds=link.holds)
 
 
-def session_body(session: Session, remaining_ms: int, *, least_ms: int = 1) -> SessionBody:
+def session_body(session: Session, remaining_ms: int, *, may_be_over: bool = False) -> SessionBody:
     """Present a session to its owner. Arguments as in :func:`lock_body`."""
     return SessionBody(
         id=session.id,
@@ -257,13 +287,12 @@ def session_body(session: Session, remaining_ms: int, *, least_ms: int = 1) -> S
         updated_at_ms=session.updated_wall_ms,
         expire_at=timestamp(session.expires_wall_ms),
         expire_at_ms=session.expires_wall_ms,
-        remaining=seconds(max(least_ms, remaining_ms)),
+        remaining=seconds(max(0 if may_be_over else 1, remaining_ms)),
     )
 
 
 def listed_session_body(listed: ListedSession) -> ListedSessionBody:
-    """Present a session in a list."""
-    shown = session_body(listed.session, listed.remaining_ms, least_ms=0)
+    shown = session_body(listed.session, listed.remaining_ms, may_be_over=True)
     names = (name for name in ListedSessionBody.__struct_fields__ if hasattr(shown, name))
     return ListedSessionBody(
         **{name: getattr(shown, name) for name in names}, lock_count=listed.lock_count
@@ -271,7 +300,10 @@ def listed_session_body(listed: ListedSession) -> ListedSessionBody:
 
 
 def session_state_body(view: SessionView) -> SessionStateBody:
-    """Present a session with its leases and waits."""
+    """Present a session with its leases and waits, without their metadata if that is too large.
+
+    No lock is ever left out: clients take one that is missing as lost.
+    """
     shown = session_body(view.session, view.remaining_ms)
     waits = (
         SessionWaitBody(
@@ -283,11 +315,15 @@ def session_state_body(view: SessionView) -> SessionStateBody:
         )
         for wait in view.waits
     )
-    return SessionStateBody(
+    body = SessionStateBody(
         **{name: getattr(shown, name) for name in shown.__struct_fields__},
         locks=tuple(map(held_lock_body, view.leases)),
         waits=tuple(waits),
     )
+    if len(encode_json(body)) <= READABLE_BYTES_MAX:
+        return body
+    locks = tuple(replace(lock, metadata=msgspec.Raw(b"[]")) for lock in body.locks)
+    return replace(body, locks=locks, metadata_left_out=True)
 
 
 def policy_body(policy: Policy) -> PolicyBody:

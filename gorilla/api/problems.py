@@ -1,4 +1,4 @@
-"""The presentation of errors as problems of the contract, with their status."""
+"""Refusals and failures of the services, as problems of the contract."""
 
 import logging
 from functools import singledispatch
@@ -46,7 +46,6 @@ from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.replication.submission import SECRET_CHARS
 from gorilla.service.snapshots.archive import MaybeStoredError
 from gorilla.wire.bodies import HolderBody
-from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody
 from gorilla.wire.problems import ProblemCode, ProblemError
 from gorilla.wire.times import seconds, timestamp
@@ -121,9 +120,6 @@ def _uncertain_problem(error: OutcomeUnknownError | ArchiveError) -> ProblemErro
     return ProblemError(ProblemCode.ARCHIVE_UNAVAILABLE, f"Nothing was done: {why}")
 
 
-REPLAYED: Final = ((REPLAYED_HEADER, "true"),)
-"""Headers of a repeated answer."""
-
 FULL_RETRY_AFTER_S: Final = 5.0
 """Time after which to ask again when something must end first (seconds)."""
 
@@ -163,12 +159,29 @@ def refusal(outcome: object) -> ProblemError:
     raise AssertionError(f"{type(outcome).__name__} is no refusal")
 
 
-def refused(outcome: object, *, replayed: bool) -> ProblemError:
-    """Do as :func:`refusal`, and mark a repeated answer."""
+def token_refusal(outcome: object, token: str) -> ProblemError:
+    """Do as :func:`refusal`; if ``token`` can't be one, hint at what it may be instead."""
     problem = refusal(outcome)
-    if replayed:
-        problem.headers += REPLAYED
-    return problem
+    if not isinstance(outcome, NotFound) or len(token) >= SECRET_CHARS:
+        return problem
+    hint = (
+        SLASH
+        if token
+        else "The token at the end of the path is empty: send the one from the acquire."
+    )
+    return ProblemError(problem.code, f"{problem} {hint}")
+
+
+def holder_changed(outcome: Held, token: int | None) -> ProblemError:
+    """Return the problem for a hold that is over, which names the present holder."""
+    extra = refusal(outcome).extra
+    del extra["retryAfter"]
+    return ProblemError(
+        ProblemCode.HOLDER_CHANGED,
+        f"The hold with fencing token {token} has ended: {outcome.holder!r} has the lock now, with "
+        f"fencing token {outcome.fencing_token}. Nothing was done.",
+        extra=extra,
+    )
 
 
 @refusal.register
@@ -187,32 +200,6 @@ def _held(outcome: Held) -> ProblemError:
     extra["resource"] = outcome.lock
     return ProblemError(
         ProblemCode.LOCK_HELD, f"Another owner holds {outcome.lock!r}.", extra=extra
-    )
-
-
-def refused_token(outcome: object, secret: str, *, replayed: bool = False) -> ProblemError:
-    """Do as :func:`refused`; if ``secret`` can't be a token, hint at what it may be instead."""
-    problem = refused(outcome, replayed=replayed)
-    if not isinstance(outcome, NotFound) or len(secret) >= SECRET_CHARS:
-        return problem
-    hint = (
-        SLASH
-        if secret
-        else "The token at the end of the path is empty: send the one from the acquire."
-    )
-    return ProblemError(problem.code, f"{problem} {hint}", headers=problem.headers)
-
-
-def holder_changed(outcome: Held, token: int | None, *, replayed: bool) -> ProblemError:
-    """Return the problem for a hold that is over, which names the present holder."""
-    extra = refusal(outcome).extra
-    del extra["retryAfter"]
-    return ProblemError(
-        ProblemCode.HOLDER_CHANGED,
-        f"The hold with fencing token {token} has ended: {outcome.holder!r} has the lock now, with "
-        f"fencing token {outcome.fencing_token}. Nothing was done.",
-        extra=extra,
-        headers=REPLAYED if replayed else (),
     )
 
 

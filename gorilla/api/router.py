@@ -5,12 +5,13 @@ is a name like any other.
 """
 
 import re
-from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Final, Literal
+from collections.abc import Sequence
+from typing import Final
 from urllib.parse import unquote_to_bytes
 
 import msgspec
 
+from gorilla.api.declaration import Route
 from gorilla.wire.fields import FieldRuleError, printable
 from gorilla.wire.problems import (
     PROBLEMS,
@@ -20,12 +21,6 @@ from gorilla.wire.problems import (
     ProblemError,
 )
 
-if TYPE_CHECKING:
-    from gorilla.api.http.answers import Answer
-    from gorilla.api.requests import Call
-
-Handler = Callable[["Call"], Awaitable["Answer"]]
-
 QUERY_PARAMETERS_MAX: Final = 32
 
 SLASH: Final = (
@@ -34,91 +29,9 @@ SLASH: Final = (
 )
 """The hint for a path that may contain a name with a slash."""
 
-NO_LOCK_TOKEN: Final = (
-    "To release your own lock, end the path with the token from the acquire: DELETE "  # noqa: S105
-    "/api/v1/locks/NAME/TOKEN. Without it, this call ends the hold of whoever has the lock now."
-)
-"""The hint for a forced release that may be a release whose token was left out."""
-
 _TWICE: Final = "It contains /api/v1 twice: remove it from the address that the client was given."
 _NAME: Final = "{resource}"
 _BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
-
-
-class Parameter(msgspec.Struct, frozen=True, kw_only=True):
-    """A parameter of the query, or a header, as the API document shows it."""
-
-    name: str
-    place: Literal["query", "header"] = "query"
-    description: str
-    schema: dict[str, object]
-    examples: tuple[object, ...] = ()
-    required: bool = False
-
-
-class Follow(msgspec.Struct, frozen=True, kw_only=True):
-    """A link from an answer to a call that it makes possible, with the parameters for it."""
-
-    operation_id: str
-    parameters: dict[str, str]
-    """Runtime expressions of OpenAPI, like ``$response.body#/id``."""
-
-
-class Success(msgspec.Struct, frozen=True, kw_only=True):
-    """An answer that is not a problem, as the API document shows it."""
-
-    status: int
-    description: str
-    body: type[msgspec.Struct] | None = None
-    """Type of the JSON body; without one, ``media_type`` describes the body, if there is any."""
-    media_type: str | None = None
-    headers: tuple[tuple[str, str], ...] = ()
-    """Names and descriptions of headers that only this answer has."""
-    follows: tuple[Follow, ...] = ()
-    """Links to the calls that are possible next."""
-    parts: tuple[type[msgspec.Struct], ...] = ()
-    """Types of the events in a stream."""
-
-
-class Route(msgspec.Struct, frozen=True, kw_only=True):
-    """A call of the API: its method and path, its handler, and its description for the document."""
-
-    method: str
-    template: str
-    """A path; a segment in braces is a parameter."""
-    operation_id: str
-    handler: Handler
-    summary: str
-    description: str
-    tag: str
-    success: Success
-    problems: tuple[ProblemCode, ...] = ()
-    """Problems that it may answer with, beyond those of every call."""
-    body: type[msgspec.Struct] | None = None
-    body_required: bool = True
-    """Whether a body is required, if the call takes one."""
-    body_fields_min: int = 0
-    """Least number of the body's optional fields that must be present."""
-    body_rules: dict[str, object] = {}
-    """Additions to the body's JSON schema that its type can't express."""
-    takes_key: bool = False
-    """Whether an Idempotency-Key makes it safe to repeat."""
-    instead_of_key: str = "check the outcome instead"
-    """Advice for clients that send a key to a call that takes none."""
-    is_operation: bool = False
-    """Whether it is served in a batch; its answer must be small and immediate."""
-    while_starting: bool = False
-    """Whether a node serves it before it has applied its own log."""
-    only_reads: bool = False
-    """Whether it changes nothing, although its method may."""
-    query: tuple[Parameter, ...] = ()
-    example: dict[str, object] | None = None
-    """An example of the request body."""
-
-    @property
-    def writes(self) -> bool:
-        """Whether it changes anything."""
-        return self.method != "GET" and not self.only_reads
 
 
 class _RouteNode(msgspec.Struct):
@@ -137,31 +50,31 @@ class Router:
     def __init__(self, routes: Sequence[Route]) -> None:
         """Take all routes; no two may have the same method and template."""
         self.routes = tuple(routes)
-        places: dict[str, _RouteNode] = {}
+        nodes: dict[str, _RouteNode] = {}
         for route in routes:
-            place = places.setdefault(route.template, _place_of(route.template))
-            assert route.method not in place.routes
-            place.routes[route.method] = route
+            node = nodes.setdefault(route.template, _node_of(route.template))
+            assert route.method not in node.routes
+            node.routes[route.method] = route
             if route.method == "GET":
                 # The server leaves the body out; everything else of the answer is the same.
-                place.routes["HEAD"] = route
+                node.routes["HEAD"] = route
         self._exact: dict[str, _RouteNode] = {}
         self._of_names = {
-            template.removesuffix(_NAME): place
-            for template, place in places.items()
+            template.removesuffix(_NAME): node
+            for template, node in nodes.items()
             if template.endswith(_NAME)
         }
         self._by_length: dict[int, list[_RouteNode]] = {}
-        for place in places.values():
-            place.allow = ", ".join(sorted(place.routes))
-            if place.parameters:
-                length = len(place.literals) + len(place.parameters)
-                self._by_length.setdefault(length, []).append(place)
+        for node in nodes.values():
+            node.allow = ", ".join(sorted(node.routes))
+            if node.parameters:
+                length = len(node.literals) + len(node.parameters)
+                self._by_length.setdefault(length, []).append(node)
             else:
-                self._exact[place.template] = place
+                self._exact[node.template] = node
         for of_length in self._by_length.values():
             # A template with a literal segment comes before one with a parameter in its place.
-            of_length.sort(key=lambda place: -len(place.literals))
+            of_length.sort(key=lambda node: -len(node.literals))
 
     def find(self, method: str, path: str) -> tuple[Route, tuple[str, ...]]:
         """Find a route, and its path parameters as they were sent (still percent-encoded).
@@ -170,27 +83,27 @@ class Router:
             ProblemError: ``not_found``, or ``method_not_allowed``.
 
         """
-        place = self._exact.get(path)
+        node = self._exact.get(path)
         parameters: tuple[str, ...] = ()
-        if place is None:
-            place, parameters = self._match(path)
-        route = place.routes.get(method)
+        if node is None:
+            node, parameters = self._match(path)
+        route = node.routes.get(method)
         if route is None:
             meant = self._meant(path)
             hint = SLASH if meant is not None and method in meant.routes else ""
-            detail = f"This path does not serve {method}; it serves {place.allow}. {hint}".rstrip()
-            allow = (("Allow", place.allow),)
+            detail = f"This path does not serve {method}; it serves {node.allow}. {hint}".rstrip()
+            allow = (("Allow", node.allow),)
             raise ProblemError(ProblemCode.METHOD_NOT_ALLOWED, detail, headers=allow)
         return route, parameters
 
     def _match(self, path: str) -> tuple[_RouteNode, tuple[str, ...]]:
         segments = path.split("/")
-        for place in self._by_length.get(len(segments), ()):
-            for index, literal in place.literals:
+        for node in self._by_length.get(len(segments), ()):
+            for index, literal in node.literals:
                 if segments[index] != literal:
                     break
             else:
-                return place, tuple([segments[index] for index in place.parameters])
+                return node, tuple([segments[index] for index in node.parameters])
         detail = PROBLEMS[ProblemCode.NOT_FOUND].detail
         if self._meant(path) is not None:
             detail = f"{detail} {SLASH}"
@@ -200,13 +113,13 @@ class Router:
 
     def _meant(self, path: str) -> _RouteNode | None:
         """Return the node of a lock's path if ``path`` may be one, with a slash in the name."""
-        for before, place in self._of_names.items():
+        for before, node in self._of_names.items():
             if path.startswith(before) and "/" in path[len(before) :]:
-                return place
+                return node
         return None
 
 
-def _place_of(template: str) -> _RouteNode:
+def _node_of(template: str) -> _RouteNode:
     segments = template.split("/")
     literals = tuple((i, s) for i, s in enumerate(segments) if not s.startswith("{"))
     parameters = tuple(i for i, s in enumerate(segments) if s.startswith("{"))

@@ -5,7 +5,6 @@ field needs no code of its own. Two things can't be filtered afterwards, and get
 beforehand: pages and counts (``Caller.seen``), and sentences (``Caller.sight``).
 """
 
-from collections.abc import Iterable
 from functools import cache
 from typing import Final, TypeVar, get_args
 
@@ -13,9 +12,6 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import FieldInfo, fields, replace
 
-from gorilla.api.http.answers import Answer, encode_json
-from gorilla.api.requests import Call
-from gorilla.api.router import Handler, Route
 from gorilla.service.access.rights import Sight
 from gorilla.wire.bodies import Resource
 
@@ -23,23 +19,6 @@ S = TypeVar("S", bound=msgspec.Struct)
 
 _RESOURCE: Final = get_args(Resource)[-1]
 """The annotation that tells the name of a lock from other names."""
-
-
-def filtered(routes: Iterable[Route]) -> tuple[Route, ...]:
-    """Return the routes, with handlers whose answers pass :func:`visible`."""
-    return tuple(replace(route, handler=_filtering(route.handler)) for route in routes)
-
-
-def _filtering(handler: Handler) -> Handler:
-    async def handle(call: Call) -> Answer:
-        answer = await handler(call)
-        if answer.source is not None and (sight := call.caller.sight) is not None:
-            body = visible(answer.source, sight)
-            if body is not answer.source:
-                answer.source, answer.content = body, encode_json(body)
-        return answer
-
-    return handle
 
 
 def visible(body: S, sight: Sight) -> S:

@@ -1,63 +1,39 @@
 """This node and its cluster, for operators, load balancers and the dashboard."""
 
 from collections.abc import Callable
-from typing import Final
+from datetime import datetime
+from typing import Final, Literal
 
 import msgspec
 
-from gorilla.service.certificate_health import CertificateHealth
 from gorilla.service.errors import StartingError
 from gorilla.service.history.writer import HistoryHealth
-from gorilla.service.ports import Clock, Consensus, ConsensusView, Role
+from gorilla.service.ports import Clock, Consensus, ConsensusView, MemberProgress, Role
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.snapshots.writer import SnapshotHealth
+from gorilla.wire.cluster import (
+    CertificateHealthBody,
+    CheckBody,
+    ClusterBody,
+    HistoryHealthBody,
+    LeaderBody,
+    MemberBody,
+    SnapshotHealthBody,
+)
+from gorilla.wire.times import milliseconds_of, timestamp_of
 
 _NO_ARCHIVE: Final = SnapshotHealth(configured=False)
 _NO_HISTORY: Final = HistoryHealth(configured=False)
 
 
-class ClusterStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The cluster as this node sees it."""
+class CertificateHealth(msgspec.Struct, frozen=True, kw_only=True):
+    """The status of the certificate in use. The alarm is up while ``refused_since`` is not None."""
 
-    name: str
-    """The name that the operator gave the cluster."""
-    consensus: ConsensusView
-    now_ms: int
-    """Cluster time; an estimate on any node but the leader."""
-    held: int
-    """Leases in this node's state."""
-    waiting: int
-    """Waits in this node's state."""
-    sessions: int
-    """Sessions in this node's state."""
-    fencing_counter: int
-    """The largest fencing token in this node's state."""
-    chain: str
-    """Running digest of everything applied, in hex: equal on nodes of equal ``applied_index``."""
-    applied_index: int
-    """Log index of the last entry that changed the state."""
-    version: str
-    """Release of this node."""
-    level: int
-    """The highest feature level that this node supports."""
-    cluster_version: int
-    """The feature level in use, in this node's state."""
-    uptime_s: float
-    is_draining: bool
-    snapshots: SnapshotHealth
-    history: HistoryHealth
-    certificate: CertificateHealth | None = None
-    """None without TLS."""
-    starting: str | None = None
-    """Progress of the start, in words; None once this node can serve."""
-
-
-class Check(msgspec.Struct, frozen=True):
-    """One condition of readiness."""
-
-    name: str
-    ok: bool
-    detail: str
+    ends_at: datetime
+    left_s: float
+    """Time until its end; negative when it has ended."""
+    refused_since: datetime | None = None
+    """The time since which the present files can't be used, so that an earlier content is."""
 
 
 class Readiness(msgspec.Struct, frozen=True):
@@ -65,7 +41,7 @@ class Readiness(msgspec.Struct, frozen=True):
 
     ready: bool
     is_leader: bool
-    checks: tuple[Check, ...]
+    checks: tuple[CheckBody, ...]
 
 
 class ClusterService:
@@ -97,28 +73,39 @@ class ClusterService:
         self._stopping = False
         self._drained = False
 
-    def view(self) -> ClusterStatus:
+    def view(self) -> ClusterBody:
         """Return the present state of the cluster, as far as this node knows."""
-        table = self._replica.table
-        return ClusterStatus(
+        view, table = self._consensus.view(), self._replica.table
+        leader, certificate = view.leader, self._certificate()
+        members = (self._this_member(view), *(_other_member(view, one) for one in view.progress))
+        return ClusterBody(
+            cluster_id=view.cluster_id,
             name=self._name,
-            consensus=self._consensus.view(),
-            now_ms=self._replica.now_ms(),
+            node=view.me.name,
+            role=view.role.value,
+            term=view.term,
+            leader=None
+            if leader is None
+            else LeaderBody(id=leader.id, name=leader.name, http=leader.http),
+            commit_index=view.commit_index,
+            applied_index=view.applied_index,
+            last_index=view.last_index,
+            snapshot_index=view.snapshot_index,
+            caught_up=view.caught_up,
+            starting=self._awaited(),
+            draining=self._stopping or self._drained,
             held=table.held,
             waiting=len(table.waiters),
             sessions=table.session_count,
             fencing_counter=table.fencing_counter,
             chain=table.chain.hex(),
-            applied_index=self._replica.applied_index,
+            uptime=round(self._clock.monotonic() - self._started_s, 3),
             version=self._version,
-            level=self._replica.supported,
             cluster_version=table.cluster_version,
-            uptime_s=self._clock.monotonic() - self._started_s,
-            is_draining=self._stopping or self._drained,
-            snapshots=self._snapshots(),
-            history=self._history(),
-            certificate=self._certificate(),
-            starting=self._awaited(),
+            snapshots=_snapshots_body(self._snapshots()),
+            history=_history_body(self._history()),
+            certificate=None if certificate is None else _certificate_body(certificate),
+            members=tuple(sorted(members, key=lambda member: member.name)),
         )
 
     def readiness(self) -> Readiness:
@@ -126,14 +113,16 @@ class ClusterService:
         view = self._consensus.view()
         if not view.cluster_id:
             why = view.unformed or "its log says what it is waiting for"
-            alone = Check(
-                "in_cluster", ok=False, detail=f"this node belongs to no cluster yet; {why}"
+            alone = CheckBody(
+                name="in_cluster", ok=False, detail=f"this node belongs to no cluster yet; {why}"
             )
             return Readiness(ready=False, is_leader=False, checks=(alone,))
         starting = self.starting()
         if starting is not None:
             # A node that can't follow a leader yet has no use for the check of the leader.
-            still = Check("caught_up", ok=False, detail=f"this node is starting: {starting}")
+            still = CheckBody(
+                name="caught_up", ok=False, detail=f"this node is starting: {starting}"
+            )
             return Readiness(ready=False, is_leader=False, checks=(still, self._not_draining()))
         relearning = (_RELEARNING,) if view.relearning else ()
         caught_up = _FOUNDING if self._replica.is_founding else _caught_up(view)
@@ -182,35 +171,121 @@ class ClusterService:
         """Drain this node for an operator, so that it gets no requests, or end that."""
         self._drained = draining
 
+    def _this_member(self, view: ConsensusView) -> MemberBody:
+        return MemberBody(
+            id=view.me.id,
+            name=view.me.name,
+            http=view.me.http,
+            peer=view.me.peer,
+            role=view.role.value,
+            connected=True,
+            match_index=view.last_index,
+            lag=max(0, view.commit_index - view.applied_index),
+            heard=0.0,
+            version=self._version,
+            feature_level=self._replica.supported,
+            draining=self._stopping or self._drained,
+            disk_losses=view.disk_losses,
+            relearning=view.relearning,
+        )
+
     def _awaited(self) -> str | None:
         """Return what the start is waiting for: the node's own data, or a cluster."""
         return self.starting() or self._consensus.view().unformed
 
-    def _not_draining(self) -> Check:
+    def _not_draining(self) -> CheckBody:
         detail = "this node takes requests"
         if self._drained:
             detail = "an operator drained this node"
         if self._stopping:
             detail = "this node is stopping"
-        return Check("not_draining", not (self._stopping or self._drained), detail)
+        return CheckBody(
+            name="not_draining", ok=not (self._stopping or self._drained), detail=detail
+        )
 
 
-_FOUNDING: Final = Check("caught_up", ok=False, detail="the new cluster has no first entry yet")
+_FOUNDING: Final = CheckBody(
+    name="caught_up", ok=False, detail="the new cluster has no first entry yet"
+)
 
-_RELEARNING: Final = Check(
-    "disk_whole",
+_RELEARNING: Final = CheckBody(
+    name="disk_whole",
     ok=False,
     detail="this node's disk lost confirmed data: the node is recovering it, and does not vote "
     "until a majority without it has confirmed everything",
 )
 
 
-def _leader_known(view: ConsensusView) -> Check:
+def _leader_known(view: ConsensusView) -> CheckBody:
     if view.leader is None:
-        return Check("leader_known", ok=False, detail="no leader with a majority is known")
-    return Check("leader_known", ok=True, detail=f"{view.leader.name} leads term {view.term}")
+        return CheckBody(name="leader_known", ok=False, detail="no leader with a majority is known")
+    return CheckBody(
+        name="leader_known", ok=True, detail=f"{view.leader.name} leads term {view.term}"
+    )
 
 
-def _caught_up(view: ConsensusView) -> Check:
+def _caught_up(view: ConsensusView) -> CheckBody:
     detail = f"applied {view.applied_index} of {view.commit_index} committed entries"
-    return Check("caught_up", view.caught_up, detail)
+    return CheckBody(name="caught_up", ok=view.caught_up, detail=detail)
+
+
+def _other_member(view: ConsensusView, progress: MemberProgress) -> MemberBody:
+    member, match = progress.member, progress.match_index
+    return MemberBody(
+        id=member.id,
+        name=member.name,
+        http=member.http,
+        peer=member.peer,
+        role=_role_of_other(view, progress),
+        connected=progress.connected,
+        match_index=match,
+        lag=None if match is None else max(0, view.last_index - match),
+        heard=None if progress.heard_s is None else round(progress.heard_s, 3),
+        version=progress.version,
+        feature_level=progress.level,
+        draining=progress.draining,
+        disk_losses=progress.disk_losses,
+        relearning=progress.relearning,
+    )
+
+
+def _role_of_other(
+    view: ConsensusView, progress: MemberProgress
+) -> Literal["leader", "follower", "unknown"]:
+    """Return the role of another member, as far as this node knows it."""
+    if view.leader is not None and view.leader.id == progress.member.id:
+        return "leader"
+    return "follower" if progress.connected and view.leader is not None else "unknown"
+
+
+def _snapshots_body(health: SnapshotHealth) -> SnapshotHealthBody:
+    stored_at = None if health.last_stored is None else health.last_stored.taken_at
+    failing = health.failing_since
+    return SnapshotHealthBody(
+        configured=health.configured,
+        stored_at=None if stored_at is None else timestamp_of(stored_at),
+        stored_at_ms=None if stored_at is None else milliseconds_of(stored_at),
+        failing_since=None if failing is None else timestamp_of(failing),
+        failing_since_ms=None if failing is None else milliseconds_of(failing),
+    )
+
+
+def _history_body(health: HistoryHealth) -> HistoryHealthBody:
+    failing = health.failing_since
+    return HistoryHealthBody(
+        configured=health.configured,
+        behind=health.behind,
+        failing_since=None if failing is None else timestamp_of(failing),
+        failing_since_ms=None if failing is None else milliseconds_of(failing),
+    )
+
+
+def _certificate_body(health: CertificateHealth) -> CertificateHealthBody:
+    refused = health.refused_since
+    return CertificateHealthBody(
+        ends_at=timestamp_of(health.ends_at),
+        ends_at_ms=milliseconds_of(health.ends_at),
+        left=round(health.left_s, 3),
+        refused_since=None if refused is None else timestamp_of(refused),
+        refused_since_ms=None if refused is None else milliseconds_of(refused),
+    )

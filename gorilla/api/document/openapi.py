@@ -1,19 +1,15 @@
 """The API document (OpenAPI 3.1). It is generated from the routes and bodies, so it can't drift."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from typing import Any, Final
 
 import msgspec
 
-from gorilla.api.access.check import NEEDS
+from gorilla.api.declaration import Need, Route, Success
 from gorilla.api.document.schemas import REFERENCE, Schema, plain, shared
-from gorilla.api.router import Parameter, Route, Success
-from gorilla.wire.access import TokenName
-from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, Resource
-from gorilla.wire.fields import TOKEN_CHARS_MAX
+from gorilla.api.parameters import AGE_HEADER, CONSISTENCY, PATH_PARAMETERS, Parameter
 from gorilla.wire.idempotency import HEADER, KEY_CHARS_MAX, KEY_PATTERN, REPLAYED_HEADER
-from gorilla.wire.membership import MemberKey
 from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import PROBLEMS, ProblemCode
 
@@ -37,14 +33,13 @@ _REPLAYED: Final = (
     "true: this is the first answer for this Idempotency-Key, repeated; nothing was done now.",
 )
 
+_AGE: Final = (AGE_HEADER, "With consistency=stale: about how old the answer is (milliseconds).")
+
 _KEYED: Final = (ProblemCode.IDEMPOTENCY_CONFLICT, ProblemCode.QUOTA_EXCEEDED)
 """Problems that any call with an idempotency key may answer with because of the key."""
 
 _EVERYWHERE: Final = (ProblemCode.INVALID_REQUEST, ProblemCode.INTERNAL)
 """Problems that any call may answer with: the request is invalid, or the node has failed."""
-
-_GUARDED: Final = (ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN, ProblemCode.RATE_LIMITED)
-"""Problems that any call which needs a right may answer with, where access is enforced."""
 
 _ACCESS_TOKEN: Final = {
     "type": "http",
@@ -65,13 +60,6 @@ _DESCRIPTION: Final = (
     "since 1970, in a field of the same name with Ms at the end."
 )
 
-_SECRET: Final[dict[str, object]] = {
-    "type": "string",
-    "minLength": 1,
-    "maxLength": TOKEN_CHARS_MAX,
-    "pattern": NO_CONTROL_CHARACTERS,
-}
-
 _KEY_PARAMETER: Final[dict[str, object]] = {
     "name": HEADER,
     "in": "header",
@@ -83,41 +71,6 @@ _KEY_PARAMETER: Final[dict[str, object]] = {
         "minLength": 1,
         "maxLength": KEY_CHARS_MAX,
         "pattern": KEY_PATTERN,
-    },
-}
-
-_PATH_PARAMETERS: Final[dict[str, dict[str, object]]] = {
-    "resource": {
-        "description": "The lock's name, percent-encoded as UTF-8; write a slash in it as %2F. "
-        "Names are compared in NFC. The name of a new lock must not begin or end with white space, "
-        "or contain invisible characters.",
-        "schema": msgspec.json.schema(Resource),
-        "example": "deploy/production",
-    },
-    "token": {
-        "description": "The token from the acquire or from the last extension; it is a secret.",
-        "schema": _SECRET,
-        "example": "n1xQb0Jb6hT3jKp7Vv2YwE9s",
-    },
-    "group": {
-        "description": "The group from the acquire of several locks, or from its last extension.",
-        "schema": _SECRET,
-        "example": "n1xQb0Jb6hT3jKp7Vv2YwE9s",
-    },
-    "session": {
-        "description": "The session's id, a secret.",
-        "schema": _SECRET,
-        "example": "n1xQb0Jb6hT3jKp7Vv2YwE9s",
-    },
-    "name": {
-        "description": "The token's name.",
-        "schema": msgspec.json.schema(TokenName),
-        "example": "ci-shop",
-    },
-    "id": {
-        "description": "A member's id or its name.",
-        "schema": msgspec.json.schema(MemberKey),
-        "example": "n3",
     },
 }
 
@@ -161,22 +114,17 @@ def _schemas(routes: Sequence[Route]) -> dict[str, Schema]:
     bodies: set[type[msgspec.Struct]] = {ProblemBody}
     for route in routes:
         bodies.update(body for body in (route.body, route.success.body) if body is not None)
-        bodies.update(route.success.parts)
+        bodies.update(route.success.events)
     _, found = msgspec.json.schema_components(
         sorted(bodies, key=lambda body: body.__name__),
         ref_template=REFERENCE,
     )
     for route in routes:
         if route.body is not None:
-            found[route.body.__name__].update(_rules_of(route))
-        if route.success.parts:
-            found[_STREAM] = _stream(route.success.parts)
+            found[route.body.__name__].update(route.body_schema)
+        if route.success.events:
+            found[_STREAM] = _stream(route.success.events)
     return shared({name: plain(schema) for name, schema in found.items()})
-
-
-def _rules_of(route: Route) -> Schema:
-    least: Schema = {"minProperties": route.body_fields_min} if route.body_fields_min else {}
-    return {**route.body_rules, **least}
 
 
 def _stream(parts: tuple[type[msgspec.Struct], ...]) -> Schema:
@@ -195,22 +143,26 @@ def _stream(parts: tuple[type[msgspec.Struct], ...]) -> Schema:
 
 def _paths(routes: Sequence[Route]) -> dict[str, Any]:
     paths: dict[str, Any] = {}
+    in_batch = ", ".join(route.operation_id for route in routes if route.in_batch)
     for route in routes:
-        paths.setdefault(route.template, {})[route.method.lower()] = _operation(route)
+        paths.setdefault(route.template, {})[route.method.lower()] = _operation(route, in_batch)
     return paths
 
 
-def _operation(route: Route) -> dict[str, Any]:
+def _operation(route: Route, in_batch: str) -> dict[str, Any]:
     operation: dict[str, Any] = {
         "operationId": route.operation_id,
         "tags": [route.tag],
         "summary": route.summary,
-        "description": route.description,
+        "description": route.description.replace("{in_batch}", in_batch),
         "responses": _responses(route),
     }
     if ProblemCode.UNAUTHENTICATED not in _problems(route):
         operation["security"] = []
-    parameters = [*_path_parameters(route.template), *map(_query_parameter, route.query)]
+    parameters = [
+        *map(_path_parameter, route.path_names),
+        *map(_query_parameter, route.query.values()),
+    ]
     if route.takes_key:
         parameters.append(_KEY_PARAMETER)
     if parameters:
@@ -224,9 +176,16 @@ def _operation(route: Route) -> dict[str, Any]:
     return operation
 
 
-def _path_parameters(template: str) -> Iterable[dict[str, object]]:
-    names = [segment[1:-1] for segment in template.split("/") if segment.startswith("{")]
-    return ({"name": n, "in": "path", "required": True, **_PATH_PARAMETERS[n]} for n in names)
+def _path_parameter(name: str) -> dict[str, object]:
+    parameter = PATH_PARAMETERS[name]
+    return {
+        "name": name,
+        "in": "path",
+        "required": True,
+        "description": parameter.description,
+        "schema": parameter.schema,
+        "example": parameter.example,
+    }
 
 
 def _query_parameter(parameter: Parameter) -> dict[str, object]:
@@ -235,17 +194,18 @@ def _query_parameter(parameter: Parameter) -> dict[str, object]:
         "in": parameter.place,
         "required": parameter.required,
         "description": parameter.description,
-        "schema": plain(parameter.schema),
+        "schema": plain(dict(parameter.schema)),
     }
 
 
 def _responses(route: Route) -> dict[str, Any]:
     success = route.success
     replayed = (_REPLAYED,) if route.takes_key else ()
+    age = (_AGE,) if CONSISTENCY.name in route.query else ()
     responses: dict[str, Any] = {
         str(success.status): {
             "description": success.description,
-            "headers": _headers((*success.headers, *replayed)),
+            "headers": _headers((*age, *replayed)),
             **_content(success),
             **_links(success),
         }
@@ -258,8 +218,16 @@ def _responses(route: Route) -> dict[str, Any]:
 
 def _problems(route: Route) -> set[ProblemCode]:
     keyed = _KEYED if route.takes_key else ()
-    guarded = () if NEEDS[route.operation_id] is None else _GUARDED
-    return {*_EVERYWHERE, *keyed, *guarded, *route.problems}
+    return {*_EVERYWHERE, *keyed, *_access_problems(route.need), *route.problems}
+
+
+def _access_problems(need: Need) -> Iterator[ProblemCode]:
+    if need.right is not None or need.in_every_mode:
+        yield ProblemCode.UNAUTHENTICATED
+    if need.right is not None:
+        yield ProblemCode.FORBIDDEN
+        if not need.in_every_mode:
+            yield ProblemCode.RATE_LIMITED
 
 
 def _status_of(code: ProblemCode) -> int:
@@ -294,7 +262,7 @@ def _content(success: Success) -> dict[str, Any]:
     media_type = success.media_type
     if success.body is not None:
         return {"content": {"application/json": {"schema": _reference(success.body)}}}
-    if success.parts:
+    if success.events:
         # OpenAPI 3.1 has no way to describe the parts of a stream.
         data = {"$ref": REFERENCE.format(name=_STREAM)}
         return {"content": {media_type: {"schema": {"type": "string"}, "x-event-data": data}}}
@@ -306,14 +274,15 @@ def _content(success: Success) -> dict[str, Any]:
 
 
 def _links(success: Success) -> dict[str, Any]:
-    links = {
-        follow.operation_id: {
-            "operationId": follow.operation_id,
-            "parameters": follow.parameters,
+    links = success.links
+    if links is None:
+        return {}
+    return {
+        "links": {
+            name: {"operationId": name, "parameters": links.parameters}
+            for name in links.operation_ids
         }
-        for follow in success.follows
     }
-    return {"links": links} if links else {}
 
 
 def _reference(body: type[msgspec.Struct]) -> dict[str, str]:

@@ -1,13 +1,16 @@
 """The page at ``/docs``: the API description as readable HTML."""
 
+import base64
+import hashlib
 import re
-import shlex
 from collections.abc import Iterator, Sequence
 from html import escape
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
 import msgspec
+
+from gorilla.shell import quoted
 
 _STYLE: Final = """
 :root{color-scheme:light dark;--line:#8884;--soft:#8882;--key:#0a66c2;background:#fff;color:#1b1f24}
@@ -34,12 +37,6 @@ document.querySelector("#address").textContent = new URL(".", location).href.rep
 """
 """Puts the address of the node into the examples. Behind a proxy, only the browser knows it."""
 
-_EVERYDAY: Final = (
-    "acquireLock", "extendLock", "releaseLock", "showLock", "explainLock", "listLocks",
-    "forceRelease",
-)  # fmt: skip
-"""The calls that come first, in the order in which people need them."""
-
 _SECRETS: Final = {"token": "$TOKEN", "group": "$GROUP", "session": "$SESSION"}
 """Parameters of the path that only an earlier answer has, as variables of a shell."""
 
@@ -56,13 +53,20 @@ _CODE: Final = re.compile(r"`([^`]+)`")
 _EACH_PROBLEM: Final = re.compile(r" (?=`\w+`: )")
 
 
-def docs_page(document: dict[str, Any]) -> str:
-    """Render an OpenAPI document.
+def _digest(source: str) -> str:
+    """Return what allows a script or a style with this text in a security policy."""
+    digest = base64.b64encode(hashlib.sha256(source.encode()).digest()).decode()
+    return f"'sha256-{digest}'"
 
-    Returns:
-        A whole HTML page whose only style and script are inline.
 
-    """
+SECURITY_POLICY: Final = (
+    f"default-src 'none'; script-src {_digest(_SCRIPT)}; style-src {_digest(_STYLE)}; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+)
+
+
+def docs_page(document: dict[str, Any], first: Sequence[str]) -> str:
+    """Render an OpenAPI document as a whole page, beginning with the operations ``first``."""
     info = document["info"]
     parts = [
         '<!doctype html><html lang="en"><head><meta charset="utf-8">',
@@ -76,7 +80,7 @@ def docs_page(document: dict[str, Any]) -> str:
         "<p>Where access is enforced, set <code>GORILLA_TOKEN</code> first.</p>",
     ]
     calls = list(_calls(document))
-    everyday = [call for name in _EVERYDAY for call in calls if call[2]["operationId"] == name]
+    everyday = [call for name in first for call in calls if call[2]["operationId"] == name]
     parts += ["<h2>Everyday calls</h2>", *(_operation(*call, document) for call in everyday)]
     for tag in document["tags"]:
         parts.append(f"<h2>{escape(tag['name'])}</h2><p>{escape(tag['description'])}</p>")
@@ -96,22 +100,12 @@ def _calls(document: dict[str, Any]) -> Iterator[tuple[str, str, dict[str, Any]]
             yield method, path, operation
 
 
-def style_source() -> str:
-    """Return the text of the page's style element, for its security policy."""
-    return _STYLE
-
-
-def script_source() -> str:
-    """Return the text of the page's script element, likewise."""
-    return _SCRIPT
-
-
 def _operation(method: str, path: str, operation: dict[str, Any], document: dict[str, Any]) -> str:
     fields = [
         (f"<code>{escape(name)}</code>", escape(place), escape(kind), _prose(meaning))
         for name, place, kind, meaning in _fields(operation, document)
     ]
-    told = [
+    answer_fields = [
         (f"<code>{escape(name)}</code>", escape(kind), _prose(meaning))
         for name, kind, meaning in _answer_fields(operation, document)
     ]
@@ -125,7 +119,7 @@ def _operation(method: str, path: str, operation: dict[str, Any], document: dict
         f"<p>{_prose(operation['description'])}</p>"
         f'<pre class="curl">{escape(_curl(method, path, operation))}</pre>'
         + _table(("Field", "In", "Type", "Meaning"), fields)
-        + _table(("Field of the answer", "Type", "Meaning"), told)
+        + _table(("Field of the answer", "Type", "Meaning"), answer_fields)
         + _table(("Status", "Meaning"), answers)
         + "</details>"
     )
@@ -161,7 +155,7 @@ def _curl(method: str, path: str, operation: dict[str, Any]) -> str:
         words.append('-H "$AUTH"')
     if "requestBody" in operation:
         example = operation["requestBody"]["content"]["application/json"]["example"]
-        body = shlex.quote(msgspec.json.encode(example).decode())
+        body = quoted(msgspec.json.encode(example).decode())
         words += ["-H 'Content-Type: application/json'", f"\\\n    -d {body}"]
     return " ".join(words)
 

@@ -44,7 +44,7 @@ class BrokenRequestError(ProblemError):
 class Answer:
     """An answer whose body is complete."""
 
-    __slots__ = ("content", "is_last", "media_type", "more_headers", "source", "status")
+    __slots__ = ("content", "is_last", "media_type", "more_headers", "status")
 
     def __init__(
         self,
@@ -70,8 +70,6 @@ class Answer:
         self.media_type = media_type
         self.more_headers = headers
         self.is_last = close
-        self.source: msgspec.Struct | None = None
-        """The body of the contract that was encoded, if it is one."""
 
     def add_header(self, name: str, value: str) -> None:
         self.more_headers = (*self.more_headers, (name, value))
@@ -90,20 +88,6 @@ class Answer:
         for name, value in self.more_headers:
             own += f"{name}: {value}\r\n"
         return b"%b%b%b%b\r\n" % (_STATUS_LINES[self.status], common, own.encode(), connection)
-
-
-def answer_json(
-    body: msgspec.Struct, status: int = 200, headers: tuple[tuple[str, str], ...] = ()
-) -> Answer:
-    """Return an answer with a JSON body of the contract."""
-    answer = Answer(status, encode_json(body), headers=headers)
-    answer.source = body
-    return answer
-
-
-def no_content(headers: tuple[tuple[str, str], ...] = ()) -> Answer:
-    """Return an answer for success without a body."""
-    return Answer(204, headers=headers)
 
 
 def problem_answer(problem: ProblemError, request_id: str) -> Answer:

@@ -1,16 +1,23 @@
 """The call that reads the history."""
 
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec import UNSET
 
-from gorilla.api.http.answers import Answer, answer_json
+from gorilla.api.calls import Call
+from gorilla.api.declaration import LOOK, READ, Reader, Routes, route
+from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.parameters import (
+    PREFIX,
+    choice_parameter,
+    cursor_parameter,
+    name_parameter,
+    page_size,
+    time_parameter,
+)
 from gorilla.api.presentation import requester
-from gorilla.api.requests import Call
-from gorilla.api.route_parts import NOT_SERVED, page_size, page_size_in
-from gorilla.api.router import Parameter, Route, Success
 from gorilla.service.errors import ArchiveNotConfiguredError
-from gorilla.service.history.queries import NOT_CONFIGURED, HistoryAnswer, HistoryService
+from gorilla.service.history.queries import NOT_CONFIGURED, HistoryAnswer
 from gorilla.service.history.records import (
     EndedBy,
     EndedWait,
@@ -19,19 +26,13 @@ from gorilla.service.history.records import (
     HistoryQuery,
     Hold,
 )
-from gorilla.wire.bodies import NO_CONTROL_CHARACTERS
-from gorilla.wire.fields import NAME_CHARS_MAX, name_of, one_of, prefix_of
 from gorilla.wire.history import (
-    PLACE_PATTERN,
-    TIME_PATTERN,
     CompleteUpToBody,
     HistoryBody,
     HistoryGapBody,
     HoldEntryBody,
     WaitEntryBody,
     cursor_of,
-    instant_of,
-    place_of,
 )
 from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.times import seconds, timestamp
@@ -41,57 +42,89 @@ _YES: Final = "yes"
 _ENDED: Final = (_NO, _YES, *(way.value for way in EndedBy))
 _KINDS: Final = tuple(kind.value for kind in EntryKind)
 
-_ended_of = one_of(*_ENDED)
-_kind_of = one_of(*_KINDS)
 
-
-class HistoryCalls:
-    """Handler of ``/api/v1/history``."""
-
-    def __init__(self, history: HistoryService | None) -> None:
-        """Take the history service; None when no database is configured."""
-        self._history = history
-
-    async def list(self, call: Call) -> Answer:
-        """``GET /api/v1/history``."""
-        question = _question_of(call)
-        if self._history is None:
-            raise ArchiveNotConfiguredError(NOT_CONFIGURED)
-        told = await self._history.ask(question)
-        return answer_json(_body_of(told, question))
-
-
-def _question_of(call: Call) -> HistoryQuery:
-    query = call.query()
-    from_ms = query.optional("from", instant_of, None)
-    to_ms = query.optional("to", instant_of, None)
-    ended = query.optional("ended", _ended_of, "")
-    question = HistoryQuery(
-        kind=EntryKind(query.optional("kind", _kind_of, EntryKind.HOLD)),
-        resource=query.optional("resource", name_of, None),
-        owner=query.optional("owner", name_of, None),
-        prefix=query.optional("prefix", prefix_of, ""),
+async def _query_of(call: Call) -> HistoryQuery:
+    from_ms, to_ms, ended = call.parameter("from"), call.parameter("to"), call.parameter("ended")
+    query = HistoryQuery(
+        kind=EntryKind(call.parameter("kind")),
+        resource=call.parameter("resource"),
+        owner=call.parameter("owner"),
+        prefix=call.parameter("prefix"),
         seen=call.caller.seen,
         from_ms=from_ms,
         to_ms=to_ms,
-        at_ms=query.optional("at", instant_of, None),
-        is_ended=ended != _NO if ended else None,
-        ended_by=EndedBy(ended) if ended not in {"", _NO, _YES} else None,
-        limit=page_size_in(query),
-        before=query.optional("cursor", place_of, None),
+        at_ms=call.parameter("at"),
+        is_ended=None if ended is None else ended != _NO,
+        ended_by=None if ended in {None, _NO, _YES} else EndedBy(ended),
+        limit=call.parameter("limit"),
+        before=call.parameter("cursor"),
     )
     if from_ms is not None and to_ms is not None and from_ms > to_ms:
         call.errors.add("from", "must not be after to")
-    query.finish()
-    return question
+    return query
 
 
-def _body_of(told: HistoryAnswer, question: HistoryQuery) -> HistoryBody:
-    found, complete = told.found, told.complete
+class HistoryRoutes(Routes):
+    tag = "locks"
+
+    def __init__(self, deps: ApiDependencies) -> None:
+        self._history = deps.history
+
+    @route(
+        "GET",
+        "/api/v1/history",
+        "listHistory",
+        LOOK,
+        query=(
+            name_parameter("resource", "The lock's name."),
+            name_parameter("owner", "Who held the lock, or waited for it."),
+            PREFIX,
+            time_parameter(
+                "at", "Only what was going on at this time. UTC, unless the time has an offset."
+            ),
+            time_parameter("from", "Only what had not ended before this time."),
+            time_parameter("to", "Only what had begun by this time."),
+            choice_parameter(
+                "ended",
+                "no: what has not ended. yes: what has ended. Any other value: what ended in this "
+                "way.",
+                _ENDED,
+            ),
+            choice_parameter(
+                "kind",
+                "hold: holds of locks. wait: waits that ended without the lock.",
+                _KINDS,
+                EntryKind.HOLD.value,
+            ),
+            cursor_parameter("The cursor of the previous page, unchanged."),
+            page_size("entries"),
+        ),
+        problems=(Code.ARCHIVE_UNAVAILABLE, *READ),
+    )
+    async def list_history(
+        self, _call: Call, query: Annotated[HistoryQuery, Reader(_query_of)]
+    ) -> HistoryBody:
+        """Query the history.
+
+        Says who held what and when, why it ended, and who waited without getting the lock. Entries
+        match all of the parameters; those that began last come first. The history is kept in the
+        database, seconds behind: completeUpTo says how far it is, and gaps says what is missing.
+        Times are from the leaders' wall clocks.
+
+        Returns:
+            A page of entries.
+        """
+        if self._history is None:
+            raise ArchiveNotConfiguredError(NOT_CONFIGURED)
+        return _body_of(await self._history.ask(query), query)
+
+
+def _body_of(answer: HistoryAnswer, query: HistoryQuery) -> HistoryBody:
+    found, complete = answer.found, answer.complete
     last = found.entries[-1] if found.has_more else None
     return HistoryBody(
         entries=tuple(
-            _hold_body(one, question.at_ms) if isinstance(one, Hold) else _wait_body(one)
+            _hold_body(one, query.at_ms) if isinstance(one, Hold) else _wait_body(one)
             for one in found.entries
         ),
         cursor=None if last is None else cursor_of(last.place()),
@@ -169,56 +202,3 @@ def _gap_body(gap: HistoryGap) -> HistoryGapBody:
 
 def _optional(wall_ms: int | None) -> str | None:
     return None if wall_ms is None else timestamp(wall_ms)
-
-
-def history_routes(calls: HistoryCalls) -> tuple[Route, ...]:
-    """Return the routes of the history."""
-    prefix: dict[str, object] = {
-        "type": "string",
-        "maxLength": NAME_CHARS_MAX,
-        "pattern": NO_CONTROL_CHARACTERS,
-    }
-    name = {**prefix, "minLength": 1}
-    time: dict[str, object] = {"type": "string", "pattern": TIME_PATTERN}
-    parameters: tuple[tuple[str, str, dict[str, object]], ...] = (
-        ("resource", "The lock's name.", name),
-        ("owner", "Who held the lock, or waited for it.", name),
-        ("prefix", "Only locks whose names begin with this.", prefix),
-        ("at", "Only what was going on at this time. UTC, unless the time has an offset.", time),
-        ("from", "Only what had not ended before this time.", time),
-        ("to", "Only what had begun by this time.", time),
-        (
-            "ended",
-            "no: what has not ended. yes: what has ended. Any other value: what ended in this way.",
-            {"type": "string", "enum": list(_ENDED)},
-        ),
-        (
-            "kind",
-            "hold: holds of locks. wait: waits that ended without the lock.",
-            {"type": "string", "enum": list(_KINDS), "default": EntryKind.HOLD.value},
-        ),
-        (
-            "cursor",
-            "The cursor of the previous page, unchanged.",
-            {"type": "string", "pattern": PLACE_PATTERN},
-        ),
-    )
-    route = Route(
-        method="GET",
-        template="/api/v1/history",
-        operation_id="listHistory",
-        handler=calls.list,
-        tag="locks",
-        summary="Query the history",
-        description="Says who held what and when, why it ended, and who waited without getting the "
-        "lock. Entries match all of the parameters; those that began last come first. The history "
-        "is kept in the database, seconds behind: completeUpTo says how far it is, and gaps says "
-        "what is missing. Times are from the leaders' wall clocks.",
-        query=(
-            *(Parameter(name=n, description=d, schema=s) for n, d, s in parameters),
-            page_size("entries"),
-        ),
-        success=Success(status=200, description="A page of entries.", body=HistoryBody),
-        problems=(Code.ARCHIVE_UNAVAILABLE, *NOT_SERVED),
-    )
-    return (route,)

@@ -1,18 +1,15 @@
-"""The calls that change the cluster, with their routes."""
+"""Calls that change the cluster: its members, and its leader."""
 
-from typing import Final
+from typing import Annotated, Final
 
-import msgspec
-
-from gorilla.api.http.answers import Answer, answer_json
-from gorilla.api.requests import Call
-from gorilla.api.router import Parameter, Route, Success
+from gorilla.api.calls import Call
+from gorilla.api.declaration import OPERATE, WRITE, Reader, Routes, route
+from gorilla.api.parameters import Parameter, flag_parameter
 from gorilla.config.addresses import check_written
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import (
     AddMember,
     Change,
-    ChangeReport,
     DrainMember,
     MoveMember,
     RemoveMember,
@@ -28,9 +25,6 @@ from gorilla.wire.membership import (
     MoveMemberBody,
     RosterMemberBody,
     TransferBody,
-    flag_of,
-    member_key_of,
-    member_name_of,
     seconds_of,
 )
 from gorilla.wire.problems import ProblemCode as Code
@@ -38,136 +32,31 @@ from gorilla.wire.problems import ProblemCode as Code
 _MEMBERS: Final = "/api/v1/cluster/members"
 _MEMBER: Final = f"{_MEMBERS}/{{id}}"
 _DRAIN: Final = f"{_MEMBER}/drain"
-_LEADER: Final = "/api/v1/cluster/leader"
 
-_timeout_of = seconds_of(CHANGE_S_MIN, CHANGE_S_MAX)
+_PROBLEMS: Final = (Code.CHANGE_REFUSED, Code.MEMBER_NOT_FOUND, *WRITE)
 
-_BODY: Final = (Code.INVALID_JSON, Code.BODY_TOO_LARGE, Code.UNSUPPORTED_MEDIA_TYPE)
-_PROBLEMS: Final = (
-    Code.CHANGE_REFUSED,
-    Code.MEMBER_NOT_FOUND,
-    Code.NO_QUORUM,
-    Code.STARTING,
-    Code.DRAINING,
-    Code.OVERLOADED,
-    Code.OUTCOME_UNKNOWN,
-)
-_FLAG: Final[dict[str, object]] = {"type": "boolean", "default": False}
 _QUERY: Final = (
-    Parameter(
-        name="dry_run",
-        description="true: change nothing; report what would be done, or why it would be refused.",
-        schema=_FLAG,
+    flag_parameter(
+        "dry_run", "true: change nothing; report what would be done, or why it would be refused."
+    ),
+    flag_parameter(
+        "force",
+        "true: skip the checks that members are up and have caught up. This can leave the cluster "
+        "without a quorum. No other check is skipped.",
     ),
     Parameter(
-        name="force",
-        description="true: skip the checks that members are up and have caught up. This can leave "
-        "the cluster without a quorum. No other check is skipped.",
-        schema=_FLAG,
-    ),
-    Parameter(
-        name="timeout",
-        description="How long to wait for the change (seconds). A new member needs the time to "
-        "catch up.",
-        schema={
+        "timeout",
+        "How long to wait for the change (seconds). A new member needs the time to catch up.",
+        seconds_of(CHANGE_S_MIN, CHANGE_S_MAX),
+        {
             "type": "number",
             "minimum": CHANGE_S_MIN,
             "maximum": CHANGE_S_MAX,
             "default": CHANGE_S_DEFAULT,
         },
+        CHANGE_S_DEFAULT,
     ),
 )
-_SUCCESS: Final = Success(
-    status=200, description="What was done, and the cluster afterwards.", body=ChangeReportBody
-)
-
-
-class _ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """The options in the query of every change."""
-
-    dry_run: bool
-    force: bool
-    timeout_s: float
-
-
-class MembershipCalls:
-    """Handlers of ``/api/v1/cluster/members`` and ``/api/v1/cluster/leader``."""
-
-    def __init__(self, membership: MembershipService) -> None:
-        """Take the service behind the calls."""
-        self._membership = membership
-
-    async def add(self, call: Call) -> Answer:
-        """``POST /api/v1/cluster/members``."""
-        asked = _change_request_of(call)
-        body = await call.body()
-        name = body.required("name", member_name_of)
-        peer = body.required("peer", address_of)
-        http = body.required("http", address_of)
-        replaces = body.optional("replaces", member_key_of, None)
-        body.finish()
-        assert name is not None
-        assert peer is not None
-        assert http is not None
-        return await self._make(
-            AddMember(name=name, peer=peer, http=http, replaces=replaces), asked
-        )
-
-    async def remove(self, call: Call) -> Answer:
-        """``DELETE /api/v1/cluster/members/{id}``; a body is not read."""
-        member, asked = call.member(), _change_request_of(call)
-        call.errors.raise_if_any()
-        return await self._make(RemoveMember(member=member), asked)
-
-    async def move(self, call: Call) -> Answer:
-        """``PUT /api/v1/cluster/members/{id}``."""
-        member, asked = call.member(), _change_request_of(call)
-        body = await call.body()
-        if body.is_empty:
-            call.errors.add("peer", "is required, unless http is given")
-        peer = body.optional("peer", _optional_address_of, None)
-        http = body.optional("http", _optional_address_of, None)
-        body.finish()
-        return await self._make(MoveMember(member=member, peer=peer, http=http), asked)
-
-    async def transfer(self, call: Call) -> Answer:
-        """``POST /api/v1/cluster/leader``; the body may be left out."""
-        asked = _change_request_of(call)
-        body = await call.optional_body()
-        to = body.optional("to", member_key_of, None)
-        body.finish()
-        return await self._make(TransferLeadership(to=to), asked)
-
-    async def drain(self, call: Call) -> Answer:
-        """``POST /api/v1/cluster/members/{id}/drain``; a body is not read."""
-        return await self._set_draining(call, draining=True)
-
-    async def undrain(self, call: Call) -> Answer:
-        """``DELETE /api/v1/cluster/members/{id}/drain``; a body is not read."""
-        return await self._set_draining(call, draining=False)
-
-    async def _set_draining(self, call: Call, *, draining: bool) -> Answer:
-        member, asked = call.member(), _change_request_of(call)
-        call.errors.raise_if_any()
-        return await self._make(DrainMember(member=member, draining=draining), asked)
-
-    async def _make(self, change: Change, asked: _ChangeRequest) -> Answer:
-        report = await self._membership.change(
-            change, timeout_s=asked.timeout_s, force=asked.force, dry_run=asked.dry_run
-        )
-        return answer_json(_report_body(report))
-
-
-def _change_request_of(call: Call) -> _ChangeRequest:
-    """Read the query; its faults are recorded, and reported together with those of the body."""
-    query = call.query()
-    asked = _ChangeRequest(
-        dry_run=query.optional("dry_run", flag_of, default=False),
-        force=query.optional("force", flag_of, default=False),
-        timeout_s=query.optional("timeout", _timeout_of, CHANGE_S_DEFAULT),
-    )
-    query.note_unknown()
-    return asked
 
 
 def address_of(raw: bytes) -> str:
@@ -183,120 +72,153 @@ def address_of(raw: bytes) -> str:
     return str(address)
 
 
-def _optional_address_of(raw: bytes) -> str | None:
-    return address_of(raw)
+_ADDRESSES: Final = {"peer": address_of, "http": address_of}
 
 
-def _report_body(report: ChangeReport) -> ChangeReportBody:
-    members = sorted(report.members, key=lambda member: member.name)
-    return ChangeReportBody(
-        done=report.done,
-        steps=report.steps,
-        members=tuple(
-            RosterMemberBody(id=member.id, name=member.name, http=member.http, peer=member.peer)
-            for member in members
-        ),
-        quorum=report.quorum,
-        tolerates=report.tolerates,
+async def _options_of(call: Call) -> tuple[bool, bool, float]:
+    options = call.parameter("dry_run"), call.parameter("force"), call.parameter("timeout")
+    call.end_query()
+    return options
+
+
+_Options = Annotated[tuple[bool, bool, float], Reader(_options_of)]
+
+
+async def _new_addresses_of(call: Call) -> tuple[str | None, str | None]:
+    if (await call.body()).is_empty:
+        call.errors.add("peer", "is required, unless http is given")
+    return call.field("peer", None), call.field("http", None)
+
+
+class MembershipRoutes(Routes):
+    tag = "cluster"
+
+    def __init__(self, membership: MembershipService) -> None:
+        self._membership = membership
+
+    @route(
+        "POST",
+        _MEMBERS,
+        "addMember",
+        OPERATE,
+        query=_QUERY,
+        body=AddMemberBody,
+        rules=_ADDRESSES,
+        example={"name": "n4", "peer": "10.0.0.7:4100", "http": "10.0.0.7:4000"},
+        problems=_PROBLEMS,
     )
+    async def add(
+        self, _call: Call, options: _Options, name: str, peer: str, http: str, replaces: str | None
+    ) -> ChangeReportBody:
+        """Add a member, or replace one.
 
+        Adds a node that is running and waits to be added. It gets the data first, and a vote once
+        it has caught up. With replaces, that member is removed before the new one votes.
 
-def membership_routes(calls: MembershipCalls) -> tuple[Route, ...]:
-    """Return the routes that change the cluster."""
-    return (*_roster_routes(calls), *_leadership_routes(calls))
+        Returns:
+            What was done, and the cluster afterwards.
+        """
+        change = AddMember(name=name, peer=peer, http=http, replaces=replaces)
+        return await self._make(change, options)
 
+    @route("DELETE", _MEMBER, "removeMember", OPERATE, query=_QUERY, problems=_PROBLEMS)
+    async def remove(self, _call: Call, id_: str, options: _Options) -> ChangeReportBody:
+        """Remove a member.
 
-def _roster_routes(calls: MembershipCalls) -> tuple[Route, ...]:
-    return (
-        Route(
-            method="POST",
-            template=_MEMBERS,
-            operation_id="addMember",
-            handler=calls.add,
-            tag="cluster",
-            summary="Add a member, or replace one",
-            description="Adds a node that is running and waits to be added. It gets the data "
-            "first, and a vote once it has caught up. With replaces, that member is removed before "
-            "the new one votes.",
-            query=_QUERY,
-            body=AddMemberBody,
-            example={"name": "n4", "peer": "10.0.0.7:4100", "http": "10.0.0.7:4000"},
-            success=_SUCCESS,
-            problems=(*_BODY, *_PROBLEMS),
-        ),
-        Route(
-            method="DELETE",
-            template=_MEMBER,
-            operation_id="removeMember",
-            handler=calls.remove,
-            tag="cluster",
-            summary="Remove a member",
-            description="The member loses its vote and its node stops. Its id can never be used by "
-            "a member again. A leader hands over leadership first.",
-            query=_QUERY,
-            success=_SUCCESS,
-            problems=_PROBLEMS,
-        ),
-        Route(
-            method="PUT",
-            template=_MEMBER,
-            operation_id="moveMember",
-            handler=calls.move,
-            tag="cluster",
-            summary="Change a member's addresses",
-            description="Tells every member the new addresses. Nobody's vote changes.",
-            query=_QUERY,
-            body=MoveMemberBody,
-            body_fields_min=1,
-            example={"peer": "10.0.0.8:4100"},
-            success=_SUCCESS,
-            problems=(*_BODY, *_PROBLEMS),
-        ),
+        The member loses its vote and its node stops. Its id can never be used by a member again. A
+        leader hands over leadership first.
+
+        Returns:
+            What was done, and the cluster afterwards.
+        """
+        return await self._make(RemoveMember(member=id_), options)
+
+    @route(
+        "PUT",
+        _MEMBER,
+        "moveMember",
+        OPERATE,
+        query=_QUERY,
+        body=MoveMemberBody,
+        body_schema={"minProperties": 1},
+        rules=_ADDRESSES,
+        example={"peer": "10.0.0.8:4100"},
+        problems=_PROBLEMS,
     )
+    async def move(
+        self,
+        _call: Call,
+        id_: str,
+        options: _Options,
+        addresses: Annotated[tuple[str | None, str | None], Reader(_new_addresses_of)],
+    ) -> ChangeReportBody:
+        """Change a member's addresses.
 
+        Tells every member the new addresses. Nobody's vote changes.
 
-def _leadership_routes(calls: MembershipCalls) -> tuple[Route, ...]:
-    return (
-        Route(
-            method="POST",
-            template=_LEADER,
-            operation_id="transferLeadership",
-            handler=calls.transfer,
-            tag="cluster",
-            summary="Transfer leadership",
-            description="Makes another member the leader. No answered request is lost; writes are "
-            "delayed for a moment.",
-            query=_QUERY,
-            body=TransferBody,
-            body_required=False,
-            example={"to": "n2"},
-            success=_SUCCESS,
-            problems=(*_BODY, *_PROBLEMS),
-        ),
-        Route(
-            method="POST",
-            template=_DRAIN,
-            operation_id="drainMember",
-            handler=calls.drain,
-            tag="cluster",
-            summary="Drain a member",
-            description="The member's /_ready reports that it is not ready, so load balancers send "
-            "it no requests, and the member does not lead. It still votes, and still serves the "
-            "requests that reach it.",
-            query=_QUERY,
-            success=_SUCCESS,
-            problems=_PROBLEMS,
-        ),
-        Route(
-            method="DELETE",
-            template=_DRAIN,
-            operation_id="undrainMember",
-            handler=calls.undrain,
-            tag="cluster",
-            summary="Stop draining a member",
-            description="The member's /_ready reports its real state again.",
-            query=_QUERY,
-            success=_SUCCESS,
-            problems=_PROBLEMS,
-        ),
+        Returns:
+            What was done, and the cluster afterwards.
+        """
+        peer, http = addresses
+        return await self._make(MoveMember(member=id_, peer=peer, http=http), options)
+
+    @route(
+        "POST",
+        "/api/v1/cluster/leader",
+        "transferLeadership",
+        OPERATE,
+        query=_QUERY,
+        body=TransferBody,
+        body_required=False,
+        example={"to": "n2"},
+        problems=_PROBLEMS,
     )
+    async def transfer(self, _call: Call, options: _Options, to: str | None) -> ChangeReportBody:
+        """Transfer leadership.
+
+        Makes another member the leader. No answered request is lost; writes are delayed for a
+        moment.
+
+        Returns:
+            What was done, and the cluster afterwards.
+        """
+        return await self._make(TransferLeadership(to=to), options)
+
+    @route("POST", _DRAIN, "drainMember", OPERATE, query=_QUERY, problems=_PROBLEMS)
+    async def drain(self, _call: Call, id_: str, options: _Options) -> ChangeReportBody:
+        """Drain a member.
+
+        The member's /_ready reports that it is not ready, so load balancers send it no requests,
+        and the member does not lead. It still votes, and still serves the requests that reach it.
+
+        Returns:
+            What was done, and the cluster afterwards.
+        """
+        return await self._make(DrainMember(member=id_, draining=True), options)
+
+    @route("DELETE", _DRAIN, "undrainMember", OPERATE, query=_QUERY, problems=_PROBLEMS)
+    async def undrain(self, _call: Call, id_: str, options: _Options) -> ChangeReportBody:
+        """Stop draining a member.
+
+        The member's /_ready reports its real state again.
+
+        Returns:
+            What was done, and the cluster afterwards.
+        """
+        return await self._make(DrainMember(member=id_, draining=False), options)
+
+    async def _make(self, change: Change, options: _Options) -> ChangeReportBody:
+        dry_run, force, timeout_s = options
+        report = await self._membership.change(
+            change, timeout_s=timeout_s, force=force, dry_run=dry_run
+        )
+        return ChangeReportBody(
+            done=report.done,
+            steps=report.steps,
+            members=tuple(
+                RosterMemberBody(id=one.id, name=one.name, http=one.http, peer=one.peer)
+                for one in sorted(report.members, key=lambda member: member.name)
+            ),
+            quorum=report.quorum,
+            tolerates=report.tolerates,
+        )

@@ -2,15 +2,17 @@
 
 from typing import Final
 
+from msgspec import UNSET
 from prometheus_client import CollectorRegistry, generate_latest
 
-from gorilla.api.http.answers import Answer, answer_json
-from gorilla.api.requests import Call
+from gorilla.api.calls import Call
+from gorilla.api.declaration import PUBLIC, Routes, route
+from gorilla.api.http.answers import Answer
+from gorilla.api.parameters import Parameter, choice_parameter
 from gorilla.api.shared_answers import SharedAnswers
-from gorilla.service.cluster import ClusterService, Readiness
+from gorilla.service.cluster import ClusterService
 from gorilla.wire.cluster import CheckBody, HealthBody, ReadyBody
-from gorilla.wire.fields import one_of
-from gorilla.wire.problems import ProblemCode, ProblemError
+from gorilla.wire.problems import ProblemCode as Code, ProblemError
 
 METRICS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -20,63 +22,77 @@ for them, and the node does nothing else meanwhile: without it, one client could
 
 PAUSE_S_MAX: Final = 0.5
 
-_role_of = one_of("leader")
 
-
-class MachineCalls:
-    """Handlers of ``/_health``, ``/_ready`` and ``/metrics``."""
+class MonitoringRoutes(Routes):
+    tag = "machines"
 
     def __init__(self, cluster: ClusterService, registry: CollectorRegistry) -> None:
-        """Take the cluster service and the registry of metrics."""
         self._cluster = cluster
         self._registry = registry
         self._shared = SharedAnswers(PAUSE, PAUSE_S_MAX)
 
-    async def health(self, _call: Call) -> Answer:
-        """``GET /_health``: 200 for as long as the event loop runs."""
-        return answer_json(HealthBody())
+    @route("GET", "/_health", "getHealth", PUBLIC, while_starting=True)
+    async def health(self, _call: Call) -> HealthBody:
+        """Check whether the process is alive.
 
-    async def ready(self, call: Call) -> Answer:
-        """``GET /_ready``: 200 if this node should get requests, or else 503 with the reason."""
-        query = call.query()
-        verbose = query.optional("verbose", str, None) is not None
-        role = query.optional("role", _role_of, None)
-        query.finish()
+        200 as long as the process can answer at all.
+
+        Returns:
+            The process is alive.
+        """
+        return HealthBody()
+
+    @route(
+        "GET",
+        "/_ready",
+        "getReadiness",
+        PUBLIC,
+        query=(
+            Parameter("verbose", "If given, the answer lists the checks.", str, {"type": "string"}),
+            choice_parameter("role", "leader: 200 only on the leader.", ("leader",)),
+        ),
+        while_starting=True,
+        problems=(Code.NO_QUORUM, Code.STARTING, Code.DRAINING, Code.NOT_LEADER),
+    )
+    async def ready(self, _call: Call, verbose: str | None, role: str | None) -> ReadyBody:
+        """Check whether the node is ready for requests.
+
+        200 if the node knows a leader, has caught up and is not stopping.
+
+        Returns:
+            The node is ready.
+        """
         readiness = self._cluster.readiness()
-        checks = _check_bodies(readiness) if verbose else ()
+        extra: dict[str, object] = {} if verbose is None else {"checks": readiness.checks}
         if not readiness.ready:
-            raise _not_ready(readiness, checks)
+            raise _not_ready([check for check in readiness.checks if not check.ok], extra)
         if role is not None and not readiness.is_leader:
-            raise ProblemError(
-                ProblemCode.NOT_LEADER,
-                extra={"checks": checks} if checks else None,
-            )
-        if verbose:
-            return answer_json(ReadyBody(ready=True, leader=readiness.is_leader, checks=checks))
-        return answer_json(ReadyBody(ready=True, leader=readiness.is_leader))
+            raise ProblemError(Code.NOT_LEADER, extra=extra)
+        checks = UNSET if verbose is None else readiness.checks
+        return ReadyBody(ready=True, leader=readiness.is_leader, checks=checks)
 
+    @route("GET", "/metrics", "getMetrics", PUBLIC, while_starting=True, media_type=METRICS_TYPE)
     async def metrics(self, _call: Call) -> Answer:
-        """``GET /metrics``."""
+        """Metrics.
+
+        The node's metrics, for Prometheus.
+
+        Returns:
+            Metrics.
+        """
         return Answer(200, await self._shared.find(None, self._collect), METRICS_TYPE)
 
     async def _collect(self) -> bytes:
         return generate_latest(self._registry)
 
 
-def _check_bodies(readiness: Readiness) -> tuple[CheckBody, ...]:
-    return tuple(
-        CheckBody(name=check.name, ok=check.ok, detail=check.detail) for check in readiness.checks
-    )
-
-
-def _not_ready(readiness: Readiness, checks: tuple[CheckBody, ...]) -> ProblemError:
-    failed = [check for check in readiness.checks if not check.ok]
+def _not_ready(failed: list[CheckBody], extra: dict[str, object]) -> ProblemError:
     names = {check.name for check in failed}
     if "not_draining" in names:
-        code = ProblemCode.DRAINING
+        code = Code.DRAINING
     elif "leader_known" in names:
-        code = ProblemCode.NO_QUORUM
+        code = Code.NO_QUORUM
     else:
-        code = ProblemCode.STARTING
+        code = Code.STARTING
     detail = "Not ready: " + "; ".join(check.detail for check in failed) + "."
-    return ProblemError(code, detail, extra={"checks": checks} if checks else None)
+    return ProblemError(code, detail, extra=extra)

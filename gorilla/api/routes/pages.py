@@ -1,18 +1,16 @@
-"""Documents that are the same for every request: the API document, its page, the dashboard."""
+"""Answers that are the same for every request: the API document, its page, the dashboard."""
 
-import base64
 import gzip
-import hashlib
 import re
 from collections.abc import Sequence
 from typing import Final
 
+from gorilla.api.calls import Call
+from gorilla.api.declaration import PUBLIC, Route, Routes, route
 from gorilla.api.dependencies import Page
 from gorilla.api.document.openapi import document_of
-from gorilla.api.document.page import docs_page, script_source, style_source
-from gorilla.api.http.answers import Answer, encode_json
-from gorilla.api.requests import Call
-from gorilla.api.router import Route
+from gorilla.api.document.page import SECURITY_POLICY, docs_page
+from gorilla.api.http.answers import JSON, Answer, encode_json
 
 _HTML: Final = "text/html; charset=utf-8"
 _TAKES_GZIP: Final = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
@@ -37,40 +35,63 @@ class _WebPage:
         return Answer(200, self._compressed, _HTML, headers=headers)
 
 
-class Documents:
-    """Handlers of ``/``, ``/docs`` and ``/openapi.json``."""
+def _describe(routes: Sequence[Route], version: str) -> tuple[bytes, _WebPage]:
+    document = document_of(routes, version)
+    everyday = sorted((one.everyday, one.operation_id) for one in routes if one.everyday)
+    page = docs_page(document, [operation_id for _, operation_id in everyday])
+    return encode_json(document), _WebPage(page.encode(), SECURITY_POLICY)
 
-    def __init__(self, dashboard: Page) -> None:
-        """Take the dashboard; :meth:`describe` makes the others."""
-        self._dashboard = _WebPage(dashboard.html, dashboard.security_policy)
-        self._docs = _WebPage(b"", "")
-        self._openapi = b""
 
-    def describe(self, routes: Sequence[Route], version: str) -> None:
-        """Create the API document and its page from the routes, once, since these never change."""
-        document = document_of(routes, version)
-        self._openapi = encode_json(document)
-        policy = (
-            f"default-src 'none'; script-src {_digest(script_source())}; "
-            f"style-src {_digest(style_source())}; base-uri 'none'; form-action 'none'; "
-            "frame-ancestors 'none'"
-        )
-        self._docs = _WebPage(docs_page(document).encode(), policy)
+class DocumentRoutes(Routes):
+    tag = "people"
 
+    def __init__(self, routes: Sequence[Route], version: str) -> None:
+        self._openapi, self._docs = _describe(routes, version)
+
+    @route(
+        "GET",
+        "/openapi.json",
+        "getApiDocument",
+        PUBLIC,
+        while_starting=True,
+        media_type=JSON,
+        tag="machines",
+    )
     async def openapi(self, _call: Call) -> Answer:
-        """``GET /openapi.json``."""
+        """This document.
+
+        The API as OpenAPI 3.1.
+
+        Returns:
+            The document.
+        """
         return Answer(200, self._openapi)
 
+    @route("GET", "/docs", "getDocsPage", PUBLIC, while_starting=True, media_type=_HTML)
     async def docs(self, call: Call) -> Answer:
-        """``GET /docs``."""
+        """This document as a page.
+
+        Every call of the API, as a web page.
+
+        Returns:
+            The page.
+        """
         return self._docs.answer(call)
 
+
+class DashboardRoutes(Routes):
+    tag = "people"
+
+    def __init__(self, page: Page) -> None:
+        self._page = _WebPage(page.html, page.security_policy)
+
+    @route("GET", "/", "getDashboard", PUBLIC, while_starting=True, media_type=_HTML)
     async def dashboard(self, call: Call) -> Answer:
-        """``GET /``."""
-        return self._dashboard.answer(call)
+        """Dashboard.
 
+        Members, leader and held locks, live.
 
-def _digest(source: str) -> str:
-    """Return what allows a script or a style with this text in a security policy."""
-    digest = base64.b64encode(hashlib.sha256(source.encode()).digest()).decode()
-    return f"'sha256-{digest}'"
+        Returns:
+            The page.
+        """
+        return self._page.answer(call)

@@ -1,34 +1,19 @@
-"""The calls on sessions, with their routes."""
+"""Calls on sessions."""
 
 from typing import Final
 
-from gorilla.api.http.answers import Answer, answer_json, no_content
-from gorilla.api.presentation import (
-    answer_session_state,
-    listed_session_body,
-    session_body,
-    session_state_body,
-)
-from gorilla.api.problems import refused
-from gorilla.api.replays import opened
-from gorilla.api.requests import Call
-from gorilla.api.route_parts import (
-    BODY,
-    NOT_SERVED,
-    WRITE,
-    follows,
-    page_size,
-    page_size_in,
-    replayed_header,
-)
-from gorilla.api.router import Route, Success
+from gorilla.api.calls import Call
+from gorilla.api.declaration import OPERATE, READ, WRITE, Links, Need, Routes, route
+from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.parameters import page_size
+from gorilla.api.presentation import listed_session_body, session_body, session_state_body
 from gorilla.domain.access import Right
 from gorilla.domain.holders import holder_of
-from gorilla.domain.outcomes import SessionAlive, SessionEnded, SessionNotFound
+from gorilla.domain.outcomes import SessionAlive, SessionEnded
 from gorilla.domain.state.working_state import Used
 from gorilla.service.access.rights import ANYBODY, Caller
-from gorilla.service.locks.sessions import SessionService
-from gorilla.wire.fields import metadata_of, owner_of, timeout_ms_of
+from gorilla.service.locks.sessions import SessionView
+from gorilla.service.replication.submission import Key
 from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.sessions import (
     KeepSessionBody,
@@ -41,183 +26,137 @@ from gorilla.wire.sessions import (
 _SESSIONS: Final = "/api/v1/sessions"
 _SESSION: Final = f"{_SESSIONS}/{{session}}"
 
-_FOLLOWS: Final = follows(
-    {"session": "$response.body#/id"}, "keepSession", "showSession", "endSession"
+_HOLDER: Final = Need(Right.LOCK, in_grace=True, rate_limited=False)
+
+_LINKS: Final = Links(
+    ("keepSession", "showSession", "endSession"), {"session": "$response.body#/id"}
 )
 
 
-class SessionCalls:
-    """Handlers of ``/api/v1/sessions``."""
+class SessionRoutes(Routes):
+    tag = "sessions"
 
-    def __init__(self, sessions: SessionService) -> None:
-        """Take the service behind the calls."""
-        self._sessions = sessions
+    def __init__(self, deps: ApiDependencies) -> None:
+        self._sessions = deps.sessions
 
-    async def open(self, call: Call) -> Answer:
-        """``POST /api/v1/sessions``."""
-        body = await call.body()
-        holder = body.required("owner", owner_of)
-        ttl_ms = body.required("ttl", timeout_ms_of)
-        metadata = body.optional("metadata", metadata_of, b"[]")
-        key = call.key(body)
-        body.finish()
-        assert holder is not None
-        assert ttl_ms is not None
+    @route(
+        "POST",
+        _SESSIONS,
+        "openSession",
+        Need(Right.LOCK, makes_holder=True),
+        body=OpenSessionBody,
+        example={"owner": "worker-1", "ttl": 15, "metadata": ["host-a"]},
+        in_batch=True,
+        status=201,
+        links=_LINKS,
+        problems=(Code.QUOTA_EXCEEDED, *WRITE),
+    )
+    async def open_session(
+        self, call: Call, owner: str, ttl_ms: int, metadata: bytes = b"[]", key: Key | None = None
+    ) -> SessionBody:
+        """Begin a session.
+
+        Locks that are acquired with the session's id last as long as the session. The session lasts
+        for ttl after each heartbeat. When it ends, all of its locks are released.
+
+        Returns:
+            The session has begun.
+        """
         caller = call.caller
-        if caller is not ANYBODY:
-            caller.require(Right.LOCK, owner=holder)
-        asked = self._sessions.open(
-            holder=holder_of(holder, caller.holder_identity),
+        caller.require(Right.LOCK, owner=owner)
+        opening = self._sessions.open(
+            holder=holder_of(owner, caller.holder_identity),
             ttl_ms=ttl_ms,
             metadata=metadata,
             key=key,
-            is_gone=call.is_gone,
+            is_gone=call.request.is_gone,
         )
-        if caller is not ANYBODY:
-            asked = caller.within(Used.SESSIONS, lambda: 1, asked)
-        return _answer(opened(await asked), status=201)
+        alive = call.expect(await caller.within(Used.SESSIONS, lambda: 1, opening), SessionAlive)
+        return session_body(alive.session, alive.remaining_ms, may_be_over=call.replayed)
 
-    async def list(self, call: Call) -> Answer:
-        """``GET /api/v1/sessions``."""
-        query = call.query()
-        limit = page_size_in(query)
-        query.finish()
+    @route(
+        "PUT",
+        _SESSION,
+        "keepSession",
+        _HOLDER,
+        body=KeepSessionBody,
+        body_required=False,
+        example={},
+        in_batch=True,
+        links=_LINKS,
+        problems=(Code.SESSION_NOT_FOUND, *WRITE),
+    )
+    async def keep(self, call: Call, session: str, key: Key | None) -> SessionBody:
+        """Keep a session alive.
+
+        A heartbeat: the session and all of its locks last for ttl from now on.
+
+        Returns:
+            The session is extended.
+        """
+        await self._require(call.caller, session)
+        alive = call.expect(await self._sessions.keep(session, key=key), SessionAlive)
+        return session_body(alive.session, alive.remaining_ms, may_be_over=call.replayed)
+
+    @route(
+        "GET",
+        _SESSIONS,
+        "listSessions",
+        OPERATE,
+        query=(page_size("sessions"),),
+        problems=(Code.STARTING,),
+    )
+    async def list_sessions(self, _call: Call, limit: int) -> SessionListBody:
+        """List the sessions.
+
+        The sessions that began first, without their ids, which are secrets. The answer comes from
+        the node's own copy, so this also works without a quorum.
+
+        Returns:
+            The sessions.
+        """
         listed, count = await self._sessions.list(limit)
-        sessions = tuple(map(listed_session_body, listed))
-        return answer_json(SessionListBody(sessions=sessions, count=count))
+        return SessionListBody(sessions=tuple(map(listed_session_body, listed)), count=count)
 
-    async def keep(self, call: Call) -> Answer:
-        """``PUT /api/v1/sessions/{session}``; the body may be left out."""
-        session = call.secret("session")
-        body = await call.optional_body()
-        key = call.key(body)
-        body.finish()
-        await self._require(call.caller, session)
-        return _answer(opened(await self._sessions.keep(session, key=key)), status=200)
+    @route(
+        "GET",
+        _SESSION,
+        "showSession",
+        Need(Right.LOCK, in_grace=True),
+        problems=(Code.SESSION_NOT_FOUND, *READ),
+    )
+    async def show(self, call: Call, session: str) -> SessionStateBody:
+        """Look at a session.
 
-    async def show(self, call: Call) -> Answer:
-        """``GET /api/v1/sessions/{session}``."""
-        session = call.secret("session")
-        call.errors.raise_if_any()
-        await self._require(call.caller, session)
-        found = await self._sessions.show(session)
-        if isinstance(found, SessionNotFound):
-            raise refused(found, replayed=False)
-        return answer_session_state(session_state_body(found))
+        Says how much longer the session lasts, which locks it holds and what it waits for. The
+        answer is linearizable. This call is not a heartbeat.
 
-    async def end(self, call: Call) -> Answer:
-        """``DELETE /api/v1/sessions/{session}``; a body is not read."""
-        session, key = call.secret("session"), call.key()
-        call.errors.raise_if_any()
+        Returns:
+            The session is alive.
+        """
         await self._require(call.caller, session)
-        outcome, replayed = opened(await self._sessions.end(session, key=key))
-        if isinstance(outcome, SessionEnded):
-            return no_content(replayed_header(replayed=replayed))
-        raise refused(outcome, replayed=replayed)
+        return session_state_body(call.expect(await self._sessions.show(session), SessionView))
+
+    @route(
+        "DELETE",
+        _SESSION,
+        "endSession",
+        _HOLDER,
+        in_batch=True,
+        problems=(Code.SESSION_NOT_FOUND, *WRITE),
+    )
+    async def end(self, call: Call, session: str, key: Key | None) -> None:
+        """End a session.
+
+        Releases all locks of the session and ends its waits.
+
+        Returns:
+            The session has ended.
+        """
+        await self._require(call.caller, session)
+        call.expect(await self._sessions.end(session, key=key), SessionEnded)
 
     async def _require(self, caller: Caller, session: str) -> None:
         if caller is not ANYBODY:
             holder, locks = await self._sessions.holder_and_locks(session, caller.identity.name)
             caller.require_session(holder, locks)
-
-
-def _answer(given: tuple[object, bool], *, status: int) -> Answer:
-    outcome, replayed = given
-    if not isinstance(outcome, SessionAlive):
-        raise refused(outcome, replayed=replayed)
-    least_ms = 0 if replayed else 1
-    body = session_body(outcome.session, outcome.remaining_ms, least_ms=least_ms)
-    return answer_json(body, status, replayed_header(replayed=replayed))
-
-
-def session_routes(calls: SessionCalls) -> tuple[Route, ...]:
-    """Return the routes of sessions."""
-    return (*_life_routes(calls), *_end_routes(calls))
-
-
-def _life_routes(calls: SessionCalls) -> tuple[Route, ...]:
-    return (
-        Route(
-            method="POST",
-            template=_SESSIONS,
-            operation_id="openSession",
-            handler=calls.open,
-            tag="sessions",
-            is_operation=True,
-            summary="Begin a session",
-            description="Locks that are acquired with the session's id last as long as the "
-            "session. The session lasts for ttl after each heartbeat. When it ends, all of its "
-            "locks are released.",
-            takes_key=True,
-            body=OpenSessionBody,
-            example={"owner": "worker-1", "ttl": 15, "metadata": ["host-a"]},
-            success=Success(
-                status=201, description="The session has begun.", body=SessionBody, follows=_FOLLOWS
-            ),
-            problems=(*BODY, Code.QUOTA_EXCEEDED, *WRITE),
-        ),
-        Route(
-            method="PUT",
-            template=_SESSION,
-            operation_id="keepSession",
-            handler=calls.keep,
-            tag="sessions",
-            is_operation=True,
-            summary="Keep a session alive",
-            description="A heartbeat: the session and all of its locks last for ttl from now on.",
-            takes_key=True,
-            body=KeepSessionBody,
-            body_required=False,
-            example={},
-            success=Success(
-                status=200,
-                description="The session is extended.",
-                body=SessionBody,
-                follows=_FOLLOWS,
-            ),
-            problems=(*BODY, Code.SESSION_NOT_FOUND, *WRITE),
-        ),
-    )
-
-
-def _end_routes(calls: SessionCalls) -> tuple[Route, ...]:
-    return (
-        Route(
-            method="GET",
-            template=_SESSIONS,
-            operation_id="listSessions",
-            handler=calls.list,
-            tag="sessions",
-            summary="List the sessions",
-            description="The sessions that began first, without their ids, which are secrets. The "
-            "answer comes from the node's own copy, so this also works without a quorum.",
-            query=(page_size("sessions"),),
-            success=Success(status=200, description="The sessions.", body=SessionListBody),
-            problems=(Code.STARTING,),
-        ),
-        Route(
-            method="GET",
-            template=_SESSION,
-            operation_id="showSession",
-            handler=calls.show,
-            tag="sessions",
-            summary="Look at a session",
-            description="Says how much longer the session lasts, which locks it holds and what it "
-            "waits for. The answer is linearizable. This call is not a heartbeat.",
-            success=Success(status=200, description="The session is alive.", body=SessionStateBody),
-            problems=(Code.SESSION_NOT_FOUND, *NOT_SERVED),
-        ),
-        Route(
-            method="DELETE",
-            template=_SESSION,
-            operation_id="endSession",
-            handler=calls.end,
-            tag="sessions",
-            is_operation=True,
-            summary="End a session",
-            description="Releases all locks of the session and ends its waits.",
-            takes_key=True,
-            success=Success(status=204, description="The session has ended."),
-            problems=(Code.SESSION_NOT_FOUND, *WRITE),
-        ),
-    )

@@ -24,7 +24,7 @@ from gorilla.api.http.tls import TlsCounts
 from gorilla.daemon.node.services import Services
 from gorilla.domain.table import LockTable
 from gorilla.service.background import WORK
-from gorilla.service.certificate_health import CertificateHealth
+from gorilla.service.cluster import CertificateHealth
 from gorilla.service.history.writer import HistoryHealth
 from gorilla.service.ports import Clock, Consensus, ConsensusView, Role
 from gorilla.service.snapshots.writer import SnapshotHealth

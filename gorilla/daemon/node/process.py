@@ -15,7 +15,7 @@ from typing import Final
 import uvloop
 from prometheus_client import CollectorRegistry
 
-from gorilla.api.app import build_app
+from gorilla.api.app import Api
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.http.server import HttpServer, ListenError
 from gorilla.config import ClusterConfig, MemberConfig
@@ -326,16 +326,16 @@ class NodeProcess:
         return driver, changes
 
     async def _serve(self, services: Services, membership: MembershipService) -> HttpServer:
-        api = build_app(
+        api = Api(
             ApiDependencies(
                 node=self._member.name,
                 version=self._version,
                 locks=services.locks,
                 overviews=services.overviews,
                 history=services.history,
-                repairs=services.repairs,
+                commands=services.commands,
                 sessions=services.sessions,
-                policies=services.policies,
+                reads=services.reads,
                 access=services.access,
                 audit=services.audit,
                 tokens=services.tokens,
@@ -349,7 +349,7 @@ class NodeProcess:
             )
         )
         bind = self._member.http_bind
-        server = services.traced(api).server()
+        server = api.server(None if services.spans is None else services.spans.traced(api))
         await server.listen(bind.host, bind.port, services.tls)
         log.info("serving %s, as %s of the cluster", self._member.http, self._member.name)
         warn_about_access(services.access, bind, services.cluster)

@@ -25,8 +25,6 @@ from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, Histor
 from gorilla.service.history.records import Retention
 from gorilla.service.history.writer import HistoryWriter
 from gorilla.service.locks.overviews import OverviewService
-from gorilla.service.locks.policies import PolicyService
-from gorilla.service.locks.repairs import RepairService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import Clock, Consensus
@@ -40,7 +38,6 @@ from gorilla.service.snapshots.archive import StoredSnapshot
 from gorilla.service.snapshots.writer import SnapshotWriter
 
 if TYPE_CHECKING:
-    from gorilla.api.app import Api
     from gorilla.storage.history import PostgresHistory
     from gorilla.storage.snapshots import PostgresSnapshots
 
@@ -77,8 +74,8 @@ class Services:
         )
         self.replica = replica = make_replica(clock, proposals.resolve, proposals.refused, origin)
         settings = _lock_settings(config)
-        commands = Submitter(proposals, replica, loop, settings)
-        reads = ReadPoints(consensus, replica, loop, settings)
+        self.commands = commands = Submitter(proposals, replica, loop, settings)
+        self.reads = reads = ReadPoints(consensus, replica, loop, settings)
         self.events = EventLog(replica)
 
         # What is kept in PostgreSQL. Without a database, these parts do nothing.
@@ -133,9 +130,7 @@ class Services:
         )
         self.locks = LockService(commands, reads)
         self.overviews = OverviewService(self.locks, reads, self.events, loop)
-        self.repairs = RepairService(commands, reads)
         self.sessions = SessionService(commands, reads)
-        self.policies = PolicyService(commands, reads)
         self.tokens = TokenService(commands, reads)
         self.feed = EventFeed(
             EventService(self.events, consensus, self.cluster), http_limits(config)
@@ -163,12 +158,6 @@ class Services:
         """Take note of a change of the leader, the term or a connection to a member."""
         self.proposals.poke()
         self._incidents.look()
-
-    def traced(self, api: "Api") -> "Api":
-        """Return ``api``, with spans of its requests if they are asked for."""
-        if self.spans is not None:
-            self.spans.follow(api)
-        return api
 
     async def close(self) -> None:
         """End all pending requests, and close the connections to the database."""

@@ -43,7 +43,7 @@ from gorilla.wire.problems import ProblemError
 if TYPE_CHECKING:
     from gorilla.api.app import Api
     from gorilla.api.http.answers import Answer
-    from gorilla.api.http.request import Request
+    from gorilla.api.http.request import Handler, Request
 
 LAST_SPANS_S: Final = 1.0
 """Time for which a stopping node waits until its last spans are sent (seconds)."""
@@ -123,9 +123,9 @@ class Spans:
         """Return a :class:`LockReplica` that tells when entries are committed."""
         return _TracedReplica(self, clock, resolve, refused, origin)
 
-    def follow(self, api: "Api") -> None:
-        """Make spans for the requests to ``api`` from now on."""
-        api.entry = partial(self._handle, api)
+    def traced(self, api: "Api") -> "Handler":
+        """Return the handler of ``api``, with spans of its requests."""
+        return partial(self._handle, api)
 
     async def _handle(self, api: "Api", request: "Request") -> "Answer":
         if not request.target.startswith(_TRACED):

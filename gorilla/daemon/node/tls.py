@@ -13,7 +13,7 @@ from gorilla.config.sections import TlsSection
 from gorilla.consensus.peers.network import PeerOptions
 from gorilla.consensus.peers.tls import PeerTls
 from gorilla.service.background import Recurring
-from gorilla.service.certificate_health import CertificateHealth
+from gorilla.service.cluster import CertificateHealth
 from gorilla.service.ports import Clock
 from gorilla.tls.files import CertificateError, CertificateFiles, Check
 from gorilla.tls.names import member_names

@@ -14,7 +14,7 @@ from gorilla.domain.access import (
     RevokeAccessToken,
     RotateAccessToken,
 )
-from gorilla.domain.outcomes import Done, Full, NotFound
+from gorilla.domain.outcomes import Done, Full, NotFound, Outcome
 from gorilla.service.access.authentication import TOKEN_PREFIX, digest_of
 from gorilla.service.pacing import LongReads
 from gorilla.service.replication.moments import ReadPoints
@@ -68,7 +68,7 @@ class TokenService:
         """
         token = "" if digest is not None else new_token()
         digest = digest or digest_of(token)
-        outcome = await self._commands.submit_if_known(
+        outcome = await self._commands.submit_if_supported(
             CreateAccessToken(name, digest, grants, by, ttl_ms), None
         )
         if isinstance(outcome, Full) or outcome == Done(changed=False):
@@ -82,7 +82,7 @@ class TokenService:
         """Replace a token by a new one; the old one stays valid for ``overlap_ms``."""
         token = "" if digest is not None else new_token()
         digest = digest or digest_of(token)
-        outcome = await self._commands.submit_if_known(
+        outcome = await self._commands.submit_if_supported(
             RotateAccessToken(name, digest, overlap_ms), None
         )
         if isinstance(outcome, NotFound):
@@ -90,11 +90,9 @@ class TokenService:
         assert isinstance(outcome, Done)
         return self._made(name, token)
 
-    async def revoke(self, name: str) -> Done | NotFound:
+    async def revoke(self, name: str) -> Outcome:
         """End a token. When this returns, this node refuses it; the others follow at once."""
-        outcome = await self._commands.submit_if_known(RevokeAccessToken(name), None)
-        assert isinstance(outcome, Done | NotFound)
-        return outcome
+        return await self._commands.submit_if_supported(RevokeAccessToken(name), None)
 
     async def list(self) -> tuple[AccessToken, ...]:
         """Return all tokens in order of their names."""

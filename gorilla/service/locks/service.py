@@ -7,31 +7,24 @@ import asyncio
 import contextlib
 from hashlib import blake2b
 
+import msgspec
 from msgspec.structs import replace
 
 from gorilla.domain import limits
-from gorilla.domain.commands import Acquire, AcquireAll, Release, ReleaseFailed, Renew
+from gorilla.domain.commands import (
+    Acquire,
+    AcquireAll,
+    Release,
+    ReleaseAll,
+    ReleaseFailed,
+    Renew,
+    RenewAll,
+)
 from gorilla.domain.holders import INSTANCE_CHARS, with_instance
 from gorilla.domain.outcomes import (
-    Cooling,
-    Deadlock,
-    Full,
-    Granted,
-    GrantedAll,
-    Held,
-    KeyConflict,
-    Mismatch,
     NotFound,
-    NotHolder,
     Outcome,
-    PolicyRefused,
-    Recovering,
-    Released,
-    Renewed,
-    Replayed,
-    Reserved,
     SessionNotFound,
-    TtlTooShort,
 )
 from gorilla.domain.versions import REPAIR_LEVEL, REUSE_LEVEL
 from gorilla.service.access.rights import holder_for
@@ -42,60 +35,34 @@ from gorilla.service.locks.names import (
     proved_as,
     release_of_passing,
     renamed,
+    stored_name,
     ways_to,
 )
 from gorilla.service.locks.reads import (
-    LOOKED_AT_MAX,
-    PAGE_MAX,
-    LeasePage,
-    LeaseView,
     LockReader,
-    LockView,
-    WaiterView,
 )
 from gorilla.service.locks.waits import WaitEnded, Waits
-from gorilla.service.replication.keys import Key
-from gorilla.service.replication.moments import ReadPoints, left_ms, replayed_now
+from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import IsGone
-from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import (
-    SECRET_CHARS,
+    Key,
     Submitter,
+    aged,
     may_be_secret,
-    new_secret,
 )
-from gorilla.service.settings import LockSettings
 from gorilla.wire.idempotency import instance_in
 
-__all__ = [
-    "LOOKED_AT_MAX",
-    "PAGE_MAX",
-    "SECRET_CHARS",
-    "LeasePage",
-    "LeaseView",
-    "LockService",
-    "LockSettings",
-    "LockView",
-    "WaiterView",
-    "new_secret",
-]
 
-NotGranted = (
-    Held
-    | Reserved
-    | Cooling
-    | Mismatch
-    | Deadlock
-    | PolicyRefused
-    | SessionNotFound
-    | NotHolder
-    | Full
-    | Recovering
-    | KeyConflict
-    | Replayed
-    | WaitEnded
-)
-"""The outcomes of an acquire other than a present lease."""
+class FencingCheck(msgspec.Struct, frozen=True):
+    """What is known about a fencing token, as of one moment."""
+
+    is_current: bool
+    """Whether it belongs to a present holder."""
+    is_held: bool
+    largest: int | None
+    """The largest token ever granted for the lock; None when none is remembered."""
+    age_ms: int | None = None
+    """For a stale read, the approximate age of the state; None for a linearizable one."""
 
 
 class LockService(LockReader):
@@ -151,7 +118,7 @@ class LockService(LockReader):
     async def acquire(
         self,
         *,
-        lock: str,
+        lock: str | tuple[str, ...],
         holder: str,
         ttl_ms: int,
         metadata: bytes = b"[]",
@@ -163,13 +130,14 @@ class LockService(LockReader):
         key: Key | None = None,
         hung_up: asyncio.Future[None] | None = None,
         is_gone: IsGone | None = None,
-    ) -> Granted | NotGranted:
+    ) -> Outcome | WaitEnded:
         """Grant ``lock`` to ``holder`` for ``ttl_ms``, or return the reason why not.
 
         A holder that already has it gets the same lease again, with the longer of both times.
 
         Args:
-            lock: Its name, within ``limits``, as is the holder's.
+            lock: Its name, within ``limits``, as is the holder's; or the names of a group, which is
+                granted as a whole (``GrantedAll``) or not at all.
             holder: The owner that asks.
             ttl_ms: At least 1 (milliseconds); lowered to the cluster's maximum. 0 with a session:
                 as long as that.
@@ -188,8 +156,7 @@ class LockService(LockReader):
             OutcomeUnknownError: It may have been granted. The same holder can safely ask again.
 
         """
-        command = Acquire(
-            lock,
+        terms = (
             holder,
             min(ttl_ms, self._settings.max_timeout_ms),
             self._make_secret(),
@@ -201,52 +168,10 @@ class LockService(LockReader):
         )
         if session and not may_be_secret(session):
             return SessionNotFound()
-        ask = self._ask if lock.isascii() else self._ask_by_every_name
-        outcome, passed_s = await ask(command, keep_ms, key, hung_up, is_gone)
-        if isinstance(outcome, Granted):
-            return Granted(outcome.lease, left_ms(outcome.remaining_ms, passed_s), outcome.is_new)
-        if isinstance(outcome, NotGranted):
-            return outcome
-        raise _unexpected(outcome)
-
-    async def acquire_all(
-        self,
-        *,
-        locks: tuple[str, ...],
-        holder: str,
-        ttl_ms: int,
-        metadata: bytes = b"[]",
-        slots: int = 1,
-        wait_ms: int = 0,
-        keep_ms: int = 0,
-        session: str = "",
-        reason: str = "",
-        key: Key | None = None,
-        hung_up: asyncio.Future[None] | None = None,
-        is_gone: IsGone | None = None,
-    ) -> GrantedAll | NotGranted:
-        """Grant all of ``locks`` at once, or none. Otherwise as :meth:`acquire`."""
-        command = AcquireAll(
-            locks,
-            holder,
-            min(ttl_ms, self._settings.max_timeout_ms),
-            self._make_secret(),
-            metadata,
-            slots,
-            self._place_ms(wait_ms, keep_ms) if wait_ms else 0,
-            session,
-            reason,
-        )
-        if session and not may_be_secret(session):
-            return SessionNotFound()
-        ask = self._ask if "".join(locks).isascii() else self._ask_by_every_name
-        outcome, passed_s = await ask(command, keep_ms, key, hung_up, is_gone)
-        if isinstance(outcome, GrantedAll):
-            left = left_ms(outcome.remaining_ms, passed_s)
-            return GrantedAll(outcome.leases, left, outcome.is_new)
-        if isinstance(outcome, NotGranted):
-            return outcome
-        raise _unexpected(outcome)
+        command = Acquire(lock, *terms) if isinstance(lock, str) else AcquireAll(lock, *terms)
+        names = lock if isinstance(lock, str) else "".join(lock)
+        ask = self._ask if names.isascii() else self._ask_by_every_name
+        return await ask(command, keep_ms, key, hung_up, is_gone)
 
     def _place_ms(self, wait_ms: int, keep_ms: int) -> int:
         """Return the time in the queue: the wait, and the time for which the place is kept."""
@@ -260,18 +185,11 @@ class LockService(LockReader):
         key: Key | None,
         hung_up: asyncio.Future[None] | None,
         is_gone: IsGone | None,
-    ) -> tuple[Outcome | WaitEnded, float]:
-        """Return the outcome, and the seconds since the command that decided it was sent."""
-        if command.wait_ms:
-            result = await self.waits.acquire(command, key, hung_up, keep_ms)
-            outcome, asked_s = result.outcome, result.asked_s
-        else:
-            asked_s = self._loop.time()
-            outcome = await self._commands.submit(command, key, is_gone)
-        passed_s = self._loop.time() - asked_s
-        if isinstance(outcome, Replayed):
-            outcome = replayed_now(outcome, passed_s)
-        return outcome, passed_s
+    ) -> Outcome | WaitEnded:
+        if not command.wait_ms:
+            return await self._commands.submit(command, key, is_gone)
+        result = await self.waits.acquire(command, key, hung_up, keep_ms)
+        return aged(result.outcome, self._loop.time() - result.asked_s)
 
     async def _ask_by_every_name(
         self,
@@ -280,7 +198,7 @@ class LockService(LockReader):
         key: Key | None,
         hung_up: asyncio.Future[None] | None,
         is_gone: IsGone | None,
-    ) -> tuple[Outcome | WaitEnded, float]:
+    ) -> Outcome | WaitEnded:
         """Do as :meth:`_ask` for locks that may be in use under another spelling of their names.
 
         The other spellings are asked for first. Their holder gets its lease again; others are
@@ -293,10 +211,10 @@ class LockService(LockReader):
         ends_s = self._loop.time() + command.wait_ms / 1_000
         for names in others:
             passing = renamed(command, names, PASSING + self._make_secret())
-            outcome, passed_s = await self._ask(passing, keep_ms, None, hung_up, is_gone)
+            outcome = await self._ask(passing, keep_ms, None, hung_up, is_gone)
             release = release_of_passing(outcome)
             if release is None:
-                return outcome, passed_s
+                return outcome
             deadline_s = self._loop.time() + self._settings.request_deadline_s
             with contextlib.suppress(NotServedError):  # the lease then expires by itself
                 self.proposals.propose(release, deadline_s, lambda _: None)
@@ -308,7 +226,7 @@ class LockService(LockReader):
 
     async def release(
         self, lock: str, secret: str, *, failed: bool = False, key: Key | None = None
-    ) -> Released | NotFound | KeyConflict | Full | Replayed:
+    ) -> Outcome:
         """End the lease of ``lock`` that ``secret`` proves. Raises as :meth:`acquire`.
 
         ``failed`` means that the work under the lock failed; under some policies it then does not
@@ -318,13 +236,9 @@ class LockService(LockReader):
             return NotFound()
         if not lock.isascii():
             lock = proved_as(self.replica.table, lock, secret)
-        is_told = failed and can_tell_failures(self.replica)
-        outcome = await self._commands.submit(
-            (ReleaseFailed if is_told else Release)(lock, secret), key
-        )
-        if isinstance(outcome, Released | NotFound | KeyConflict | Full | Replayed):
-            return outcome
-        raise _unexpected(outcome)
+        counts_as_failed = failed and self._records_failures()
+        command = (ReleaseFailed if counts_as_failed else Release)(lock, secret)
+        return await self._commands.submit(command, key)
 
     async def renew(
         self,
@@ -335,7 +249,7 @@ class LockService(LockReader):
         holder: str | None = None,
         key: Key | None = None,
         is_gone: IsGone | None = None,
-    ) -> Renewed | NotFound | NotHolder | TtlTooShort | KeyConflict | Full | Replayed:
+    ) -> Outcome:
         """Renew the lease that ``secret`` proves for ``ttl_ms`` from now, under a new secret.
 
         Args:
@@ -355,24 +269,57 @@ class LockService(LockReader):
             return NotFound()
         if not lock.isascii():
             lock = proved_as(self.replica.table, lock, secret)
-        asked_s = self._loop.time()
         capped_ms = min(ttl_ms, self._settings.max_timeout_ms)
         command = Renew(lock, secret, self._make_secret(), capped_ms, holder)
-        outcome = await self._commands.submit(command, key, is_gone)
-        if isinstance(outcome, Renewed):
-            left = left_ms(outcome.remaining_ms, self._loop.time() - asked_s)
-            return Renewed(outcome.lease, left)
-        if isinstance(outcome, Replayed):
-            return replayed_now(outcome, self._loop.time() - asked_s)
-        if isinstance(outcome, NotFound | NotHolder | TtlTooShort | KeyConflict | Full | Replayed):
-            return outcome
-        raise _unexpected(outcome)
+        return await self._commands.submit(command, key, is_gone)
 
+    async def release_all(
+        self, group: str, *, failed: bool = False, key: Key | None = None
+    ) -> Outcome:
+        """Do as :meth:`release` with the leases that are left of a group."""
+        if not may_be_secret(group):
+            return NotFound()
+        counts_as_failed = failed and self._records_failures()
+        command = ReleaseFailed("", group) if counts_as_failed else ReleaseAll(group)
+        return await self._commands.submit_if_supported(command, key)
 
-def can_tell_failures(replica: LockReplica) -> bool:
-    """Return whether the cluster can record failed work; before that, no policy depends on it."""
-    return replica.table.cluster_version >= REPAIR_LEVEL
+    async def renew_all(
+        self,
+        group: str,
+        *,
+        ttl_ms: int,
+        holder: str | None = None,
+        key: Key | None = None,
+        is_gone: IsGone | None = None,
+    ) -> Outcome:
+        """Do as :meth:`renew` with the leases that are left of a group; all of them, or none."""
+        if not may_be_secret(group):
+            return NotFound()
+        capped_ms = min(ttl_ms, self._settings.max_timeout_ms)
+        command = RenewAll(group, self._make_secret(), capped_ms, holder)
+        return await self._commands.submit_if_supported(command, key, is_gone)
 
+    async def locks_of(self, group: str) -> tuple[str, ...]:
+        """Return the locks that are left of a group."""
+        if not self.replica.table.group(group):
+            # They may have been granted at another node a moment ago.
+            await self._moments.confirmed_ms()
+        return tuple(lease.lock for lease in self.replica.table.group(group))
 
-def _unexpected(outcome: Outcome | WaitEnded) -> AssertionError:
-    return AssertionError(f"the lock table answered {type(outcome).__name__}")
+    async def check_fencing_token(
+        self, lock: str, fencing_token: int, *, stale: bool = False
+    ) -> FencingCheck:
+        _, age_ms = await self._moments.moment(stale=stale)
+        table = self.replica.table
+        lock = stored_name(table, lock)
+        holders = table.holders(lock)
+        return FencingCheck(
+            any(lease.fencing_token == fencing_token for lease in holders),
+            bool(holders),
+            table.largest_fencing_token(lock),
+            age_ms,
+        )
+
+    def _records_failures(self) -> bool:
+        """Return whether the cluster can record failed work; until then, no policy needs that."""
+        return self.replica.table.cluster_version >= REPAIR_LEVEL

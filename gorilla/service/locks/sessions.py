@@ -6,23 +6,16 @@ from gorilla.domain.commands import EndSession, KeepSession, OpenSession
 from gorilla.domain.holders import identity_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.outcomes import (
-    Full,
-    KeyConflict,
     Lease,
     Outcome,
-    Replayed,
     Session,
-    SessionAlive,
-    SessionEnded,
     SessionNotFound,
 )
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.locks.reads import LeaseView
-from gorilla.service.locks.repairs import KeyRefusal
-from gorilla.service.replication.keys import Key
-from gorilla.service.replication.moments import ReadPoints, left_ms, replayed_now
+from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import IsGone
-from gorilla.service.replication.submission import Submitter, may_be_secret
+from gorilla.service.replication.submission import Key, Submitter, may_be_secret
 
 
 class SessionWait(msgspec.Struct, frozen=True):
@@ -62,7 +55,6 @@ class SessionService:
         self._commands = commands
         self._moments = moments
         self._replica = commands.replica
-        self._loop = commands.loop
         self._settings = commands.settings
         self._make_secret = commands.make_secret
 
@@ -74,7 +66,7 @@ class SessionService:
         metadata: bytes = b"[]",
         key: Key | None = None,
         is_gone: IsGone | None = None,
-    ) -> SessionAlive | Full | Replayed | KeyConflict:
+    ) -> Outcome:
         """Open a session that lives for ``ttl_ms`` after each heartbeat.
 
         Args:
@@ -86,31 +78,20 @@ class SessionService:
 
         """
         capped_ms = min(ttl_ms, self._settings.max_timeout_ms)
-        outcome = await self._lived(
-            OpenSession(self._make_secret(), holder, capped_ms, metadata), key, is_gone
-        )
-        assert isinstance(outcome, SessionAlive | Replayed | KeyRefusal)
-        return outcome
+        command = OpenSession(self._make_secret(), holder, capped_ms, metadata)
+        return await self._commands.submit(command, key, is_gone)
 
-    async def keep(
-        self, session_id: str, *, key: Key | None = None
-    ) -> SessionAlive | SessionNotFound | Replayed | KeyRefusal:
+    async def keep(self, session_id: str, *, key: Key | None = None) -> Outcome:
         """Extend a session, and everything in it, by its ttl from now on."""
         if not may_be_secret(session_id):
             return SessionNotFound()
-        outcome = await self._lived(KeepSession(session_id), key)
-        assert isinstance(outcome, SessionAlive | SessionNotFound | Replayed | KeyRefusal)
-        return outcome
+        return await self._commands.submit(KeepSession(session_id), key)
 
-    async def end(
-        self, session_id: str, *, key: Key | None = None
-    ) -> SessionEnded | SessionNotFound | Replayed | KeyRefusal:
+    async def end(self, session_id: str, *, key: Key | None = None) -> Outcome:
         """End a session and everything in it."""
         if not may_be_secret(session_id):
             return SessionNotFound()
-        outcome = await self._commands.submit(EndSession(session_id), key)
-        assert isinstance(outcome, SessionEnded | SessionNotFound | Replayed | KeyRefusal)
-        return outcome
+        return await self._commands.submit(EndSession(session_id), key)
 
     async def show(self, session_id: str) -> SessionView | SessionNotFound:
         """Return a session with its leases and waits (linearizable)."""
@@ -147,10 +128,10 @@ class SessionService:
         ]
         return listed, table.session_count
 
-    async def holder_and_locks(self, session_id: str, asker: str) -> tuple[str, tuple[str, ...]]:
+    async def holder_and_locks(self, session_id: str, identity: str) -> tuple[str, tuple[str, ...]]:
         """Return the holder of a session and the locks that it has and waits for, or nothing."""
         session = self._replica.table.session(session_id)
-        if session is None or identity_of(session.holder) not in {"", asker}:
+        if session is None or identity_of(session.holder) not in {"", identity}:
             # It may have been opened, or given a lock, at another node a moment ago.
             await self._moments.confirmed_ms()
         table = self._replica.table
@@ -169,19 +150,3 @@ class SessionService:
         waiters = self._replica.table.waiters
         position = max(waiters.position(lock, waiter.ticket) for lock in waiter.locks)
         return SessionWait(waiter.locks, position, waiter.since_wall_ms, waiter.reason)
-
-    async def _lived(
-        self,
-        command: OpenSession | KeepSession,
-        key: Key | None,
-        is_gone: IsGone | None = None,
-    ) -> Outcome:
-        asked_s = self._loop.time()
-        outcome = await self._commands.submit(command, key, is_gone)
-        passed_s = self._loop.time() - asked_s
-        if isinstance(outcome, Replayed):
-            return replayed_now(outcome, passed_s)
-        if not isinstance(outcome, SessionAlive):
-            return outcome
-        left = left_ms(outcome.remaining_ms, passed_s)
-        return SessionAlive(outcome.session, left)

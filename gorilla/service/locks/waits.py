@@ -33,9 +33,9 @@ from gorilla.domain.state.waiters import Waiter
 from gorilla.service.background import Recurring
 from gorilla.service.errors import DrainingError, GorillaError, NotServedError
 from gorilla.service.pacing import ThrottledQueue
-from gorilla.service.replication.keys import Key, once
 from gorilla.service.replication.proposals import IsGone, OnOutcome, Proposals
 from gorilla.service.replication.replica import LockReplica
+from gorilla.service.replication.submission import Key, once
 from gorilla.service.time import EventLoop, TimerHandle
 
 HEARTBEAT_S: Final = 1.0

@@ -1,22 +1,52 @@
-"""The submission of commands, which all services share."""
+"""The submission of a request's command: its key, its deadline, and the time that it has left."""
 
+import math
 import secrets
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
 
 from gorilla.domain import limits
-from gorilla.domain.commands import Plain
-from gorilla.domain.outcomes import Outcome
-from gorilla.service.replication.keys import Key, once
+from gorilla.domain.commands import Command, Once, Plain
+from gorilla.domain.lease_clock import deadline_ms
+from gorilla.domain.outcomes import (
+    Granted,
+    GrantedAll,
+    Outcome,
+    Renewed,
+    RenewedAll,
+    Replayed,
+    SessionAlive,
+)
 from gorilla.service.replication.proposals import IsGone, Proposals
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.upgrade import require_level
 from gorilla.service.settings import LockSettings
-from gorilla.service.time import EventLoop
+from gorilla.service.time import SLEWED_MAX, EventLoop
 
 SECRET_BYTES: Final = 18
 """Random bytes of a secret: 144 bits, 24 characters that need no escaping in a path."""
 SECRET_CHARS: Final = SECRET_BYTES * 4 // 3
+
+T = TypeVar("T")
+
+_WithTimeLeft = Granted | GrantedAll | Renewed | RenewedAll | SessionAlive
+
+
+class Key(msgspec.Struct, frozen=True):
+    """The idempotency key of a request, and a fingerprint of its content."""
+
+    key: str
+    """Chosen by the client, within ``limits``."""
+    fingerprint: bytes
+    """Digest of the request as it was sent: a different request with the same key is a mistake."""
+
+
+def once(command: Plain, key: Key | None) -> Command:
+    """Return ``command`` bound to ``key``, so that it is done once; unchanged without a key."""
+    return command if key is None else Once(key.key, key.fingerprint, command)
 
 
 def new_secret() -> str:
@@ -50,7 +80,7 @@ class Submitter:
     async def submit(
         self, command: Plain, key: Key | None, is_gone: IsGone | None = None
     ) -> Outcome:
-        """Submit ``command``, which every cluster version has, and return its outcome.
+        """Submit ``command``, which every cluster version has, and return its outcome as of now.
 
         Args:
             command: The command.
@@ -62,10 +92,12 @@ class Submitter:
             OutcomeUnknownError: It may have been done.
 
         """
-        deadline_s = self.loop.time() + self.settings.request_deadline_s
-        return await self.proposals.submit(once(command, key), deadline_s, is_gone)
+        asked_s = self.loop.time()
+        deadline_s = asked_s + self.settings.request_deadline_s
+        outcome = await self.proposals.submit(once(command, key), deadline_s, is_gone)
+        return aged(outcome, self.loop.time() - asked_s)
 
-    async def submit_if_known(
+    async def submit_if_supported(
         self, command: Plain, key: Key | None, is_gone: IsGone | None = None
     ) -> Outcome:
         """Do as :meth:`submit` with a command that may need a later cluster version.
@@ -76,3 +108,27 @@ class Submitter:
         """
         require_level(command, self.replica)
         return await self.submit(command, key, is_gone)
+
+
+def aged(outcome: T, passed_s: float) -> T:
+    """Return an outcome with the time that its lease or session has left ``passed_s`` later."""
+    if isinstance(outcome, _WithTimeLeft):
+        left_ms = _left_ms(outcome.remaining_ms, passed_s)
+        if left_ms != outcome.remaining_ms:
+            return replace(outcome, remaining_ms=left_ms)
+    elif isinstance(outcome, Replayed):
+        return replace(outcome, outcome=aged(outcome.outcome, passed_s))
+    return outcome
+
+
+def _left_ms(remaining_ms: int, passed_s: float) -> int:
+    """Return the time left of a lease at the moment when the answer goes out (milliseconds).
+
+    ``remaining_ms`` counts from the entry's stamp. The stamp came after the request, so at most the
+    time since the request has passed (``passed_s``, by the event loop's clock, which may be
+    slewed). A lease lasts a little longer than promised. Half of that surplus covers a prompt
+    answer, so that it shows exactly the time that was asked for.
+    """
+    passed_ms = math.ceil(passed_s / (1 - SLEWED_MAX) * 1_000)
+    spare_ms = (deadline_ms(0, remaining_ms) - remaining_ms) // 2
+    return remaining_ms if passed_ms <= spare_ms else max(0, remaining_ms - passed_ms)

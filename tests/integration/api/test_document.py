@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from gorilla.api.app import build_app
+from gorilla.api.app import Api
 from gorilla.wire.problems import PROBLEMS, ProblemCode
 from tests.support.api.server import RunningApi, changeable_api, dependencies, running_api
 from tests.support.service.node import Node
@@ -56,7 +56,7 @@ async def _document(api: RunningApi) -> dict[str, Any]:
 
 
 async def test_the_document_has_every_route_and_no_other() -> None:
-    app = build_app(dependencies(Node()))
+    app = Api(dependencies(Node()))
     routes: dict[str, set[str]] = {}
     for route in app.router.routes:
         routes.setdefault(route.template, set()).add(route.method.lower())

@@ -7,7 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from gorilla.api.router import SLASH, Route
+from gorilla.api.declaration import Route
+from gorilla.api.router import SLASH
 from gorilla.wire.problems import ProblemCode
 from tests.support.api.cases.caller import expect_bad_fields, expect_problem
 from tests.support.api.server import Answered, RunningApi, changeable_api, running_api
@@ -27,9 +28,8 @@ def routes_with_body(api: RunningApi) -> Iterator[tuple[Route, str]]:
     """Give each route that has a body, with a path to ask it at; nothing of the cluster changes."""
     for route in api.api.router.routes:
         if route.body is not None:
-            known = {parameter.name for parameter in route.query}
             query = {"prefix": "x", "dry_run": "true"}
-            said = "&".join(f"{name}={query[name]}" for name in query if name in known)
+            said = "&".join(f"{name}={query[name]}" for name in query if name in route.query)
             yield route, f"{re.sub('{.*?}', 'x', route.template)}?{said}"
 
 

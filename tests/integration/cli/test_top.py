@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gorilla.api import routes
+from gorilla.api.routes.overviews import OverviewRoutes
 from gorilla.cli.lock import top
 from gorilla.service.locks import overviews
 from gorilla.service.locks.overviews import OverviewFigures
@@ -15,7 +15,7 @@ from tests.support.client.faces import face_of
 @pytest.fixture
 def _without_overview(monkeypatch):
     """Have nodes answer as those of 0.1.0, which do not know the call."""
-    monkeypatch.setattr(routes, "overview_routes", lambda _calls: ())
+    monkeypatch.setattr(OverviewRoutes, "bound", lambda _self: ())
 
 
 async def looked(prefix=None, **options):

@@ -8,7 +8,7 @@ import time
 import aiohttp
 import pytest
 
-from gorilla.api.routes.snapshots import TAKE_S_MAX
+from gorilla.api.routes.cluster import TAKE_S_MAX
 from gorilla.client.core.retry import DENIALS
 from gorilla.client.settings import ATTEMPT_S, WAIT_SLICE_S
 from gorilla.config import load_config

@@ -11,10 +11,11 @@ from urllib.parse import quote
 import pytest
 from hypothesis import HealthCheck, example, given, settings, strategies as st
 
-from gorilla.api.presentation import answer_lock_state
+from gorilla.api.http.answers import encode_json
+from gorilla.api.presentation import readable_state
 from gorilla.api.router import split_target
 from gorilla.domain.access import AccessGrant
-from gorilla.domain.commands import Acquire, Batch
+from gorilla.domain.commands import Acquire, AskRelease, Batch, LiftGap
 from gorilla.service.access.authentication import (
     AccessMode,
     ConfiguredRule,
@@ -190,13 +191,13 @@ async def test_a_long_requester_is_shortened_and_its_identity_is_not():
 async def test_a_requester_that_an_earlier_release_stored_whole_can_be_read(faults_of):
     by = f"{'a' * 255} (op)"
     async with recording() as caller:
-        repairs = caller.api.node.repairs
+        commands = caller.api.node.commands
         await caller.ask("PUT", "policies?prefix=", {"minGap": 600})
         held = await caller.ask("POST", "locks/db", {"owner": "w", "timeout": 600})
-        await repairs.ask_release("db", by=by)
+        await commands.submit(AskRelease("db", by, ""), None)
         await caller.look("db")
         await caller.ask("DELETE", f"locks/db/{held['token']}")
-        await repairs.lift_gap("db", reason="r", by=by)
+        await commands.submit(LiftGap("db", by, "r"), None)
         await caller.look("db")
         await caller.watch()
 
@@ -243,11 +244,11 @@ def test_waiters_are_left_out_only_if_clients_could_not_read_them(faults_of, cou
         fencing_token=1,
     )
 
-    answer = answer_lock_state(state, ())
+    readable = readable_state(state)
 
-    assert len(answer.source.waiters) >= shown
-    assert len(answer.source.waiters) + answer.source.more_waiters == count + 5
-    assert faults_of([("LockStateBody", answer.content)]) == []
+    assert len(readable.waiters) >= shown
+    assert len(readable.waiters) + readable.more_waiters == count + 5
+    assert faults_of([("LockStateBody", encode_json(readable))]) == []
 
 
 async def test_any_rule_that_the_settings_accept_can_be_read(faults_of):

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gorilla.api.access.check import NEEDS
+from gorilla.api.routes.tokens import TokenRoutes
 from gorilla.daemon.node.storage import ReplicaSource
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.domain.table import LockTable
@@ -152,7 +152,7 @@ async def test_a_restore_follows_revocations_that_may_have_happened_in_its_clust
 
 
 def test_the_acts_on_tokens_are_operations_of_the_api():
-    assert set(TokenAct) <= set(NEEDS)
+    assert set(TokenAct) <= {route.operation_id for route in TokenRoutes.declared()}
 
 
 async def test_a_change_of_a_token_alone_calls_for_a_snapshot():

@@ -11,7 +11,7 @@ from gorilla.domain.explanations import ExplainedHolder, Explanation
 from gorilla.domain.outcomes import ReleaseRequest, ReleaseRequested, Renewed
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.locks.reads import LeasePage, LeaseView, LockView, WaiterView
-from gorilla.service.locks.repairs import NumberCheck
+from gorilla.service.locks.service import FencingCheck
 from tests.support.sim.checkers.locks import views
 from tests.support.sim.record.examples import objections
 from tests.support.sim.record.history import Look, Looked
@@ -34,7 +34,7 @@ def queued() -> Log:
 
 def look(log: Log, answer: Any, *, index: int = 2, **more: Any) -> list[str]:
     """Return what is objected to an answer of what was so at an entry."""
-    kinds = {LockView: Looked.SHOW, LeasePage: Looked.LIST, NumberCheck: Looked.CHECK}
+    kinds = {LockView: Looked.SHOW, LeasePage: Looked.LIST, FencingCheck: Looked.CHECK}
     values: dict[str, Any] = {"lock": "r", "owner": None, "number": 1, "is_stale": False}
     values |= {"node": "n0", "invoked_at": 0.0} | more
     kind = kinds.get(type(answer), Looked.EXPLAIN)
@@ -112,7 +112,7 @@ def test_a_page_that_lacks_something_is_found(page: LeasePage, is_found: bool):
     [((True, True, 1), False), ((False, True, 1), True), ((True, True, None), True)],
 )
 def test_a_number_that_is_judged_wrongly_is_found(told, is_found: bool):
-    assert bool(look(queued(), NumberCheck(*told))) is is_found
+    assert bool(look(queued(), FencingCheck(*told))) is is_found
 
 
 HOLDER = ExplainedHolder(

@@ -11,7 +11,7 @@ import msgspec
 from prometheus_client import CollectorRegistry
 from yarl import URL
 
-from gorilla.api.app import Api, build_app
+from gorilla.api.app import Api
 from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
 from gorilla.api.events.feed import EventFeed
 from gorilla.api.http.connection import Connections
@@ -172,9 +172,9 @@ def dependencies(
         "version": "1.2.3",
         "locks": node.locks,
         "overviews": node.overviews,
-        "repairs": node.repairs,
+        "commands": node.commands,
         "sessions": node.sessions,
-        "policies": node.policies,
+        "reads": node.moments,
         "cluster": node.cluster,
         "registry": CollectorRegistry(),
         "dashboard": dashboard_page(),
@@ -194,7 +194,7 @@ async def running_api(
 ) -> AsyncIterator[RunningApi]:
     """Serve the API of a node (by default of a new one that leads) on a free port."""
     node = node or Node()
-    api = build_app(dependencies(node, snapshots, **changes))
+    api = Api(dependencies(node, snapshots, **changes))
     server = api.server()
     await server.listen("127.0.0.1", 0, tls)
     running = RunningApi(node, api, server)

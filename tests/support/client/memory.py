@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 
-from gorilla.api.app import build_app
+from gorilla.api.app import Api
 from gorilla.api.http.parsing import Head
 from gorilla.api.http.request import Request
 from gorilla.client._async.factory import AsyncHolds
@@ -59,7 +59,7 @@ class MemoryIo(Io):
 
     def __init__(self, node: Node) -> None:
         self.node = node
-        self.api = build_app(dependencies(node))
+        self.api = Api(dependencies(node))
         self._shared = self.api.server()._connections
         self.fate: Callable[[Call[Any]], Fate] = lambda _call: Fate.SERVED
         self.sent: list[Call[Any]] = []

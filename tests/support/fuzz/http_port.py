@@ -8,7 +8,7 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
-from gorilla.api.app import build_app
+from gorilla.api.app import Api
 from gorilla.api.http.tls import Tls, TlsAcceptor
 from gorilla.config.sections import IssuerConfig, IssuerRule
 from gorilla.identity.issuers import LEEWAY_S, TrustedIssuer, TrustedIssuers
@@ -151,7 +151,7 @@ class HttpPort:
         self._node = Node()
         access = self._node.access(self._mode, verifiers=[trusted(self._tokens)])
         made = {"access": access, "tokens": self._node.tokens, "audit": self._node.audit(access)}
-        api = build_app(dependencies(self._node, **made))
+        api = Api(dependencies(self._node, **made))
         self._server = api.server()._connections
         self._server.start_sweeping()
         routes = [(route.method, route.template, route.example) for route in api.router.routes]

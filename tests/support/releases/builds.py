@@ -68,7 +68,7 @@ _CHANGES: tuple[tuple[str, str, str], ...] = (
     # It does not look at the cluster version, which is a bug: the leader has to hold it back.
     (
         "service/locks/service.py",
-        r"\(ReleaseFailed if is_told else Release\)\(lock, secret\)",
+        r"\(ReleaseFailed if counts_as_failed else Release\)\(lock, secret\)",
         rf'(Noop if lock == "{NOOP}" else Release)(lock, secret)',
     ),
 )

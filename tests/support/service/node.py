@@ -32,8 +32,6 @@ from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NoLeaderError
 from gorilla.service.events import EventLog, EventService
 from gorilla.service.locks.overviews import OverviewService
-from gorilla.service.locks.policies import PolicyService
-from gorilla.service.locks.repairs import RepairService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, ReadPoint, Role
@@ -310,9 +308,8 @@ class Node:
         commands = Submitter(self.proposals, self.replica, self.loop, settings)
         moments = ReadPoints(self.consensus, self.replica, self.loop, settings)
         self.locks = LockService(commands, moments)
-        self.repairs = RepairService(commands, moments)
+        self.commands = commands
         self.sessions = SessionService(commands, moments)
-        self.policies = PolicyService(commands, moments)
         self.moments = moments
         self.tokens = TokenService(commands, moments)
         self._audits: dict[AccessControl, AuditArchive] = {}

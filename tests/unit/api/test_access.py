@@ -5,8 +5,7 @@ import re
 
 import pytest
 
-from gorilla.api.access.acts import is_act
-from gorilla.api.access.check import _LASTING, NEEDS, Scope
+from gorilla.api.declaration import PUBLIC, Scope
 from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessMode, ConfiguredRule, RuleKind
 from tests.support.api.access import ALL, grant, guarded_api
@@ -30,17 +29,11 @@ async def status(api, who, route, lock="a%2Fx"):
     return answered.status
 
 
-async def test_every_route_says_which_right_it_needs():
-    async with guarded_api() as api:
-        served = {route.operation_id for route in api.api.api.router.routes}
-
-    assert served | {"watchEvents"} == set(NEEDS)
-
-
 async def test_without_a_token_only_calls_without_a_need_are_served():
     async with guarded_api() as api:
         for route in api.api.api.router.routes:
-            is_open = NEEDS[route.operation_id] is None and "/access" not in route.template
+            is_open = route.need == PUBLIC
+            assert is_open != route.template.startswith("/api/")
             api.api.api._access._slowdown._failed.clear()
             for who in (None, "gorilla_unknown", "not a token"):
                 assert (await status(api, who, route) != 401) == is_open, route.operation_id
@@ -51,8 +44,8 @@ async def test_each_right_opens_its_calls_and_no_others(right):
     async with guarded_api() as api:
         await api.allow("one", grant(right))
         for route in api.api.api.router.routes:
-            need = NEEDS[route.operation_id]
-            if need is None:
+            need = route.need
+            if need.right is None or need.in_every_mode:
                 continue
             is_allowed = need.right in {right, Right.LOOK}
             answered = await status(api, "one", route)
@@ -64,8 +57,8 @@ async def test_a_right_ends_at_its_prefix():
         every = Right.LOOK | Right.LOCK | Right.BREAK | Right.OPERATE
         await api.allow("a", grant(every, prefixes=("a/",)))
         for route in api.api.api.router.routes:
-            need = NEEDS[route.operation_id]
-            if need is None:
+            need = route.need
+            if need.right is None or need.in_every_mode:
                 continue
             answered = await status(api, "a", route), await status(api, "a", route, "b%2Fx")
             allowed = tuple(each not in DENIED for each in answered)
@@ -84,9 +77,10 @@ async def test_everything_works_without_a_token_until_access_is_enforced(mode):
             is_served = "/access" not in route.template or route.operation_id == "getCaller"
             assert (await status(api, None, route) != 401) == is_served, route.operation_id
         refusals = list(api.api.api._access._control.refusals)
+        needs = {route.operation_id: route.need for route in api.api.api.router.routes}
 
-    on_tokens = [one for one in refusals if NEEDS[one.operation] is None]
-    others = [one for one in refusals if NEEDS[one.operation] is not None]
+    on_tokens = [one for one in refusals if needs[one.operation].in_every_mode]
+    others = [one for one in refusals if not needs[one.operation].in_every_mode]
     assert on_tokens
     assert all(refusal.is_enforced for refusal in on_tokens)
     assert bool(others) == (mode is AccessMode.WARN)
@@ -345,7 +339,7 @@ async def test_a_release_without_its_token_is_told_to_add_the_token(right, expec
 
 async def test_every_act_but_a_snapshot_waits_for_revocations_and_is_no_part_of_a_batch():
     async with guarded_api() as api:
-        acts = [route for route in api.api.api.router.routes if is_act(route)]
+        acts = [route for route in api.api.api.router.routes if route.is_act]
 
-    assert {route.operation_id for route in acts} - {"takeSnapshot"} == _LASTING
-    assert not any(route.is_operation for route in acts)
+    assert {route.operation_id for route in acts if route.need.harmless} == {"takeSnapshot"}
+    assert not any(route.in_batch for route in acts)

@@ -4,7 +4,6 @@ import contextlib
 
 import pytest
 
-from gorilla.api.access.check import NEEDS
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ACCESS_LEVEL
 from gorilla.service.access.authentication import (
@@ -42,7 +41,7 @@ async def test_no_call_is_served_without_a_proof(is_formed):
                 None, route.method, route.template.replace("{", "").replace("}", "")
             )
             for route in api.api.api.router.routes
-            if NEEDS[route.operation_id] is not None or "/access" in route.template
+            if route.template.startswith("/api/")
         }
 
     assert {"acquireLock", "getCluster", "listFindings", "getCaller"} <= set(answers)

@@ -4,8 +4,6 @@ import json
 
 import pytest
 
-from gorilla.api.access.acts import is_act
-from gorilla.api.access.check import NEEDS
 from gorilla.domain.access import Right
 from gorilla.service.access.authentication import AccessMode
 from tests.support.api.access import grant, guarded_api
@@ -21,18 +19,13 @@ async def records(api, query="", who="root"):
 
 async def test_every_change_that_needs_break_or_operate_is_an_act():
     async with guarded_api() as api:
-        acts = {route.operation_id for route in api.api.api.router.routes if is_act(route)}
+        acts = {route.operation_id for route in api.api.api.router.routes if route.is_act}
 
-    needed = {
-        operation
-        for operation, need in NEEDS.items()
-        if need is not None and need.right in {Right.BREAK, Right.OPERATE}
-    }
-    assert acts == needed - {"listSnapshots", "listSessions"} | {
-        "createToken",
-        "rotateToken",
-        "revokeToken",
-    }
+    assert acts == {
+        "forceRelease", "requestRelease", "liftGap", "setPolicy", "dropPolicy", "takeSnapshot",
+        "addMember", "removeMember", "moveMember", "transferLeadership", "drainMember",
+        "undrainMember", "createToken", "rotateToken", "revokeToken",
+    }  # fmt: skip
 
 
 async def test_an_act_has_identity_address_target_reason_and_outcome():

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from gorilla.api.http.answers import problem_answer
-from gorilla.api.problems import problem_of, refusal, refused
+from gorilla.api.problems import problem_of, refusal
 from gorilla.domain import limits
 from gorilla.domain.access import Right
 from gorilla.domain.events import Link
@@ -97,14 +97,6 @@ def test_a_conflict_says_how_the_lock_is_held_and_the_remedy():
     assert "release it first" in str(refusal(Mismatch("a", Clash.UPGRADE, 0)))
     conflict = msgspec.to_builtins(counted.extra["conflict"])
     assert conflict == {"resource": "a", "why": "slots", "mode": "exclusive", "limit": 7}
-
-
-def test_an_answer_that_is_given_again_says_so():
-    again = refused(NotFound(), replayed=True)
-    first = refused(NotFound(), replayed=False)
-
-    assert problem_answer(again, "id").more_headers == (("Idempotency-Replayed", "true"),)
-    assert problem_answer(first, "id").more_headers == ()
 
 
 def test_a_policy_names_its_rule_as_its_body_does():

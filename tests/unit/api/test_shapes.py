@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from gorilla.api.app import build_app
+from gorilla.api.app import Api
 from gorilla.api.document.openapi import document_of
 from gorilla.api.document.schemas import INT32_MAX, plain
 from gorilla.service.membership import MembershipService
@@ -48,7 +48,7 @@ def document() -> Schema:
 
     async def made() -> Schema:
         membership = MembershipService(MemoryMembership(), asyncio.get_running_loop())
-        app = build_app(dependencies(Node(), membership=membership))
+        app = Api(dependencies(Node(), membership=membership))
         return document_of(app.router.routes, "1.2.3")
 
     return asyncio.run(made())

@@ -101,9 +101,9 @@ async def test_the_status_tells_what_the_state_holds():
     assert (status.held, status.fencing_counter, status.applied_index) == (1, 2, 3)
     assert status.chain == node.replica.table.chain.hex()
     assert status.version == "1.2.3"
-    assert 0.99 < status.uptime_s < 1.1
-    assert status.now_ms == node.replica.now_ms()
-    assert status.consensus == node.consensus.view()
+    assert 0.99 < status.uptime < 1.1
+    view = node.consensus.view()
+    assert (status.node, status.term, status.role) == (view.me.name, view.term, "leader")
 
 
 @on_virtual_time
@@ -114,7 +114,10 @@ async def test_the_status_has_the_cluster_s_name_and_the_alarm_of_its_snapshots(
         node.consensus, node.replica, node.clock, "1.2.3", name="night", snapshots=lambda: health
     )
 
-    assert (cluster.view().name, cluster.view().snapshots) == ("night", health)
+    status = cluster.view()
+
+    assert (status.name, status.snapshots.configured) == ("night", True)
+    assert status.snapshots.failing_since == "2025-05-04T00:00:00"
 
 
 @on_virtual_time
@@ -133,7 +136,8 @@ async def test_the_status_counts_waits_and_sessions_and_has_the_alarm_of_the_his
     status = cluster.view()
 
     assert (status.held, status.waiting, status.sessions) == (1, 1, 1)
-    assert status.history == health
+    assert (status.history.configured, status.history.behind) == (True, 7)
+    assert status.history.failing_since == "2025-05-04T00:00:00"
     call.cancel()
 
 

@@ -8,8 +8,7 @@ import pytest
 import uvloop
 from msgspec.structs import replace
 
-from gorilla.api.http.answers import no_content
-from gorilla.api.routes.locks import LockCalls
+from gorilla.api.routes.locks import LockRoutes
 from gorilla.domain.commands import Acquire, Release
 from tests.support.api.server import raw_connection, read_raw, running_api, until
 from tests.support.service.node import acquired
@@ -39,13 +38,12 @@ class Waiting:
 
     async def health(self, call):
         self.started += 1
-        assert call.hung_up() is call.hung_up()
+        assert call.request.hung_up() is call.request.hung_up()
         allowed = asyncio.ensure_future(self.may_end.wait())
-        await asyncio.wait((call.hung_up(), allowed), return_when=asyncio.FIRST_COMPLETED)
-        self.gone += call.hung_up().done()
-        self.served += not call.hung_up().done()
+        await asyncio.wait((call.request.hung_up(), allowed), return_when=asyncio.FIRST_COMPLETED)
+        self.gone += call.request.hung_up().done()
+        self.served += not call.request.hung_up().done()
         allowed.cancel()
-        return no_content()
 
 
 def serve_health_by(api, handler):
@@ -130,11 +128,10 @@ def test_a_client_that_left_before_the_handler_asks_is_gone_at_once(on_loop):
             seen = []
 
             async def health(call):
-                call._request.transport.abort()
+                call.request.transport.abort()
                 await asyncio.sleep(0.01)
-                seen.append(call.hung_up().done())
+                seen.append(call.request.hung_up().done())
                 asked.set()
-                return no_content()
 
             serve_health_by(api, health)
             writer.write(REQUEST)
@@ -146,7 +143,7 @@ def test_a_client_that_left_before_the_handler_asks_is_gone_at_once(on_loop):
 
 async def test_nothing_is_explained_to_a_crowd_that_hung_up(monkeypatch):
     explained = []
-    monkeypatch.setattr(LockCalls, "_explained", lambda *_: explained.append(1))
+    monkeypatch.setattr(LockRoutes, "_explained", lambda *_: explained.append(1))
     async with running_api() as api:
         await acquired(api.node, "holder")
         body = b'{"owner":"o%03d","timeout":30,"wait":60}'

@@ -7,7 +7,7 @@ import socket
 import pytest
 import uvloop
 
-from gorilla.api.app import build_app
+from gorilla.api.app import Api
 from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.server import ListenError
 from tests.support.api.server import (
@@ -214,9 +214,9 @@ async def test_a_busy_port_is_named() -> None:
         taken.listen()
         port = taken.getsockname()[1]
         with pytest.raises(ListenError, match=f"127.0.0.1:{port} is in use"):
-            await build_app(dependencies(Node())).server().listen("127.0.0.1", port)
+            await Api(dependencies(Node())).server().listen("127.0.0.1", port)
 
 
 async def test_an_address_of_another_machine_is_named() -> None:
     with pytest.raises(ListenError, match=r"192\.0\.2\.1:0 is not an address of this machine"):
-        await build_app(dependencies(Node())).server().listen("192.0.2.1", 0)
+        await Api(dependencies(Node())).server().listen("192.0.2.1", 0)

@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
+from gorilla.domain.commands import AskRelease
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
 from tests.support.sim.nodes.parts import Process
 from tests.support.sim.record.history import Look, Looked
@@ -96,7 +97,7 @@ class Inspector:
         try:
             if look is None:
                 lock = self._rng.choice(world.resources)
-                await process.repairs.ask_release(lock, by=self.name, reason=f"wish {asked}")
+                await process.commands.submit(AskRelease(lock, self.name, f"wish {asked}"), None)
             else:
                 answer = await _answer(process, look)
                 # Nothing was applied since it was read: nobody else has had the loop.
@@ -117,7 +118,7 @@ def _answer(process: Process, look: Look) -> Awaitable[Any]:
         Looked.LIST: lambda: locks.list(
             holder=look.owner, after=look.lock, limit=look.number, stale=stale
         ),
-        Looked.CHECK: lambda: process.repairs.check(look.lock, look.number, stale=stale),
+        Looked.CHECK: lambda: locks.check_fencing_token(look.lock, look.number, stale=stale),
     }
     return calls[look.kind]()
 

@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
 
-from gorilla.domain.commands import Policy
+from gorilla.domain.commands import DropPolicy, Force, ForceOne, LiftGap, Policy, SetPolicy
 from gorilla.domain.outcomes import (
     Cooling,
     Deadlock,
@@ -31,7 +31,7 @@ from gorilla.domain.outcomes import (
 )
 from gorilla.service.errors import NotServedError, OutcomeUnknownError
 from gorilla.service.locks.waits import WaitEnded
-from gorilla.service.replication.keys import Key
+from gorilla.service.replication.submission import Key
 from tests.support.sim.clients.queueing import Call, Told
 from tests.support.sim.nodes.parts import Process, asking
 from tests.support.sim.record.history import Asked, Result, Wish
@@ -73,24 +73,26 @@ async def _serve(process: Process, call: Call, reply: Reply) -> None:
 def _do(process: Process, call: Call) -> Awaitable[Any]:
     wish, owner, key = call.operation.wish, call.operation.client, _key(call.operation.wish)
     lock = wish.locks[0] if wish.locks else ""
-    sessions, repairs, locks = process.sessions, process.repairs, process.locks
-    policies = process.policies
+    sessions, locks, submit = process.sessions, process.locks, process.commands.submit_if_supported
     ttl_ms = wish.timeout_ms
     calls: dict[Asked, Callable[[], Awaitable[Any]]] = {
         Asked.ACQUIRE: lambda: locks.acquire(lock=lock, **_asked(call, key)),
-        Asked.SEVERAL: lambda: locks.acquire_all(locks=wish.locks, **_asked(call, key)),
+        Asked.SEVERAL: lambda: locks.acquire(lock=wish.locks, **_asked(call, key)),
         Asked.RELEASE: lambda: locks.release(lock, wish.token, failed=wish.is_failed, key=key),
         Asked.EXTEND: lambda: locks.renew(lock, wish.token, ttl_ms=ttl_ms, key=key),
-        Asked.RELEASE_ALL: lambda: repairs.release_all(wish.token, failed=wish.is_failed, key=key),
-        Asked.FORCE: lambda: repairs.force(
-            lock, reason="simulated", by=owner, fencing_token=wish.fencing or None, key=key
+        Asked.RELEASE_ALL: lambda: locks.release_all(wish.token, failed=wish.is_failed, key=key),
+        Asked.FORCE: lambda: submit(
+            ForceOne(lock, wish.fencing, "simulated", owner)
+            if wish.fencing
+            else Force(lock, "simulated", owner),
+            key,
         ),
-        Asked.LIFT: lambda: repairs.lift_gap(lock, by=owner, reason="simulated", key=key),
+        Asked.LIFT: lambda: submit(LiftGap(lock, owner, "simulated"), key),
         Asked.OPEN: lambda: sessions.open(holder=owner, ttl_ms=ttl_ms, key=key),
         Asked.KEEP: lambda: sessions.keep(wish.session, key=key),
         Asked.END: lambda: sessions.end(wish.session, key=key),
-        Asked.RULE: lambda: policies.set(wish.policy or Policy(wish.prefix), key=key),
-        Asked.DROP: lambda: policies.drop(wish.prefix, key=key),
+        Asked.RULE: lambda: submit(SetPolicy(wish.policy or Policy(wish.prefix)), key),
+        Asked.DROP: lambda: submit(DropPolicy(wish.prefix), key),
     }
     return calls[wish.kind]()
 

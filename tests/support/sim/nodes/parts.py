@@ -22,8 +22,6 @@ from gorilla.domain.commands import Acquire, AcquireAll, Command, Once, Release,
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL
 from gorilla.service.events import EventLog
-from gorilla.service.locks.policies import PolicyService
-from gorilla.service.locks.repairs import RepairService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import FrozenState, Member, Role
@@ -268,8 +266,7 @@ class Process:
         moments = ReadPoints(self.driver, self.replica, loop, settings)
         self.locks = LockService(commands, moments)
         self.sessions = SessionService(commands, moments)
-        self.repairs = RepairService(commands, moments)
-        self.policies = PolicyService(commands, moments)
+        self.commands = commands
         self.replica.on_load = node.record_loaded
         self.replica.on_freeze = lambda: node.world.happens("snapshots begun")
         if self.journal.recovered.bytes_cut:

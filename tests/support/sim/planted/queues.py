@@ -6,7 +6,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from gorilla.domain.commands import SHARED, Release, ReleaseAll
-from gorilla.domain.outcomes import Done, Granted, GrantedAll, Reserved, TimedOut, Turn
+from gorilla.domain.outcomes import Done, Granted, GrantedAll, Replayed, Reserved, TimedOut, Turn
 from gorilla.domain.rules import acquire
 from gorilla.domain.state import waiters
 from gorilla.domain.state.idempotency_keys import KeyMemory
@@ -14,8 +14,9 @@ from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.waiters import Waiters
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.table import LockTable
-from gorilla.service.locks import service as locks, sessions
+from gorilla.service.locks import service
 from gorilla.service.locks.waits import Waits
+from gorilla.service.replication import submission
 from tests.support.sim.patching import both, replaced
 
 
@@ -168,9 +169,8 @@ def taken_back_from_its_owner() -> AbstractContextManager[None]:
 def time_promised_again() -> AbstractContextManager[None]:
     """Give an answer again without taking off what passed since the question."""
 
-    def replayed_now(replayed: Any, _passed_s: float) -> Any:
-        return replayed
+    def aged(outcome: Any, passed_s: float) -> Any:
+        return outcome if isinstance(outcome, Replayed) else original(outcome, passed_s)
 
-    return both(
-        replaced(locks, replayed_now=replayed_now), replaced(sessions, replayed_now=replayed_now)
-    )
+    original = submission.aged
+    return both(replaced(submission, aged=aged), replaced(service, aged=aged))

@@ -7,7 +7,7 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
-from gorilla.api.routes.monitoring import MachineCalls
+from gorilla.api.routes.monitoring import MonitoringRoutes
 
 
 def test_made_up_methods_create_no_new_series():
@@ -34,12 +34,12 @@ class Looks(Collector):
 async def test_many_who_ask_for_metrics_at_once_share_an_answer_that_is_new():
     registry, looks = CollectorRegistry(auto_describe=False), Looks()
     registry.register(looks)
-    calls = MachineCalls(None, registry)
+    *_, metrics = MonitoringRoutes(None, registry).bound()
     looks.count = 0
 
-    first = await calls.metrics(None)
-    answers = await asyncio.gather(*(calls.metrics(None) for _ in range(50)))
-    last = await calls.metrics(None)
+    first = await metrics.handler(None)
+    answers = await asyncio.gather(*(metrics.handler(None) for _ in range(50)))
+    last = await metrics.handler(None)
 
     assert looks.count == 3
     assert b"looks_7 1.0" in first.content

@@ -44,9 +44,9 @@ async def test_the_end_of_a_certificate_and_the_refusal_of_a_new_one_are_shown(t
     watched = Watched(GORILLA_TLS_CERT_FILE=str(cert), GORILLA_TLS_KEY_FILE=str(key))
     try:
         health = watched.services.cluster.view().certificate
-        assert 9.9 * DAY_S < health.left_s <= 10 * DAY_S
+        assert 9.9 * DAY_S < health.left <= 10 * DAY_S
         assert health.refused_since is None
-        assert watched.shown("certificate_end_seconds") == health.ends_at.timestamp()
+        assert watched.shown("certificate_end_seconds") == health.ends_at_ms / 1_000
 
         cert.write_text("nothing")
         watched.look()
@@ -55,12 +55,14 @@ async def test_the_end_of_a_certificate_and_the_refusal_of_a_new_one_are_shown(t
         assert refused.refused_since is not None
         assert watched.shown("certificate_refused") == 1
         watched.look()
-        assert watched.services.cluster.view().certificate.refused_since == refused.refused_since
+        assert (
+            watched.services.cluster.view().certificate.refused_since_ms == refused.refused_since_ms
+        )
 
         made.issue("n1", days=20)
         watched.look()
         renewed = watched.services.cluster.view().certificate
-        assert renewed.left_s > 19.9 * DAY_S
+        assert renewed.left > 19.9 * DAY_S
         assert renewed.refused_since is None
         assert watched.shown("certificate_refused") == 0
     finally:
@@ -82,7 +84,7 @@ async def test_what_has_expired_raises_the_alarm_and_is_not_used(tmp_path, what)
             made.ca.write_bytes(old.ca.read_bytes())
         watched.look()
         health = watched.services.cluster.view().certificate
-        assert health.left_s > 29 * DAY_S
+        assert health.left > 29 * DAY_S
         assert health.refused_since is not None
         assert watched.shown("certificate_refused") == 1
 

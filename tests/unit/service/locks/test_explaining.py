@@ -67,7 +67,7 @@ async def test_what_keeps_the_first_of_a_queue_is_told_though_the_lock_is_free()
     node = Node()
     await acquired(node, "zoe", "y")
     call = asyncio.ensure_future(
-        node.locks.acquire_all(locks=("x", "y"), holder="ann", ttl_ms=10_000, wait_ms=5_000)
+        node.locks.acquire(lock=("x", "y"), holder="ann", ttl_ms=10_000, wait_ms=5_000)
     )
     await turns(8)
 
@@ -89,8 +89,8 @@ async def test_a_holder_beside_whom_there_is_room_keeps_nobody_from_its_lock():
     for owner in ("bob", "cay"):
         await acquired(node, owner, "tools", slots=2)
     call = asyncio.ensure_future(
-        node.locks.acquire_all(
-            locks=("pool", "tools"), holder="ann", ttl_ms=10_000, slots=2, wait_ms=5_000
+        node.locks.acquire(
+            lock=("pool", "tools"), holder="ann", ttl_ms=10_000, slots=2, wait_ms=5_000
         )
     )
     await turns(8)

@@ -5,6 +5,7 @@ import random
 import re
 import sys
 from unicodedata import category, normalize
+from urllib.parse import quote
 
 import pytest
 from hypothesis import given, strategies as st
@@ -20,13 +21,11 @@ from gorilla.domain.outcomes import (
     NotFound,
     PolicyRefused,
     Released,
-    ReleaseRequested,
     Renewed,
     Reserved,
-    Revoked,
 )
 from gorilla.domain.table import LockTable
-from gorilla.service.locks.names import fault_of, prefix_fault_of
+from gorilla.service.locks.names import fault_of, prefix_fault_of, prefix_known_as
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.waits import WaitEnded
@@ -34,6 +33,7 @@ from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.settings import LockSettings
+from tests.support.api.direct import answered
 from tests.support.selection import sized
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 from tests.support.service.old_names import APART, COMPOSED, OldNode
@@ -187,8 +187,9 @@ async def test_what_is_held_under_a_name_of_before_is_reached_by_it(lock: str):
     assert [one.lease.holder for one in (await node.locks.show(lock)).holders] == ["ann"]
     assert isinstance(await node.locks.status(lock, secret), LeaseView)
     assert (await node.locks.explain(lock))[0].holders
-    assert (await node.repairs.check(lock, 1)).is_current
-    assert await node.repairs.ask_release(lock, by="bob") == ReleaseRequested(("ann",))
+    assert (await node.locks.check_fencing_token(lock, 1)).is_current
+    asked = await answered(node, "POST", f"locks/{quote(lock)}/request-release", owner="bob")
+    assert asked == {"holders": ["ann"]}
     assert node.locks.name_fault(lock, "ann") is None
     again = await acquired(node, "ann", lock)
     assert isinstance(again, Granted)
@@ -197,7 +198,8 @@ async def test_what_is_held_under_a_name_of_before_is_reached_by_it(lock: str):
     assert isinstance(renewed, Renewed)
     assert isinstance(await node.locks.release(lock, renewed.lease.secret), Released)
     old.holds(lock)
-    assert await node.repairs.force(lock, reason="stuck") == Revoked(("ann",), (2,))
+    forced = await answered(node, "DELETE", f"locks/{quote(lock)}", reason="stuck")
+    assert forced["released"] == [{"owner": "ann", "fencingToken": 2}]
     assert holders(node) == {}
 
 
@@ -220,7 +222,7 @@ async def test_nobody_gets_a_lock_that_is_held_under_another_spelling(asked: str
     secret = old.holds(APART)
 
     refused = await acquired(node, "bob", asked)
-    both = await node.locks.acquire_all(locks=("a", asked), holder="bob", ttl_ms=9_000)
+    both = await node.locks.acquire(lock=("a", asked), holder="bob", ttl_ms=9_000)
     assert isinstance(refused, Held)
     assert isinstance(both, Held)
     assert holders(node) == {APART: ["ann"]}
@@ -237,7 +239,7 @@ async def test_who_waits_for_a_lock_of_another_spelling_gets_it_in_nfc_and_in_tu
     secret = OldNode(node).holds(APART)
     first = await waiting(node, "bob", lock=COMPOSED)
     second = await waiting(node, "cid", lock=APART)
-    group = await node.locks.acquire_all(locks=(COMPOSED,), holder="dan", ttl_ms=9_000)
+    group = await node.locks.acquire(lock=(COMPOSED,), holder="dan", ttl_ms=9_000)
     assert isinstance(group, Held | Reserved)
 
     await node.locks.release(APART, secret)
@@ -288,7 +290,7 @@ async def test_several_locks_that_were_granted_under_old_names_are_given_to_thei
     old = OldNode(node)
     old.write(AcquireAll(("a", APART), "ann", 60_000, "s", b"[]", 1, 0, "", ""))
 
-    again = await node.locks.acquire_all(locks=("a", COMPOSED), holder="ann", ttl_ms=9_000)
+    again = await node.locks.acquire(lock=("a", COMPOSED), holder="ann", ttl_ms=9_000)
 
     assert isinstance(again, GrantedAll)
     assert not again.is_new
@@ -303,14 +305,15 @@ async def test_a_policy_of_another_spelling_goes_on_to_rule_whatever_is_written(
 
     for asked in (COMPOSED, APART):
         assert isinstance(await acquired(node, "bob", asked), PolicyRefused)
-        assert [one.prefix for one in (await node.policies.list(lock=asked)).policies] == [APART]
-        assert node.policies.prefix(asked) == APART
+        ruling = await answered(node, "GET", f"policies?resource={quote(asked)}")
+        assert [one["prefix"] for one in ruling["policies"]] == [APART]
+        assert prefix_known_as(node.replica.table, asked) == APART
     granted = await acquired(node, "ann", COMPOSED)
     await node.locks.release(COMPOSED, granted.lease.secret)
     assert isinstance(await acquired(node, "ann", APART), Cooling)
-    assert await node.repairs.lift_gap(COMPOSED, by="eve", reason="test")
+    await answered(node, "POST", f"locks/{quote(COMPOSED)}/lift-gap", owner="eve", reason="test")
 
-    await node.policies.drop(node.policies.prefix(COMPOSED))
+    await answered(node, "DELETE", f"policies?prefix={quote(COMPOSED)}")
     assert (await acquired(node, "ann", APART)).lease.lock == COMPOSED
 
 

@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 
 from gorilla.domain import limits
-from gorilla.domain.commands import Batch, Policy
+from gorilla.domain.commands import Batch, Policy, SetPolicy
 from gorilla.domain.events import LeftEvent, QueuedEvent, WaitEndReason
 from gorilla.domain.outcomes import Deadlock, Granted, GrantedAll, Held, Replayed, TimedOut
 from gorilla.service.errors import DrainingError
 from gorilla.service.locks.waits import WaitEnded
-from gorilla.service.replication.keys import Key
+from gorilla.service.replication.submission import Key
 from gorilla.service.settings import LockSettings
 from tests.support.service.node import Node, acquired, on_virtual_time, turns, waiting
 from tests.support.service.places import KEEP_MS, asked, held, queue
@@ -268,8 +268,8 @@ async def test_several_locks_keep_their_place_together():
     locks = ("a", "b")
 
     async def wanted(wait_ms: int) -> Any:
-        return await node.locks.acquire_all(
-            locks=locks, holder="bob", ttl_ms=10_000, wait_ms=wait_ms, keep_ms=KEEP_MS
+        return await node.locks.acquire(
+            lock=locks, holder="bob", ttl_ms=10_000, wait_ms=wait_ms, keep_ms=KEEP_MS
         )
 
     ended = await wanted(1_000)
@@ -309,7 +309,7 @@ async def test_asking_without_a_wait_finds_the_turn_of_a_kept_place_and_else_lea
 async def test_a_policy_bounds_wait_and_kept_place_together():
     node = Node()
     await held(node)
-    await node.policies.set(Policy("d", wait_ms_max=8_000))
+    await node.commands.submit(SetPolicy(Policy("d", wait_ms_max=8_000)), None)
     asked_s = node.loop.time()
 
     ended = await asked(node, "bob", wait_ms=60_000)
@@ -323,7 +323,7 @@ async def test_a_policy_bounds_wait_and_kept_place_together():
 async def test_a_turn_that_a_policy_holds_back_is_not_told_as_one():
     node = Node()
     secret = await held(node)
-    await node.policies.set(Policy("d", gap_ms=4_000))
+    await node.commands.submit(SetPolicy(Policy("d", gap_ms=4_000)), None)
     await asked(node, "bob", slots=0)
     cay = await waiting(node, "cay", slots=0)
     await node.locks.release("db", secret)

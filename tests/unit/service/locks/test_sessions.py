@@ -2,18 +2,16 @@
 
 import asyncio
 
-from gorilla.domain.commands import Acquire, Policy
+from gorilla.domain.commands import Acquire
 from gorilla.domain.outcomes import (
-    Done,
     Granted,
-    NotFound,
     Replayed,
     SessionAlive,
     SessionEnded,
     SessionNotFound,
 )
 from gorilla.service.locks.sessions import SessionView
-from gorilla.service.replication.keys import Key
+from gorilla.service.replication.submission import Key
 from gorilla.service.settings import LockSettings
 from tests.support.service.node import Fate, Node, on_virtual_time
 
@@ -124,36 +122,3 @@ async def test_a_session_is_opened_once_under_a_key():
     assert again.outcome.session.id == first.session.id
     assert 5_990 <= again.outcome.remaining_ms <= 6_010
     assert node.replica.table.session_count == 1
-
-
-# Policies
-
-
-@on_virtual_time
-async def test_policies_are_set_listed_and_dropped():
-    node = Node()
-    every, deploy = Policy("", ttl_ms_max=90_000), Policy("deploy/", owners=("ci-*",))
-
-    done = [await node.policies.set(policy) for policy in (deploy, every, deploy)]
-    listed = await node.policies.list()
-    ruling = await node.policies.list(lock="deploy/shop")
-    other = await node.policies.list(lock="x")
-    dropped = [await node.policies.drop("deploy/") for _ in range(2)]
-
-    assert done == [Done(), Done(), Done(changed=False)]
-    assert listed.policies == (every, deploy)
-    assert (ruling.policies, other.policies) == ((deploy,), (every,))
-    assert dropped == [Done(), NotFound()]
-    assert (await node.policies.list()).policies == (every,)
-
-
-@on_virtual_time
-async def test_policies_are_listed_without_a_leader_when_that_is_asked_for():
-    node = Node()
-    await node.policies.set(Policy("a"))
-    node.consensus.lose_leader()
-
-    stale = await node.policies.list(stale=True)
-
-    assert stale.policies == (Policy("a"),)
-    assert stale.age_ms is not None

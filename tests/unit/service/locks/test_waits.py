@@ -9,7 +9,7 @@ from gorilla.domain.outcomes import Granted, GrantedAll, Held, Replayed
 from gorilla.service.errors import DrainingError, NotServedError
 from gorilla.service.locks.waits import WaitEnded
 from gorilla.service.pacing import PORTION
-from gorilla.service.replication.keys import Key
+from gorilla.service.replication.submission import Key
 from tests.support.service.node import Fate, Node, acquired, on_virtual_time, turns, waiting
 
 
@@ -320,7 +320,7 @@ async def test_several_at_once_wait_together():
     node = Node()
     held = await acquired(node, "ann", "b")
     call = asyncio.ensure_future(
-        node.locks.acquire_all(locks=("a", "b"), holder="bob", ttl_ms=10_000, wait_ms=5_000)
+        node.locks.acquire(lock=("a", "b"), holder="bob", ttl_ms=10_000, wait_ms=5_000)
     )
     await turns(8)
     assert isinstance(await acquired(node, "eve", "b"), Held)

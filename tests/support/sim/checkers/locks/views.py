@@ -17,7 +17,7 @@ from gorilla.domain.events import Acquired, Link, ReleaseAsked
 from gorilla.domain.explanations import HOLDERS_SHOWN, Explanation
 from gorilla.domain.outcomes import Lease, ReleaseRequested, Renewed, RenewedAll
 from gorilla.service.locks.reads import LeasePage, LockView
-from gorilla.service.locks.repairs import NumberCheck
+from gorilla.service.locks.service import FencingCheck
 from tests.support.sim.record.history import History, Look, Step
 from tests.support.sim.record.lock_log import Held, Scene, State, Wait, fits, plain, scenes
 
@@ -101,7 +101,7 @@ def _compared(state: State, told: _Told, looks: list[Look]) -> Iterator[str]:
                 found = _shown(state, told, look, view)
             case LeasePage() as page:
                 found = _listed(state, look, page)
-            case NumberCheck() as number:
+            case FencingCheck() as number:
                 found = _checked(state, told, look, number)
             case Explanation() as explanation:
                 found = _explained(state, look, explanation)
@@ -157,7 +157,7 @@ def _listed(state: State, look: Look, page: LeasePage) -> Iterator[str]:
             yield f"{lock} is held and waited for by others in number"
 
 
-def _checked(state: State, told: _Told, look: Look, number: NumberCheck) -> Iterator[str]:
+def _checked(state: State, told: _Told, look: Look, number: FencingCheck) -> Iterator[str]:
     tokens = [one.fencing for one in state.holders(look.lock)]
     so = (look.number in tokens, bool(tokens), told.largest.get(look.lock))
     if (number.is_current, number.is_held, number.largest) != so:

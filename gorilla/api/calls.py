@@ -1,0 +1,249 @@
+"""A call on its way through its handler: the arguments from the request, and the answer."""
+
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+
+import msgspec
+
+from gorilla.api.declaration import Route, Source
+from gorilla.api.http.answers import Answer, encode_json
+from gorilla.api.http.request import Request
+from gorilla.api.parameters import AGE_HEADER, PATH_PARAMETERS
+from gorilla.api.problems import refusal
+from gorilla.api.router import decode_percent, parse_query
+from gorilla.api.visibility import visible
+from gorilla.domain.outcomes import Replayed
+from gorilla.service.access.rights import ANYBODY
+from gorilla.service.replication.submission import Key
+from gorilla.wire.astray import beside_query
+from gorilla.wire.fields import Body, Errors, FieldRuleError, Query
+from gorilla.wire.idempotency import HEADER, REPLAYED_HEADER, fingerprint_of, key_of
+from gorilla.wire.problems import ProblemError
+
+T = TypeVar("T")
+
+_REPLAYED: Final = ((REPLAYED_HEADER, "true"),)
+
+
+class Call:
+    """A request whose route was found.
+
+    What reads a part of the request adds its faults to ``errors``, and returns a default.
+
+    Attributes:
+        segments: The parameters of the path, still percent-encoded.
+        query_text: The query, likewise.
+        caller: The sender; anybody while access is open.
+        content: The body as it arrived, once it was read.
+        replayed: Whether the outcome is that of an earlier request with the same key.
+
+    """
+
+    __slots__ = (
+        "_body",
+        "_headers",
+        "_path",
+        "_query",
+        "caller",
+        "content",
+        "errors",
+        "query_text",
+        "replayed",
+        "request",
+        "route",
+        "segments",
+    )
+
+    def __init__(
+        self, request: Request, route: Route, path: str, segments: tuple[str, ...], query: str
+    ) -> None:
+        self.request = request
+        self.route = route
+        self._path = path
+        self.segments = segments
+        self.query_text = query
+        self.errors = Errors()
+        self.caller = ANYBODY
+        self.content = b""
+        self.replayed = False
+        self._query: Query | None = None
+        self._body: Body | None = None
+        self._headers: tuple[tuple[str, str], ...] = ()
+
+    async def answer(self) -> Answer:
+        """Validate the request, run the handler, and filter its answer by what the caller may see.
+
+        Raises:
+            InvalidFieldsError: With all faults of the request; the handler was not run.
+
+        """
+        route = self.route
+        try:
+            result: Answer | msgspec.Struct | None = await route.handler(
+                self, *await self._arguments()
+            )
+        except ProblemError as problem:
+            if self.replayed:
+                problem.headers += _REPLAYED
+            raise
+        headers = _REPLAYED if self.replayed else self._headers
+        if result is None:
+            return Answer(204, headers=headers)
+        if not isinstance(result, msgspec.Struct):
+            return result
+        if self.caller is not ANYBODY and (sight := self.caller.sight) is not None:
+            result = visible(result, sight)
+        return Answer(route.success.status, encode_json(result), headers=headers)
+
+    async def _arguments(self) -> list[object]:
+        route = self.route
+        values: list[object] = []
+        for argument in route.arguments:
+            source, name = argument.source, argument.name
+            value: object
+            if argument.read is not None:
+                value = await argument.read(self)
+            elif source is Source.PATH:
+                value = self.path_value(name)
+            elif source is Source.QUERY:
+                value = self.parameter(name)
+            else:
+                if self._query is not None:
+                    self.end_query()
+                if route.body is not None and self._body is None:
+                    await self.body()  # a key needs it, too
+                if source is Source.KEY:
+                    value = self.key()
+                else:
+                    value = self.field(name, argument.default, is_required=argument.is_required)
+            values.append(value)
+        if self._query is not None:
+            self.end_query()
+        if self._body is None:
+            self.errors.raise_if_any()
+        else:
+            self._body.finish()
+        return values
+
+    # For readers of arguments
+
+    def path_value(self, name: str) -> str:
+        parameter = PATH_PARAMETERS[name]
+        try:
+            return parameter.rule(decode_percent(self.segments[self.route.path_names.index(name)]))
+        except FieldRuleError as error:
+            self.errors.add(parameter.reported_as or name, str(error))
+            return ""
+
+    def query(self) -> Query:
+        if self._query is None:
+            self._query = Query(parse_query(self.query_text), self.errors)
+        return self._query
+
+    def parameter(self, name: str) -> Any:  # noqa: ANN401  whatever its rule returns
+        """Take a declared parameter of the query."""
+        declared = self.route.query[name]
+        if declared.required:
+            value = self.query().required(name, declared.rule)
+            return declared.default if value is None else value
+        if not self.query_text:
+            return declared.default
+        return self.query().optional(name, declared.rule, declared.default)
+
+    def end_query(self) -> None:
+        """Note the parameters that were not taken as unknown, unless the route ignores them."""
+        if self.route.strict_query:
+            self.query().note_unknown()
+            self._query = Query({}, self.errors)
+
+    def header(self, name: str, rule: Callable[[str], T], default: T) -> T:
+        given = self.request.headers.getall(name, ())
+        if not given:
+            return default
+        if len(given) > 1:
+            self.errors.add(name, "is given more than once")
+            return default
+        value = self.errors.check(name, rule, given[0])
+        return default if value is None else value
+
+    async def body(self) -> Body:
+        """Read the body, once.
+
+        Raises:
+            ProblemError: It is too large, too slow, of another media type, or not an object.
+
+        """
+        if self._body is None:
+            route = self.route
+            self.content = await self._read()
+            # A call without parameters ignores the query, but not fields of the body in it.
+            read = beside_query(self.query_text) if self.query_text and not route.query else Body
+            content = self.content if route.body_required else self.content or b"{}"
+            self._body = read(content, self.errors)
+        return self._body
+
+    def field(self, name: str, default: T, *, is_required: bool = False) -> T:
+        """Take a field from the body, which was read, by the rule in its type."""
+        assert self._body is not None
+        rule = self.route.rules[name]
+        if not is_required:
+            return self._body.optional(name, rule, default)
+        value = self._body.required(name, rule)
+        return default if value is None else value
+
+    def key(self) -> Key | None:
+        """Return the idempotency key with a fingerprint of the request, whose body was read."""
+        key = self.header(HEADER, key_of, None)
+        if key is None:
+            return None
+        fingerprint = fingerprint_of(
+            self.route.method,
+            [decoded_if_valid(segment) for segment in self._path.split("/")],
+            parse_query(self.query_text),
+            b"" if self._body is None else self._body.content,
+            self.caller.holder_identity,
+        )
+        return Key(key, fingerprint)
+
+    async def _read(self) -> bytes:
+        content = self.request.body
+        return await self.request.read() if content is None else content
+
+    # For handlers
+
+    def admit(self, *, waits: bool) -> None:
+        """Admit a new acquire, before anything is done for it.
+
+        Raises:
+            OverloadedError: The node can't answer another one in time.
+
+        """
+        self.request.admit(waits=waits)
+
+    def unwrap(self, outcome: object) -> object:
+        """Return the outcome itself; if it is a repeated one, the answer says so."""
+        if isinstance(outcome, Replayed):
+            self.replayed = True
+            return outcome.outcome
+        return outcome
+
+    def expect(self, outcome: object, kind: type[T]) -> T:
+        """Return an outcome of this kind, repeated or not; raise the problem of any other."""
+        if isinstance(outcome, kind):
+            return outcome
+        outcome = self.unwrap(outcome)
+        if isinstance(outcome, kind):
+            return outcome
+        raise refusal(outcome)
+
+    def report_age(self, age_ms: int | None, *, stale: bool) -> None:
+        if stale:
+            self._headers = ((AGE_HEADER, str(age_ms or 0)),)
+
+
+def decoded_if_valid(segment: str) -> str:
+    """Decode a segment of a path; one that can't be decoded stays as it is."""
+    try:
+        return decode_percent(segment)
+    except FieldRuleError:
+        return segment

@@ -1,0 +1,382 @@
+"""The declaration of an API call, at its handler.
+
+Validation, the access check, batches, the audit trail, the filter of answers and the API document
+all follow from it::
+
+    class RepairRoutes(Routes):
+        tag = "locks"
+
+        @route("POST", f"{LOCK}/lift-gap", "liftGap", BREAK, body=LiftGapBody, problems=WRITE)
+        async def lift_gap(self, call: Call, resource: str, owner: str, key: Key | None) -> None:
+            ...
+
+The handler's docstring is its documentation: the summary, the description, and under ``Returns``
+the description of the answer.
+
+The arguments after ``call`` are read from the request, in their order, which is also the order in
+which faults are named. The handler runs only if there are none. An argument is, by its name, a
+parameter of the path or the query, a field of the body, or the idempotency ``key``; the name may
+end with a unit (``ttl_ms``). What takes several fields at once has a :class:`Reader`.
+
+The handler returns the body of the answer, or None for 204, or an ``Answer`` of another media type.
+"""
+
+import inspect
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from enum import Enum, StrEnum, auto
+from types import MethodType
+from typing import Any, ClassVar, Final, get_args
+
+import msgspec
+from msgspec.structs import fields, replace
+
+from gorilla.api.parameters import PATH_PARAMETERS, Parameter
+from gorilla.domain.access import Right
+from gorilla.wire.fields import ReadBy
+from gorilla.wire.problems import ProblemCode as Code
+
+Handler = Callable[..., Awaitable[Any]]
+FieldRule = Callable[[bytes], Any]
+
+READ: Final = (Code.NO_QUORUM, Code.STARTING, Code.DRAINING, Code.OVERLOADED)
+"""Problems that a read may answer with."""
+
+WRITE: Final = (*READ, Code.OUTCOME_UNKNOWN)
+"""Problems that a command may answer with."""
+
+BODY: Final = (Code.INVALID_JSON, Code.BODY_TOO_LARGE, Code.UNSUPPORTED_MEDIA_TYPE)
+"""Problems of reading a body; a declared ``body`` implies them."""
+
+_UNIT: Final = re.compile(r"_(ms|s|)$")
+
+
+class Scope(StrEnum):
+    """The locks for which a call needs its right."""
+
+    LOCK = "lock"
+    """The lock in the path."""
+    SOME = "some"
+    """Any lock: the handler decides further."""
+    ALL = "all"
+
+
+class Need(msgspec.Struct, frozen=True):
+    """The right that a call needs, and how its caller is checked."""
+
+    right: Right | None
+    scope: Scope = Scope.SOME
+    hint: str = ""
+    """Comes first in a refusal: the caller may have meant another call."""
+    in_every_mode: bool = False
+    """Whether it takes a proof even while access is not enforced. Without a right, it then checks
+    only a proof that is sent."""
+    rate_limited: bool = True
+    """False for calls that keep or end a hold: a holder must always be able to do that."""
+    in_grace: bool = False
+    """Whether a token in its grace period may make it; only for calls with the secret of a hold."""
+    makes_holder: bool = False
+    """Whether it writes the caller's identity into the state."""
+    harmless: bool = False
+    """For an act: whether a node may do it before it is sure that the token was not revoked."""
+
+
+PUBLIC: Final = Need(None)
+"""For machines and browsers; such a call shows no lock and changes nothing."""
+LOOK: Final = Need(Right.LOOK)
+LOOK_AT_LOCK: Final = Need(Right.LOOK, Scope.LOCK)
+OPERATE: Final = Need(Right.OPERATE, Scope.ALL)
+
+
+class Reader(msgspec.Struct, frozen=True):
+    """In ``Annotated``: what reads an argument from the call, and adds its faults to the call's.
+
+    It is a coroutine function that takes the call, or such a method of the handler's class.
+    """
+
+    read: Handler
+
+
+class Source(Enum):
+    PATH = auto()
+    QUERY = auto()
+    BODY = auto()
+    KEY = auto()
+    READER = auto()
+
+
+class Argument(msgspec.Struct, frozen=True):
+    """An argument of a handler, and where the request has it."""
+
+    source: Source
+    name: str = ""
+    """As the request spells it."""
+    is_required: bool = False
+    default: object = None
+    read: Handler | None = None
+
+
+class Links(msgspec.Struct, frozen=True):
+    """The calls that an answer makes possible."""
+
+    operation_ids: tuple[str, ...]
+    parameters: dict[str, str]
+    """Runtime expressions of OpenAPI, like ``$response.body#/id``."""
+
+
+class Success(msgspec.Struct, frozen=True, kw_only=True):
+    """The answer that is not a problem."""
+
+    status: int
+    description: str
+    body: type[msgspec.Struct] | None
+    media_type: str | None
+    links: Links | None
+    events: tuple[type[msgspec.Struct], ...]
+
+
+class Route(msgspec.Struct, frozen=True, kw_only=True):
+    """A declared call; :func:`route` makes it, and explains its fields."""
+
+    method: str
+    template: str
+    operation_id: str
+    need: Need
+    handler: Handler
+    arguments: tuple[Argument, ...]
+    path_names: tuple[str, ...]
+    query: Mapping[str, Parameter]
+    strict_query: bool
+    body: type[msgspec.Struct] | None
+    body_required: bool
+    body_schema: Mapping[str, object]
+    rules: Mapping[str, FieldRule]
+    """The rule of each field of the body, by its name in JSON."""
+    takes_key: bool
+    instead_of_key: str
+    writes: bool
+    is_act: bool
+    """Whether it is a change that needs ``break`` or ``operate``; the audit trail records it."""
+    in_batch: bool
+    while_starting: bool
+    summary: str
+    description: str
+    success: Success
+    problems: tuple[Code, ...]
+    example: dict[str, object] | None
+    everyday: int
+    tag: str
+
+
+class Routes:
+    """The calls on one subject, which the API document lists in their order under ``tag``."""
+
+    tag: ClassVar[str]
+
+    @classmethod
+    def declared(cls) -> tuple[Route, ...]:
+        """Return the routes for their description only: the handlers have no instance."""
+        return tuple(
+            replace(one, tag=one.tag or cls.tag)
+            for one in vars(cls).values()
+            if isinstance(one, Route)
+        )
+
+    def bound(self) -> tuple[Route, ...]:
+        """Return the routes as this instance serves them."""
+        return tuple(
+            replace(
+                one,
+                handler=MethodType(one.handler, self),
+                arguments=tuple(map(self._with_bound_reader, one.arguments)),
+            )
+            for one in self.declared()
+        )
+
+    def _with_bound_reader(self, argument: Argument) -> Argument:
+        if argument.read is None or argument.read not in vars(type(self)).values():
+            return argument
+        return replace(argument, read=MethodType(argument.read, self))
+
+
+class DeclarationError(TypeError):
+    """A call can't be registered as it is declared."""
+
+
+def route(
+    method: str,
+    template: str,
+    operation_id: str,
+    need: Need,
+    *,
+    query: tuple[Parameter, ...] = (),
+    strict_query: bool = True,
+    body: type[msgspec.Struct] | None = None,
+    body_required: bool = True,
+    body_schema: Mapping[str, object] | None = None,
+    rules: Mapping[str, FieldRule] | None = None,
+    example: dict[str, object] | None = None,
+    takes_key: bool = False,
+    instead_of_key: str = "check the outcome instead",
+    only_reads: bool = False,
+    in_batch: bool = False,
+    while_starting: bool = False,
+    status: int = 200,
+    encoded: type[msgspec.Struct] | None = None,
+    media_type: str | None = None,
+    events: tuple[type[msgspec.Struct], ...] = (),
+    links: Links | None = None,
+    problems: tuple[Code, ...] = (),
+    tag: str = "",
+    everyday: int = 0,
+) -> Callable[[Handler], Route]:
+    """Declare a method of a :class:`Routes` as a call of the API.
+
+    Args:
+        method: Its HTTP method.
+        template: Its path; a segment in braces is one of ``PATH_PARAMETERS``.
+        operation_id: Its name in the API document and the audit trail.
+        need: The right that it needs.
+        query: Its parameters. A call without any ignores the query.
+        strict_query: Whether other parameters than those are refused.
+        body: The type of its body, whose fields have their rules (``ReadBy``).
+        body_required: False: no body is the same as an empty one.
+        body_schema: Additions to the body's JSON schema that its type can't express.
+        rules: Rules for fields of the body that the contract can't know.
+        example: An example of the body.
+        takes_key: Whether a reader takes an idempotency key; an argument ``key`` implies it.
+        instead_of_key: Advice for clients that send a key although it takes none.
+        only_reads: Whether it changes nothing, although its method may.
+        in_batch: Whether a batch may have it; its answer must be small and immediate.
+        while_starting: Whether a node serves it before it has applied its own log.
+        status: The status of an answer with a body.
+        encoded: The type of the body in an ``Answer``; the handler must filter that itself.
+        media_type: The media type of any other ``Answer``.
+        events: The types of the events, if the answer is a stream.
+        links: The calls that the answer makes possible.
+        problems: What it may answer with, beside what follows from its right, body and key.
+        tag: Its section in the API document, if that is not the one of its class.
+        everyday: Its place among the calls that the page ``/docs`` shows first, from 1.
+
+    Raises:
+        DeclarationError: It has no right, or its parts don't fit together.
+
+    """
+
+    def declare(handler: Handler) -> Route:
+        if not isinstance(need, Need):
+            raise DeclarationError(f"{operation_id} must declare the right that it needs")
+        signature = inspect.signature(handler)
+        path_names = tuple(re.findall(r"{(\w+)}", template))
+        arguments = tuple(
+            _argument(given, path_names, query, body)
+            for given in list(signature.parameters.values())[2:]
+        )
+        summary, description, answer = _documentation(handler)
+        returned = signature.return_annotation
+        is_body = isinstance(returned, type) and issubclass(returned, msgspec.Struct)
+        writes = method != "GET" and not only_reads
+        declared = Route(
+            method=method,
+            template=template,
+            operation_id=operation_id,
+            need=need,
+            handler=handler,
+            arguments=arguments,
+            path_names=path_names,
+            query={parameter.name: parameter for parameter in query},
+            strict_query=strict_query,
+            body=body,
+            body_required=body_required,
+            body_schema=body_schema or {},
+            rules={} if body is None else _rules_of(body, rules or {}),
+            takes_key=takes_key or any(one.source is Source.KEY for one in arguments),
+            instead_of_key=instead_of_key,
+            writes=writes,
+            is_act=writes and need.right in {Right.BREAK, Right.OPERATE},
+            in_batch=in_batch,
+            while_starting=while_starting,
+            summary=summary,
+            description=description,
+            success=Success(
+                status=204 if returned is None else status,
+                description=answer,
+                body=returned if is_body else encoded,
+                media_type=media_type,
+                links=links,
+                events=events,
+            ),
+            problems=problems if body is None else (*BODY, *problems),
+            example=example,
+            everyday=everyday,
+            tag=tag,
+        )
+        if (fault := _fault_of(declared)) is not None:
+            raise DeclarationError(f"{operation_id} {fault}")
+        return declared
+
+    return declare
+
+
+def _fault_of(declared: Route) -> str | None:
+    need = declared.need
+    if declared.writes and need.right is None:
+        return "changes something, so it needs a right"
+    if need.scope is Scope.LOCK and declared.path_names[:1] != ("resource",):
+        return "needs a right to the lock in its path, but has none there"
+    if declared.in_batch and (declared.is_act or need.in_every_mode):
+        return "can't be in a batch, whose caller is checked less strictly"
+    if unknown := set(declared.path_names) - PATH_PARAMETERS.keys():
+        return f"has unknown parameters in its path: {sorted(unknown)}"
+    if not any(one.source is Source.READER for one in declared.arguments):
+        given = {*declared.path_names, *declared.query, *declared.rules}
+        if unread := given - {one.name for one in declared.arguments}:
+            return f"does not read {sorted(unread)}"
+    return None
+
+
+def _argument(
+    given: inspect.Parameter,
+    path_names: tuple[str, ...],
+    query: tuple[Parameter, ...],
+    body: type[msgspec.Struct] | None,
+) -> Argument:
+    for marker in get_args(given.annotation):
+        if isinstance(marker, Reader):
+            return Argument(Source.READER, read=marker.read)
+    name = _UNIT.sub("", given.name)
+    if name == "key":
+        return Argument(Source.KEY)
+    if name in path_names:
+        return Argument(Source.PATH, name)
+    for parameter in query:
+        if name == (parameter.argument or parameter.name):
+            return Argument(Source.QUERY, parameter.name)
+    for field in () if body is None else fields(body):
+        if name == field.name:
+            default = None if given.default is given.empty else given.default
+            return Argument(Source.BODY, field.encode_name, field.required, default)
+    raise DeclarationError(f"the argument {given.name} is not declared")
+
+
+def _rules_of(body: type[msgspec.Struct], given: Mapping[str, FieldRule]) -> dict[str, FieldRule]:
+    rules = {}
+    for field in fields(body):
+        rule = given.get(field.encode_name) or _rule_in(field.type)
+        if rule is None:
+            raise DeclarationError(f"{body.__name__}.{field.name} has no rule")
+        rules[field.encode_name] = rule
+    return rules
+
+
+def _rule_in(annotation: object) -> FieldRule | None:
+    if isinstance(annotation, ReadBy):
+        return annotation.rule
+    return next(filter(None, map(_rule_in, reversed(get_args(annotation)))), None)
+
+
+def _documentation(handler: Handler) -> tuple[str, str, str]:
+    """Return the summary, the description, and what is under ``Returns:``, each as one line."""
+    text, _, answer = (handler.__doc__ or "").partition("Returns:")
+    summary, _, description = text.partition("\n")
+    return summary.removesuffix("."), " ".join(description.split()), " ".join(answer.split())

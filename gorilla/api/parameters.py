@@ -1,0 +1,162 @@
+"""Parameters of paths and queries: for each, its rule and its entry in the API document."""
+
+from collections.abc import Callable, Mapping
+from typing import Final, Literal
+
+import msgspec
+
+from gorilla.wire.access import TokenName
+from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, Resource
+from gorilla.wire.fields import (
+    NAME_CHARS_MAX,
+    TOKEN_CHARS_MAX,
+    bounded_int,
+    name_of,
+    one_of,
+    prefix_of,
+    printable,
+)
+from gorilla.wire.history import PLACE_PATTERN, TIME_PATTERN, instant_of, place_of
+from gorilla.wire.membership import MemberKey, flag_of
+
+PAGE_MAX: Final = 1_000
+PAGE_DEFAULT: Final = 100
+
+
+class PathParameter(msgspec.Struct, frozen=True):
+    description: str
+    rule: Callable[[str], str]
+    schema: Mapping[str, object]
+    example: str
+    reported_as: str = ""
+    """The field that a fault names, if that is not the parameter's name."""
+
+
+class Parameter(msgspec.Struct, frozen=True):
+    """A parameter of the query, or a header."""
+
+    name: str
+    description: str
+    rule: Callable[[str], object]
+    schema: Mapping[str, object]
+    default: object = None
+    """What the handler gets without it."""
+    required: bool = False
+    place: Literal["query", "header"] = "query"
+    argument: str = ""
+    """The handler's name for what the rule returns, if that is not the parameter's name."""
+
+
+def _text_schema(chars_max: int) -> dict[str, object]:
+    return {
+        "type": "string",
+        "minLength": 1,
+        "maxLength": chars_max,
+        "pattern": NO_CONTROL_CHARACTERS,
+    }
+
+
+_PREFIX_SCHEMA: Final = {
+    "type": "string",
+    "maxLength": NAME_CHARS_MAX,
+    "pattern": NO_CONTROL_CHARACTERS,
+}
+
+
+def _secret(description: str) -> PathParameter:
+    schema = _text_schema(TOKEN_CHARS_MAX)
+    return PathParameter(description, printable, schema, "n1xQb0Jb6hT3jKp7Vv2YwE9s")
+
+
+PATH_PARAMETERS: Final = {
+    "resource": PathParameter(
+        "The lock's name, percent-encoded as UTF-8; write a slash in it as %2F. Names are compared "
+        "in NFC. The name of a new lock must not begin or end with white space, or contain "
+        "invisible characters.",
+        name_of,
+        msgspec.json.schema(Resource),
+        "deploy/production",
+    ),
+    "token": _secret("The token from the acquire or from the last extension; it is a secret."),
+    "group": _secret("The group from the acquire of several locks, or from its last extension."),
+    "session": _secret("The session's id, a secret."),
+    "name": PathParameter(
+        "The token's name.", name_of, msgspec.json.schema(TokenName), "ci-shop", reported_as="id"
+    ),
+    "id": PathParameter(
+        "A member's id or its name.", name_of, msgspec.json.schema(MemberKey), "n3"
+    ),
+}
+
+
+def name_parameter(name: str, description: str, *, required: bool = False) -> Parameter:
+    """Return a parameter for the name of a lock or an owner, or a part of one."""
+    schema = {**_PREFIX_SCHEMA, "minLength": 1}
+    return Parameter(name, description, name_of, schema, required=required)
+
+
+def text_parameter(name: str, description: str, *, required: bool = False) -> Parameter:
+    return Parameter(name, description, name_of, _text_schema(NAME_CHARS_MAX), "", required)
+
+
+def prefix_parameter(
+    name: str, description: str, *, default: str | None = "", required: bool = False
+) -> Parameter:
+    """Return a parameter for a name or the beginning of one; it may be empty."""
+    return Parameter(name, description, prefix_of, _PREFIX_SCHEMA, default, required)
+
+
+def flag_parameter(name: str, description: str) -> Parameter:
+    schema = {"type": "boolean", "default": False}
+    return Parameter(name, description, flag_of, schema, default=False)
+
+
+def choice_parameter(
+    name: str, description: str, choices: tuple[str, ...], default: str | None = None
+) -> Parameter:
+    schema = {"type": "string", "enum": list(choices), **({"default": default} if default else {})}
+    return Parameter(name, description, one_of(*choices), schema, default)
+
+
+def time_parameter(name: str, description: str) -> Parameter:
+    """Return a parameter that is read as milliseconds since 1970."""
+    return Parameter(name, description, instant_of, {"type": "string", "pattern": TIME_PATTERN})
+
+
+def cursor_parameter(description: str) -> Parameter:
+    """Return the cursor of pages that come from the database."""
+    return Parameter("cursor", description, place_of, {"type": "string", "pattern": PLACE_PATTERN})
+
+
+def limit_parameter(description: str, most: int, default: int | None) -> Parameter:
+    schema = {"type": "integer", "minimum": 1, "maximum": most}
+    shown = {} if default is None else {"default": default}
+    return Parameter("limit", description, bounded_int(1, most), {**schema, **shown}, default)
+
+
+def page_size(what: str) -> Parameter:
+    return limit_parameter(f"The largest number of {what} to return.", PAGE_MAX, PAGE_DEFAULT)
+
+
+PREFIX: Final = prefix_parameter("prefix", "Only locks whose names begin with this.")
+
+FAILED: Final = flag_parameter(
+    "failed",
+    "true: the work under the lock failed. The hold then does not count for the minGap of a policy "
+    "with failedRunsCount false.",
+)
+
+AGE_HEADER: Final = "X-Gorilla-Age-Ms"
+
+_CONSISTENCIES: Final = ("linearizable", "stale")
+_consistency_of = one_of(*_CONSISTENCIES)
+
+CONSISTENCY: Final = Parameter(
+    "consistency",
+    "linearizable: the present state, confirmed by a majority. stale: an immediate answer from the "
+    f"node's own copy; the header {AGE_HEADER} says about how old it is.",
+    lambda text: _consistency_of(text) == "stale",
+    {"type": "string", "enum": list(_CONSISTENCIES), "default": "linearizable"},
+    default=False,
+    argument="stale",
+)

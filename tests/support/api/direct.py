@@ -1,0 +1,37 @@
+"""Requests that go straight to the API of a node, without a socket: they work on virtual time."""
+
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+from multidict import CIMultiDict
+
+from gorilla.api.app import Api
+from tests.support.api.server import Answered, dependencies
+from tests.support.service.node import Node
+
+
+def request_of(method: str, target: str, body: object = None, key: str | None = None) -> Any:
+    return SimpleNamespace(
+        method=method,
+        target=target,
+        headers=CIMultiDict({} if key is None else {"Idempotency-Key": key}),
+        body=b"" if body is None else msgspec.json.encode(body),
+        request_id="direct",
+        is_gone=lambda: False,
+    )
+
+
+async def ask(node: Node, method: str, path: str, key: str | None = None, **body: Any) -> Answered:
+    """Ask for a path below /api/v1/."""
+    request = request_of(method, f"/api/v1/{path}", body or None, key)
+    answer = await Api(dependencies(node)).handle(request)
+    headers = {name.lower(): value for name, value in answer.more_headers}
+    return Answered(answer.status, headers, answer.content)
+
+
+async def answered(node: Node, method: str, path: str, **body: Any) -> Any:
+    """Return the body of an answer that must be a success."""
+    answer = await ask(node, method, path, **body)
+    assert answer.status < 300, answer
+    return answer.json if answer.content else None

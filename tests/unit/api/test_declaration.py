@@ -1,0 +1,128 @@
+"""What follows from the declaration of a call, and which declarations are refused."""
+
+import json
+from typing import Annotated, Any
+
+import pytest
+from msgspec import UNSET, UnsetType
+
+from gorilla.api.calls import Call
+from gorilla.api.declaration import (
+    LOOK,
+    LOOK_AT_LOCK,
+    OPERATE,
+    PUBLIC,
+    DeclarationError,
+    Need,
+    Reader,
+    Routes,
+    route,
+)
+from gorilla.api.document.openapi import document_of
+from gorilla.api.parameters import FAILED
+from gorilla.domain.access import Right
+from gorilla.wire.bodies import Owner, WireBody
+from gorilla.wire.lock_requests import AskedSeconds
+from gorilla.wire.problems import InvalidFieldsError
+from tests.support.api.direct import request_of
+
+
+class ParkBody(WireBody, frozen=True, kw_only=True):
+    owner: Owner
+    how_long: AskedSeconds | UnsetType = UNSET
+
+
+class ParkedBody(WireBody, frozen=True, kw_only=True):
+    arguments: tuple[Any, ...]
+
+
+class Parking(Routes):
+    tag = "locks"
+
+    @route("POST", "/park/{resource}", "park", Need(Right.BREAK), query=(FAILED,), body=ParkBody)
+    async def park(self, call, resource, failed, owner, how_long_ms=7, key=None) -> ParkedBody:
+        """Park a lock.
+
+        It stays
+        where it is.
+
+        Returns:
+            It is parked.
+        """
+        return ParkedBody(arguments=(resource, failed, owner, how_long_ms, key and key.key))
+
+
+async def parked(resource, query, body, key=None):
+    [declared] = Parking().bound()
+    path = f"/park/{resource}"
+    answer = await Call(
+        request_of("POST", path, body, key), declared, path, (resource,), query
+    ).answer()
+    return json.loads(answer.content)["arguments"]
+
+
+async def nothing(self, call) -> None:
+    pass
+
+
+async def test_a_handler_gets_its_arguments_by_their_rules_or_their_defaults():
+    full = await parked("a%2Fb", "failed=true", {"owner": "ann", "howLong": 1.5}, "k")
+
+    assert full == ["a/b", True, "ann", 1_500, "k"]
+    assert await parked("a", "", {"owner": "ann"}) == ["a", False, "ann", 7, None]
+
+
+async def test_all_faults_are_named_at_once_in_the_order_of_the_arguments():
+    with pytest.raises(InvalidFieldsError) as raised:
+        await parked("%ff", "x=1&failed=2", {"y": 1, "howLong": 0}, "ü")
+
+    named = [error.field for error in raised.value.errors]
+    assert named == ["resource", "failed", "x", "owner", "howLong", "Idempotency-Key", "y"]
+
+
+def test_the_document_and_the_audit_follow_from_the_declaration():
+    [declared] = Parking.declared()
+
+    shown = document_of([declared], "1")["paths"]["/park/{resource}"]["post"]
+
+    assert declared.is_act
+    assert (shown["summary"], shown["description"]) == ("Park a lock", "It stays where it is.")
+    assert shown["responses"]["200"]["description"] == "It is parked."
+    assert [one["name"] for one in shown["parameters"]] == ["resource", "failed", "Idempotency-Key"]
+    assert {"401", "403", "413", "415"} <= set(shown["responses"])
+
+
+def test_a_call_without_a_declared_right_can_not_be_registered():
+    with pytest.raises(TypeError, match="need"):
+        route("GET", "/x", "x")
+    with pytest.raises(DeclarationError, match="must declare the right"):
+        route("GET", "/x", "x", None)(nothing)
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "need", "more", "fault"),
+    [
+        ("POST", "/x", PUBLIC, {}, "needs a right"),
+        ("GET", "/x", LOOK_AT_LOCK, {}, "lock in its path"),
+        ("POST", "/x", OPERATE, {"in_batch": True}, "can't be in a batch"),
+        ("GET", "/x/{colour}", LOOK, {}, "unknown parameters"),
+        ("GET", "/x", LOOK, {"query": (FAILED,)}, "does not read"),
+        ("POST", "/x", LOOK, {"body": ParkBody}, "does not read"),
+        ("POST", "/x", LOOK, {"body": ParkedBody}, "has no rule"),
+    ],
+)
+def test_a_declaration_whose_parts_do_not_fit_is_refused(method, path, need, more, fault):
+    with pytest.raises(DeclarationError, match=fault):
+        route(method, path, "x", need, **more)(nothing)
+
+
+def test_an_argument_must_be_declared_or_have_a_reader():
+    async def plain(self, call, colour) -> None:
+        pass
+
+    async def read(self, call, colour: Annotated[str, Reader(nothing)]) -> None:
+        pass
+
+    route("GET", "/x", "x", LOOK)(read)
+    with pytest.raises(DeclarationError, match="colour is not declared"):
+        route("GET", "/x", "x", LOOK)(plain)

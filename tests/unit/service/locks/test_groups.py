@@ -1,0 +1,114 @@
+"""Checks of fencing tokens, and groups after their grant, on virtual time."""
+
+import pytest
+
+from gorilla.domain.commands import Acquire, AcquireAll, Plain
+from gorilla.domain.outcomes import (
+    Granted,
+    GrantedAll,
+    KeyConflict,
+    NotFound,
+    NotHolder,
+    Outcome,
+    ReleasedAll,
+    RenewedAll,
+    Replayed,
+    TtlTooShort,
+)
+from gorilla.service.errors import NoLeaderError
+from gorilla.service.locks.service import FencingCheck
+from gorilla.service.replication.submission import Key
+from gorilla.service.settings import LockSettings
+from tests.support.service.node import Fate, Node, on_virtual_time
+
+
+async def done(node: Node, command: Plain) -> Outcome:
+    return await node.proposals.submit(command, node.loop.time() + 5)
+
+
+async def granted(node: Node) -> Granted:
+    outcome = await done(node, Acquire("db", "ann", 60_000, "secret"))
+    assert isinstance(outcome, Granted)
+    return outcome
+
+
+async def granted_all(node: Node) -> GrantedAll:
+    outcome = await done(node, AcquireAll(("a", "b"), "ann", 60_000, "group"))
+    assert isinstance(outcome, GrantedAll)
+    return outcome
+
+
+@on_virtual_time
+async def test_a_number_is_current_while_its_holder_holds():
+    node = Node()
+    token = (await granted(node)).lease.fencing_token
+
+    assert await node.locks.check_fencing_token("db", token) == FencingCheck(True, True, token)
+    assert await node.locks.check_fencing_token("db", token + 1) == FencingCheck(False, True, token)
+    assert await node.locks.check_fencing_token("free", token) == FencingCheck(False, False, None)
+    node.consensus.lose_leader()
+    stale = await node.locks.check_fencing_token("db", token, stale=True)
+    assert (stale.is_current, stale.age_ms is not None) == (True, True)
+    with pytest.raises(NoLeaderError):
+        await node.locks.check_fencing_token("db", token)
+
+
+@on_virtual_time
+async def test_several_are_renewed_and_released_at_once():
+    node = Node(settings=LockSettings(max_timeout_ms=90_000))
+    first = await granted_all(node)
+
+    foreign = await node.locks.renew_all("group", ttl_ms=80_000, holder="bob")
+    short = await node.locks.renew_all("group", ttl_ms=1)
+    renewed = await node.locks.renew_all("group", ttl_ms=1_000_000)
+    dead = await node.locks.release_all("group")
+
+    assert (foreign, short) == (NotHolder("ann"), TtlTooShort(60_000))
+    assert isinstance(renewed, RenewedAll)
+    assert renewed.remaining_ms == 90_000
+    assert [lease.lock for lease in renewed.leases] == ["a", "b"]
+    assert {lease.secret for lease in renewed.leases}.isdisjoint(
+        {lease.secret for lease in first.leases}
+    )
+    assert dead == NotFound()
+    released = await node.locks.release_all(renewed.leases[0].group)
+    assert isinstance(released, ReleasedAll)
+    assert len(released.fencing_tokens) == 2
+
+
+@on_virtual_time
+async def test_what_can_be_no_secret_is_not_found_without_asking_anybody():
+    node = Node()
+    for wrong in ("", "x" * 65):
+        assert await node.locks.release_all(wrong) == NotFound()
+        assert await node.locks.renew_all(wrong, ttl_ms=1) == NotFound()
+    assert node.consensus.offered == []
+
+
+@on_virtual_time
+async def test_a_renewal_whose_answer_was_lost_gives_its_secrets_again_under_the_key():
+    node = Node()
+    await granted_all(node)
+    key = Key("renew it", b"fingerprint-1")
+
+    first = await node.locks.renew_all("group", ttl_ms=80_000, key=key)
+    again = await node.locks.renew_all("group", ttl_ms=80_000, key=key)
+    other = await node.locks.renew_all("group", ttl_ms=80_000, key=Key("renew it", b"other"))
+
+    assert isinstance(first, RenewedAll)
+    assert isinstance(again, Replayed)
+    assert isinstance(again.outcome, RenewedAll)
+    assert again.outcome.leases == first.leases
+    assert other == KeyConflict()
+
+
+@on_virtual_time
+async def test_time_that_passed_before_the_answer_is_not_promised():
+    node = Node()
+    await granted_all(node)
+    node.consensus.fates.extend([Fate.DROP])
+
+    renewed = await node.locks.renew_all("group", ttl_ms=80_000)
+
+    assert isinstance(renewed, RenewedAll)
+    assert 78_000 < renewed.remaining_ms < 80_000
