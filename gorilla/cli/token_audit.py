@@ -1,14 +1,13 @@
 """``gorilla token audit``: who would be refused if access were enforced, and what helps."""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from http import HTTPStatus
 from typing import Final
 
 import click
 import msgspec
 from msgspec import UNSET
 
-from gorilla.cli.cluster.probe import ClusterProbe, each, looker_of, query_members
+from gorilla.cli.cluster.probe import ClusterProbe, in_parallel, open_probe, query_members
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import Verb, flag, option
 from gorilla.cli.terminal.instants import INSTANT, Moment
@@ -17,7 +16,6 @@ from gorilla.cli.terminal.times import wire_time
 from gorilla.client.calls import access
 from gorilla.client.calls.access import AuditQuery
 from gorilla.client.core.ports import AttemptFailed
-from gorilla.client.core.refusals import raised, refusal_of, stranger
 from gorilla.client.errors import GorillaError, Unavailable
 from gorilla.shell import command
 from gorilla.wire.access import RIGHTS
@@ -102,17 +100,17 @@ def _records(cli: Cli, query: AuditQuery, *, acts: bool) -> tuple[list[AuditReco
     """Return the records of all members, and what may be missing."""
     # Loaded here, as help must be fast.
 
-    looker = looker_of(cli)
-    around = query_members(looker, cli.out.progress)
-    if around.best is None:
-        raise around.no_answer()
-    places = {one.name: [f"http://{one.http}"] for one in around.best.members}
-    for address in around.reached:
+    probe = open_probe(cli)
+    survey = query_members(probe, cli.out.progress)
+    if survey.best is None:
+        raise survey.no_answer()
+    places = {one.name: [f"http://{one.http}"] for one in survey.best.members}
+    for address in survey.reached:
         # The address that the cluster has for a member may not be reachable from here.
         assert address.view is not None
         places.setdefault(address.view.node, []).insert(0, address.url)
     kinds = ("act",) if acts else ("warned", "refused")
-    answers = each(places.items(), lambda place: _query(looker, query, kinds, *place))
+    answers = in_parallel(places.items(), lambda place: _query(probe, query, kinds, *place))
     pages = [page for answer in answers for page in answer.pages]
     if not pages:
         raise next(answer.error for answer in answers if answer.error is not None)
@@ -128,14 +126,14 @@ def _records(cli: Cli, query: AuditQuery, *, acts: bool) -> tuple[list[AuditReco
 
 
 def _query(
-    looker: ClusterProbe, query: AuditQuery, kinds: Sequence[str], node: str, urls: list[str]
+    probe: ClusterProbe, query: AuditQuery, kinds: Sequence[str], node: str, urls: list[str]
 ) -> _Answer:
     """Ask one member at the first of its addresses that answers."""
     answer = _Answer(node=node, pages=[])
     for url in urls:
         try:
             for kind in kinds:
-                _read(looker, {**query, "kind": kind}, url, answer)
+                _read(probe, {**query, "kind": kind}, url, answer)
         except AttemptFailed as error:
             answer.error = answer.error or Unavailable(f"{url}: {error}")
         except GorillaError as error:
@@ -147,15 +145,11 @@ def _query(
     return answer
 
 
-def _read(looker: ClusterProbe, query: AuditQuery, url: str, answer: _Answer) -> None:
+def _read(probe: ClusterProbe, query: AuditQuery, url: str, answer: _Answer) -> None:
     """Add the pages of one query to ``answer``."""
     cursor: str | None = None
     for _ in range(PAGES_MAX):
-        call = access.audit_page(query, PAGE_MAX, cursor)
-        got = looker.send(url, call, ANSWER_S_MAX)
-        if got.status != HTTPStatus.OK:
-            raise raised(refusal_of(got) or stranger(got))
-        page = call.decode(got.body)
+        page = probe.value(url, access.audit_page(query, PAGE_MAX, cursor), ANSWER_S_MAX)
         answer.pages.append(page)
         cursor = page.cursor
         if cursor is None:

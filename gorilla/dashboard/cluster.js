@@ -43,9 +43,9 @@ function diagnosis({ findings }) {
   ];
 }
 
-const findings = async () => [
+const findings = async (examined) => [
   element("h2", "", "Findings"),
-  ...await orWhyNot(ask("api/v1/cluster/findings"), diagnosis),
+  ...await orWhyNot(examined, diagnosis),
   element("p", "dim", "This node can't see everything. This command also examines the other nodes, their clocks, and the way from your machine to them:"),
   command(element("code", "", "gorilla doctor --endpoint " + quoted(nodeAddress()))),
 ];
@@ -93,10 +93,10 @@ async function sessionPart({ sessions: open }) {
   return [element("h2", "", "Sessions"), element("p", "", count(open, "session is", "sessions are") + " open. Operators see whose.")];
 }
 
-async function clusterView(_place, clusterAsked) {
+async function clusterView(_place, clusterAsked, examined) {
   const cluster = await clusterAsked;
   const parts = await Promise.all([
-    findings(),
+    findings(examined),
     backupPart(cluster.snapshots),
     part("Policies", "api/v1/policies?consistency=stale", policies),
     sessionPart(cluster),

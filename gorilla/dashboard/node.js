@@ -2,7 +2,6 @@
 const PATIENCE_MS = 4000, PAST_PATIENCE_MS = 6000, PAST_EVERY_MS = 10000;
 // A node remembers 65,536 events: from an eighth of them on, the history is told to be behind.
 const BEHIND_MAX = 8192;
-const CERTIFICATE_S_LOW = 30 * 24 * 3600;
 const past = { asking: false, askAfter: 0, behind: null, isFailing: false };
 
 // Addresses are relative, so that the page also works below a path of a proxy.
@@ -62,21 +61,14 @@ async function lookAtThePast(history) {
 }
 
 function historyAlarm(history) {
-  if (!history.configured) return "";
-  if (history.failingSince) return "This node has been unable to write the history since " + time(history.failingSince) + " UTC; locks still work. The node's log says why.";
+  if (!history.configured || history.failingSince) return "";
   if (past.isFailing) return "The history can't be read; locks still work. The node's log says more.";
   const behind = behindOf(history);
   return behind > BEHIND_MAX ? "The history is " + count(behind, "event", "events") + " behind; locks still work. Check the nodes' logs and the database." : "";
 }
 
-function certificateAlarms(certificate) {
-  if (!certificate) return [];
-  const told = [], until = time(certificate.endsAt) + " UTC: renew it.";
-  if (certificate.left <= 0) told.push("The certificate of this node expired on " + until);
-  else if (certificate.left < CERTIFICATE_S_LOW) told.push("The certificate of this node expires on " + until);
-  if (certificate.refusedSince) told.push("This node has been unable to use its renewed certificate since " + time(certificate.refusedSince) + " UTC. Its log says why.");
-  return told;
-}
+// Troubles of the database, the certificate and the access are worded by the node.
+const isAlarm = ({ check, grade }) => check === "database" ? grade === "bad" : (check === "tls" || check === "access") && grade !== "ok";
 
 const isUp = (member, cluster) => member.connected || member.name === cluster.node;
 const upIn = (cluster) => cluster.members.filter((member) => isUp(member, cluster)).length;
@@ -92,21 +84,16 @@ function withoutLeader(cluster) {
 }
 
 // Each alarm: how bad it is, then its parts.
-function alarms(cluster) {
+function alarms(cluster, findings) {
   if (cluster.clusterId === "") return [["bad", "This node belongs to no cluster yet. " + (cluster.starting ? "It says: " + cluster.starting + "." : "Its log says what it is waiting for.")]];
   if (cluster.starting) return [["warn", "This node is starting: " + cluster.starting + ". Another node may already take requests."]];
   if (!cluster.leader) return [["bad", ...withoutLeader(cluster)]];
   if (cluster.draining) return [["warn", "This node takes no new requests: it is drained, or stopping."]];
   const told = [], away = cluster.members.filter((member) => !isUp(member, cluster));
   if (away.length) told.push(["This node can't reach ", ...listed(away.map(pageOf)), spareOf(cluster) > 0 ? "; locks still work." : "; locks work until another node fails."]);
-  if (cluster.snapshots.failingSince) told.push("Storing snapshots has failed since " + time(cluster.snapshots.failingSince) + " UTC; locks still work. The node's log says why.");
   const alarm = historyAlarm(cluster.history);
   if (alarm) told.push(alarm);
-  told.push(...certificateAlarms(cluster.certificate));
-  const access = cluster.access || { mode: "open", setting: "open", exposed: false };
-  if (access.mode !== access.setting) told.push("This node does not check callers yet, although access.mode is " + access.setting + ": finalise the upgrade.");
-  else if (access.mode === "enforce" && cluster.clusterVersion === 1) told.push("This node enforces access, and grants no locks at cluster version 1: finalise the upgrade.");
-  else if (access.exposed) told.push("Access is open: whoever can reach this node may break every lock. docs/operations/access.md says how to change that.");
+  for (const { about, text, remedy } of findings.filter(isAlarm)) told.push((about === cluster.node ? about + ": " : "") + text + " " + remedy);
   return told.map((parts) => ["warn", ...[parts].flat()]);
 }
 

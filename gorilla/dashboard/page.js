@@ -36,10 +36,10 @@ function show(parts, here) {
 
 async function refresh() {
   await recognise();
-  const here = location.hash, at = place(), asked = ask("api/v1/cluster");
-  const drawn = VIEWS.get(at.view)(at, asked);
+  const here = location.hash, at = place(), asked = ask("api/v1/cluster"), examined = ask("api/v1/cluster/findings");
+  const drawn = VIEWS.get(at.view)(at, asked, examined);
   drawn.catch(() => {}); // seen to below, after the cluster is shown
-  const cluster = await asked, told = alarms(cluster);
+  const [cluster, { findings }] = await Promise.all([asked, examined]), told = alarms(cluster, findings);
   lookAtThePast(cluster.history);
   noteMode(cluster.access && cluster.access.mode);
   lastMembers = cluster.members.filter((member) => member.name !== cluster.node);

@@ -1,16 +1,15 @@
 """The doctor's checks of one node, and of the cluster as that node sees it. No I/O."""
 
 import math
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from typing import Final
 
 import msgspec
-from msgspec import UNSET
 
+from gorilla.diagnosis import troubles
 from gorilla.diagnosis.findings import Check, Diagnosis, Finding, bad, diagnosis, note, ok, warning
-from gorilla.diagnosis.troubles import has_state, is_up, knows_little, votes
+from gorilla.diagnosis.troubles import Quorum, is_up, knows_little
 from gorilla.wire.cluster import CertificateHealthBody, ClusterBody, MemberBody
 from gorilla.wire.exposure import AccessHealthBody
 
@@ -26,10 +25,15 @@ FILES_PART_MAX: Final = 0.8
 """Share of its limit of open files that a process may use without a warning."""
 
 CERTIFICATE_DAYS_BAD: Final = 7
-CERTIFICATE_DAYS_LOW: Final = 30
 
 _MEBI: Final = 1024 * 1024
-_DAY_S: Final = 24 * 3_600
+
+HISTORY_BEHIND_MAX: Final = 8_192
+"""Events that may be missing in the history without a warning."""
+
+
+_PAIR: Final = 2
+
 
 UNTIL_STARTED: Final = (
     "Its log has the details. If it is waiting for another node, look at that one."
@@ -48,6 +52,9 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """The reason why it is not ready."""
     figures: Mapping[str, float] = {}
     """Its metrics without labels, as far as they are known."""
+
+
+# -- a node
 
 
 def check_ready(report: NodeReport) -> Iterator[Finding]:
@@ -81,16 +88,15 @@ def check_machine(report: NodeReport) -> Iterator[Finding]:
 
 def check_access(about: str, health: AccessHealthBody, cluster_version: int) -> Finding:
     """Return whether the node checks what its callers may do."""
-    unfinished = unfinished_access(health, cluster_version)
-    if unfinished is not None:
-        weight = bad if health.setting == "enforce" else warning
+    if unfinished := troubles.unfinished_access(health, cluster_version):
+        grade = bad if health.setting == "enforce" else warning
         remedy = "Finalise the upgrade: docs/operations/upgrading.md."
-        return weight(Check.ACCESS, about, f"It {unfinished}.", remedy)
+        return grade(Check.ACCESS, about, f"It {unfinished}.", remedy)
     if health.exposed:
         return note(
             Check.ACCESS,
             about,
-            "Whoever can reach it may acquire and break every lock.",
+            f"{troubles.open_access('it')}.",
             "Turn on access control: docs/operations/access.md.",
         )
     if health.mode == "open":
@@ -102,38 +108,23 @@ def check_access(about: str, health: AccessHealthBody, cluster_version: int) -> 
     return ok(Check.ACCESS, about, text)
 
 
-def unfinished_access(health: AccessHealthBody, cluster_version: int) -> str | None:
-    """Return what a node lacks until the cluster version allows access control, or None."""
-    if health.mode != health.setting:  # 0.2.0
-        return f"does not check callers yet, although access.mode is {health.setting}"
-    if health.mode == "enforce" and cluster_version == 1:
-        return "enforces access, and grants no locks at cluster version 1"
-    return None
-
-
 def check_expiry(about: str, ends: datetime, now: datetime) -> Finding:
     """Return how long a certificate is still valid."""
-    remedy = "Renew the certificate."
-    days = (ends - now).total_seconds() / _DAY_S
-    when = f"{ends:%Y-%m-%d %H:%M} UTC"
-    if days < 0:
-        return bad(Check.TLS, about, f"Its certificate expired on {when}.", remedy)
-    text = f"Its certificate expires in {days:.0f} days, on {when}."
-    if days < CERTIFICATE_DAYS_BAD:
-        return bad(Check.TLS, about, text, remedy)
-    if days < CERTIFICATE_DAYS_LOW:
-        return warning(Check.TLS, about, text, remedy)
-    return ok(Check.TLS, about, text)
+    left_s = (ends - now).total_seconds()
+    text = f"Its certificate {troubles.certificate_end(left_s, f'{ends:%Y-%m-%d %H:%M}')}."
+    if left_s >= troubles.CERTIFICATE_DAYS_LOW * troubles.DAY_S:
+        return ok(Check.TLS, about, text)
+    grade = bad if left_s < CERTIFICATE_DAYS_BAD * troubles.DAY_S else warning
+    return grade(Check.TLS, about, text, "Renew the certificate.")
 
 
 def check_renewal(about: str, health: CertificateHealthBody) -> Iterator[Finding]:
     """Yield a finding if the node can't use its renewed certificate."""
-    if health.refused_since is not None:
+    if refused := troubles.refused_renewal(health):
         yield bad(
             Check.TLS,
             about,
-            f"Its renewed certificate can't be used since {health.refused_since} UTC: the earlier"
-            " one still is.",
+            f"It {refused}: the earlier one is still used.",
             "The log of the node says what is wrong with the files (tls.cert_file, tls.key_file,"
             " tls.client_ca_file, tls.peer_ca_file).",
         )
@@ -184,13 +175,7 @@ def _resources(about: str, figures: Mapping[str, float]) -> Iterator[Finding]:
         )
 
 
-LAG_MAX: Final = 1_000
-"""Entries that a member may be behind without a warning."""
-
-HISTORY_BEHIND_MAX: Final = 8_192
-"""Events that may be missing in the history without a warning."""
-
-_PAIR: Final = 2
+# -- the cluster
 
 
 def check_view(view: ClusterBody) -> Iterator[Finding]:
@@ -201,13 +186,13 @@ def check_view(view: ClusterBody) -> Iterator[Finding]:
         yield from _database(view)
 
 
-def is_cut_off(view: ClusterBody) -> bool:
+def _is_cut_off(view: ClusterBody) -> bool:
     """Return whether the node that answers sees no majority, though it has started."""
     seen = sum(map(is_up, view.members))
     return not knows_little(view) and 2 * seen <= len(view.members)
 
 
-def cut_off(view: ClusterBody) -> Finding:
+def _cut_off(view: ClusterBody) -> Finding:
     """Return what a node that is cut off can say: nothing about the others."""
     unseen = " and ".join(one.name for one in view.members if not is_up(one))
     return bad(
@@ -220,7 +205,7 @@ def cut_off(view: ClusterBody) -> Finding:
     )
 
 
-def check_links(view: ClusterBody) -> Iterator[Finding]:
+def _links(view: ClusterBody) -> Iterator[Finding]:
     """Yield whether the node that answers is connected to the others."""
     others = [one for one in view.members if one.name != view.node]
     for one in others:
@@ -240,13 +225,7 @@ def until_up(member: str) -> str:
 
 
 def check_lag(view: ClusterBody, reports: Iterable[NodeReport]) -> Iterator[Finding]:
-    """Yield whether the members keep up with the leader.
-
-    Args:
-        view: The best view of the cluster.
-        reports: What nodes say of themselves.
-
-    """
+    """Yield whether the members keep up with the leader, by the best view and by their own."""
     connected = [one for one in view.members if one.connected]
     found = [finding for one in connected for finding in _behind(one, view)]
     found += [finding for one in reports for finding in _catching_up(one)]
@@ -266,17 +245,17 @@ def _catching_up(report: NodeReport) -> Iterator[Finding]:
         yield warning(
             Check.LAG,
             report.about,
-            f"It has not caught up{left}.",
+            f"It {troubles.NOT_CAUGHT_UP}{left}.",
             "Check again. If this does not improve, its disk or processor is too slow.",
         )
 
 
 def _behind(one: MemberBody, view: ClusterBody) -> Iterator[Finding]:
-    if one.lag is not None and one.lag > LAG_MAX:
+    if lagging := troubles.lagging(one):
         yield warning(
             Check.LAG,
             one.name,
-            f"It is {one.lag} entries behind the leader.",
+            f"It {lagging} the leader.",
             "Check again. If this does not improve, its disk or network is too slow.",
         )
     if not is_up(one):
@@ -295,32 +274,28 @@ def check_quorum(view: ClusterBody) -> Iterator[Finding]:
     """
     if not view.cluster_id:
         return
-    count = len(view.members)
-    quorum = count // 2 + 1
-    up = sum(map(votes, view.members))
-    about = view.name
-    if knows_little(view):
-        text = f"{view.node} is starting: {view.starting}."
+    about, count, quorum = view.name, len(view.members), Quorum.of(view.members)
+    if view.starting is not None and knows_little(view):
+        text = f"{view.node} {troubles.starting(view.starting)}."
         yield warning(Check.QUORUM, about, text, "Check again when it has started.")
         return
-    figures = f"{up} of {count} members are up and {quorum} are needed"
-    if up < quorum:
+    figures = f"{quorum.up} of {count} members are up and {quorum.needed} are needed"
+    if quorum.spare < 0:
         yield bad(
             Check.QUORUM,
             about,
-            f"There is no quorum, so all requests fail: {figures}, according to {view.node}.",
+            f"{troubles.NO_QUORUM}, so all requests fail: {figures}, according to {view.node}.",
             "Start the members that are down. If their disks are lost: gorilla snapshot restore.",
         )
     elif view.leader is None:
         yield bad(
             Check.QUORUM,
             about,
-            f"No leader is known, though {figures}.",
+            f"{troubles.NO_LEADER}, though {figures}.",
             "Check again in a few seconds. If there is still none, check the logs of the members.",
         )
     else:
-        spare = up - quorum
-        more = "no more may fail" if spare == 0 else f"{spare} more may fail"
+        more = "no more may fail" if quorum.spare == 0 else f"{quorum.spare} more may fail"
         yield ok(Check.QUORUM, about, f"{view.leader.name} leads; {figures}, so {more}.")
     yield from _size(about, count)
 
@@ -338,12 +313,9 @@ def _size(about: str, count: int) -> Iterator[Finding]:
 
 
 def _versions(view: ClusterBody) -> Iterator[Finding]:
-    versions = defaultdict(list)
-    for one in view.members:
-        if one.version is not None:
-            versions[one.version].append(one.name)
+    versions = troubles.versions_of(view)
     if len(versions) > 1:
-        parts = "; ".join(f"{', '.join(names)} {v}" for v, names in sorted(versions.items()))
+        parts = "; ".join(f"{', '.join(names)} {v}" for v, names in versions.items())
         yield warning(
             Check.VERSIONS,
             view.name,
@@ -353,9 +325,7 @@ def _versions(view: ClusterBody) -> Iterator[Finding]:
     else:
         text = f"Every connected member runs {next(iter(versions), view.version)}."
         yield ok(Check.VERSIONS, view.name, text)
-    levels = [one.feature_level for one in view.members]
-    lowest = min((level for level in levels if level is not None), default=view.cluster_version)
-    if has_state(view) and None not in levels and lowest > view.cluster_version:
+    if lowest := troubles.finalisable_level(view):
         yield warning(
             Check.VERSIONS,
             view.name,
@@ -371,8 +341,7 @@ def _disks(view: ClusterBody) -> Iterator[Finding]:
             yield bad(
                 Check.DISK,
                 one.name,
-                "Its disk lost data that it had confirmed. It is recovering that data, and does not"
-                " vote until a majority without it has confirmed everything.",
+                f"It {troubles.RELEARNING} until a majority without it has confirmed everything.",
                 "Keep the other members up. If most report the same: gorilla snapshot restore.",
             )
         elif one.disk_losses:
@@ -380,7 +349,7 @@ def _disks(view: ClusterBody) -> Iterator[Finding]:
             yield warning(
                 Check.DISK,
                 one.name,
-                f"Its disk has lost confirmed data {times}. All of it has been recovered.",
+                f"Its disk {troubles.LOST_DATA} {times}. All of it has been recovered.",
                 "Check that disk for errors, and whether an old image of it was restored. To clear"
                 " this warning, start the node with an empty data directory, then:"
                 f" gorilla cluster replace {one.name}.",
@@ -389,6 +358,7 @@ def _disks(view: ClusterBody) -> Iterator[Finding]:
 
 def _database(view: ClusterBody) -> Iterator[Finding]:
     snapshots, history = view.snapshots, view.history
+    repair = f"Repair the database, or the network to it; the log of {view.node} has the error."
     if not snapshots.configured:
         yield warning(
             Check.DATABASE,
@@ -396,13 +366,8 @@ def _database(view: ClusterBody) -> Iterator[Finding]:
             "No database is configured: if every disk is lost, nothing can be restored.",
             "Set database.url on every node (docs/operations/backup-and-restore.md).",
         )
-    elif snapshots.failing_since is not None:
-        yield bad(
-            Check.DATABASE,
-            "snapshots",
-            f"Snapshots have failed since {snapshots.failing_since} UTC; locks still work.",
-            f"Repair the database, or the network to it; the log of {view.node} has the error.",
-        )
+    elif failing := troubles.failing_snapshots(view):
+        yield bad(Check.DATABASE, "snapshots", f"{failing}.", repair)
     elif snapshots.stored_at is None:
         text = "No snapshot is stored yet."
         yield warning(Check.DATABASE, "snapshots", text, "Store one: gorilla snapshot create.")
@@ -410,14 +375,8 @@ def _database(view: ClusterBody) -> Iterator[Finding]:
         yield ok(Check.DATABASE, "snapshots", f"The newest is from {snapshots.stored_at} UTC.")
     if not history.configured:
         return
-    if history.failing_since is not None:
-        yield bad(
-            Check.DATABASE,
-            "history",
-            f"{view.node} has failed to write the history since {history.failing_since} UTC; locks "
-            "still work.",
-            f"Repair the database, or the network to it; the log of {view.node} has the error.",
-        )
+    if failing := troubles.failing_history(view):
+        yield bad(Check.DATABASE, "history", f"{failing}.", repair)
     elif history.behind is not None and history.behind > HISTORY_BEHIND_MAX:
         text = f"{history.behind} events are not in the history yet."
         yield warning(
@@ -430,6 +389,9 @@ def _database(view: ClusterBody) -> Iterator[Finding]:
         yield ok(Check.DATABASE, "history", "It is being written.")
 
 
+# -- all that a node finds without asking the others
+
+
 def examine(report: NodeReport) -> Diagnosis:
     """Return all findings of a node about itself, and about the cluster as it sees it."""
     return diagnosis(list(_findings(report)), reached=True)
@@ -437,18 +399,18 @@ def examine(report: NodeReport) -> Diagnosis:
 
 def _findings(report: NodeReport) -> Iterator[Finding]:
     about, view = report.about, report.view
-    if is_cut_off(view):
+    if _is_cut_off(view):
         # The others may be well: that is for them to say.
-        yield cut_off(view)
+        yield _cut_off(view)
     else:
-        yield from check_links(view)
+        yield from _links(view)
         yield from check_quorum(view)
     yield from check_view(view)
     yield from check_ready(report)
     yield from check_lag(view, (report,))
     yield from check_machine(report)
-    if view.access is not UNSET and has_state(view):
-        yield check_access(about, view.access, view.cluster_version)
+    if access := troubles.access_of(view):
+        yield check_access(about, access, view.cluster_version)
     if view.certificate is not None:
         ends = datetime.fromisoformat(view.certificate.ends_at)
         yield check_expiry(about, ends, ends - timedelta(seconds=view.certificate.left))

@@ -69,33 +69,23 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def ok(check: Check, about: str, text: str) -> Finding:
-    """Return a finding that something is as it should be."""
     return Finding(check=check, grade=Grade.OK, about=about, text=text)
 
 
 def note(check: Check, about: str, text: str, remedy: str) -> Finding:
-    """Return a finding that changes no exit code."""
     return Finding(check=check, grade=Grade.NOTE, about=about, text=text, remedy=remedy)
 
 
 def warning(check: Check, about: str, text: str, remedy: str = "") -> Finding:
-    """Return a finding that somebody should know about."""
     return Finding(check=check, grade=Grade.WARNING, about=about, text=text, remedy=remedy)
 
 
 def bad(check: Check, about: str, text: str, remedy: str) -> Finding:
-    """Return a finding that requires action."""
     return Finding(check=check, grade=Grade.BAD, about=about, text=text, remedy=remedy)
 
 
 def diagnosis(findings: Sequence[Finding], *, reached: bool) -> Diagnosis:
-    """Sort the findings and derive the verdict.
-
-    Args:
-        findings: The findings in any order.
-        reached: Whether any address answered.
-
-    """
+    """Sort the findings and derive the verdict; ``reached``: whether any address answered."""
     order = list(Check)
     ordered = tuple(sorted(findings, key=lambda one: order.index(one.check)))
     grades = {one.grade for one in ordered}

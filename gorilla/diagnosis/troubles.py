@@ -1,11 +1,37 @@
-"""Says which members of a cluster are up and vote, as the answering node sees it. No I/O."""
+"""What can be wrong with a cluster: each trouble is judged and worded here, once. No I/O.
 
-from typing import Final
+A function returns the words without a full stop, or an empty text if all is well. Most leave out
+the subject: an alarm names the node, and a finding says "It". Scripts may read the alarms of
+``gorilla cluster status -o json``, which have no other field, so their sentences must not change.
+"""
 
-from gorilla.wire.cluster import ClusterBody, MemberBody
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final, Self
+
+import msgspec
+from msgspec import UNSET
+
+from gorilla.wire.cluster import CertificateHealthBody, ClusterBody, MemberBody
+from gorilla.wire.exposure import AccessHealthBody
 
 SILENT_S_MAX: Final = 2.0
 """A member that was silent for longer counts as down, even if it is still connected (seconds)."""
+
+
+LAG_MAX: Final = 1_000
+"""Entries that a healthy member may be behind."""
+
+CERTIFICATE_DAYS_LOW: Final = 30
+DAY_S: Final = 24 * 3_600
+
+NO_QUORUM: Final = "There is no quorum"
+NO_LEADER: Final = "No leader is known"
+NOT_CAUGHT_UP: Final = "has not caught up"
+RELEARNING: Final = "is recovering data that its disk lost, and does not vote"
+LOST_DATA: Final = "has lost confirmed data"
+
+
+# -- members, as the answering node sees them
 
 
 def is_up(member: MemberBody) -> bool:
@@ -26,3 +52,150 @@ def has_state(view: ClusterBody) -> bool:
 def knows_little(view: ClusterBody) -> bool:
     """Return whether a view is of a starting node that does not know the others' state yet."""
     return view.starting is not None and view.leader is None
+
+
+class Quorum(msgspec.Struct, frozen=True, kw_only=True):
+    """How many of some members vote, and how many must."""
+
+    members: tuple[str, ...]
+    up: int
+
+    @classmethod
+    def of(cls, members: Sequence[MemberBody]) -> Self:
+        return cls(members=tuple(one.name for one in members), up=sum(map(votes, members)))
+
+    @property
+    def needed(self) -> int:
+        return len(self.members) // 2 + 1
+
+    @property
+    def tolerates(self) -> int:
+        """How many members may be down at the same time."""
+        return len(self.members) - self.needed
+
+    @property
+    def spare(self) -> int:
+        """How many more members may fail now; below 0, there is no quorum."""
+        return self.up - self.needed
+
+
+def versions_of(view: ClusterBody) -> dict[str, list[str]]:
+    """Return the names of the members by their version, sorted, as far as it is known."""
+    versions = sorted({one.version for one in view.members if one.version is not None})
+    return {each: [one.name for one in view.members if one.version == each] for each in versions}
+
+
+def finalisable_level(view: ClusterBody) -> int | None:
+    """Return the cluster version that all members support, if it is above the present one."""
+    levels = [one.feature_level for one in view.members]
+    lowest = min((level or 0 for level in levels), default=0)
+    return lowest if has_state(view) and lowest > view.cluster_version else None
+
+
+def access_of(view: ClusterBody) -> AccessHealthBody | None:
+    """Return what a node says of its access; None for an old node, or one that is starting."""
+    return None if view.access is UNSET or not has_state(view) else view.access
+
+
+# -- troubles
+
+
+def starting(progress: str) -> str:
+    return f"is starting: {progress}"
+
+
+def lagging(member: MemberBody) -> str:
+    return f"is {member.lag} entries behind" if (member.lag or 0) > LAG_MAX else ""
+
+
+def failing_snapshots(view: ClusterBody) -> str:
+    since = view.snapshots.failing_since
+    return f"Snapshots have failed since {since} UTC; locks still work" if since else ""
+
+
+def failing_history(view: ClusterBody) -> str:
+    since = view.history.failing_since
+    if since is None:
+        return ""
+    return f"{view.node} has failed to write the history since {since} UTC; locks still work"
+
+
+def certificate_end(left_s: float, when: str) -> str:
+    """Return when a certificate ends; that is a trouble from ``CERTIFICATE_DAYS_LOW`` on."""
+    if left_s <= 0:
+        return f"ended on {when} UTC"
+    return f"ends in {left_s / DAY_S:.0f} days, on {when} UTC"
+
+
+def refused_renewal(health: CertificateHealthBody) -> str:
+    since = health.refused_since
+    return f"can't use its renewed certificate since {since} UTC" if since else ""
+
+
+def unfinished_access(health: AccessHealthBody, cluster_version: int) -> str:
+    """Return what a node lacks until the cluster version allows access control."""
+    if health.mode != health.setting:  # 0.2.0
+        return f"does not check callers yet, although access.mode is {health.setting}"
+    if health.mode == "enforce" and cluster_version == 1:
+        return "enforces access, and grants no locks at cluster version 1"
+    return ""
+
+
+def open_access(node: str) -> str:
+    return f"Access is open: whoever can reach {node} may break every lock"
+
+
+# -- the troubles of a cluster, in a line each
+
+
+def why_unhealthy(view: ClusterBody, starts: Mapping[str, str] | None = None) -> Iterator[str]:
+    """Yield the troubles of the leader and the members.
+
+    ``starts`` is what the members that are starting say of it, by their names.
+    """
+    others = {node: words for node, words in (starts or {}).items() if node != view.node}
+    progress = others | ({view.node: view.starting} if view.starting else {})
+    if view.leader is None and not knows_little(view):
+        yield NO_LEADER.lower()
+    for one in view.members:
+        trouble = RELEARNING if one.relearning else lagging(one)
+        if one.name not in progress and (trouble or not is_up(one)):
+            yield f"{one.name} {trouble}" if is_up(one) else f"{one.name} can't be reached"
+    yield from (f"{node} {starting(progress[node])}" for node in sorted(progress))
+    if view.starting is None and not view.caught_up:
+        yield f"{view.node} {NOT_CAUGHT_UP}"
+
+
+def alarms(
+    view: ClusterBody, others: Iterable[ClusterBody] = (), starts: Mapping[str, str] | None = None
+) -> Iterator[str]:
+    """Yield a sentence for all that needs attention; ``others`` are the views of other nodes."""
+    quorum = Quorum.of(view.members)
+    if quorum.spare < 0 and not knows_little(view):
+        yield f"{NO_QUORUM}: {quorum.up} up, {quorum.needed} needed. All requests fail."
+    for text in why_unhealthy(view, starts):
+        yield f"{NO_LEADER if text == NO_LEADER.lower() else text}."
+    for one in view.members:
+        if one.disk_losses and not one.relearning:
+            yield f"The disk of {one.name} {LOST_DATA}: run gorilla doctor."
+    yield from (f"{text}." for text in (failing_snapshots(view), failing_history(view)) if text)
+    by_node = {one.node: one for one in others if one.node != view.node}
+    for each in (view, *(by_node[node] for node in sorted(by_node))):
+        yield from _own_alarms(each)
+    if len(versions := versions_of(view)) > 1:
+        yield f"Versions are mixed ({', '.join(versions)}): finish the upgrade."
+
+
+def _own_alarms(view: ClusterBody) -> Iterator[str]:
+    """Yield the troubles that each node knows only of itself."""
+    if certificate := view.certificate:
+        if certificate.left < CERTIFICATE_DAYS_LOW * DAY_S:
+            end = certificate_end(certificate.left, certificate.ends_at)
+            yield f"The certificate of {view.node} {end}: renew it."
+        if refused := refused_renewal(certificate):
+            yield f"{view.node} {refused}: see its log."
+    if access := access_of(view):
+        if unfinished := unfinished_access(access, view.cluster_version):
+            yield f"{view.node} {unfinished}: finalise the upgrade."
+        elif access.exposed:
+            yield f"{open_access(view.node)} (docs/operations/access.md)."

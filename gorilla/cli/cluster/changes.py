@@ -1,129 +1,93 @@
 """Makes a change of the cluster: shows its effects, asks for consent, and reports the result."""
 
-from typing import Final, Protocol
+from collections.abc import Callable
+from typing import Any, Final
 
 import msgspec
 
-from gorilla.cli.cluster.impact import Kind, Outlook, Stage, Wanted, outlook
+from gorilla.cli.cluster.impact import (
+    Change,
+    Outlook,
+    outlook,
+    plan_document,
+    plan_views,
+    report_views,
+)
 from gorilla.cli.cluster.probe import ClusterProbe, leaders_view
-from gorilla.cli.cluster.status import plan_views, report_views, until_healthy
+from gorilla.cli.cluster.status import until_healthy
 from gorilla.cli.invocation import Cli
 from gorilla.cli.terminal.output import terminal_width
 from gorilla.cli.terminal.tables import laid_out
 from gorilla.client.errors import ChangeRefused, OutcomeUnknown, Unavailable
-from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.membership import ChangeReportBody
 
-_STERN: Final = (
+_FORCE_WARNING: Final = (
     "--force skips the checks that members are up and have caught up. If this leaves the cluster "
     "without a quorum, all requests fail, and only a restore brings it back."
 )
-
+_UNKNOWN_ADVICE: Final = (
+    "The change may have been made, or may still be made. Check gorilla cluster status. You can "
+    "request it again: what is already done is not repeated."
+)
 
 _NO_QUORUM: Final = "no_quorum"
 """The only reason for a refusal that the outlook explains."""
 
 
-class CommonOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """The common options of all changes."""
-
-    dry_run: bool
-    yes: bool
-    force: bool
-    watch: bool
-    timeout_s: float
-
-
-class StageBody(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """The quorum at one stage of a change, as in ``-o json``."""
-
-    when: str
-    members: tuple[str, ...]
-    up: int
-    quorum: int
-    may_fail: int
-
-
-class PlanBody(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """The document that ``--dry-run -o json`` prints."""
-
-    steps: tuple[str, ...]
-    stages: tuple[StageBody, ...]
-    warnings: tuple[str, ...]
-
-
-class Ask(Protocol):
-    """A function that requests the change."""
-
-    def __call__(self, *, dry_run: bool) -> ChangeReportBody:
-        """Request the change once."""
-
-
-def change(cli: Cli, looker: ClusterProbe, wanted: Wanted, how: CommonOptions, ask: Ask) -> None:
-    """Make a change.
+def make_change(
+    cli: Cli,
+    probe: ClusterProbe,
+    change: Change,
+    request: Callable[..., ChangeReportBody],
+    *,
+    dry_run: bool,
+    yes: bool,
+    watch: bool,
+    **options: Any,
+) -> None:
+    """Make a change by ``request``, a method of ``client.cluster``, which also gets ``options``.
 
     It is requested only once. After a failure, the user decides whether to repeat it.
-
-    Args:
-        cli: The command line.
-        looker: The probe for the state of the cluster.
-        wanted: The change, for the outlook.
-        how: The options of the change.
-        ask: Requests the change.
 
     Raises:
         CommandError: The user did not agree, or the cluster was not healthy in time.
         GorillaError: There is no leader, the change was refused, or its outcome is unknown.
 
     """
-    view = leaders_view(looker)
+    view = leaders_view(probe)
     if view.leader is None:
         raise Unavailable(f"{view.node} knows no leader, and changes need one")
     try:
-        report = ask(dry_run=True)
+        report = request(dry_run=True, **options)
     except ChangeRefused as error:
         if error.reason == _NO_QUORUM:
-            _tell(cli, outlook(view, wanted, None), None)
+            _say_plan(cli, outlook(view, change, None), None)
         raise
-    found = outlook(view, wanted, report)
-    if how.dry_run:
-        cli.out.show(_plan_body(found, report), *plan_views(found, report))
+    found = outlook(view, change, report)
+    if dry_run:
+        cli.out.show(plan_document(found, report), *plan_views(found, report))
         return
     if report.steps:
-        _tell(cli, found, report)
-        if how.force:
-            cli.out.say(_STERN, "bad")
-        cli.confirm(_question(found), yes=how.yes)
-        cli.out.say(f"Making the change, for at most {how.timeout_s:g} s…", "dim")
-        report = _made(cli, ask)
+        _say_plan(cli, found, report)
+        if options.get("force"):
+            cli.out.say(_FORCE_WARNING, "bad")
+        cli.confirm(_question(found), yes=yes)
+        cli.out.say(f"Making the change, for at most {options['timeout']:g} s…", "dim")
+        try:
+            report = request(dry_run=False, **options)
+        except OutcomeUnknown:
+            cli.out.say(_UNKNOWN_ADVICE, "warn")
+            raise
     else:
         # The cluster is already as wanted, so there is nothing to confirm or to do.
         report = msgspec.structs.replace(report, done=True)
-    cli.out.show(report, *report_views(report, _already(view, wanted)))
-    if how.watch:
-        until_healthy(looker, cli.out)
+    leader = view.leader.name if change.kind == "transfer" else None
+    cli.out.show(report, *report_views(report, leader))
+    if watch:
+        until_healthy(probe, cli.out)
 
 
-def _already(view: ClusterBody, wanted: Wanted) -> str:
-    """Describe the existing state if there was nothing to do."""
-    if wanted.kind is Kind.TRANSFER and view.leader is not None:
-        return f"{view.leader.name} is already the leader"
-    return "the cluster is already in this state"
-
-
-def _made(cli: Cli, ask: Ask) -> ChangeReportBody:
-    try:
-        return ask(dry_run=False)
-    except OutcomeUnknown:
-        cli.out.say(
-            "The change may have been made, or may still be made. Check gorilla cluster status. "
-            "You can request it again: what is already done is not repeated.",
-            "warn",
-        )
-        raise
-
-
-def _tell(cli: Cli, found: Outlook, report: ChangeReportBody | None) -> None:
+def _say_plan(cli: Cli, found: Outlook, report: ChangeReportBody | None) -> None:
     for view in plan_views(found, report, warnings=False):
         cli.out.say("\n".join([*laid_out(view, terminal_width()), ""]))
     for text in found.warnings:
@@ -133,20 +97,4 @@ def _tell(cli: Cli, found: Outlook, report: ChangeReportBody | None) -> None:
 def _question(found: Outlook) -> str:
     if found.loses_quorum:
         return "The cluster will have NO QUORUM. Continue anyway?"
-    return "Fewer members may fail after this. Continue?" if found.bears_less else "Continue?"
-
-
-def _plan_body(found: Outlook, report: ChangeReportBody) -> PlanBody:
-    return PlanBody(
-        steps=report.steps, stages=tuple(map(_stage_body, found.stages)), warnings=found.warnings
-    )
-
-
-def _stage_body(stage: Stage) -> StageBody:
-    return StageBody(
-        when=stage.when,
-        members=stage.members,
-        up=stage.up,
-        quorum=stage.quorum,
-        may_fail=stage.spare,
-    )
+    return "Fewer members may fail after this. Continue?" if found.tolerates_less else "Continue?"

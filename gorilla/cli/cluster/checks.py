@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
-from gorilla.cli.cluster.evidence import Address, Certificate, Evidence, Look, Trips
+from gorilla.cli.cluster.evidence import Address, Certificate, Evidence, RoundTrips, Sample
 from gorilla.cli.failures import OTHER_NODES
 from gorilla.cli.terminal.times import duration
 from gorilla.diagnosis.checks import (
@@ -22,15 +22,22 @@ from gorilla.diagnosis.checks import (
     check_ready,
     check_renewal,
     check_view,
-    unfinished_access,
     until_up,
 )
-from gorilla.diagnosis.findings import Check, Finding, bad, note, ok, warning
-from gorilla.diagnosis.troubles import has_state, is_up
+from gorilla.diagnosis.findings import Check, Diagnosis, Finding, bad, diagnosis, note, ok, warning
+from gorilla.diagnosis.troubles import access_of, is_up, starting
 from gorilla.shell import command, quoted
 from gorilla.wire.access import NOTICE_S, is_expiring
 from gorilla.wire.cluster import ClusterBody
-from gorilla.wire.exposure import AccessHealthBody
+
+
+def check_all(evidence: Evidence) -> Diagnosis:
+    checks = (check_endpoints, check_cluster, check_machines, check_access, check_tokens)
+    is_reached = any(one.samples or one.is_denied or one.starting for one in evidence.addresses)
+    return diagnosis([one for check in checks for one in check(evidence)], reached=is_reached)
+
+
+# -- the way to the cluster: client settings, load balancer, TLS
 
 TRIP_S_MAX: Final = 0.25
 """Time for acquiring and releasing a free lock above which there is a warning (seconds)."""
@@ -42,14 +49,14 @@ _LOOPBACK: Final = ("http://127.", "http://localhost:", "http://localhost/", "ht
 _WAITED: Final = "wait_timeout"
 
 
-def check_entrance(evidence: Evidence) -> Iterator[Finding]:
+def check_endpoints(evidence: Evidence) -> Iterator[Finding]:
     """Yield all findings about the access to the cluster."""
     yield from _settings(evidence)
     for address in evidence.reached:
         if address.given and address.is_balancer:
             yield from _balancer(evidence, address)
-        if address.passed is not None:
-            yield _passed(address)
+        if address.waited is not None:
+            yield _wait(address)
     yield from _certificates(evidence)
     if evidence.trips is not None:
         yield _round_trip(evidence.trips)
@@ -115,16 +122,16 @@ def _balancer(evidence: Evidence, address: Address) -> Iterator[Finding]:
         )
 
 
-def _passed(address: Address) -> Finding:
-    passed = address.passed
-    assert passed is not None
-    if passed.code == _WAITED and passed.took_s >= passed.asked_s - WAIT_SLACK_S:
-        text = f"A wait of {passed.asked_s:g} s was not cut off."
+def _wait(address: Address) -> Finding:
+    waited = address.waited
+    assert waited is not None
+    if waited.code == _WAITED and waited.took_s >= waited.asked_s - WAIT_SLACK_S:
+        text = f"A wait of {waited.asked_s:g} s was not cut off."
         return ok(Check.BALANCER, address.host, text)
     return bad(
         Check.BALANCER,
         address.host,
-        f"A wait of {passed.asked_s:g} s was cut off after {passed.took_s:.1f} s ({passed.code}).",
+        f"A wait of {waited.asked_s:g} s was cut off after {waited.took_s:.1f} s ({waited.code}).",
         "Something on the way gives up too early (docs/operations/load-balancer.md).",
     )
 
@@ -188,7 +195,7 @@ _TRIP_REMEDIES: Final = {
 _HARMLESS: Final = frozenset({"forbidden", "policy_refused", "recovering"})
 
 
-def _round_trip(trips: Trips) -> Finding:
+def _round_trip(trips: RoundTrips) -> Finding:
     about = "a lock"
     if trips.code:
         remedy = _TRIP_REMEDIES.get(trips.code, "See the other findings.")
@@ -205,6 +212,9 @@ def _round_trip(trips: Trips) -> Finding:
             "This is slow: check the disks of the nodes, and the network to them.",
         )
     return ok(Check.ROUND_TRIP, about, text)
+
+
+# -- the cluster as a whole
 
 
 def check_cluster(evidence: Evidence) -> Iterator[Finding]:
@@ -226,12 +236,12 @@ def _reachable(evidence: Evidence) -> Iterator[Finding]:
     linked = {one.name for one in evidence.members if is_up(one)}
     reached = {one.answering for one in evidence.reached}
     for one in evidence.addresses:
-        if one.looks:
+        if one.samples:
             yield ok(Check.REACHABLE, one.label, f"{one.url} answers in {_answer_ms(one):.1f} ms.")
         elif one.is_denied:
             yield _denied(one, is_accepted_elsewhere=bool(evidence.reached))
         elif one.starting is not None:
-            yield bad(Check.READY, one.label, f"It is starting: {one.starting}.", UNTIL_STARTED)
+            yield bad(Check.READY, one.label, f"It {starting(one.starting)}.", UNTIL_STARTED)
         elif one.member is None:
             is_default = evidence.settings.source.startswith("default")
             repair = "Start it, repair the network to it, or remove it from the endpoints."
@@ -259,7 +269,7 @@ def _reachable(evidence: Evidence) -> Iterator[Finding]:
 
 
 def _answer_ms(address: Address) -> float:
-    return min(look.answered_s - look.asked_s for look in address.looks) * 1e3
+    return min(sample.answered_s - sample.asked_s for sample in address.samples) * 1e3
 
 
 def _denied(address: Address, *, is_accepted_elsewhere: bool) -> Finding:
@@ -298,8 +308,8 @@ def _agreement(evidence: Evidence) -> Iterator[Finding]:
         yield from found
         return
     view = max(views, key=lambda one: one.term)
-    told = len({one.node for one in views})
-    nodes = "The one node that answers is" if told == 1 else f"{told} nodes are all"
+    count = len({one.node for one in views})
+    nodes = "The one node that answers is" if count == 1 else f"{count} nodes are all"
     yield ok(Check.AGREEMENT, view.name, f"{nodes} in term {view.term}.")
 
 
@@ -365,6 +375,8 @@ def _one_state(views: list[ClusterBody]) -> Iterator[Finding]:
             )
 
 
+# -- the machines of the nodes
+
 RATE_ERROR_MAX: Final = 0.001
 """Largest allowed difference between the rates of two clocks. The cluster keeps leases longer than
 promised by this share."""
@@ -397,7 +409,7 @@ def check_machines(evidence: Evidence) -> Iterator[Finding]:
         yield from check_machine(address.report)
 
 
-def rate_of(first: Look, last: Look) -> Span | None:
+def rate_of(first: Sample, last: Sample) -> Span | None:
     """Return the rate of a node's clock relative to ours; None if the node was restarted meanwhile.
 
     It is a range, because the node read its clock at an unknown time between question and answer.
@@ -409,20 +421,20 @@ def rate_of(first: Look, last: Look) -> Span | None:
     return Span((gone_s - UPTIME_STEP_S) / longest_s, (gone_s + UPTIME_STEP_S) / shortest_s)
 
 
-def wall_offset_of(looks: tuple[Look, ...]) -> Span | None:
+def wall_offset_of(samples: tuple[Sample, ...]) -> Span | None:
     """Return how far a node's wall clock is ahead of this machine's (seconds)."""
     low, high = -float("inf"), float("inf")
-    for look in looks:
-        if look.date_s is not None:
-            low = max(low, look.date_s - look.answered_at_s)
-            high = min(high, look.date_s + DATE_STEP_S - look.asked_at_s)
+    for sample in samples:
+        if sample.date_s is not None:
+            low = max(low, sample.date_s - sample.answered_at_s)
+            high = min(high, sample.date_s + DATE_STEP_S - sample.asked_at_s)
     return None if low == -float("inf") else Span(low, high)
 
 
 def _clock(address: Address) -> Iterator[Finding]:
-    if len(address.looks) < 2:  # noqa: PLR2004 - a rate is between two points
+    if len(address.samples) < 2:  # noqa: PLR2004 - a rate is between two points
         return
-    first, last = address.looks[0], address.looks[-1]
+    first, last = address.samples[0], address.samples[-1]
     if last.view.uptime < first.view.uptime:
         yield warning(
             Check.CLOCK,
@@ -449,7 +461,7 @@ def _clock(address: Address) -> Iterator[Finding]:
 
 
 def _wall_clock(address: Address) -> Iterator[Finding]:
-    offset = wall_offset_of(address.looks)
+    offset = wall_offset_of(address.samples)
     if offset is None or (offset.low <= WALL_OFFSET_S_MAX and offset.high >= -WALL_OFFSET_S_MAX):
         return
     ahead = offset.low > 0
@@ -462,26 +474,15 @@ def _wall_clock(address: Address) -> Iterator[Finding]:
     )
 
 
-def access_alarms(view: ClusterBody) -> Iterator[str]:
-    """Yield the alarms about the access to the node that answered."""
-    health = _health_of(view)
-    if health is None:
-        return
-    if unfinished := unfinished_access(health, view.cluster_version):
-        yield f"{view.node} {unfinished}: finalise the upgrade."
-    elif health.exposed:
-        yield (
-            f"Access is open: whoever can reach {view.node} may break every lock"
-            " (docs/operations/access.md)."
-        )
+# -- access control and tokens
 
 
 def check_access(evidence: Evidence) -> Iterator[Finding]:
     """Yield the findings about the access control of each node."""
-    known = [_health_of(one.view) for one in evidence.nodes if one.view is not None]
+    known = [access_of(one.view) for one in evidence.nodes if one.view is not None]
     is_enforced = any(health is not None and health.mode == "enforce" for health in known)
     for one in evidence.nodes:
-        health = None if one.view is None else _health_of(one.view)
+        health = None if one.view is None else access_of(one.view)
         if one.view is None or health is None:
             continue
         if is_enforced and health.mode == health.setting != "enforce":
@@ -494,11 +495,6 @@ def check_access(evidence: Evidence) -> Iterator[Finding]:
             )
         else:
             yield check_node_access(one.label, health, one.view.cluster_version)
-
-
-def _health_of(view: ClusterBody) -> AccessHealthBody | None:
-    """Return what a node says of its access; None for an old node, or one that is starting."""
-    return None if view.access is UNSET or not has_state(view) else view.access
 
 
 def check_tokens(evidence: Evidence) -> Iterator[Finding]:

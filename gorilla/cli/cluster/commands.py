@@ -6,23 +6,21 @@ from typing import Any, Final
 
 import click
 
-from gorilla.cli.cluster.changes import CommonOptions, change
-from gorilla.cli.cluster.impact import Kind, Wanted
-from gorilla.cli.cluster.probe import leaders_view, looker_of, query_members
+from gorilla.cli.cluster.changes import make_change
+from gorilla.cli.cluster.impact import Change
+from gorilla.cli.cluster.probe import leaders_view, open_probe, query_members
 from gorilla.cli.cluster.status import (
-    around_views,
     document_of,
     member_table,
     remedy_of,
-    watch as watched,
+    survey_views,
+    watch as watch_status,
 )
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import Noun, Seconds, flag, option
 from gorilla.cli.policy import policy
-from gorilla.wire.membership import CHANGE_S_DEFAULT, CHANGE_S_MAX, CHANGE_S_MIN, ChangeReportBody
-
-_INTERVAL_S_MIN: Final = 0.1
+from gorilla.wire.membership import CHANGE_S_DEFAULT, CHANGE_S_MAX, CHANGE_S_MIN
 
 
 @click.group(cls=Noun)
@@ -47,7 +45,7 @@ cluster.add_command(policy)
 @option(
     "--interval SECONDS",
     "Time between two updates, with --watch.",
-    Seconds(least=_INTERVAL_S_MIN),
+    Seconds(least=0.1),
     default=1,
 )
 @click.pass_obj
@@ -57,14 +55,14 @@ def status(cli: Cli, *, watch: bool, interval: float) -> int:
     All endpoints are asked at the same time, each for its own view; this takes at most four
     seconds. The exit code is 69 if there is no leader or no answer. What is known is still shown.
     """
-    looker = looker_of(cli)
+    probe = open_probe(cli)
     if watch:
-        return 128 + watched(looker, cli.out, interval)
-    around = query_members(looker, cli.out.progress)
-    cli.out.show(document_of(around), *around_views(around))
-    if around.best is None:
-        raise around.no_answer()
-    return Exit.OK if around.has_leader else Exit.UNAVAILABLE
+        return 128 + watch_status(probe, cli.out, interval)
+    survey = query_members(probe, cli.out.progress)
+    cli.out.show(document_of(survey), *survey_views(survey))
+    if survey.best is None:
+        raise survey.no_answer()
+    return Exit.OK if survey.has_leader else Exit.UNAVAILABLE
 
 
 @cluster.command("members", examples=["gorilla cluster members", "gorilla cluster members -o json"])
@@ -74,14 +72,14 @@ def members(cli: Cli) -> int:
 
     If there is no leader, the list is what one member knows, and the exit code is 69.
     """
-    around = query_members(looker_of(cli), cli.out.progress)
-    view = around.best
+    survey = query_members(open_probe(cli), cli.out.progress)
+    view = survey.best
     if view is None:
-        raise around.no_answer()
+        raise survey.no_answer()
     cli.out.show(view.members, member_table(view.members, places=True))
-    if around.has_leader:
+    if survey.has_leader:
         return Exit.OK
-    cli.out.warn(f"there is no leader; this is what {view.node} knows. {remedy_of(around)}")
+    cli.out.warn(f"there is no leader; this is what {view.node} knows. {remedy_of(survey)}")
     return Exit.UNAVAILABLE
 
 
@@ -94,73 +92,28 @@ def _timeout(_ctx: click.Context, _param: click.Parameter, value: float) -> floa
     return value
 
 
-def _options(*, force: bool) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Return a decorator that adds the options of every change to a command."""
-    made = [
-        flag("--dry-run", "Show what it would do; change nothing."),
-        flag("-y, --yes", "Do not ask for confirmation; required without a terminal."),
-        flag("--watch", "Afterwards, wait until the cluster is healthy."),
-        option(
-            "--timeout SECONDS",
-            f"How long the change may take, up to {CHANGE_S_MAX:g}.  [default: "
-            f"{CHANGE_S_DEFAULT:g}]",
-            Seconds(),
-            default=CHANGE_S_DEFAULT,
-            show_default=False,
-            callback=_timeout,
-        ),
-    ]
-    if force:
-        made.append(
-            flag(
-                "--force",
-                "Skip the checks that members are up and have caught up. This can leave the "
-                "cluster without a quorum for good.",
-            )
-        )
-
-    def given(command: Callable[..., None]) -> Callable[..., None]:
-        for add in reversed(made):
-            command = add(command)
-        return command
-
-    return given
+_DRY_RUN: Final = flag("--dry-run", "Show what it would do; change nothing.")
+_YES: Final = flag("-y, --yes", "Do not ask for confirmation; required without a terminal.")
+_WATCH: Final = flag("--watch", "Afterwards, wait until the cluster is healthy.")
+_TIMEOUT: Final = option(
+    "--timeout SECONDS",
+    f"How long the change may take, up to {CHANGE_S_MAX:g}.  [default: {CHANGE_S_DEFAULT:g}]",
+    Seconds(),
+    default=CHANGE_S_DEFAULT,
+    show_default=False,
+    callback=_timeout,
+)
+_FORCE: Final = flag(
+    "--force",
+    "Skip the checks that members are up and have caught up. This can leave the cluster without a "
+    "quorum for good.",
+)
+_peer: Final = partial(option, "--peer HOST:PORT", "Address of the node for the other members.")
+_http: Final = partial(option, "--http HOST:PORT", "Address of the node's REST API.")
 
 
-_ADDRESS_HELP: Final = {
-    "peer": "Address of the node for the other members.",
-    "http": "Address of the node's REST API.",
-}
-
-
-def _address(name: str, *, required: bool = False) -> Callable[..., Any]:
-    return click.option(
-        f"--{name}", metavar="HOST:PORT", required=required, help=_ADDRESS_HELP[name]
-    )
-
-
-def _common_options(options: dict[str, Any]) -> CommonOptions:
-
-    return CommonOptions(
-        dry_run=options["dry_run"],
-        yes=options["yes"],
-        force=options.get("force", False),
-        watch=options["watch"],
-        timeout_s=options["timeout"],
-    )
-
-
-def _make(
-    cli: Cli, wanted: Wanted, options: dict[str, Any], ask: "Callable[..., ChangeReportBody]"
-) -> None:
-    """Make a change; ``ask`` is a method of ``client.cluster`` with its own arguments bound."""
-    how = _common_options(options)
-    more = {"force": how.force} if "force" in options else {}
-
-    def asked(*, dry_run: bool) -> ChangeReportBody:
-        return ask(dry_run=dry_run, timeout=how.timeout_s, **more)
-
-    change(cli, looker_of(cli), wanted, how, asked)
+def _change_options(command: Callable[..., None]) -> Callable[..., None]:
+    return _DRY_RUN(_YES(_WATCH(_TIMEOUT(command))))
 
 
 @cluster.command(
@@ -171,9 +124,10 @@ def _make(
     ],
 )
 @click.argument("name")
-@_address("peer", required=True)
-@_address("http", required=True)
-@_options(force=True)
+@_peer(required=True)
+@_http(required=True)
+@_change_options
+@_FORCE
 @click.pass_obj
 def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:
     """Add a node to the cluster.
@@ -181,8 +135,8 @@ def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:
     Start the node first, under NAME and with an empty data directory. It receives the data, and
     becomes a member once it has nearly all of it.
     """
-    ask = partial(cli.client().cluster.add, name, peer=peer, http=http)
-    _make(cli, Wanted(kind=Kind.ADD, member=name), options, ask)
+    request = partial(cli.client().cluster.add, name, peer=peer, http=http)
+    make_change(cli, open_probe(cli), Change(kind="add", member=name), request, **options)
 
 
 @cluster.command(
@@ -194,18 +148,13 @@ def add(cli: Cli, /, name: str, peer: str, http: str, **options: Any) -> None:
 )
 @click.argument("member")
 @option("--with NAME", "Name of the new node; by default the same.", to="name")
-@_address("peer")
-@_address("http")
-@_options(force=True)
+@_peer()
+@_http()
+@_change_options
+@_FORCE
 @click.pass_obj
 def replace(
-    cli: Cli,
-    /,
-    member: str,
-    name: str | None,
-    peer: str | None,
-    http: str | None,
-    **options: Any,
+    cli: Cli, /, member: str, name: str | None, peer: str | None, http: str | None, **options: Any
 ) -> None:
     """Replace a member with a new node.
 
@@ -214,78 +163,75 @@ def replace(
     Start the new node first, with an empty data directory. By default, it has the name and the
     addresses of MEMBER. A node that has lost its disk counts as a new one: replace it too.
     """
-    seen = leaders_view(looker_of(cli)).members
+    seen = leaders_view(open_probe(cli)).members
     old = next((one for one in seen if member in (one.id, one.name)), None)
     if old is None:
         names = ", ".join(one.name for one in seen)
         raise CommandError(f"No member has the name or id {member}. Members: {names}.")
     newcomer = name or old.name
-    ask = partial(
+    request = partial(
         cli.client().cluster.add,
         newcomer,
         peer=peer or old.peer,
         http=http or old.http,
         replaces=old.id,
     )
-    wanted = Wanted(kind=Kind.REPLACE, member=newcomer, leaving=old.id)
-    _make(cli, wanted, options, ask)
+    change = Change(kind="replace", member=newcomer, leaving=old.id)
+    make_change(cli, open_probe(cli), change, request, **options)
 
 
 @cluster.command(
     "remove", examples=["gorilla cluster remove n4", "gorilla cluster remove n4 --yes"]
 )
 @click.argument("member")
-@_options(force=True)
+@_change_options
+@_FORCE
 @click.pass_obj
 def remove(cli: Cli, /, member: str, **options: Any) -> None:
     """Remove a member from the cluster for good.
 
     MEMBER is its name or id. Its process exits, and its data directory can't be used again.
     """
-    ask = partial(cli.client().cluster.remove, member)
-    _make(cli, Wanted(kind=Kind.REMOVE, member=member), options, ask)
+    request = partial(cli.client().cluster.remove, member)
+    make_change(cli, open_probe(cli), Change(kind="remove", member=member), request, **options)
 
 
 @cluster.command("move", examples=["gorilla cluster move n3 --peer 10.0.0.8:4100"])
 @click.argument("member")
-@_address("peer")
-@_address("http")
-@_options(force=False)
+@_peer()
+@_http()
+@_change_options
 @click.pass_obj
-def move(
-    cli: Cli,
-    /,
-    member: str,
-    peer: str | None,
-    http: str | None,
-    **options: Any,
-) -> None:
+def move(cli: Cli, /, member: str, peer: str | None, http: str | None, **options: Any) -> None:
     """Change the addresses of a member.
 
     MEMBER is its name or id. Stop the node, run this command, then start it with its new address.
     """
     if peer is None and http is None:
         raise click.UsageError("Give --peer, --http or both.")
-    ask = partial(cli.client().cluster.move, member, peer=peer, http=http)
-    _make(cli, Wanted(kind=Kind.MOVE, member=member), options, ask)
+    request = partial(cli.client().cluster.move, member, peer=peer, http=http)
+    make_change(cli, open_probe(cli), Change(kind="move", member=member), request, **options)
 
 
 @cluster.command("transfer", examples=["gorilla cluster transfer", "gorilla cluster transfer n2"])
 @click.argument("member", required=False)
-@_options(force=True)
+@_change_options
+@_FORCE
 @click.pass_obj
 def transfer(cli: Cli, /, member: str | None, **options: Any) -> None:
     """Transfer leadership to another member.
 
     MEMBER is its name or id; by default, the member whose log is closest to the leader's.
     """
-    ask = partial(cli.client().cluster.transfer, member)
-    _make(cli, Wanted(kind=Kind.TRANSFER, member=member or ""), options, ask)
+    request = partial(cli.client().cluster.transfer, member)
+    make_change(
+        cli, open_probe(cli), Change(kind="transfer", member=member or ""), request, **options
+    )
 
 
 @cluster.command("drain", examples=["gorilla cluster drain n2", "gorilla cluster drain n2 --yes"])
 @click.argument("member")
-@_options(force=False)
+@_change_options
 @click.pass_obj
 def drain(cli: Cli, /, member: str, **options: Any) -> None:
     """Keep requests and leadership away from a member.
@@ -293,18 +239,18 @@ def drain(cli: Cli, /, member: str, **options: Any) -> None:
     MEMBER is its name or id. Its /_ready fails, so load balancers send it no requests. It still
     votes, and serves requests that reach it. The draining ends when its process exits.
     """
-    ask = partial(cli.client().cluster.drain, member)
-    _make(cli, Wanted(kind=Kind.DRAIN, member=member), options, ask)
+    request = partial(cli.client().cluster.drain, member)
+    make_change(cli, open_probe(cli), Change(kind="drain", member=member), request, **options)
 
 
 @cluster.command("undrain", examples=["gorilla cluster undrain n2"])
 @click.argument("member")
-@_options(force=False)
+@_change_options
 @click.pass_obj
 def undrain(cli: Cli, /, member: str, **options: Any) -> None:
     """Stop draining a member.
 
     MEMBER is its name or id. Load balancers send it requests again.
     """
-    ask = partial(cli.client().cluster.undrain, member)
-    _make(cli, Wanted(kind=Kind.UNDRAIN, member=member), options, ask)
+    request = partial(cli.client().cluster.undrain, member)
+    make_change(cli, open_probe(cli), Change(kind="undrain", member=member), request, **options)

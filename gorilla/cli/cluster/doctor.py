@@ -2,8 +2,8 @@
 
 import secrets
 import socket
-import stat
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -18,14 +18,18 @@ import msgspec
 
 from gorilla.cli.cluster.certificates import certificate_of_file, certificate_of_server
 from gorilla.cli.cluster.checks import (
-    check_access,
-    check_cluster,
-    check_entrance,
-    check_machines,
-    check_tokens,
+    check_all,
 )
-from gorilla.cli.cluster.evidence import Address, Around, Evidence, Look, Passed, Settings, Trips
-from gorilla.cli.cluster.probe import OK, ClusterProbe, each, looker_of, wall_s
+from gorilla.cli.cluster.evidence import (
+    Address,
+    ClientFacts,
+    Evidence,
+    RoundTrips,
+    Sample,
+    Survey,
+    WaitResult,
+)
+from gorilla.cli.cluster.probe import ClusterProbe, in_parallel, open_probe, wall_s
 from gorilla.cli.failures import Exit, code_of
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
@@ -35,7 +39,8 @@ from gorilla.cli.options import (
     flag,
     option,
 )
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, counted
+from gorilla.cli.settings import is_readable_by_others
+from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, counted, joined
 from gorilla.client import Client
 from gorilla.client.calls import Call, access, locks
 from gorilla.client.calls.cluster import metrics, ready
@@ -43,7 +48,7 @@ from gorilla.client.core.ports import AttemptFailed, HttpAnswer
 from gorilla.client.core.refusals import raised, refusal_of
 from gorilla.client.errors import GorillaError, RequestRefused
 from gorilla.client.settings import ClientSettings, own_name
-from gorilla.diagnosis.findings import Diagnosis, Finding, diagnosis
+from gorilla.diagnosis.findings import Diagnosis, Finding, Grade, Verdict
 from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.lock_requests import AcquireBody
 from gorilla.wire.problems import ProblemCode
@@ -51,9 +56,6 @@ from gorilla.wire.problems import ProblemCode
 WATCHED_S: Final = 3
 """Default time for comparing the nodes' clocks (seconds)."""
 
-_BY_OTHERS: Final = stat.S_IRGRP | stat.S_IROTH
-_QUIET: Final = ("ok", "note")
-"""Grades of findings that are no problems."""
 
 _STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": "bad"}
 
@@ -97,10 +99,11 @@ def doctor(
     Exit codes: 0 healthy, maybe with warnings; 3 something is bad (with --strict, also for a
     warning); 69 no node answered; 77 every node that answered refused your token.
     """
-    evidence = _gathered(cli, seconds, wait_s, no_lock=no_lock)
-    is_reached = any(one.looks or one.is_denied or one.starting for one in evidence.addresses)
-    found = diagnosis(list(_findings(evidence)), reached=is_reached)
-    shown = [one for one in found.findings if not bad_only or one.grade.value not in _QUIET]
+    evidence = _collected(cli, seconds, wait_s, no_lock=no_lock)
+    found = check_all(evidence)
+    shown = [
+        one for one in found.findings if not bad_only or one.grade in {Grade.BAD, Grade.WARNING}
+    ]
     found = msgspec.structs.replace(found, findings=tuple(shown))
     cli.out.show(found, *_views(found))
     if evidence.denied and not evidence.reached:
@@ -110,22 +113,13 @@ def doctor(
     return _code(found, strict=strict)
 
 
-def _findings(evidence: Evidence) -> Iterator[Finding]:
-
-    yield from check_entrance(evidence)
-    yield from check_cluster(evidence)
-    yield from check_machines(evidence)
-    yield from check_access(evidence)
-    yield from check_tokens(evidence)
-
-
-def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evidence:
+def _collected(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evidence:
 
     client = cli.client()
-    examination = Examination(looker_of(cli))
+    examination = Examination(open_probe(cli))
     cli.out.remark(f"Asking {counted(len(client.settings.endpoints), 'endpoint')}…")
     addresses = examination.first()
-    answered = [one for one in addresses if one.looks]
+    answered = [one for one in addresses if one.samples]
     trips = None if no_lock or not answered else _trips(cli, answered)
     if answered:
         cli.out.say(f"Comparing the clocks for {seconds:g} s…", "dim")
@@ -135,7 +129,7 @@ def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evid
         addresses = [_waited(cli, one, wait_s) for one in addresses]
     caller, tokens = examination.tokens(addresses)
     return Evidence(
-        settings=_settings(cli, client),
+        settings=_client_facts(cli, client),
         addresses=tuple(addresses),
         trips=trips,
         now=datetime.fromtimestamp(wall_s(), UTC),
@@ -144,42 +138,38 @@ def _gathered(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evid
     )
 
 
-def _trips(cli: Cli, answered: Sequence[Address]) -> Trips:
+def _trips(cli: Cli, answered: Sequence[Address]) -> RoundTrips:
     """Take locks through the endpoints that answered; the others have findings of their own."""
     # The addresses of members don't say whether they have TLS.
     through = tuple(one.url for one in answered if one.given) or cli.client().settings.endpoints
     if all(one.view is None or one.view.leader is None for one in answered):
-        return single_trip(cli.client().settings, through[0])
-    return trips_of(cli.client(endpoints=through))
+        return single_round_trip(cli.client().settings, through[0])
+    return round_trips(cli.client(endpoints=through))
 
 
 def _waited(cli: Cli, address: Address, wait_s: float) -> Address:
 
-    if not (address.given and address.looks):
+    if not (address.given and address.samples):
         return address
     cli.out.say(f"Waiting {wait_s:g} s through {address.url}…", "dim")
-    passed = passed_of(cli.client().settings, address.url, wait_s)
-    return msgspec.structs.replace(address, passed=passed)
+    waited = try_wait(cli.client().settings, address.url, wait_s)
+    return msgspec.structs.replace(address, waited=waited)
 
 
-def _settings(cli: Cli, client: Client) -> Settings:
+def _client_facts(cli: Cli, client: Client) -> ClientFacts:
 
-    told, cert_file = cli.settings, client.settings.cert_file
-    context = f" (context {told.context})" if told.context else ""
-    return Settings(
-        source=f"{told.values['endpoints'].source}{context}",
+    settings, cert_file = cli.settings, client.settings.cert_file
+    context = f" (context {settings.context})" if settings.context else ""
+    # Every command already warns about token files.
+    key_file = client.settings.key_file
+    is_open = key_file is not None and is_readable_by_others(Path(key_file))
+    return ClientFacts(
+        source=f"{settings.values['endpoints'].source}{context}",
         endpoints=client.settings.endpoints,
         has_token=bool(client.settings.token or client.settings.token_file),
-        open_files=tuple(_open(client.settings.key_file)),
+        open_files=(str(key_file),) if is_open else (),
         client_certificate=None if cert_file is None else certificate_of_file(cert_file),
     )
-
-
-def _open(*names: str | None) -> Iterator[str]:
-    """Yield the key files that others may read. Every command already warns about token files."""
-    for name in names:
-        if name is not None and Path(name).stat().st_mode & _BY_OTHERS:
-            yield name
 
 
 def _views(found: Diagnosis) -> list[View]:
@@ -204,29 +194,26 @@ def _merged(findings: Iterable[Finding]) -> Iterator[tuple[Finding, str]]:
 
 
 def _summary(found: Diagnosis) -> str:
-    bad = sum(one.grade.value == "bad" for one in found.findings)
-    warnings = sum(one.grade.value == "warning" for one in found.findings)
-    if found.verdict.value == "unreachable":
+    if found.verdict is Verdict.UNREACHABLE:
         return "No node answers."
-    notes = sum(one.grade.value == "note" for one in found.findings)
+    grades = Counter(one.grade for one in found.findings)
+    bad, warnings, notes = grades[Grade.BAD], grades[Grade.WARNING], grades[Grade.NOTE]
     if not bad and not warnings:
         return f"All is well, with {counted(notes, 'note')}." if notes else "All is well."
-    parts = [f"{bad} bad"] if bad else []
-    parts += [f"{warnings} warning{'s' if warnings > 1 else ''}"] if warnings else []
-    return f"{', '.join(parts)}."
+    parts = [f"{bad} bad" if bad else "", counted(warnings, "warning") if warnings else ""]
+    return f"{joined(parts, ', ')}."
 
 
 def _code(found: Diagnosis, *, strict: bool) -> Exit:
-    match found.verdict.value:
-        case "unreachable":
-            return Exit.UNAVAILABLE
-        case "bad":
-            return Exit.REFUSED
-        case "warnings" if strict:
-            return Exit.REFUSED
-        case _:
-            return Exit.OK
+    return {
+        Verdict.HEALTHY: Exit.OK,
+        Verdict.WARNINGS: Exit.REFUSED if strict else Exit.OK,
+        Verdict.BAD: Exit.REFUSED,
+        Verdict.UNREACHABLE: Exit.UNAVAILABLE,
+    }[found.verdict]
 
+
+# -- asking each address separately, more than once
 
 ANSWER_S_MAX: Final = 3.0
 """Timeout of one answer (seconds)."""
@@ -245,21 +232,22 @@ T = TypeVar("T")
 class Examination:
     """Examines all addresses of a cluster at the same time."""
 
-    def __init__(self, looker: ClusterProbe) -> None:
-        """Send the requests with ``looker``."""
-        self._looker = looker
+    def __init__(self, probe: ClusterProbe) -> None:
+        self._probe = probe
 
     def first(self) -> list[Address]:
         """Ask every endpoint, and then the other members that the answers name."""
-        given = each(self._looker.endpoints, self._first_given)
-        best = Around(addresses=tuple(given)).best
+        given = in_parallel(
+            self._probe.endpoints, lambda url: self._first(url, member=None, given=True)
+        )
+        best = Survey(addresses=tuple(given)).best
         if best is None:
             return given
         listed = best.members
         if not best.cluster_id:  # each node knows only itself
             listed = tuple(member for one in given if one.view for member in one.view.members)
         urls = [*(one.url for one in given), *(f"http://{one.http}" for one in listed)]
-        places = each(urls, _places)
+        places = in_parallel(urls, _places)
         known = dict(zip(places, given, strict=False))
         members = dict(zip(places[len(given) :], listed, strict=True))
         named = [
@@ -272,69 +260,65 @@ class Examination:
             for member in best.members
             if member.name not in {one.member for one in named}
         ]
-        return [*named, *each(missing, lambda pair: self._first(pair[1], member=pair[0]))]
+        return [*named, *in_parallel(missing, lambda pair: self._first(pair[1], member=pair[0]))]
 
     def again(self, addresses: list[Address]) -> list[Address]:
         """Ask the addresses that answered again, and also for readiness, metrics and nodes."""
-        return each(addresses, self._second)
+        return in_parallel(addresses, self._second)
 
     def tokens(self, addresses: list[Address]) -> tuple[CallerBody | None, tuple[TokenBody, ...]]:
         """Return who this client is, and the tokens that it may list, as far as a node tells."""
-        url = next((one.url for one in addresses if one.given and one.looks), None)
+        url = next((one.url for one in addresses if one.given and one.samples), None)
         caller = None if url is None else self._read(url, access.whoami())
         if url is None or caller is None or caller.identity is None:
             return None, ()
         # Without the right, the request would be recorded as a refusal.
         may_list = any("operate" in grant.may for grant in caller.grants)
         listed = self._read(url, access.listed()) if may_list else None
-        settings = self._looker.settings
+        settings = self._probe.settings
         has_token = (settings.token, settings.token_file) != (None, None)
         return caller if has_token else None, () if listed is None else listed.tokens
 
     def _read(self, url: str, call: Call[T]) -> T | None:
-        with suppress(AttemptFailed, msgspec.MsgspecError):
-            answer = self._looker.send(url, call, ANSWER_S_MAX)
-            if answer.status == OK:
-                return call.decode(answer.body)
-        return None
-
-    def _first_given(self, url: str) -> Address:
-        return self._first(url, member=None, given=True)
+        try:
+            return self._probe.value(url, call, ANSWER_S_MAX)
+        except (AttemptFailed, GorillaError, msgspec.MsgspecError):
+            return None
 
     def _first(self, url: str, *, member: str | None, given: bool = False) -> Address:
         address = Address(url=url, given=given, member=member)
         if url.startswith("https:"):
-            certificate = certificate_of_server(url, self._looker.settings, ANSWER_S_MAX)
+            certificate = certificate_of_server(url, self._probe.settings, ANSWER_S_MAX)
             address = msgspec.structs.replace(address, certificate=certificate)
         try:
             # The first request opens the connection, so that the second one is quick.
-            self._look(url)
-            return msgspec.structs.replace(address, looks=(self._look(url),))
+            self._sample(url)
+            return msgspec.structs.replace(address, samples=(self._sample(url),))
         except _FAILURES as error:
             return _failed(address, error)
 
     def _second(self, address: Address) -> Address:
-        if not address.looks:
+        if not address.samples:
             return address
         try:
-            looks = (*address.looks, self._look(address.url))
+            samples = (*address.samples, self._sample(address.url))
         except _FAILURES as error:
             return _failed(address, error)
         is_ready, unready = self._ready(address.url)
         return msgspec.structs.replace(
             address,
-            looks=looks,
+            samples=samples,
             ready=is_ready,
             unready=unready,
             metrics=self._metrics(address.url),
             nodes=self._nodes(address.url),
         )
 
-    def _look(self, url: str) -> Look:
-        found = self._looker.look(url, ANSWER_S_MAX)
-        if isinstance(found, Look):
+    def _sample(self, url: str) -> Sample:
+        found = self._probe.sample(url, ANSWER_S_MAX)
+        if isinstance(found, Sample):
             return found
-        if found.status == OK:
+        if found.status == HTTPStatus.OK:
             raise ValueError("its answer is not from Gorilla")
         refusal = refusal_of(found)
         if refusal is not None and refusal.code in _OF_A_NODE:
@@ -343,17 +327,21 @@ class Examination:
 
     def _ready(self, url: str) -> tuple[bool | None, str]:
         try:
-            answer = self._looker.send(url, ready(verbose=True), ANSWER_S_MAX)
+            answer = self._probe.send(url, ready(verbose=True), ANSWER_S_MAX)
         except AttemptFailed as error:
             return None, str(error)
-        return answer.status == OK, _detail(answer).removeprefix("Not ready: ")
+        return answer.status == HTTPStatus.OK, _detail(answer).removeprefix("Not ready: ")
 
     def _metrics(self, url: str) -> Mapping[str, float] | None:
         try:
-            answer = self._looker.send(url, metrics(), ANSWER_S_MAX)
+            answer = self._probe.send(url, metrics(), ANSWER_S_MAX)
         except AttemptFailed:
             return None
-        return figures_of(answer.body.decode(errors="replace")) if answer.status == OK else None
+        return (
+            figures_of(answer.body.decode(errors="replace"))
+            if answer.status == HTTPStatus.OK
+            else None
+        )
 
     def _nodes(self, url: str) -> tuple[str, ...]:
         """Return the nodes that answer a series of requests, each on its own connection."""
@@ -361,7 +349,7 @@ class Examination:
         found = []
         for _ in range(REQUESTS_OF_BALANCER):
             with suppress(AttemptFailed):
-                answer = self._looker.send(url, call, ANSWER_S_MAX)
+                answer = self._probe.send(url, call, ANSWER_S_MAX)
                 name = answer.headers.get(_NODE_HEADER)
                 found += [name] if name else []
         return tuple(found)
@@ -395,9 +383,9 @@ def _description(answer: HttpAnswer) -> str:
 def _failed(address: Address, error: Exception) -> Address:
     if isinstance(error, RequestRefused):
         why = f"{error.status}: {error.detail.rstrip('.')}"
-        return msgspec.structs.replace(address, looks=(), failure=why, error=error)
+        return msgspec.structs.replace(address, samples=(), failure=why, error=error)
     why = (str(error) or type(error).__name__).rstrip(".")
-    return msgspec.structs.replace(address, looks=(), failure=why)
+    return msgspec.structs.replace(address, samples=(), failure=why)
 
 
 _Place = frozenset[tuple[str, int]]
@@ -419,6 +407,8 @@ def _matching(place: _Place, members: Mapping[_Place, T]) -> T | None:
     return next((member for other, member in members.items() if place & other), None)
 
 
+# -- temporary locks, all of which end within seconds
+
 PREFIX: Final = "gorilla-doctor/"
 TRIPS: Final = 5
 TRIP_TIMEOUT_S: Final = 10
@@ -427,9 +417,9 @@ _AFTER_WAIT_S: Final = 10.0
 """Time by which the held lock outlives the wait for it (seconds)."""
 
 
-def trips_of(client: Client, count: int = TRIPS) -> Trips:
+def round_trips(client: Client, count: int = TRIPS) -> RoundTrips:
     """Acquire and release a free lock several times, and return how long each round took."""
-    resource, owner = _throw_away(), own_name()
+    resource, owner = _new_lock_name(), own_name()
     took: list[float] = []
     try:
         for _ in range(count):
@@ -438,61 +428,54 @@ def trips_of(client: Client, count: int = TRIPS) -> Trips:
             client.release(resource, lock.token)
             took.append(time.monotonic() - started_s)
     except GorillaError as error:
-        return Trips(seconds=tuple(took), code=code_of(error), detail=str(error))
-    return Trips(seconds=tuple(took))
+        return RoundTrips(seconds=tuple(took), code=code_of(error), detail=str(error))
+    return RoundTrips(seconds=tuple(took))
 
 
-def single_trip(settings: ClientSettings, url: str) -> Trips:
+def single_round_trip(settings: ClientSettings, url: str) -> RoundTrips:
     """Do one round without retries, for when nobody leads: a node waits for a leader itself."""
-    looker = ClusterProbe(settings)
-    resource, started_s = _throw_away(), time.monotonic()
+    probe = ClusterProbe(settings)
+    resource, started_s = _new_lock_name(), time.monotonic()
     acquiring = locks.acquire(resource, AcquireBody(owner=own_name(), timeout=TRIP_TIMEOUT_S))
     try:
-        answer = looker.send(url, acquiring, TRIP_ANSWER_S_MAX)
+        answer = probe.send(url, acquiring, TRIP_ANSWER_S_MAX)
         if answer.status != HTTPStatus.OK:
             refusal = refusal_of(answer)
             detail = f"it answers {answer.status}" if refusal is None else refusal.detail
-            return Trips(code=_code_in(answer), detail=detail)
+            return RoundTrips(code=_code_in(answer), detail=detail)
         token = acquiring.decode(answer.body).token
-        looker.send(url, locks.release(resource, token), TRIP_ANSWER_S_MAX)
+        probe.send(url, locks.release(resource, token), TRIP_ANSWER_S_MAX)
     except (AttemptFailed, msgspec.MsgspecError) as error:
-        return Trips(code="unavailable", detail=str(error))
+        return RoundTrips(code="unavailable", detail=str(error))
     finally:
-        looker.close()
-    return Trips(seconds=(time.monotonic() - started_s,))
+        probe.close()
+    return RoundTrips(seconds=(time.monotonic() - started_s,))
 
 
-def passed_of(settings: ClientSettings, url: str, wait_s: float) -> Passed:
-    """Wait for a held lock through one endpoint, to see whether anything in between cuts it short.
-
-    Args:
-        settings: The settings of the client.
-        url: The endpoint.
-        wait_s: The length of the wait (seconds).
-
-    """
-    looker = ClusterProbe(settings)
-    resource = _throw_away()
+def try_wait(settings: ClientSettings, url: str, wait_s: float) -> WaitResult:
+    """Wait for a held lock through one endpoint, to see whether anything cuts it short."""
+    probe = ClusterProbe(settings)
+    resource = _new_lock_name()
     try:
         lasts_s = wait_s + _AFTER_WAIT_S
         holding = locks.acquire(resource, AcquireBody(owner="doctor-1", timeout=lasts_s))
-        held = looker.send(url, holding, TRIP_ANSWER_S_MAX)
+        held = probe.send(url, holding, TRIP_ANSWER_S_MAX)
         if held.status != HTTPStatus.OK:
-            return Passed(asked_s=wait_s, took_s=0.0, code=_code_in(held))
+            return WaitResult(asked_s=wait_s, took_s=0.0, code=_code_in(held))
         started_s = time.monotonic()
         body = AcquireBody(owner="doctor-2", timeout=TRIP_TIMEOUT_S, wait=wait_s)
         try:
-            code = _code_in(looker.send(url, locks.acquire(resource, body), lasts_s))
+            code = _code_in(probe.send(url, locks.acquire(resource, body), lasts_s))
         except AttemptFailed as error:
             code = str(error)
         took_s = time.monotonic() - started_s
         token = holding.decode(held.body).token
-        looker.send(url, locks.release(resource, token), TRIP_ANSWER_S_MAX)
-        return Passed(asked_s=wait_s, took_s=took_s, code=code)
+        probe.send(url, locks.release(resource, token), TRIP_ANSWER_S_MAX)
+        return WaitResult(asked_s=wait_s, took_s=took_s, code=code)
     except (AttemptFailed, msgspec.MsgspecError) as error:
-        return Passed(asked_s=wait_s, took_s=0.0, code=str(error))
+        return WaitResult(asked_s=wait_s, took_s=0.0, code=str(error))
     finally:
-        looker.close()
+        probe.close()
 
 
 def _code_in(answer: HttpAnswer) -> str:
@@ -500,5 +483,5 @@ def _code_in(answer: HttpAnswer) -> str:
     return f"status {answer.status}" if refusal is None else refusal.code
 
 
-def _throw_away() -> str:
+def _new_lock_name() -> str:
     return f"{PREFIX}{secrets.token_hex(8)}"

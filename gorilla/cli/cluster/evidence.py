@@ -5,7 +5,6 @@ from datetime import datetime
 
 import msgspec
 
-from gorilla.cli.cluster.impact import knowledge
 from gorilla.client.errors import (
     Forbidden,
     GorillaError,
@@ -19,7 +18,7 @@ from gorilla.wire.cluster import ClusterBody, MemberBody
 from gorilla.wire.problems import ProblemCode
 
 
-class Look(msgspec.Struct, frozen=True, kw_only=True):
+class Sample(msgspec.Struct, frozen=True, kw_only=True):
     """One answer to ``GET /api/v1/cluster``."""
 
     asked_s: float
@@ -44,7 +43,7 @@ class Certificate(msgspec.Struct, frozen=True, kw_only=True):
     """The reason why only strict clients refuse it, such as those on Python 3.13."""
 
 
-class Passed(msgspec.Struct, frozen=True, kw_only=True):
+class WaitResult(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a wait for a lock through an endpoint."""
 
     asked_s: float
@@ -62,7 +61,7 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it is one of the endpoints in the settings."""
     member: str | None = None
     """The member that has this address; None if there is none, or if it is unknown yet."""
-    looks: tuple[Look, ...] = ()
+    samples: tuple[Sample, ...] = ()
     failure: str = ""
     """The reason why there is no answer."""
     error: GorillaError | None = None
@@ -75,46 +74,47 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
     nodes: tuple[str, ...] = ()
     """The nodes that answered a series of requests, each on its own connection."""
     certificate: Certificate | None = None
-    passed: Passed | None = None
+    waited: WaitResult | None = None
 
     @property
     def view(self) -> ClusterBody | None:
-        """Return the latest view of the cluster from this address."""
-        return self.looks[-1].view if self.looks else None
+        """The latest view of the cluster from this address."""
+        return self.samples[-1].view if self.samples else None
 
     @property
     def is_denied(self) -> bool:
-        """Return whether a node answers there, but refuses this client's token or rights."""
+        """Whether a node answers there, but refuses this client's token or rights."""
         return isinstance(self.error, Unauthenticated | Forbidden)
 
     @property
     def starting(self) -> str | None:
-        """Return what a starting node says of its start, also if it can't check a token yet."""
+        """What a starting node says of its start, also if it can't check a token yet."""
         if isinstance(self.error, RequestRefused) and self.error.code == ProblemCode.STARTING:
+            # The code decides. The progress has no field, so the detail is shown, less its start.
             return self.error.detail.removeprefix("this node is starting: ").rstrip(".")
         return None if self.view is None else self.view.starting
 
     @property
     def answering(self) -> str | None:
-        """Return the node behind this address, or None if there are several."""
+        """The node behind this address, or None if there are several."""
         return self.member or (self.nodes[0] if len(set(self.nodes)) == 1 else None)
 
     @property
     def is_balancer(self) -> bool:
-        """Return whether the address belongs to no member, or several nodes answer there."""
-        return bool(self.looks) and (self.member is None or len(set(self.nodes)) > 1)
+        """Whether the address belongs to no member, or several nodes answer there."""
+        return bool(self.samples) and (self.member is None or len(set(self.nodes)) > 1)
 
     @property
     def label(self) -> str:
-        """Return the name for findings: the node, or the host if several nodes answer."""
+        """The name for findings: the node, or the host if several nodes answer."""
         return self.answering or self.host
 
     @property
     def report(self) -> NodeReport:
-        """Return what the node behind this address says of itself; only if it answered."""
+        """What the node behind this address says of itself; only if it answered."""
         return NodeReport(
             about=self.label,
-            view=self.looks[-1].view,
+            view=self.samples[-1].view,
             ready=self.ready,
             unready=self.unready,
             figures=self.metrics or {},
@@ -122,28 +122,28 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def host(self) -> str:
-        """Return the address without its scheme."""
+        """The address without its scheme."""
         return self.url.partition("://")[2]
 
 
-class Around(msgspec.Struct, frozen=True, kw_only=True):
+class Survey(msgspec.Struct, frozen=True, kw_only=True):
     """The answers from all addresses that were asked."""
 
     addresses: tuple[Address, ...]
 
     @property
     def reached(self) -> tuple[Address, ...]:
-        """Return the addresses that answered."""
-        return tuple(one for one in self.addresses if one.looks)
+        """The addresses that answered."""
+        return tuple(one for one in self.addresses if one.samples)
 
     @property
     def denied(self) -> tuple[Address, ...]:
-        """Return the addresses that refused this client."""
+        """The addresses that refused this client."""
         return tuple(one for one in self.addresses if one.is_denied)
 
     @property
     def nodes(self) -> tuple[Address, ...]:
-        """Return one address per node that answered, preferably the one known to the cluster."""
+        """One address per node that answered, preferably the one known to the cluster."""
         found: dict[str, Address] = {}
         for one in sorted(self.reached, key=lambda one: one.member is None):
             if one.answering is not None:
@@ -152,18 +152,18 @@ class Around(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def best(self) -> ClusterBody | None:
-        """Return the best view: the leader's in the latest term, or else any of that term."""
+        """The best view: the leader's in the latest term, or else any of that term."""
         views = (one.view for one in self.addresses if one.view is not None)
-        return max(views, key=knowledge, default=None)
+        return max(views, key=_knowledge, default=None)
 
     @property
     def members(self) -> tuple[MemberBody, ...]:
-        """Return the members of the cluster, or none if nothing answered."""
+        """The members of the cluster, or none if nothing answered."""
         return () if self.best is None else self.best.members
 
     @property
     def has_leader(self) -> bool:
-        """Return whether the best view knows a leader."""
+        """Whether the best view knows a leader."""
         return self.best is not None and self.best.leader is not None
 
     def no_answer(self) -> GorillaError:
@@ -176,7 +176,12 @@ class Around(msgspec.Struct, frozen=True, kw_only=True):
         return Unavailable(f"no node {what} ({trouble})")
 
 
-class Trips(msgspec.Struct, frozen=True, kw_only=True):
+def _knowledge(view: ClusterBody) -> tuple[bool, bool, int, bool]:
+    """Return a key that sorts views by their value; a node that waits to be added knows nothing."""
+    return bool(view.cluster_id), view.leader is not None, view.term, view.role == "leader"
+
+
+class RoundTrips(msgspec.Struct, frozen=True, kw_only=True):
     """The result of acquiring and releasing a lock several times in a row."""
 
     seconds: tuple[float, ...] = ()
@@ -185,7 +190,7 @@ class Trips(msgspec.Struct, frozen=True, kw_only=True):
     detail: str = ""
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
+class ClientFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The client settings that the doctor checks."""
 
     source: str
@@ -197,11 +202,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     client_certificate: Certificate | None = None
 
 
-class Evidence(Around, frozen=True, kw_only=True):
+class Evidence(Survey, frozen=True, kw_only=True):
     """Everything that the doctor has collected."""
 
-    settings: Settings
-    trips: Trips | None
+    settings: ClientFacts
+    trips: RoundTrips | None
     now: datetime
     """The time on this machine's wall clock."""
     caller: CallerBody | None = None

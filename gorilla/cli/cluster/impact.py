@@ -1,34 +1,23 @@
-"""Computes the effect of a change on the quorum: before, during and after it. No I/O."""
+"""Computes and formats the effect of a change on the quorum: before, during and after. No I/O."""
 
-from collections.abc import Iterator
-from enum import Enum
-from typing import Final
+from collections.abc import Iterator, Mapping
+from typing import Final, Literal
 
 import msgspec
 
-from gorilla.diagnosis.troubles import is_up, votes
+from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View
+from gorilla.diagnosis.troubles import Quorum, is_up
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.membership import ChangeReportBody
+
+ID_CHARS: Final = 8
+"""Length of ids in tables."""
 
 _PAIR: Final = 2
 
 
-class Kind(Enum):
-    """The kind of a change."""
-
-    ADD = "add"
-    REPLACE = "replace"
-    REMOVE = "remove"
-    MOVE = "move"
-    TRANSFER = "transfer"
-    DRAIN = "drain"
-    UNDRAIN = "undrain"
-
-
-class Wanted(msgspec.Struct, frozen=True, kw_only=True):
-    """A requested change."""
-
-    kind: Kind
+class Change(msgspec.Struct, frozen=True, kw_only=True):
+    kind: Literal["add", "replace", "remove", "move", "transfer", "drain", "undrain"]
     member: str
     """Name or id of the member; for a replacement, the name of the new one. It is empty if a
     transfer may choose the member."""
@@ -36,81 +25,55 @@ class Wanted(msgspec.Struct, frozen=True, kw_only=True):
     """Name or id of the member that is replaced."""
 
 
-class Stage(msgspec.Struct, frozen=True, kw_only=True):
-    """The quorum at one stage of a change."""
-
-    when: str
-    members: tuple[str, ...]
-    up: int
-    """Number of members that vote and are connected to the answering node, including that node."""
-
-    @property
-    def quorum(self) -> int:
-        """Return how many members must be up."""
-        return len(self.members) // 2 + 1
-
-    @property
-    def tolerates(self) -> int:
-        """Return how many members may be down at the same time."""
-        return len(self.members) - self.quorum
-
-    @property
-    def spare(self) -> int:
-        """Return how many more members may fail now; below 0, there is no quorum."""
-        return self.up - self.quorum
-
-
 class Outlook(msgspec.Struct, frozen=True, kw_only=True):
     """The effects of a change, with warnings for the operator."""
 
-    stages: tuple[Stage, ...]
+    stages: dict[str, Quorum]
+    """The quorum by when it applies, in the order of time."""
     warnings: tuple[str, ...]
 
     @property
     def loses_quorum(self) -> bool:
-        """Return whether the quorum would be lost at any stage."""
-        return any(stage.spare < 0 for stage in self.stages[1:])
+        """Whether the quorum would be lost at any stage."""
+        _, *later = self.stages.values()
+        return any(stage.spare < 0 for stage in later)
 
     @property
-    def bears_less(self) -> bool:
-        """Return whether fewer members may fail after the change than now."""
-        return self.stages[-1].spare < self.stages[0].spare
+    def tolerates_less(self) -> bool:
+        """Whether fewer members may fail after the change than now."""
+        stages = list(self.stages.values())
+        return stages[-1].spare < stages[0].spare
 
 
-def knowledge(view: ClusterBody) -> tuple[bool, bool, int, bool]:
-    """Return a key that sorts views by their value; a node that waits to be added knows nothing."""
-    return bool(view.cluster_id), view.leader is not None, view.term, view.role == "leader"
-
-
-def stage_of(view: ClusterBody, when: str = "now") -> Stage:
-    """Return the quorum of a cluster in its current state."""
-    return Stage(
-        when=when,
-        members=tuple(one.name for one in view.members),
-        up=sum(map(votes, view.members)),
-    )
-
-
-def outlook(view: ClusterBody, wanted: Wanted, report: ChangeReportBody | None) -> Outlook:
+def outlook(view: ClusterBody, change: Change, report: ChangeReportBody | None) -> Outlook:
     """Compute the effects of a change.
 
     Args:
         view: The cluster before the change, preferably as its leader sees it.
-        wanted: The change.
+        change: The change.
         report: The result of the dry run; None if it was refused.
 
     """
-    before = stage_of(view)
-    after = _after(view, wanted, report)
-    between = _between(view, wanted)
-    stages = (before, *between, after) if _counts(wanted) else (before,)
-    warnings = (*_of_the_quorum(stages), *_of_the_change(view, wanted))
+    now = Quorum.of(view.members)
+    leaving = _named(view, change.leaving or change.member)
+    without = Quorum.of([one for one in view.members if one.name != leaving])
+    stages = {"now": now}
+    if change.kind == "add":
+        stages["after it"] = _with(now, change.member, report)
+    elif change.kind == "replace":
+        stages["for a moment"] = without
+        stages["after it"] = _with(without, change.member, report)
+    elif change.kind == "remove":
+        stages["after it"] = without
+    warnings = (*_of_the_quorum(tuple(stages.values())), *_of_the_change(view, change))
     return Outlook(stages=stages, warnings=warnings)
 
 
-def _counts(wanted: Wanted) -> bool:
-    """Return whether the change affects who votes."""
-    return wanted.kind in {Kind.ADD, Kind.REPLACE, Kind.REMOVE}
+def _with(staying: Quorum, name: str, report: ChangeReportBody | None) -> Quorum:
+    if report is not None and len(report.members) == len(staying.members):
+        return staying  # it is a member already, so nothing changes
+    # A new member receives the data before it counts, so it is up.
+    return Quorum(members=tuple(sorted((*staying.members, name))), up=staying.up + 1)
 
 
 def _named(view: ClusterBody, key: str) -> str:
@@ -118,42 +81,7 @@ def _named(view: ClusterBody, key: str) -> str:
     return next((one.name for one in view.members if key == one.id), key)
 
 
-def _without(view: ClusterBody, key: str, when: str) -> Stage:
-    name = _named(view, key)
-    staying = [one for one in view.members if one.name != name]
-    return Stage(
-        when=when,
-        members=tuple(one.name for one in staying),
-        up=sum(map(votes, staying)),
-    )
-
-
-def _between(view: ClusterBody, wanted: Wanted) -> tuple[Stage, ...]:
-    """Return the stage between the removal of the old member and the addition of the new one."""
-    if wanted.kind is Kind.REPLACE:
-        return (_without(view, wanted.leaving, "for a moment"),)
-    return ()
-
-
-def _after(view: ClusterBody, wanted: Wanted, report: ChangeReportBody | None) -> Stage:
-    when = "after it"
-    match wanted.kind:
-        case Kind.ADD:
-            staying = stage_of(view, when)
-        case Kind.REPLACE:
-            staying = _without(view, wanted.leaving, when)
-        case Kind.REMOVE:
-            return _without(view, wanted.member, when)
-        case _:
-            return stage_of(view, when)
-    if report is not None and len(report.members) == len(staying.members):
-        return staying  # it is a member already, so nothing changes
-    # A new member receives the data before it counts, so it is up.
-    members = (*staying.members, wanted.member)
-    return Stage(when=when, members=tuple(sorted(members)), up=staying.up + 1)
-
-
-def _of_the_quorum(stages: tuple[Stage, ...]) -> Iterator[str]:
+def _of_the_quorum(stages: tuple[Quorum, ...]) -> Iterator[str]:
     if len(stages) == 1:
         return
     before, *between, after = stages
@@ -164,27 +92,23 @@ def _of_the_quorum(stages: tuple[Stage, ...]) -> Iterator[str]:
             )
     if after.spare < 0:
         yield (
-            f"{after.up} of {len(after.members)} members would be up, and {after.quorum} are "
+            f"{after.up} of {len(after.members)} members would be up, and {after.needed} are "
             "needed: all requests would fail, and you could not undo the change."
         )
     elif after.spare < before.spare:
-        yield f"Fewer members may fail than now: {_may_fail(after)} instead of {before.spare}."
+        yield f"Fewer members may fail than now: {after.spare or 'none'} instead of {before.spare}."
     yield from _of_the_size(before, after)
 
 
-def _all_of(stage: Stage) -> str:
+def _all_of(stage: Quorum) -> str:
     return (
         " and ".join(stage.members)
         if len(stage.members) <= _PAIR
-        else (f"{stage.quorum} of {', '.join(stage.members)}")
+        else (f"{stage.needed} of {', '.join(stage.members)}")
     )
 
 
-def _may_fail(stage: Stage) -> str:
-    return "none" if stage.spare == 0 else str(stage.spare)
-
-
-def _of_the_size(before: Stage, after: Stage) -> Iterator[str]:
+def _of_the_size(before: Quorum, after: Quorum) -> Iterator[str]:
     count = len(after.members)
     if count == len(before.members):
         return
@@ -199,25 +123,25 @@ def _of_the_size(before: Stage, after: Stage) -> Iterator[str]:
         )
 
 
-def _of_the_change(view: ClusterBody, wanted: Wanted) -> Iterator[str]:
-    name = _named(view, wanted.leaving or wanted.member)
+def _of_the_change(view: ClusterBody, change: Change) -> Iterator[str]:
+    name = _named(view, change.leaving or change.member)
     about = next((one for one in view.members if one.name == name), None)
     if about is None:
         return
     leads = view.leader is not None and view.leader.id == about.id
-    if leads and wanted.kind in {Kind.REMOVE, Kind.REPLACE, Kind.DRAIN}:
+    if leads and change.kind in {"remove", "replace", "drain"}:
         yield f"{name} leads: it hands over leadership first, and requests wait for a moment."
-    if wanted.kind in {Kind.REMOVE, Kind.REPLACE} and is_up(about):
+    if change.kind in {"remove", "replace"} and is_up(about):
         yield f"{name} is up: its process will exit, and its data directory can't be used again."
         down = [one.name for one in view.members if not is_up(one)]
         if down:
             yield f"{', '.join(down)} can't be reached: did you mean that one?"
-    if wanted.kind is Kind.MOVE and is_up(about):
+    if change.kind == "move" and is_up(about):
         yield (
             f"{name} is up, but the others will look for it at its new address. Stop it first, "
             "and start it with that address."
         )
-    if wanted.kind is Kind.DRAIN:
+    if change.kind == "drain":
         yield from _of_draining(view, name)
 
 
@@ -227,3 +151,80 @@ def _of_draining(view: ClusterBody, name: str) -> Iterator[str]:
     ]
     if len(serving) == 1:
         yield f"After this, only {serving[0]} gets new requests."
+
+
+# -- views
+
+
+def plan_document(found: Outlook, report: ChangeReportBody) -> dict[str, object]:
+    """Return what ``--dry-run -o json`` prints."""
+    stages = [
+        {
+            "when": when,
+            "members": one.members,
+            "up": one.up,
+            "quorum": one.needed,
+            "mayFail": one.spare,
+        }
+        for when, one in found.stages.items()
+    ]
+    return {"steps": report.steps, "stages": stages, "warnings": found.warnings}
+
+
+def plan_views(
+    found: Outlook, report: ChangeReportBody | None, *, warnings: bool = True
+) -> list[View]:
+    """Return the plan of a change, with or without its warnings."""
+    views: list[View] = []
+    if report is not None and report.steps:
+        steps = [f"  {number}. {step}" for number, step in enumerate(report.steps, start=1)]
+        views.append("\n".join(["Steps:", *steps]))
+    views.append(_stages(found.stages))
+    if warnings and found.warnings:
+        views.append("\n".join(f"! {text}" for text in found.warnings))
+    return views
+
+
+def _stages(stages: Mapping[str, Quorum]) -> Table:
+    columns = [
+        Column(""),
+        Column("MEMBERS", flexible=True),
+        Column("UP", right=True),
+        Column("NEEDED", right=True),
+        Column("MAY FAIL", right=True),
+    ]
+    return Table(columns, [_stage_row(*stage) for stage in stages.items()])
+
+
+def _stage_row(when: str, stage: Quorum) -> list[Cell]:
+    spare: Cell = stage.spare
+    if stage.spare <= 0:
+        spare = Styled(
+            "none" if stage.spare == 0 else "no quorum", "bad" if stage.spare else "warn"
+        )
+    up = f"{stage.up} of {len(stage.members)}"
+    return [when, ", ".join(stage.members), up, stage.needed, spare]
+
+
+def report_views(report: ChangeReportBody, leader: str | None = None) -> list[View]:
+    """Return the report on a change; for a transfer, ``leader`` is who led before it."""
+    already = (
+        f"{leader} is already the leader" if leader else "the cluster is already in this state"
+    )
+    done = "\n".join(["Done:", *(f"  {step}" for step in report.steps)])
+    columns = [
+        Column("MEMBER"),
+        Column("HTTP", flexible=True),
+        Column("PEER", flexible=True),
+        Column("ID"),
+    ]
+    rows: list[list[Cell]] = [
+        [one.name, one.http, one.peer, one.id[:ID_CHARS]] for one in report.members
+    ]
+    count = len(report.members)
+    may = "none may be down" if not report.tolerates else f"{report.tolerates} may be down at once"
+    return [
+        done if report.steps else f"Nothing to do: {already}.",
+        Table(columns, rows),
+        f"{count} members, {report.quorum} needed: {may}.",
+    ]

@@ -18,7 +18,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import msgspec
 
-from gorilla.cli.cluster.evidence import Address, Around, Look
+from gorilla.cli.cluster.evidence import Address, Sample, Survey
 from gorilla.cli.invocation import Cli
 from gorilla.client.calls import Call, cluster
 from gorilla.client.core.clock import now_s, steady_s
@@ -42,17 +42,19 @@ MORE_S_MAX: Final = 0.75
 AFTER_LEADER_S: Final = 0.5
 """Time that the others have after the leader's answer (seconds)."""
 
-LOOKS_MAX: Final = 6
+REQUESTS_MAX: Final = 6
 """Number of requests to each endpoint if the leader can't be asked directly. An endpoint may be a
 load balancer, and each of its answers may come from another node."""
 
 AGAIN_S: Final = 0.5
 """Pause before another attempt if no node answered and the caller waits (seconds)."""
 
-TOLD_S: Final = 0.2
+PROGRESS_S: Final = 0.2
 """Interval of the progress messages (seconds)."""
 
-OK: Final = 200
+
+T = TypeVar("T")
+R = TypeVar("R")
 
 
 class ClusterProbe:
@@ -62,12 +64,12 @@ class ClusterProbe:
         """Use the client's settings. This opens no connection yet."""
         self.settings = settings
         self.endpoints = settings.endpoints
-        self.patience_s = settings.deadline_s
+        self.deadline_s = settings.deadline_s
         self._io = BlockingIo(settings)
-        self._asked = with_tokens(self._io, settings)
-        self._members = MemberRequests(settings, self._asked)
+        self._authorized = with_tokens(self._io, settings)
+        self._members = _MemberRequests(settings, self._authorized)
 
-    def ask(self, url: str, timeout_s: float) -> Look:
+    def ask(self, url: str, timeout_s: float) -> Sample:
         """Return the view of one node after a single request.
 
         Raises:
@@ -75,17 +77,17 @@ class ClusterProbe:
             RequestRefused: The answer is not a view of a cluster.
 
         """
-        found = self.look(url, timeout_s)
+        found = self.sample(url, timeout_s)
         if isinstance(found, HttpAnswer):
             raise raised(refusal_of(found) or stranger(found))
         return found
 
-    def look(self, url: str, timeout_s: float) -> Look | HttpAnswer:
+    def sample(self, url: str, timeout_s: float) -> Sample | HttpAnswer:
         """Like :meth:`ask`, but return an answer that is not a view unchanged."""
         asked_s, asked_at_s = steady_s(), wall_s()
         answer = self.send(url, cluster.status(), timeout_s)
         answered_s, answered_at_s = steady_s(), wall_s()
-        if answer.status != OK:
+        if answer.status != HTTPStatus.OK:
             return answer
         try:
             view = msgspec.json.decode(answer.body, type=ClusterBody)
@@ -93,7 +95,7 @@ class ClusterProbe:
             return answer
         if view.certificate:
             self._members.is_secured = True
-        return Look(
+        return Sample(
             asked_s=asked_s,
             answered_s=answered_s,
             asked_at_s=asked_at_s,
@@ -111,7 +113,20 @@ class ClusterProbe:
         """
         if url not in self.endpoints:
             return self._members.send(url, call, timeout_s)
-        return run_now(self._asked.send(url, call, timeout_s))
+        return run_now(self._authorized.send(url, call, timeout_s))
+
+    def value(self, url: str, call: Call[T], timeout_s: float) -> T:
+        """Return the decoded answer to a single request.
+
+        Raises:
+            AttemptFailed: The address did not answer.
+            RequestRefused: It refused.
+
+        """
+        answer = self.send(url, call, timeout_s)
+        if answer.status != HTTPStatus.OK:
+            raise raised(refusal_of(answer) or stranger(answer))
+        return call.decode(answer.body)
 
     def close(self) -> None:
         """Close every connection, which also ends pending requests."""
@@ -134,78 +149,75 @@ def _date_s(text: str | None) -> float | None:
     return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
 
 
-def looker_of(cli: Cli) -> ClusterProbe:
+def open_probe(cli: Cli) -> ClusterProbe:
     """Return a probe that is closed when the command ends."""
-    looker = ClusterProbe(cli.client().settings)
-    cli.at_end(looker.close)
-    return looker
+    probe = ClusterProbe(cli.client().settings)
+    cli.at_end(probe.close)
+    return probe
 
 
 def query_members(
-    looker: ClusterProbe, tell: Callable[[str], object] = lambda _text: None
-) -> Around:
+    probe: ClusterProbe, progress: Callable[[str], object] = lambda _text: None
+) -> Survey:
     """Ask all endpoints at once, and then the members that they name, within some seconds.
 
-    Args:
-        looker: The probe for the requests.
-        tell: Receives progress messages if this takes a while, and an empty text at the end.
-
+    ``progress`` receives messages if this takes a while, and an empty text at the end.
     """
-    within_s = min(ANSWER_S_MAX, looker.patience_s)
-    answers = _query_all(looker, looker.endpoints, within_s, tell)
-    best = Around(addresses=tuple(answers)).best
+    within_s = min(ANSWER_S_MAX, probe.deadline_s)
+    answers = _query_all(probe, probe.endpoints, within_s, progress)
+    best = Survey(addresses=tuple(answers)).best
     if best is not None and best.role != "leader":
         urls = list(_others(answers, best))
-        found = _query_all(looker, urls, min(MORE_S_MAX, looker.patience_s), tell)
+        found = _query_all(probe, urls, min(MORE_S_MAX, probe.deadline_s), progress)
         answers += [one for one in found if _is_news(one, answers)]
-    tell("")
-    return Around(addresses=tuple(_once_each(answers)))
+    progress("")
+    return Survey(addresses=tuple(_once_each(answers)))
 
 
-def leaders_view(looker: ClusterProbe, pause: Callable[[float], None] = time.sleep) -> ClusterBody:
+def leaders_view(probe: ClusterProbe, pause: Callable[[float], None] = time.sleep) -> ClusterBody:
     """Return the leader's view of the cluster, or the best other one if the leader can't be asked.
 
     Raises:
         GorillaError: No node answered before the deadline in the settings.
 
     """
-    until_s = now_s() + looker.patience_s
+    until_s = now_s() + probe.deadline_s
     while True:
-        around = query_members(looker)
-        if around.best is not None:
-            return around.best
-        error = around.no_answer()
+        survey = query_members(probe)
+        if survey.best is not None:
+            return survey.best
+        error = survey.no_answer()
         if isinstance(error, RequestRefused) or now_s() + AGAIN_S >= until_s:
             raise error
         pause(AGAIN_S)
 
 
 def _query_all(
-    looker: ClusterProbe, urls: Sequence[str], within_s: float, tell: Callable[[str], object]
+    probe: ClusterProbe, urls: Sequence[str], within_s: float, progress: Callable[[str], object]
 ) -> list[Address]:
     """Ask all addresses at once; late answers count as missing."""
     began_s = now_s()
     until_s = began_s + within_s
-    asking = AtOnce(urls, lambda url: _answer(looker, url, within_s))
+    asking = Parallel(urls, lambda url: _answer(probe, url, within_s))
     is_led = False
     while asking.left and (left_s := until_s - now_s()) > 0:
-        asking.wait(min(left_s, TOLD_S))
+        asking.wait(min(left_s, PROGRESS_S))
         if not is_led and any(one is not None and _leads(one) for one in asking.found):
             is_led = True
             until_s = min(until_s, now_s() + AFTER_LEADER_S)
-        if asking.left and now_s() - began_s >= TOLD_S:
-            tell(f"Asking: {len(urls) - asking.left} of {len(urls)} answered…")
+        if asking.left and now_s() - began_s >= PROGRESS_S:
+            progress(f"Asking: {len(urls) - asking.left} of {len(urls)} answered…")
     late = f"no answer within {now_s() - began_s:.1f} s"
     return [
-        one or Address(url=url, given=url in looker.endpoints, failure=late)
+        one or Address(url=url, given=url in probe.endpoints, failure=late)
         for url, one in zip(urls, asking.found, strict=True)
     ]
 
 
-def _answer(looker: ClusterProbe, url: str, timeout_s: float) -> Address:
-    given = url in looker.endpoints
+def _answer(probe: ClusterProbe, url: str, timeout_s: float) -> Address:
+    given = url in probe.endpoints
     try:
-        return Address(url=url, given=given, looks=(looker.ask(url, timeout_s),))
+        return Address(url=url, given=given, samples=(probe.ask(url, timeout_s),))
     except AttemptFailed as error:
         return Address(url=url, given=given, failure=str(error))
     except GorillaError as error:
@@ -219,16 +231,16 @@ def _leads(one: Address) -> bool:
 def _others(answers: Sequence[Address], seen: ClusterBody) -> Iterator[str]:
     """Yield more URLs to ask: members that are no endpoints, and possible load balancers."""
     asked = {one.url for one in answers}
-    told = {one.view.node for one in answers if one.view is not None}
+    answered = {one.view.node for one in answers if one.view is not None}
     for member in seen.members:
         # This machine may not be in the network of that address.
         url = f"http://{member.http}"
-        if member.name not in told and url not in asked:
+        if member.name not in answered and url not in asked:
             yield url
     if seen.leader is not None:
         for one in answers:
             if one.view is not None:
-                yield from [one.url] * LOOKS_MAX
+                yield from [one.url] * REQUESTS_MAX
 
 
 def _is_news(one: Address, answers: Sequence[Address]) -> bool:
@@ -247,11 +259,7 @@ def _once_each(answers: Sequence[Address]) -> Iterator[Address]:
             yield one
 
 
-# Requests to the members that a cluster names. Their addresses don't say whether they speak TLS.
-#
-# A running cluster moves to TLS node by node, so each member is asked in the way that it
-# understands. A token goes to a member without TLS only if that member has answered a handshake in
-# plain text, and neither an endpoint nor any node is known to have TLS.
+# -- requests to members
 
 _PLAIN: Final = "http://"
 _SECURED: Final = "https://"
@@ -260,8 +268,12 @@ _KEPT_BACK: Final = (
 )
 
 
-class MemberRequests:
+class _MemberRequests:
     """Sends single requests to members. Their URLs begin with ``http:``, whatever they speak.
+
+    A running cluster moves to TLS node by node, so each member is asked in the way that it
+    understands. A token goes to a member without TLS only if that member has answered a handshake
+    in plain text, and neither an endpoint nor any node is known to have TLS.
 
     Attributes:
         is_secured: Whether the cluster is known to have TLS, at an endpoint or at any node.
@@ -287,10 +299,10 @@ class MemberRequests:
         """
         if url not in self._has_tls:
             prefers_tls = self.is_secured or self._without_token is not None
-            self._has_tls[url] = prefers_tls and speaks_tls(url, timeout_s)
+            self._has_tls[url] = prefers_tls and _speaks_tls(url, timeout_s)
         if not self._has_tls[url]:
             answer = self._send_plain(url, call, timeout_s)
-            if answer.status != HTTPStatus.BAD_REQUEST or not speaks_tls(url, timeout_s):
+            if answer.status != HTTPStatus.BAD_REQUEST or not _speaks_tls(url, timeout_s):
                 return answer
             self._has_tls[url] = True
         return run_now(self._io.send(url.replace(_PLAIN, _SECURED, 1), call, timeout_s))
@@ -309,7 +321,7 @@ class MemberRequests:
             self._without_token.close()
 
 
-def speaks_tls(url: str, timeout_s: float) -> bool:
+def _speaks_tls(url: str, timeout_s: float) -> bool:
     """Return whether there is TLS at the place of ``url``, whatever its certificate.
 
     Raises:
@@ -334,18 +346,18 @@ def speaks_tls(url: str, timeout_s: float) -> bool:
         raise NotSent(reason_of(error, is_sent=False)) from error
 
 
-AT_ONCE_MAX: Final = 64
+# -- several requests at once
 
-T = TypeVar("T")
-R = TypeVar("R")
+THREADS_MAX: Final = 64
 
 
-class AtOnce(Generic[T, R]):
+class Parallel(Generic[T, R]):
     """Runs a function on each item in parallel threads.
 
     The threads are daemons: late ones delay neither the end of the process nor Ctrl-C.
 
     Attributes:
+        left: How many items are not finished.
         found: The results in the order of the items; None where there is none yet.
 
     """
@@ -355,18 +367,13 @@ class AtOnce(Generic[T, R]):
         self._items = list(items)
         self._work = work
         self._todo = queue.SimpleQueue[int]()
-        self._came = queue.SimpleQueue[tuple[int, R | None, BaseException | None]]()
+        self._results = queue.SimpleQueue[tuple[int, R | None, BaseException | None]]()
         self.found: list[R | None] = [None] * len(self._items)
-        self._left = len(self._items)
-        for place in range(self._left):
+        self.left = len(self._items)
+        for place in range(self.left):
             self._todo.put(place)
-        for _ in range(min(self._left, AT_ONCE_MAX)):
-            threading.Thread(target=self._run, name="gorilla-at-once", daemon=True).start()
-
-    @property
-    def left(self) -> int:
-        """Return how many items are not finished."""
-        return self._left
+        for _ in range(min(self.left, THREADS_MAX)):
+            threading.Thread(target=self._run, name="gorilla-parallel", daemon=True).start()
 
     def wait(self, seconds: float | None = None) -> None:
         """Wait for the next result, at most ``seconds``.
@@ -376,10 +383,10 @@ class AtOnce(Generic[T, R]):
 
         """
         try:
-            place, found, error = self._came.get(timeout=seconds)
+            place, found, error = self._results.get(timeout=seconds)
         except queue.Empty:
             return
-        self._left -= 1
+        self.left -= 1
         self.found[place] = found
         if error is not None:
             raise error
@@ -391,14 +398,14 @@ class AtOnce(Generic[T, R]):
             except queue.Empty:
                 return
             try:
-                self._came.put((place, self._work(self._items[place]), None))
+                self._results.put((place, self._work(self._items[place]), None))
             except BaseException as error:  # raised again by wait()
-                self._came.put((place, None, error))
+                self._results.put((place, None, error))
 
 
-def each(items: Iterable[T], work: Callable[[T], R]) -> list[R]:
+def in_parallel(items: Iterable[T], work: Callable[[T], R]) -> list[R]:
     """Return all results. The function must have its own timeout."""
-    working = AtOnce(items, work)
+    working = Parallel(items, work)
     while working.left:
         working.wait()
     return [one for one in working.found if one is not None]

@@ -2,7 +2,7 @@
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from math import inf
 from typing import Any, Final, Self
 
@@ -40,12 +40,12 @@ class AnnouncingClient(Client):
         self._is_over = self.settings.deadline_s <= 2 * SILENT_S
 
     @override
-    @contextmanager
-    def _watch(self, wait_s: float) -> Iterator[None]:
+    def _watch(self, wait_s: float) -> AbstractContextManager[object]:
         """Watch one call. A call that waits for a lock may take its time."""
-        if self._is_over or wait_s:
-            yield
-            return
+        return nullcontext() if self._is_over or wait_s else self._timed()
+
+    @contextmanager
+    def _timed(self) -> Iterator[None]:
         timer = threading.Timer(SILENT_S, self._announce)
         timer.daemon = True
         timer.start()

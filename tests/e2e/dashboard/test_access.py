@@ -6,9 +6,13 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import msgspec
 import pytest
 
 from gorilla.client import Client
+from gorilla.diagnosis.checks import NodeReport, examine
+from gorilla.wire.exposure import AccessHealthBody
+from tests.support.cli.cluster_views import view
 from tests.support.cluster.nodes import Nodes
 from tests.support.dashboard import cases
 from tests.support.dashboard.browser import Page, browser_page
@@ -185,22 +189,17 @@ async def test_the_page_has_the_alarm_of_open_access(nodes, tmp_path):
         await page.open(f"{nodes.url('n3')}/")
         await page.until("payroll", "#view")
         assert await page.text("#banner") == ""
-        for access, told in (
-            ({"mode": "open", "setting": "open", "exposed": True}, "Access is open"),
-            ({"mode": "open", "setting": "enforce", "exposed": True}, "does not check callers yet"),
-            ({"mode": "enforce", "setting": "enforce", "exposed": False}, ""),
-            (None, ""),  # a node of an earlier release
+        for mode, setting, exposed, version, told in (
+            ("open", "open", True, 2, "Access is open"),
+            ("open", "enforce", True, 2, "does not check callers yet"),
+            ("enforce", "enforce", False, 1, "grants no locks"),
+            ("enforce", "enforce", False, 2, ""),
+            (None, None, None, 1, ""),  # a node of an earlier release
         ):
-            cluster = {
-                "leader": {},
-                "members": [],
-                "snapshots": {},
-                "history": {"configured": False},
-                "access": access,
-            }
-            alarms = await page.evaluate(f"alarms({json.dumps(cluster)}).join()")
+            access = AccessHealthBody(mode=mode, setting=setting, exposed=exposed)
+            cluster = view(access=access if mode else msgspec.UNSET, cluster_version=version)
+            found = examine(NodeReport(about="n1", view=cluster)).findings
+            arguments = msgspec.json.encode([cluster, found]).decode()
+            alarms = await page.evaluate(f"alarms(...{arguments}).join()")
             assert told in alarms
             assert bool(alarms) is bool(told)
-        unfinished = {"access": {"mode": "enforce", "setting": "enforce"}, "clusterVersion": 1}
-        alarms = await page.evaluate(f"alarms({json.dumps(cluster | unfinished)}).join()")
-        assert "grants no locks" in alarms

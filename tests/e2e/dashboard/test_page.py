@@ -135,14 +135,10 @@ async def test_the_page_of_every_node_tells_that_the_history_fails(tmp_path, ser
                 assert bool(alarm) is bool(told)
             await asyncio.to_thread(server.stop)
             await asyncio.to_thread(acquire, nodes.url(leader), "goes-on")
-            await page.until(
-                "This node has been unable to write the history since", "#banner", within_s=30
-            )
+            await page.until("has failed to write the history since", "#banner", within_s=30)
             await page.until("goes-on", "#view")
             await page.open(f"{nodes.url(leader)}/")
-            await page.until(
-                "This node has been unable to write the history since", "#banner", within_s=30
-            )
+            await page.until("has failed to write the history since", "#banner", within_s=30)
             await look(page, tmp_path, "page-history")
             await asyncio.to_thread(server.start)
             await page.until_gone("history", "#banner", within_s=60)
@@ -158,8 +154,8 @@ async def test_the_page_tells_of_a_certificate_that_ends_or_cannot_be_renewed(tm
         await nodes.until_ready()
         async with browser_page() as page:
             await page.open(f"{nodes.url('n1')}/")
-            await page.until("The certificate of this node expires on 20", "#banner")
+            await page.until("n1: Its certificate ends in 10 days, on 20", "#banner")
             cert.write_text("nothing")
-            await page.until("unable to use its renewed certificate since", "#banner", within_s=30)
+            await page.until("can't use its renewed certificate since", "#banner", within_s=30)
             made.issue("n1", days=40)
             await page.until_gone("certificate", "#banner", within_s=30)

@@ -30,12 +30,12 @@ async def looked(api, endpoint, **settings):
     """Look at a member that no endpoint of the settings is."""
     probe = ClusterProbe(ClientSettings(endpoints=(endpoint,), **settings))
     try:
-        looks = [
-            await asyncio.to_thread(probe.look, f"http://127.0.0.1:{api.port}", 2.0)
+        samples = [
+            await asyncio.to_thread(probe.sample, f"http://127.0.0.1:{api.port}", 2.0)
             for _ in range(2)
         ]
-        assert looks[0].view == looks[1].view or looks[0].view.node == looks[1].view.node
-        return looks[0].view.node
+        assert samples[0].view == samples[1].view or samples[0].view.node == samples[1].view.node
+        return samples[0].view.node
     finally:
         probe.close()
 
@@ -99,5 +99,5 @@ async def test_a_member_that_hangs_up_in_the_handshake_is_not_taken_for_one_with
 async def test_nobody_at_an_address_is_found_out_at_once():
     probe = ClusterProbe(ClientSettings(endpoints=(SECURED,)))
     with pytest.raises(AttemptFailed, match="refused"):
-        await asyncio.to_thread(probe.look, "http://127.0.0.1:1", 2.0)
+        await asyncio.to_thread(probe.sample, "http://127.0.0.1:1", 2.0)
     probe.close()

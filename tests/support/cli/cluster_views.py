@@ -3,7 +3,7 @@
 import threading
 from typing import Any
 
-from gorilla.cli.cluster.evidence import Look
+from gorilla.cli.cluster.evidence import Sample
 from gorilla.client.core.ports import AttemptFailed, NotSent
 from gorilla.wire.cluster import (
     CertificateHealthBody,
@@ -118,8 +118,8 @@ def report(*names: str, steps: tuple[str, ...] = (), done: bool = False) -> Chan
     )
 
 
-class Looks:
-    """Stands for a looker: addresses answer what they were told to, the balancer this in turn.
+class FakeProbe:
+    """Stands for a probe: addresses answer what they were told to, the balancer this in turn.
 
     An answer that is an exception is raised; ``SILENCE`` is none at all.
     """
@@ -129,19 +129,19 @@ class Looks:
     def __init__(self, *answers: Any, **by_name: Any) -> None:
         self.endpoints: tuple[str, ...] = ("http://balancer:4000",) if answers else ()
         self.endpoints += tuple(f"http://{address(name)}" for name in by_name)
-        self.patience_s = 0.4
+        self.deadline_s = 0.4
         self.asked: list[str] = []
         self._answers = list(answers)
         self._by_url = {f"http://{address(name)}": one for name, one in by_name.items()}
         self._guard = threading.Lock()
         self._is_over = threading.Event()
 
-    def only(self, *names: str) -> "Looks":
+    def only(self, *names: str) -> "FakeProbe":
         """Give these to whoever asks; the others are found out of what they say."""
         self.endpoints = tuple(f"http://{address(name)}" for name in names)
         return self
 
-    def ask(self, url: str, timeout_s: float) -> Look:
+    def ask(self, url: str, timeout_s: float) -> Sample:
         with self._guard:
             self.asked.append(url)
             found = self._by_url.get(url, NotSent("connection refused"))
@@ -154,7 +154,7 @@ class Looks:
         if isinstance(found, Exception):
             raise found
         assert isinstance(found, ClusterBody)
-        return Look(
+        return Sample(
             asked_s=0.0, answered_s=0.0, asked_at_s=0.0, answered_at_s=0.0, date_s=None, view=found
         )
 

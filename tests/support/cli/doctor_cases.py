@@ -2,8 +2,8 @@
 
 from datetime import UTC, datetime
 
-from gorilla.cli.cluster.checks import check_cluster, check_entrance, check_machines
-from gorilla.cli.cluster.evidence import Address, Evidence, Look, Settings
+from gorilla.cli.cluster.checks import check_cluster, check_endpoints, check_machines
+from gorilla.cli.cluster.evidence import Address, ClientFacts, Evidence, Sample
 from gorilla.diagnosis.findings import Grade
 from tests.support.cli.cluster_views import address as address_of, view
 
@@ -12,7 +12,7 @@ WALL_S = NOW.timestamp()
 
 
 def look(node="n1", *, at_s=0.0, uptime=60.0, took_s=0.002, date_s=WALL_S, **changes):
-    return Look(
+    return Sample(
         asked_s=at_s,
         answered_s=at_s + took_s,
         asked_at_s=WALL_S + at_s,
@@ -30,7 +30,7 @@ def node(name, *, given=True, late=None, **changes):
         url=f"http://{address_of(name)}",
         given=given,
         member=name,
-        looks=(first, last),
+        samples=(first, last),
         ready=True,
         nodes=(name,) * 6,
     )
@@ -48,7 +48,7 @@ def silent(name, *, given=True, failure="the connection was refused"):
 def evidence(*addresses, trips=None, **settings):
     told = {"source": "the command line", "endpoints": tuple(a.url for a in addresses if a.given)}
     return Evidence(
-        settings=Settings(**{**told, **settings}), addresses=addresses, trips=trips, now=NOW
+        settings=ClientFacts(**{**told, **settings}), addresses=addresses, trips=trips, now=NOW
     )
 
 
@@ -66,7 +66,7 @@ def worst(findings):
 
 
 def every(seen):
-    return [*check_cluster(seen), *check_machines(seen), *check_entrance(seen)]
+    return [*check_cluster(seen), *check_machines(seen), *check_endpoints(seen)]
 
 
 def fields_of(struct, **changes):

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from gorilla.cli.cluster.certificates import certificate_of_server
-from gorilla.cli.cluster.checks import check_entrance
+from gorilla.cli.cluster.checks import check_endpoints
 from gorilla.client.settings import ClientSettings
 from gorilla.config.sections import TlsSection
 from gorilla.daemon.command_line import main
@@ -136,7 +136,7 @@ def test_the_doctor_tells_of_such_an_authority_on_any_python(lax):
         url = f"https://127.0.0.1:{listener.getsockname()[1]}"
         seen = certificate_of_server(url, ClientSettings(ca_file="ca.pem"), 30)
 
-    told = found(check_entrance(evidence(balancer("n1", certificate=seen))), Check.TLS)
+    told = found(check_endpoints(evidence(balancer("n1", certificate=seen))), Check.TLS)
 
     is_strict = ssl.create_default_context().verify_flags & ssl.VERIFY_X509_STRICT
     assert told[0][0] == ("bad" if is_strict else "warning")

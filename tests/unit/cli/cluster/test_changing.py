@@ -7,15 +7,15 @@ import signal
 
 import pytest
 
-from gorilla.cli.cluster.changes import CommonOptions, change
-from gorilla.cli.cluster.impact import Kind, Wanted
+from gorilla.cli.cluster.changes import make_change
+from gorilla.cli.cluster.impact import Change
 from gorilla.cli.cluster.status import until_healthy, watch
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.terminal.output import Output
 from gorilla.client.core.ports import NotSent
 from gorilla.client.errors import ChangeRefused, OutcomeUnknown, Refusal, Unavailable
 from gorilla.wire.problem_body import ProblemBody
-from tests.support.cli.cluster_views import Looks, report, view
+from tests.support.cli.cluster_views import FakeProbe, report, view
 
 
 class Screen:
@@ -34,8 +34,8 @@ class Screen:
 
 
 def how(**changes):
-    options = {"dry_run": False, "yes": False, "force": False, "watch": False, "timeout_s": 30.0}
-    return CommonOptions(**{**options, **changes})
+    options = {"dry_run": False, "yes": False, "force": False, "watch": False, "timeout": 30.0}
+    return {**options, **changes}
 
 
 class Asked:
@@ -45,7 +45,8 @@ class Asked:
         self.answers = list(answers)
         self.asked = []
 
-    def __call__(self, *, dry_run):
+    def __call__(self, *, dry_run, timeout, force):
+        assert timeout == 30
         self.asked.append(dry_run)
         found = self.answers.pop(0)
         if isinstance(found, Exception):
@@ -53,7 +54,7 @@ class Asked:
         return found
 
 
-REMOVE = Wanted(kind=Kind.REMOVE, member="n3")
+REMOVE = Change(kind="remove", member="n3")
 STEPS = ("remove n3",)
 
 
@@ -69,7 +70,7 @@ def test_a_change_is_planned_asked_about_and_made_once():
     screen = Screen()
     ask = Asked(report("n1", "n2", steps=STEPS), report("n1", "n2", steps=STEPS, done=True))
 
-    change(screen, Looks(view(3)), REMOVE, how(), ask)
+    make_change(screen, FakeProbe(view(3)), REMOVE, ask, **how())
 
     assert ask.asked == [True, False]
     assert screen.questions == [("Fewer members may fail after this. Continue?", False)]
@@ -81,7 +82,7 @@ def test_a_no_changes_nothing():
     screen, ask = Screen(says=False), Asked(report("n1", "n2", steps=STEPS))
 
     with pytest.raises(CommandError):
-        change(screen, Looks(view(3)), REMOVE, how(), ask)
+        make_change(screen, FakeProbe(view(3)), REMOVE, ask, **how())
 
     assert ask.asked == [True]
 
@@ -89,7 +90,7 @@ def test_a_no_changes_nothing():
 def test_a_change_without_steps_is_not_asked_about():
     screen, ask = Screen(says=False), Asked(report("n1", "n2", "n3"))
 
-    change(screen, Looks(view(3)), Wanted(kind=Kind.TRANSFER, member="n1"), how(), ask)
+    make_change(screen, FakeProbe(view(3)), Change(kind="transfer", member="n1"), ask, **how())
 
     assert ask.asked == [True]
     assert screen.questions == []
@@ -99,7 +100,7 @@ def test_a_change_without_steps_is_not_asked_about():
 def test_who_leads_already_is_told_so_and_that_is_done(form):
     screen, ask = Screen(form=form), Asked(report("n1", "n2", "n3"))
 
-    change(screen, Looks(view(3)), Wanted(kind=Kind.TRANSFER, member="id-n1"), how(), ask)
+    make_change(screen, FakeProbe(view(3)), Change(kind="transfer", member="id-n1"), ask, **how())
 
     told = screen.stdout.getvalue()
     if form == "json":
@@ -111,9 +112,22 @@ def test_who_leads_already_is_told_so_and_that_is_done(form):
 def test_a_dry_run_of_nothing_is_no_change_that_was_made():
     screen, ask = Screen(form="json"), Asked(report("n1", "n2", "n3"))
 
-    change(screen, Looks(view(3)), Wanted(kind=Kind.TRANSFER, member="n1"), how(dry_run=True), ask)
+    make_change(
+        screen, FakeProbe(view(3)), Change(kind="transfer", member="n1"), ask, **how(dry_run=True)
+    )
 
     assert json.loads(screen.stdout.getvalue())["steps"] == []
+
+
+def test_a_dry_run_tells_programs_the_quorum_at_each_stage():
+    screen, ask = Screen(form="json"), Asked(report("n1", "n2", steps=STEPS))
+
+    make_change(screen, FakeProbe(view(3)), REMOVE, ask, **how(dry_run=True))
+
+    assert json.loads(screen.stdout.getvalue())["stages"] == [
+        {"when": "now", "members": ["n1", "n2", "n3"], "up": 3, "quorum": 2, "mayFail": 1},
+        {"when": "after it", "members": ["n1", "n2"], "up": 2, "quorum": 2, "mayFail": 0},
+    ]
 
 
 def test_a_change_whose_fate_is_unknown_is_not_asked_for_again():
@@ -121,7 +135,7 @@ def test_a_change_whose_fate_is_unknown_is_not_asked_for_again():
     ask = Asked(report("n1", "n2", steps=STEPS), OutcomeUnknown("no answer"))
 
     with pytest.raises(OutcomeUnknown):
-        change(screen, Looks(view(3)), REMOVE, how(yes=True), ask)
+        make_change(screen, FakeProbe(view(3)), REMOVE, ask, **how(yes=True))
 
     assert ask.asked == [True, False]
     assert "Check gorilla cluster status" in screen.stderr.getvalue()
@@ -132,7 +146,7 @@ def test_a_refusal_for_the_quorum_shows_the_quorum_and_others_do_not(reason, sho
     screen, ask = Screen(), Asked(refused(reason))
 
     with pytest.raises(ChangeRefused):
-        change(screen, Looks(view(3, down=("n2",))), REMOVE, how(yes=True), ask)
+        make_change(screen, FakeProbe(view(3, down=("n2",))), REMOVE, ask, **how(yes=True))
 
     assert ("no quorum" in screen.stderr.getvalue()) == shown
     assert ask.asked == [True]
@@ -142,7 +156,7 @@ def test_force_is_told_sternly_and_the_loss_of_the_quorum_is_in_the_question():
     screen = Screen()
     ask = Asked(report("n1", "n2", steps=STEPS), report("n1", "n2", steps=STEPS, done=True))
 
-    change(screen, Looks(view(3, down=("n2",))), REMOVE, how(force=True), ask)
+    make_change(screen, FakeProbe(view(3, down=("n2",))), REMOVE, ask, **how(force=True))
 
     assert "--force skips the checks" in screen.stderr.getvalue()
     assert screen.questions[0][0].startswith("The cluster will have NO QUORUM.")
@@ -152,7 +166,7 @@ def test_without_a_leader_nothing_is_asked_for():
     ask = Asked()
 
     with pytest.raises(Unavailable, match="n1 knows no leader"):
-        change(Screen(), Looks(view(3, leader=None)), REMOVE, how(), ask)
+        make_change(Screen(), FakeProbe(view(3, leader=None)), REMOVE, ask, **how())
 
     assert ask.asked == []
 
@@ -161,7 +175,7 @@ def test_without_a_leader_nothing_is_asked_for():
 
 
 def test_waiting_for_health_tells_what_is_missing_once_and_ends():
-    cluster = Looks(
+    cluster = FakeProbe(
         view(3, down=("n3",)), view(3, down=("n3",)), NotSent("connection refused"), view(3)
     )
     screen, pauses = Screen(), []
@@ -177,7 +191,7 @@ def test_waiting_for_health_tells_what_is_missing_once_and_ends():
 
 
 def test_waiting_for_health_has_an_end_that_is_no_success():
-    cluster = Looks(view(3, down=("n3",)))
+    cluster = FakeProbe(view(3, down=("n3",)))
     screen, pauses = Screen(), []
 
     with pytest.raises(CommandError, match="Not healthy after 5 s: n3") as ended:
@@ -189,7 +203,7 @@ def test_waiting_for_health_has_an_end_that_is_no_success():
 
 @pytest.mark.parametrize("form", ["table", "json"])
 def test_a_watched_status_is_page_after_page_and_tells_when_nobody_answers(form):
-    class Interrupted(Looks):
+    class Interrupted(FakeProbe):
         """Ctrl-C comes while it is asked for the fourth time."""
 
         def ask(self, url, timeout_s):

@@ -4,14 +4,14 @@ import msgspec
 import pytest
 
 from gorilla.cli.cluster.checks import check_cluster
-from gorilla.cli.cluster.evidence import Address, Certificate, Trips
+from gorilla.cli.cluster.evidence import Address, Certificate, RoundTrips
 from gorilla.diagnosis.findings import Check, Grade, Verdict, diagnosis
 from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody
 from tests.support.cli.doctor_cases import every, evidence, fields_of, found, node, silent, three
 
 
 def test_a_healthy_cluster_has_nothing_but_good_findings():
-    findings = every(evidence(*three(), trips=Trips(seconds=(0.003, 0.004))))
+    findings = every(evidence(*three(), trips=RoundTrips(seconds=(0.003, 0.004))))
 
     assert {one.grade for one in findings} == {Grade.OK}
     assert {one.check for one in findings} >= {
@@ -31,7 +31,7 @@ def test_every_finding_that_is_not_good_says_what_to_do():
         node("n1", down=("n2", "n3"), draining=True, caught_up=False),
         silent("n2"),
         silent("n3", given=False),
-        trips=Trips(code="no_quorum", detail="No leader."),
+        trips=RoundTrips(code="no_quorum", detail="No leader."),
         has_token=True,
         open_files=("config.toml",),
     )

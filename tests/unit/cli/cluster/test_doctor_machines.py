@@ -62,9 +62,9 @@ def test_a_wall_clock_that_is_off_is_a_warning(ahead_s, count):
 
 
 def test_the_offset_of_a_wall_clock_is_narrowed_by_every_look():
-    looks = (look(date_s=WALL_S), look(at_s=0.9, date_s=WALL_S), look(at_s=1.1, date_s=WALL_S))
+    samples = (look(date_s=WALL_S), look(at_s=0.9, date_s=WALL_S), look(at_s=1.1, date_s=WALL_S))
 
-    low, high = wall_offset_of(looks)
+    low, high = wall_offset_of(samples)
 
     assert low <= 0 <= high
     assert high - low < 2.01

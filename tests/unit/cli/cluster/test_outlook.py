@@ -2,16 +2,17 @@
 
 import pytest
 
-from gorilla.cli.cluster.impact import Kind, Wanted, outlook, stage_of
+from gorilla.cli.cluster.impact import Change, outlook
+from gorilla.diagnosis.troubles import Quorum
 from tests.support.cli.cluster_views import report, view
 
 
 def wanted(kind, member="", leaving=""):
-    return Wanted(kind=kind, member=member, leaving=leaving)
+    return Change(kind=kind, member=member, leaving=leaving)
 
 
 def figures(stages):
-    return [(stage.when, stage.up, len(stage.members), stage.quorum) for stage in stages]
+    return [(when, stage.up, len(stage.members), stage.needed) for when, stage in stages.items()]
 
 
 @pytest.mark.parametrize(
@@ -19,15 +20,15 @@ def figures(stages):
     [(1, 1, 0), (2, 2, 0), (3, 2, 1), (4, 3, 1), (5, 3, 2), (6, 4, 2), (7, 4, 3)],
 )
 def test_a_cluster_tolerates_what_its_size_says_as_the_server_counts(count, quorum, tolerates):
-    stage = stage_of(view(count))
+    stage = Quorum.of(view(count).members)
 
-    assert (stage.quorum, stage.tolerates, stage.spare) == (quorum, tolerates, tolerates)
+    assert (stage.needed, stage.tolerates, stage.spare) == (quorum, tolerates, tolerates)
     said = report(*stage.members)
     assert (said.quorum, said.tolerates) == (quorum, tolerates)
 
 
 def test_a_fourth_member_tolerates_no_more_than_three():
-    found = outlook(view(3), wanted(Kind.ADD, "n4"), report("n1", "n2", "n3", "n4"))
+    found = outlook(view(3), wanted("add", "n4"), report("n1", "n2", "n3", "n4"))
 
     assert figures(found.stages) == [("now", 3, 3, 2), ("after it", 4, 4, 3)]
     assert found.warnings == (
@@ -36,24 +37,24 @@ def test_a_fourth_member_tolerates_no_more_than_three():
 
 
 def test_a_fifth_member_is_nothing_to_be_warned_of():
-    found = outlook(view(4), wanted(Kind.ADD, "n5"), report("n1", "n2", "n3", "n4", "n5"))
+    found = outlook(view(4), wanted("add", "n5"), report("n1", "n2", "n3", "n4", "n5"))
 
     assert figures(found.stages) == [("now", 4, 4, 3), ("after it", 5, 5, 3)]
     assert found.warnings == ()
 
 
 def test_a_member_that_is_added_again_changes_nothing():
-    found = outlook(view(3), wanted(Kind.ADD, "n3"), report("n1", "n2", "n3"))
+    found = outlook(view(3), wanted("add", "n3"), report("n1", "n2", "n3"))
 
-    assert found.stages[0].members == found.stages[1].members
+    assert found.stages["now"].members == found.stages["after it"].members
     assert found.warnings == ()
 
 
 def test_two_members_tolerate_none():
-    found = outlook(view(3), wanted(Kind.REMOVE, "id-n3"), report("n1", "n2"))
+    found = outlook(view(3), wanted("remove", "id-n3"), report("n1", "n2"))
 
     assert figures(found.stages) == [("now", 3, 3, 2), ("after it", 2, 2, 2)]
-    assert found.bears_less
+    assert found.tolerates_less
     assert not found.loses_quorum
     assert found.warnings == (
         "Fewer members may fail than now: none instead of 1.",
@@ -63,27 +64,25 @@ def test_two_members_tolerate_none():
 
 
 def test_the_last_but_one_member_that_goes_leaves_the_only_copy():
-    found = outlook(view(2), wanted(Kind.REMOVE, "n2"), report("n1"))
+    found = outlook(view(2), wanted("remove", "n2"), report("n1"))
 
     assert found.warnings[0] == "One member is left: its disk holds the only copy of the locks."
 
 
 def test_a_dead_member_that_is_replaced_brings_the_tolerance_back():
-    found = outlook(
-        view(3, down=("n3",)), wanted(Kind.REPLACE, "n4", "n3"), report("n1", "n2", "n4")
-    )
+    found = outlook(view(3, down=("n3",)), wanted("replace", "n4", "n3"), report("n1", "n2", "n4"))
 
     assert figures(found.stages) == [
         ("now", 2, 3, 2),
         ("for a moment", 2, 2, 2),
         ("after it", 3, 3, 2),
     ]
-    assert found.stages[-1].members == ("n1", "n2", "n4")
+    assert found.stages["after it"].members == ("n1", "n2", "n4")
     assert found.warnings == ()
 
 
 def test_between_the_steps_of_a_replacement_both_others_must_be_up():
-    found = outlook(view(3), wanted(Kind.REPLACE, "n4", "n3"), report("n1", "n2", "n4"))
+    found = outlook(view(3), wanted("replace", "n4", "n3"), report("n1", "n2", "n4"))
 
     assert "Between the two steps, for the length of one commit, n1 and n2 must be up." in (
         found.warnings
@@ -91,9 +90,7 @@ def test_between_the_steps_of_a_replacement_both_others_must_be_up():
 
 
 def test_a_member_that_is_up_is_not_removed_unasked_while_another_is_down():
-    found = outlook(
-        view(5, down=("n5",)), wanted(Kind.REMOVE, "n4"), report("n1", "n2", "n3", "n5")
-    )
+    found = outlook(view(5, down=("n5",)), wanted("remove", "n4"), report("n1", "n2", "n3", "n5"))
 
     assert figures(found.stages) == [("now", 4, 5, 3), ("after it", 3, 4, 3)]
     assert "Fewer members may fail than now: none instead of 1." in found.warnings
@@ -101,7 +98,7 @@ def test_a_member_that_is_up_is_not_removed_unasked_while_another_is_down():
 
 
 def test_a_removal_that_leaves_no_majority_up_is_told_as_that():
-    found = outlook(view(3, down=("n3",)), wanted(Kind.REMOVE, "n2"), None)
+    found = outlook(view(3, down=("n3",)), wanted("remove", "n2"), None)
 
     assert found.loses_quorum
     assert found.warnings[0] == (
@@ -111,22 +108,22 @@ def test_a_removal_that_leaves_no_majority_up_is_told_as_that():
 
 
 def test_a_leader_that_goes_hands_over_first():
-    for kind, leaving in ((Kind.REMOVE, ""), (Kind.DRAIN, ""), (Kind.REPLACE, "n1")):
+    for kind, leaving in (("remove", ""), ("drain", ""), ("replace", "n1")):
         found = outlook(view(3), wanted(kind, "n4" if leaving else "n1", leaving), None)
 
         assert "n1 leads: it hands over leadership first" in " ".join(found.warnings)
 
 
 def test_what_changes_no_vote_has_one_stage():
-    for kind in (Kind.MOVE, Kind.TRANSFER, Kind.DRAIN, Kind.UNDRAIN):
+    for kind in ("move", "transfer", "drain", "undrain"):
         found = outlook(view(3), wanted(kind, "n2"), None)
 
         assert figures(found.stages) == [("now", 3, 3, 2)]
 
 
 def test_a_member_that_is_up_is_better_stopped_before_it_moves():
-    up = outlook(view(3), wanted(Kind.MOVE, "n2"), None)
-    down = outlook(view(3, down=("n2",)), wanted(Kind.MOVE, "n2"), None)
+    up = outlook(view(3), wanted("move", "n2"), None)
+    down = outlook(view(3, down=("n2",)), wanted("move", "n2"), None)
 
     assert [text for text in up.warnings if "Stop it first" in text]
     assert down.warnings == ()
@@ -134,6 +131,6 @@ def test_a_member_that_is_up_is_better_stopped_before_it_moves():
 
 def test_the_last_member_that_takes_requests_is_named():
     drained = {"n3": {"draining": True}}
-    found = outlook(view(3, members=drained), wanted(Kind.DRAIN, "n2"), None)
+    found = outlook(view(3, members=drained), wanted("drain", "n2"), None)
 
     assert found.warnings == ("After this, only n1 gets new requests.",)

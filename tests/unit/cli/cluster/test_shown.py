@@ -2,20 +2,17 @@
 
 import pytest
 
-from gorilla.cli.cluster.evidence import Address, Around
-from gorilla.cli.cluster.impact import Kind, Wanted, outlook
+from gorilla.cli.cluster.evidence import Address, Survey
+from gorilla.cli.cluster.impact import Change, outlook, plan_views, report_views
 from gorilla.cli.cluster.status import (
-    alarms,
-    around_views,
     member_table,
-    missing,
-    plan_views,
-    report_views,
     status_of,
     status_views,
+    survey_views,
 )
 from gorilla.cli.terminal.tables import laid_out
 from gorilla.client.errors import Refusal, RequestRefused
+from gorilla.diagnosis.troubles import alarms, why_unhealthy
 from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody
 from tests.support.cli.cluster_views import certificate, report, view
 from tests.support.cli.doctor_cases import node
@@ -54,7 +51,7 @@ def test_a_member_that_runs_with_an_empty_directory_is_not_called_unreachable(is
         error = RequestRefused(Refusal(code="starting", status=503, detail=detail))
         emptied = Address(url=emptied.url, given=True, failure=detail, error=error)
 
-    shown = text_of(around_views(Around(addresses=(node("n1", down=("n3",)), emptied))))
+    shown = text_of(survey_views(Survey(addresses=(node("n1", down=("n3",)), emptied))))
 
     assert "n3 is starting: it is waiting to be added." in shown
     assert "can't be reached" not in shown
@@ -158,7 +155,7 @@ def test_no_line_is_wider_than_the_terminal(width):
         for n in (1, 2, 3)
     }
     seen = view(3, members=long)
-    changed = outlook(seen, Wanted(kind=Kind.REMOVE, member="n1"), None)
+    changed = outlook(seen, Change(kind="remove", member="n1"), None)
     views = [
         *status_views(seen),
         member_table(seen.members, places=True),
@@ -171,7 +168,7 @@ def test_no_line_is_wider_than_the_terminal(width):
 
 def test_a_plan_shows_steps_the_quorum_before_and_after_and_warnings():
     answer = report("n1", "n2", "n3", "n4", steps=("let n4 learn the log", "make n4 a member"))
-    found = outlook(view(3), Wanted(kind=Kind.ADD, member="n4"), answer)
+    found = outlook(view(3), Change(kind="add", member="n4"), answer)
 
     assert text_of(plan_views(found, answer)) == "\n".join(
         [
@@ -190,7 +187,7 @@ def test_a_plan_shows_steps_the_quorum_before_and_after_and_warnings():
 
 
 def test_a_plan_that_loses_the_quorum_says_so_in_its_row():
-    found = outlook(view(3, down=("n3",)), Wanted(kind=Kind.REMOVE, member="n2"), None)
+    found = outlook(view(3, down=("n3",)), Change(kind="remove", member="n2"), None)
 
     assert "after it  n1, n3      1 of 2       2  no quorum" in text_of(plan_views(found, None))
 
@@ -204,19 +201,19 @@ def test_a_report_shows_what_was_done_and_the_cluster_after_it():
 
 
 def test_who_is_linked_and_silent_is_missing():
-    assert list(missing(view(3, members={"n2": {"heard": 2.5}}))) == ["n2 can't be reached"]
+    assert list(why_unhealthy(view(3, members={"n2": {"heard": 2.5}}))) == ["n2 can't be reached"]
 
 
 def test_a_member_whose_disk_forgot_has_no_vote_and_is_not_counted():
     seen = view(members={"n2": {"relearning": True, "disk_losses": 1}})
 
-    assert list(missing(seen)) == [
+    assert list(why_unhealthy(seen)) == [
         "n2 is recovering data that its disk lost, and does not vote",
     ]
     assert status_of(seen).up == 2
     assert "n2      follower  no vote" in text_of(status_views(seen))
 
     seen = view(members={"n2": {"disk_losses": 1}})
-    assert not list(missing(seen))
+    assert not list(why_unhealthy(seen))
     assert status_of(seen).up == 3
     assert list(alarms(seen)) == ["The disk of n2 has lost confirmed data: run gorilla doctor."]
