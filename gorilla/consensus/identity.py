@@ -18,7 +18,7 @@ from gorilla.service.ports import Member
 
 IDENTITY_FILE: Final = "identity.json"
 OPERATOR_KEY_FILE: Final = "operator.key"
-"""The key by which ``gorillad`` proves that it may read the directory (daemon/local_operator)."""
+"""The key by which ``gorillad`` proves that it may read the directory (the local operator)."""
 GENESIS_FILE: Final = "genesis.snap"
 FORMAT: Final = 1
 

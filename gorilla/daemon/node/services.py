@@ -10,7 +10,7 @@ from gorilla.api.events.feed import EventFeed
 from gorilla.api.http.limits import HttpLimits
 from gorilla.config import ClusterConfig
 from gorilla.daemon.node.access import access_control, trusted_issuers
-from gorilla.daemon.node.storage import ReplicaHistorySource, ReplicaSource
+from gorilla.daemon.node.replica_sources import ReplicaHistorySource, ReplicaSource
 from gorilla.daemon.node.tls import certificate_of, name_check
 from gorilla.daemon.node.tracing import start_tracing
 from gorilla.service.access.authentication import Verifier

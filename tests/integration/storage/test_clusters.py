@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from gorilla.api.routes.tokens import TokenRoutes
-from gorilla.daemon.node.storage import ReplicaSource
+from gorilla.daemon.node.replica_sources import ReplicaSource
 from gorilla.domain.limits import FENCING_EPOCH, FENCING_TOKEN_MAX
 from gorilla.domain.table import LockTable
 from gorilla.service.audit.records import AuditKind, AuditRecord

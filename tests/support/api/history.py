@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
-from gorilla.daemon.node.storage import ReplicaHistorySource
+from gorilla.daemon.node.replica_sources import ReplicaHistorySource
 from gorilla.domain.events import Event
 from gorilla.service.history.queries import HistoryService
 from gorilla.service.history.records import HistoryStart, WriterTerm, fold

@@ -8,7 +8,7 @@ import asyncio
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING
 
-from gorilla.daemon.node.storage import ReplicaHistorySource
+from gorilla.daemon.node.replica_sources import ReplicaHistorySource
 from gorilla.service.history import (
     queries as history_reading,
     turns as history_turns,

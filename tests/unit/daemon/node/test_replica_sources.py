@@ -2,7 +2,7 @@
 
 import asyncio
 
-from gorilla.daemon.node.storage import ReplicaSource
+from gorilla.daemon.node.replica_sources import ReplicaSource
 from gorilla.domain.outcomes import Granted
 from tests.support.service.node import Node, on_virtual_time
 
