@@ -91,8 +91,8 @@ class Call:
             return Answer(204, headers=headers)
         if not isinstance(result, msgspec.Struct):
             return result
-        if self.caller is not ANYBODY and (sight := self.caller.sight) is not None:
-            result = visible(result, sight)
+        if self.caller is not ANYBODY and (may_see := self.caller.may_see) is not None:
+            result = visible(result, may_see)
         return Answer(route.success.status, encode_json(result), headers=headers)
 
     async def _arguments(self) -> list[object]:

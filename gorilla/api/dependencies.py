@@ -17,7 +17,7 @@ from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.membership import MembershipService
-from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.snapshots.archive import StoredSnapshot
 

@@ -1,8 +1,8 @@
 """The filter that every answer passes: it leaves out the locks that the caller may not see.
 
 It goes by the contract, in which the name of a lock has the type ``Resource``. So a new call or
-field needs no code of its own. Two things can't be filtered afterwards, and get the caller's sight
-beforehand: pages and counts (``Caller.seen``), and sentences (``Caller.sight``).
+field needs no code of its own. Two things can't be filtered afterwards, and are limited
+beforehand: pages and counts (``Caller.seen``), and sentences (``Caller.may_see``).
 """
 
 from functools import cache
@@ -12,7 +12,7 @@ import msgspec
 from msgspec import UNSET
 from msgspec.structs import FieldInfo, fields, replace
 
-from gorilla.service.access.rights import Sight
+from gorilla.service.access.rights import MaySee
 from gorilla.wire.bodies import Resource
 
 S = TypeVar("S", bound=msgspec.Struct)
@@ -21,8 +21,8 @@ _RESOURCE: Final = get_args(Resource)[-1]
 """The annotation that tells the name of a lock from other names."""
 
 
-def visible(body: S, sight: Sight) -> S:
-    """Return a body without those items of its lists that are, or are about, locks out of sight.
+def visible(body: S, may_see: MaySee) -> S:
+    """Return a body without those items of its lists that are, or are about, hidden locks.
 
     The lock that the body as a whole is about stays: the caller has named it.
     """
@@ -30,23 +30,23 @@ def visible(body: S, sight: Sight) -> S:
     for field in _fields_with_locks(type(body)):
         value = shown = getattr(body, field.name)
         if isinstance(value, msgspec.Struct):
-            shown = visible(value, sight)
+            shown = visible(value, may_see)
         elif isinstance(value, tuple):
             shown = tuple(
-                visible(item, sight) if isinstance(item, msgspec.Struct) else item
+                visible(item, may_see) if isinstance(item, msgspec.Struct) else item
                 for item in value
-                if _is_seen(item, sight)
+                if _is_seen(item, may_see)
             )
         if shown != value:
             changes[field.name] = UNSET if not shown and field.default is UNSET else shown
     return replace(body, **changes) if changes else body
 
 
-def _is_seen(item: str | msgspec.Struct, sight: Sight) -> bool:
+def _is_seen(item: str | msgspec.Struct, may_see: MaySee) -> bool:
     if isinstance(item, str):
-        return sight(item)
+        return may_see(item)
     values = (getattr(item, field.name) for field in _fields_with_locks(type(item)))
-    return all(sight(value) for value in values if isinstance(value, str))
+    return all(may_see(value) for value in values if isinstance(value, str))
 
 
 @cache

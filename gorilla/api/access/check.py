@@ -52,17 +52,17 @@ class AccessCheck:
             return
         if need.right is None:
             return
-        is_bound = control.mode is AccessMode.ENFORCE
+        is_enforced = control.mode is AccessMode.ENFORCE
         proof = _proof_of(call, call.request.headers.get)
-        identity, why = await self._identify(call, proof, is_bound=is_bound)
+        identity, why = await self._identify(call, proof, is_enforced=is_enforced)
         quotas = control.quotas
-        if is_bound and need.rate_limited:
+        if is_enforced and need.rate_limited:
             quotas.require_turn(identity.name)
-        record = partial(self._record, call, is_enforced=is_bound, why=why)
-        limits = quotas if is_bound and quotas.has_bounds else None
-        call.caller = Caller(identity, record, is_bound=is_bound, quotas=limits)
+        record = partial(self._record, call, is_enforced=is_enforced, why=why)
+        limits = quotas if is_enforced and quotas.has_bounds else None
+        call.caller = Caller(identity, record, is_enforced=is_enforced, quotas=limits)
         _require_right(call)
-        if is_bound and need.makes_holder:
+        if is_enforced and need.makes_holder:
             control.require_identities()
 
     def admit_operation(self, call: Call) -> None:
@@ -94,24 +94,26 @@ class AccessCheck:
         is_optional = call.route.need.right is None and self._control.mode is not AccessMode.ENFORCE
         if proof is None and is_optional:
             return
-        identity, _ = await self._identify(call, proof, is_bound=True)
-        call.caller = Caller(identity, partial(self._record, call, is_enforced=True), is_bound=True)
+        identity, _ = await self._identify(call, proof, is_enforced=True)
+        call.caller = Caller(
+            identity, partial(self._record, call, is_enforced=True), is_enforced=True
+        )
         _require_right(call)
 
     async def _identify(
-        self, call: Call, proof: Proof | None, *, is_bound: bool
+        self, call: Call, proof: Proof | None, *, is_enforced: bool
     ) -> tuple[Identity, str]:
         """Return the identity that a request proves, and why it is nobody if that is allowed."""
         route, control = call.route, self._control
         try:
-            if is_bound and route.is_act and not route.need.harmless:
+            if is_enforced and route.is_act and not route.need.harmless:
                 # It can't be taken back if this node learns too late that the token was revoked.
                 return await control.identify_confirmed(proof), ""
             return await control.identify(proof), ""
         except UnauthenticatedError as error:
             if route.need.in_grace and (ended := control.in_grace(error)):
                 return ended, ""
-            if not is_bound:
+            if not is_enforced:
                 # The record then says which right it needs, too.
                 return Identity(error.identity, NOTHING), str(error)
             self._record(call, error.identity, error, is_enforced=True)
@@ -119,7 +121,7 @@ class AccessCheck:
                 await self._slowdown.wait(call.request.address())
             raise
         except NotServedError:
-            if is_bound:
+            if is_enforced:
                 raise
             return NOBODY, ""  # an issuer that is down refuses nobody yet
 

@@ -406,7 +406,7 @@ class LockRoutes(Routes):
         """
         caller = call.caller
         found, age_ms = await self._locks.explain(
-            resource, owner, identity=caller.holder_identity, stale=stale, sight=caller.sight
+            resource, owner, identity=caller.holder_identity, stale=stale, may_see=caller.may_see
         )
         call.report_age(age_ms, stale=stale)
         return explanation_body(found)
@@ -469,8 +469,8 @@ class LockRoutes(Routes):
             if self._incidents is not None and not replayed:
                 wait = outcome.cycle[0]
                 self._incidents.deadlock(wait.lock, wait.waiter, wait.holder)
-            if caller.sight is not None:
-                outcome = Deadlock(seen_links(outcome.cycle, caller.sight))
+            if caller.may_see is not None:
+                outcome = Deadlock(seen_links(outcome.cycle, caller.may_see))
         if isinstance(outcome, NotHolder):
             return ProblemError(Code.NOT_OWNER, "The session belongs to another owner.")
         problem = refusal(outcome)
@@ -500,7 +500,7 @@ class LockRoutes(Routes):
         """Explain the first of the locks that others block."""
         first: Explanation | None = None
         for lock in locks:
-            found = self._locks.explained_now(lock, asked.holder, asked.session, caller.sight)
+            found = self._locks.explained_now(lock, asked.holder, asked.session, caller.may_see)
             if found.holders or found.ahead:
                 return found
             first = first or found

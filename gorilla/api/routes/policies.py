@@ -57,7 +57,7 @@ class PolicyRoutes(Routes):
         Returns:
             Policies.
         """
-        _, age_ms = await self._reads.moment(stale=stale)
+        _, age_ms = await self._reads.read_time(stale=stale)
         call.report_age(age_ms, stale=stale)
         table, seen = self._replica.table, call.caller.seen
         policies = [one for one in table.policies if within([one.prefix], seen)]

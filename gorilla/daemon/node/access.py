@@ -26,8 +26,8 @@ from gorilla.service.audit.trail import Refusals
 from gorilla.service.background import Recurring
 from gorilla.service.cluster import ClusterService
 from gorilla.service.ports import Clock
-from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import Proposals
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 
 if TYPE_CHECKING:
@@ -76,9 +76,6 @@ def access_control(
     )
     if issuers is not None:
         issuers.watch_keys(access.give_up)
-    if config.rules.token or config.rules.issuer or config.rules.certificate:
-        # Their holders are still known once access is open again.
-        replica.expect_identities()
     return access
 
 

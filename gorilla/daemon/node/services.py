@@ -28,8 +28,8 @@ from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import Clock, Consensus
-from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import ProposalLimits, Proposals
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.replication.upgrade import UpgradeFinaliser
@@ -72,7 +72,11 @@ class Services:
         self.proposals = proposals = make_proposals(
             consensus, FailStopLoop(loop, fail), origin, limits
         )
-        self.replica = replica = make_replica(clock, proposals.resolve, proposals.refused, origin)
+        # Holders that a rule identified are still known once access is open again.
+        has_rules = bool(config.rules.token or config.rules.issuer or config.rules.certificate)
+        self.replica = replica = make_replica(
+            clock, proposals.resolve, proposals.refused, origin, expects_identities=has_rules
+        )
         settings = _lock_settings(config)
         self.commands = commands = Submitter(proposals, replica, loop, settings)
         self.reads = reads = ReadPoints(consensus, replica, loop, settings)

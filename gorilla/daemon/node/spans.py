@@ -119,9 +119,13 @@ class Spans:
         resolve: Callable[[int, Outcome], None],
         refused: Callable[[int], None],
         origin: str,
+        *,
+        expects_identities: bool,
     ) -> LockReplica:
         """Return a :class:`LockReplica` that tells when entries are committed."""
-        return _TracedReplica(self, clock, resolve, refused, origin)
+        return _TracedReplica(
+            self, clock, resolve, refused, origin, expects_identities=expects_identities
+        )
 
     def traced(self, api: "Api") -> "Handler":
         """Return the handler of ``api``, with spans of its requests."""
@@ -222,8 +226,8 @@ class _TracedProposals(Proposals):
 class _TracedReplica(LockReplica):
     """A replica that notes when the node began to apply an entry."""
 
-    def __init__(self, spans: Spans, *parts: Any) -> None:  # noqa: ANN401  as LockReplica takes them
-        super().__init__(*parts)
+    def __init__(self, spans: Spans, *parts: Any, **more: Any) -> None:  # noqa: ANN401
+        super().__init__(*parts, **more)
         self._spans = spans
 
     @override

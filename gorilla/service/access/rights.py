@@ -34,7 +34,7 @@ ALL_RIGHTS: Final = Right.LOOK | Right.LOCK | Right.BREAK | Right.OPERATE
 
 T = TypeVar("T")
 
-Sight = Callable[[str], bool]
+MaySee = Callable[[str], bool]
 """A test whether somebody may see a lock."""
 
 
@@ -237,21 +237,21 @@ class Caller:
         identity: Identity,
         record: Callable[[str, AccessError], None],
         *,
-        is_bound: bool,
+        is_enforced: bool,
         quotas: Quotas | None = None,
     ) -> None:
         """Take the identity.
 
         Args:
             record: Called with the name of the identity and the error of every refusal.
-            is_bound: Whether refusals are enforced; otherwise they are only recorded.
+            is_enforced: Whether refusals are enforced; otherwise they are only recorded.
             quotas: The limits of identities; None: there are none.
 
         """
         self.identity = identity
         self._record = record
         self._refused: set[str] | None = None
-        self._is_enforced = is_bound
+        self._is_enforced = is_enforced
         self._quotas = quotas
 
     @property
@@ -270,7 +270,7 @@ class Caller:
         return tuple(sorted({each for prefix in prefixes for each in spellings(prefix)}))
 
     @property
-    def sight(self) -> Sight | None:
+    def may_see(self) -> MaySee | None:
         """The test whether it may see a lock; None: it may see all."""
         may = self.identity.permissions.may
         return partial(may, Right.LOOK) if self._is_enforced and not may(Right.LOOK, "") else None
@@ -421,8 +421,8 @@ class Caller:
 
     def _refuse_stored(self, error: ForbiddenError, right: Right) -> None:
         """Refuse because of a stored name; if the caller may not see it, only the record has it."""
-        sight = self.sight
-        if sight is None or not error.lock or sight(error.lock):
+        may_see = self.may_see
+        if may_see is None or not error.lock or may_see(error.lock):
             self._refuse(error)
             return
         self._record(self.identity.name, error)
@@ -446,7 +446,7 @@ NOTHING: Final = Permissions([])
 NOBODY: Final = Identity("", NOTHING)
 """The identity of a request without a proof."""
 
-ANYBODY: Final = Caller(Identity("", EVERYTHING), lambda _name, _error: None, is_bound=False)
+ANYBODY: Final = Caller(Identity("", EVERYTHING), lambda _name, _error: None, is_enforced=False)
 """The sender of any request while access is open."""
 
 

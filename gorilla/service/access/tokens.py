@@ -17,7 +17,7 @@ from gorilla.domain.access import (
 from gorilla.domain.outcomes import Done, Full, NotFound, Outcome
 from gorilla.service.access.authentication import TOKEN_PREFIX, digest_of
 from gorilla.service.pacing import LongReads
-from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.submission import SECRET_BYTES, Submitter
 
 STEP_TOKENS: Final = 25
@@ -37,12 +37,12 @@ class NewToken(msgspec.Struct, frozen=True):
 class TokenService:
     """The operations on access tokens. Raises as the lock service does."""
 
-    def __init__(self, commands: Submitter, moments: ReadPoints) -> None:
-        """Submit through ``commands``; read at the points that ``moments`` confirms."""
+    def __init__(self, commands: Submitter, reads: ReadPoints) -> None:
+        """Submit through ``commands``; read at the points that ``reads`` confirms."""
         self._commands = commands
-        self._moments = moments
+        self._reads = reads
         self._replica = commands.replica
-        self._reads = LongReads(commands.loop)
+        self._long_reads = LongReads(commands.loop)
 
     async def create(
         self,
@@ -96,7 +96,7 @@ class TokenService:
 
     async def list(self) -> tuple[AccessToken, ...]:
         """Return all tokens in order of their names."""
-        await self._moments.confirmed_ms()
+        await self._reads.confirmed_ms()
         return tuple(self._replica.table.access)
 
     async def page(
@@ -118,12 +118,12 @@ class TokenService:
             found.extend(one for one in map(present, some) if one is not None)
             return len(some) < STEP_TOKENS or len(found) > limit
 
-        await self._reads.finish(step)
+        await self._long_reads.finish(step)
         return tuple(found[:limit]), len(found) > limit
 
     async def find(self, name: str) -> AccessToken | None:
         """Return the token of this name, or None."""
-        await self._moments.confirmed_ms()
+        await self._reads.confirmed_ms()
         return self._replica.table.access.get(name)
 
     def _made(self, name: str, token: str) -> NewToken | NotFound:

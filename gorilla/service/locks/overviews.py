@@ -34,7 +34,7 @@ from gorilla.service.errors import OverloadedError
 from gorilla.service.locks.reads import LeaseView, LockReader
 from gorilla.service.pacing import STEP_LEASES, LongReads
 from gorilla.service.ports import EventSource
-from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.wire.names import composed, spellings
@@ -411,13 +411,13 @@ class OverviewService:
     """Overviews and searches of one node."""
 
     def __init__(
-        self, locks: LockReader, moments: ReadPoints, events: EventSource, loop: EventLoop
+        self, locks: LockReader, reads: ReadPoints, events: EventSource, loop: EventLoop
     ) -> None:
         self._locks = locks
-        self._moments = moments
+        self._reads = reads
         self._events = events
         self._loop = loop
-        self._reads = LongReads(loop)
+        self._long_reads = LongReads(loop)
         self._figures: OrderedDict[tuple[str, ...], OverviewFigures] = OrderedDict()
 
     async def overview(
@@ -440,10 +440,10 @@ class OverviewService:
         """
         figures = self._figures_of(_scope(prefix, seen))
         until_s = self._loop.time() + LOOK_S_MAX
-        await self._reads.finish(lambda: figures.step() or self._loop.time() >= until_s)
+        await self._long_reads.finish(lambda: figures.step() or self._loop.time() >= until_s)
         if not figures.is_built:
             raise OverloadedError("this node is still counting its locks for the overview")
-        now_ms, age_ms = await self._moments.moment(stale=True)
+        now_ms, age_ms = await self._reads.read_time(stale=True)
         table = self._locks.replica.table
         waited_for = (table.holders(lock) for _, lock in figures.locks_waited_for.first(limit))
         oldest = (self._hold(rank) for rank in figures.holds.first(limit))
@@ -481,8 +481,10 @@ class OverviewService:
         """
         search = LockSearch(self._locks.replica, text, limit, _scope("", seen))
         until_s = self._loop.time() + LOOK_S_MAX
-        await self._reads.finish(lambda: search.step() or is_gone() or self._loop.time() >= until_s)
-        now_ms, _ = await self._moments.moment(stale=True)
+        await self._long_reads.finish(
+            lambda: search.step() or is_gone() or self._loop.time() >= until_s
+        )
+        now_ms, _ = await self._reads.read_time(stale=True)
         return SearchResult(
             leases=tuple(self._locks.listed(lease, now_ms) for lease in search.found),
             is_complete=search.is_complete,

@@ -13,9 +13,9 @@ from gorilla.domain.holders import holder_of, owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import Lease, NotFound
 from gorilla.domain.state.waiters import Waiter
-from gorilla.service.access.rights import Sight, within
+from gorilla.service.access.rights import MaySee, within
 from gorilla.service.locks.names import fault_of, lease_of, stored_name
-from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.wire.names import spellings
 
@@ -92,8 +92,8 @@ class LeasePage(msgspec.Struct, frozen=True, kw_only=True):
 class LockReader:
     """The reads of the lock service."""
 
-    def __init__(self, moments: ReadPoints, replica: LockReplica) -> None:
-        self._moments = moments
+    def __init__(self, reads: ReadPoints, replica: LockReplica) -> None:
+        self._reads = reads
         self.replica = replica
         self._hold_times = HoldTimes()
         replica.watch(self._hold_times.on_events)
@@ -119,7 +119,7 @@ class LockReader:
             NotServedError: No leader confirmed that this node's state is the latest.
 
         """
-        now_ms = await self._moments.confirmed_ms()
+        now_ms = await self._reads.confirmed_ms()
         lease = lease_of(self.replica.table, lock, secret)
         return NotFound() if lease is None else self._view(lease, now_ms)
 
@@ -131,7 +131,7 @@ class LockReader:
             stale: Answer at once from this node's own state, which may be old.
 
         """
-        now_ms, age_ms = await self._moments.moment(stale=stale)
+        now_ms, age_ms = await self._reads.read_time(stale=stale)
         table = self.replica.table
         lock = stored_name(table, lock)
         holders, queue = table.holders(lock), table.waiters.queue(lock)
@@ -158,20 +158,20 @@ class LockReader:
         *,
         identity: str = "",
         stale: bool = False,
-        sight: Sight | None = None,
+        may_see: MaySee | None = None,
     ) -> tuple[Explanation, int | None]:
         """Explain why ``owner`` (None: a newcomer) can't have it now. Raises as :meth:`status`.
 
         Of several waiting identities with this owner name, it is about ``identity``, or else about
-        the first. With ``sight``, it names no locks that the caller may not see.
+        the first. With ``may_see``, it names no locks that the caller may not see.
 
         Returns:
             The explanation, and for a stale read the approximate age of the state.
 
         """
-        now_ms, age_ms = await self._moments.moment(stale=stale)
+        now_ms, age_ms = await self._reads.read_time(stale=stale)
         holder = owner and self._waiting_as(lock, owner, identity)
-        found = self._explained(lock, holder, now_ms, sight=sight)
+        found = self._explained(lock, holder, now_ms, may_see=may_see)
         fault = self.name_fault(found.lock, holder or "")
         if fault is not None:
             sentence = f"{found.sentence} A new lock can't have this name. It {fault}."
@@ -189,7 +189,7 @@ class LockReader:
         return next((each.holder for each in queue if owner_of(each.holder) == owner), owner)
 
     def explained_now(
-        self, lock: str, owner: str, session: str = "", sight: Sight | None = None
+        self, lock: str, owner: str, session: str = "", may_see: MaySee | None = None
     ) -> Explanation:
         """Do as :meth:`explain` from this node's present state, for use right after a refusal.
 
@@ -199,7 +199,7 @@ class LockReader:
         known = table.session(session) if session else None
         number = 0 if known is None else known.number
         now_ms = max(table.now_ms, self.replica.now_ms())
-        return self._explained(lock, owner, now_ms, number, sight)
+        return self._explained(lock, owner, now_ms, number, may_see)
 
     def _explained(
         self,
@@ -207,13 +207,13 @@ class LockReader:
         owner: str | None,
         now_ms: int,
         session: int | None = None,
-        sight: Sight | None = None,
+        may_see: MaySee | None = None,
     ) -> Explanation:
         table = self.replica.table
         lock = stored_name(table, lock)
         found = explain(table, lock, owner, now_ms, session=session)
-        if sight is not None:
-            found = restricted(found, sight)
+        if may_see is not None:
+            found = restricted(found, may_see)
         return msgspec.structs.replace(found, estimate_ms=self._hold_times.estimate_ms(found))
 
     async def list(
@@ -238,7 +238,7 @@ class LockReader:
                 another. None: all.
 
         """
-        now_ms, age_ms = await self._moments.moment(stale=stale)
+        now_ms, age_ms = await self._reads.read_time(stale=stale)
         limit = min(max(1, limit), PAGE_MAX)
         most = limit if holder is None else LOOKED_AT_MAX
         looked_at: list[Lease] = []

@@ -42,8 +42,8 @@ from gorilla.service.locks.reads import (
     LockReader,
 )
 from gorilla.service.locks.waits import WaitEnded, Waits
-from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import IsGone
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.submission import (
     Key,
     Submitter,
@@ -68,9 +68,9 @@ class FencingCheck(msgspec.Struct, frozen=True):
 class LockService(LockReader):
     """The operations on locks: acquire, release, renew and read. Each call ends by one deadline."""
 
-    def __init__(self, commands: Submitter, moments: ReadPoints) -> None:
-        """Submit through ``commands``; read at the points that ``moments`` confirms."""
-        super().__init__(moments, commands.replica)
+    def __init__(self, commands: Submitter, reads: ReadPoints) -> None:
+        """Submit through ``commands``; read at the points that ``reads`` confirms."""
+        super().__init__(reads, commands.replica)
         self._commands = commands
         self.proposals = commands.proposals
         self._loop = commands.loop
@@ -84,7 +84,7 @@ class LockService(LockReader):
         """Return the holder as which ``owner`` asks for locks (see :func:`holder_for`)."""
         if session and self.replica.table.session(session) is None:
             # It may have been opened at another node a moment ago.
-            await self._moments.confirmed_ms()
+            await self._reads.confirmed_ms()
         return holder_for(self.replica.table, owner, identity, locks, session)
 
     def allows_reuse(self, locks: tuple[str, ...]) -> bool:
@@ -103,7 +103,7 @@ class LockService(LockReader):
 
         """
         if self.replica.table.cluster_version < REUSE_LEVEL:
-            await self._moments.confirmed_ms()  # this node may lag behind
+            await self._reads.confirmed_ms()  # this node may lag behind
             if (version := self.replica.table.cluster_version) < REUSE_LEVEL:
                 raise UpgradeUnfinishedError(REUSE_LEVEL, version)
         name = self._make_secret() if key is None else instance_in(key.key)
@@ -303,13 +303,13 @@ class LockService(LockReader):
         """Return the locks that are left of a group."""
         if not self.replica.table.group(group):
             # They may have been granted at another node a moment ago.
-            await self._moments.confirmed_ms()
+            await self._reads.confirmed_ms()
         return tuple(lease.lock for lease in self.replica.table.group(group))
 
     async def check_fencing_token(
         self, lock: str, fencing_token: int, *, stale: bool = False
     ) -> FencingCheck:
-        _, age_ms = await self._moments.moment(stale=stale)
+        _, age_ms = await self._reads.read_time(stale=stale)
         table = self.replica.table
         lock = stored_name(table, lock)
         holders = table.holders(lock)

@@ -13,8 +13,8 @@ from gorilla.domain.outcomes import (
 )
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.locks.reads import LeaseView
-from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import IsGone
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.submission import Key, Submitter, may_be_secret
 
 
@@ -50,10 +50,10 @@ class ListedSession(msgspec.Struct, frozen=True):
 class SessionService:
     """The operations on sessions. Raises as the lock service does."""
 
-    def __init__(self, commands: Submitter, moments: ReadPoints) -> None:
-        """Submit through ``commands``; read at the points that ``moments`` confirms."""
+    def __init__(self, commands: Submitter, reads: ReadPoints) -> None:
+        """Submit through ``commands``; read at the points that ``reads`` confirms."""
         self._commands = commands
-        self._moments = moments
+        self._reads = reads
         self._replica = commands.replica
         self._settings = commands.settings
         self._make_secret = commands.make_secret
@@ -95,7 +95,7 @@ class SessionService:
 
     async def show(self, session_id: str) -> SessionView | SessionNotFound:
         """Return a session with its leases and waits (linearizable)."""
-        now_ms = await self._moments.confirmed_ms()
+        now_ms = await self._reads.confirmed_ms()
         table = self._replica.table
         session = table.session(session_id)
         if session is None:
@@ -120,7 +120,7 @@ class SessionService:
             StartingError: This node has no state yet.
 
         """
-        now_ms, _ = await self._moments.moment(stale=True)
+        now_ms, _ = await self._reads.read_time(stale=True)
         table = self._replica.table
         listed = [
             ListedSession(session, remaining_ms(now_ms, session.expires_at_ms), locks)
@@ -133,7 +133,7 @@ class SessionService:
         session = self._replica.table.session(session_id)
         if session is None or identity_of(session.holder) not in {"", identity}:
             # It may have been opened, or given a lock, at another node a moment ago.
-            await self._moments.confirmed_ms()
+            await self._reads.confirmed_ms()
         table = self._replica.table
         session = table.session(session_id)
         if session is None:

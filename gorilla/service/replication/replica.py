@@ -60,22 +60,22 @@ class LockReplica:
         refused: Callable[[int], None],
         origin: str,
         table: LockTable | None = None,
+        *,
+        expects_identities: bool = False,
     ) -> None:
         """Start from ``table``, by default an empty one.
 
         Args:
-            clock: This machine's clocks.
             resolve: Called with number and outcome of every applied command of ``origin``.
             refused: Called with the number of every offer that the leader refused.
             origin: Name of this process, under which it proposes.
-            table: The state before the first entry.
+            expects_identities: Whether holders may have one even if the state has no access tokens.
 
         """
         self.table = table or LockTable()
         self.applied_index = 0
         self.gave_turns = False
-        self.has_tokens = False
-        self._expects_identities = False
+        self.has_tokens = self._expects_identities = expects_identities
         self.batches_refused = 0
         self.first_version = FIRST_LEVEL
         self.supported = FEATURE_LEVEL
@@ -309,10 +309,6 @@ class LockReplica:
         assert self._on_turns is None
         self._on_turns = on_turns
         self._on_adopted.append(adopted)
-
-    def expect_identities(self) -> None:
-        """Expect holders with identities even if the state has no access tokens."""
-        self._expects_identities = self.has_tokens = True
 
     def watch_access(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` whenever the rights of access tokens may have changed."""

@@ -174,7 +174,7 @@ def dependencies(
         "overviews": node.overviews,
         "commands": node.commands,
         "sessions": node.sessions,
-        "reads": node.moments,
+        "reads": node.reads,
         "cluster": node.cluster,
         "registry": CollectorRegistry(),
         "dashboard": dashboard_page(),

@@ -35,8 +35,8 @@ from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, ReadPoint, Role
-from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import ProposalLimits, Proposals
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.settings import LockSettings
@@ -294,29 +294,37 @@ class Node:
         bounds: ProposalLimits | None = None,
         settings: LockSettings | None = None,
         table: LockTable | None = None,
+        expects_identities: bool = False,
     ) -> None:
         self.loop = asyncio.get_running_loop()
         self.clock = LoopClock(self.loop)
         self.consensus = MemoryConsensus(self.loop)
         self.proposals = Proposals(self.consensus, self.loop, ORIGIN, bounds)
         table = raised() if table is None else table
-        self.replica = LockReplica(self.clock, self._resolve, self.proposals.refused, ORIGIN, table)
+        self.replica = LockReplica(
+            self.clock,
+            self._resolve,
+            self.proposals.refused,
+            ORIGIN,
+            table,
+            expects_identities=expects_identities,
+        )
         self.consensus.attach(self.replica)
         self.consensus.on_change = self.proposals.poke
         self.is_deaf = False
         settings = settings or LockSettings()
         commands = Submitter(self.proposals, self.replica, self.loop, settings)
-        moments = ReadPoints(self.consensus, self.replica, self.loop, settings)
-        self.locks = LockService(commands, moments)
+        reads = ReadPoints(self.consensus, self.replica, self.loop, settings)
+        self.locks = LockService(commands, reads)
         self.commands = commands
-        self.sessions = SessionService(commands, moments)
-        self.moments = moments
-        self.tokens = TokenService(commands, moments)
+        self.sessions = SessionService(commands, reads)
+        self.reads = reads
+        self.tokens = TokenService(commands, reads)
         self._audits: dict[AccessControl, AuditArchive] = {}
         self.noted: list[NoteAccessTokens] = []
         self.cluster = ClusterService(self.consensus, self.replica, self.clock, "1.2.3")
         self.event_log = EventLog(self.replica)
-        self.overviews = OverviewService(self.locks, moments, self.event_log, self.loop)
+        self.overviews = OverviewService(self.locks, reads, self.event_log, self.loop)
         self.events = EventService(self.event_log, self.consensus, self.cluster)
         if elected:
             self.consensus.elect()
@@ -336,7 +344,7 @@ class Node:
         made = AccessControl(
             mode,
             self.replica,
-            self.moments.confirmed_ms,
+            self.reads.confirmed_ms,
             self.note,
             audit.trail.refusals,
             self.clock,

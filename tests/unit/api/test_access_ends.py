@@ -12,6 +12,7 @@ from gorilla.domain.table import LockTable
 from gorilla.service.access.authentication import AccessMode
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import changeable_api
+from tests.support.service.node import Node
 
 
 async def test_a_revoked_token_ends_its_waits_and_streams_at_once():
@@ -81,14 +82,13 @@ async def test_the_record_of_an_expired_token_says_whose_it_was(mode):
 
 
 async def test_a_job_keeps_its_session_when_access_is_opened_again_without_any_token():
-    async with guarded_api() as api:
+    async with guarded_api(node=Node(expects_identities=True)) as api:
         await api.allow("ci", grant(Right.LOCK))
         begun = await api.ask("ci", "POST", "/api/v1/sessions", json={"owner": "w", "ttl": 30})
         session = {"owner": "w", "session": begun.json["id"]}
         assert (await api.ask("ci", "POST", "/api/v1/locks/a", json=session)).status == 200
         for name in ("ci", "root"):
             await api.node.tokens.revoke(name)
-        api.node.replica.expect_identities()
         async with changeable_api(node=api.node) as opened:
             locks = [
                 await opened.ask("POST", f"/api/v1/locks/{lock}", json=session) for lock in "ab"
@@ -112,7 +112,7 @@ async def test_a_session_that_this_node_does_not_know_yet_is_looked_up_after_a_c
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(behind, "session", lambda _session: None, raising=False)
             patch.setattr(api.node.replica, "table", behind)
-            patch.setattr(locks._moments, "confirmed_ms", confirmed_ms)
+            patch.setattr(locks._reads, "confirmed_ms", confirmed_ms)
             holder = await locks.holder("w", "", (), session)
 
     assert parts_of(holder) == ("w", "ci")

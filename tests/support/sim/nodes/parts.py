@@ -26,8 +26,8 @@ from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
 from gorilla.service.ports import FrozenState, Member, Role
 from gorilla.service.replication import replica
-from gorilla.service.replication.moments import ReadPoints
 from gorilla.service.replication.proposals import IsGone, OnOutcome, Proposal, Proposals
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.replication.upgrade import LOOK_EVERY_S, UpgradeFinaliser
@@ -263,9 +263,9 @@ class Process:
         self.proposals = _ObservedProposals(self.driver, loop, origin)
         settings = LockSettings(request_deadline_s=DEADLINE_S)
         commands = Submitter(self.proposals, self.replica, loop, settings, machine.make_secret)
-        moments = ReadPoints(self.driver, self.replica, loop, settings)
-        self.locks = LockService(commands, moments)
-        self.sessions = SessionService(commands, moments)
+        reads = ReadPoints(self.driver, self.replica, loop, settings)
+        self.locks = LockService(commands, reads)
+        self.sessions = SessionService(commands, reads)
         self.commands = commands
         self.replica.on_load = node.record_loaded
         self.replica.on_freeze = lambda: node.world.happens("snapshots begun")

@@ -84,7 +84,7 @@ async def test_a_token_that_this_node_does_not_know_yet_is_looked_up_after_a_con
     async def confirm():
         confirmations.append(1)
         await released.wait()
-        return await node.moments.confirmed_ms()
+        return await node.reads.confirmed_ms()
 
     access = node.access(AccessMode.ENFORCE)
     access._confirm = confirm

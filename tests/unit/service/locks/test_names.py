@@ -29,7 +29,7 @@ from gorilla.service.locks.names import fault_of, prefix_fault_of, prefix_known_
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.waits import WaitEnded
-from gorilla.service.replication.moments import ReadPoints
+from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.settings import LockSettings
@@ -376,8 +376,8 @@ class Behind:
         self._node = node
         self._replica = LockReplica(node.clock, lambda *_: None, lambda _: None, "behind")
         commands = Submitter(node.proposals, self._replica, node.loop, LockSettings())
-        moments = ReadPoints(node.consensus, self._replica, node.loop, LockSettings())
-        self.locks = LockService(commands, moments)
+        reads = ReadPoints(node.consensus, self._replica, node.loop, LockSettings())
+        self.locks = LockService(commands, reads)
         self.catch_up()
 
     def catch_up(self) -> None:

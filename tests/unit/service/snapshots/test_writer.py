@@ -323,8 +323,8 @@ async def test_it_is_taken_when_the_node_has_the_latest_or_nobody_can_say(has_le
     async def take():
         done.append("taken")
 
-    keeper, moments = SimpleNamespace(take=take), SimpleNamespace(confirmed_ms=confirmed_ms)
+    keeper, reads = SimpleNamespace(take=take), SimpleNamespace(confirmed_ms=confirmed_ms)
 
-    await ArchiveOperations(None, keeper, moments).take()
+    await ArchiveOperations(None, keeper, reads).take()
 
     assert done == ["confirmed", "taken"]

@@ -1,0 +1,83 @@
+"""When a node may answer a read from its own state, and how old that state is."""
+
+from gorilla.service.errors import StartingError
+from gorilla.service.ports import Consensus, ConsensusView, Role
+from gorilla.service.replication.replica import LockReplica
+from gorilla.service.settings import LockSettings
+from gorilla.service.time import EventLoop
+
+
+class ReadPoints:
+    """The points in the log that reads are answered from."""
+
+    def __init__(
+        self, consensus: Consensus, replica: LockReplica, loop: EventLoop, settings: LockSettings
+    ) -> None:
+        self._consensus = consensus
+        self._replica = replica
+        self._loop = loop
+        self._settings = settings
+
+    async def confirmed_ms(self) -> int:
+        """Wait until a linearizable read is possible; return its cluster time.
+
+        Raises:
+            NotServedError: No leader confirmed that this node's state is the latest.
+
+        """
+        timeout_s = self._settings.request_deadline_s
+        if self._consensus.view().leader is None:
+            timeout_s = min(timeout_s, self._settings.leader_grace_s)
+        point = await self._consensus.read_point(self._loop.time() + timeout_s)
+        return max(self._replica.table.now_ms, point.now_ms)
+
+    async def read_time(self, *, stale: bool) -> tuple[int, int | None]:
+        """Return the cluster time of a read and, for a stale read, the age of the state.
+
+        Args:
+            stale: Read the state at once, without the leader's confirmation.
+
+        Raises:
+            NotServedError: As :meth:`confirmed_ms`; or there is no state yet.
+
+        """
+        if not stale:
+            return await self.confirmed_ms(), None
+        view = self._consensus.view()
+        if not (self._replica.applied_index or view.caught_up):
+            raise StartingError("this node has no state yet")
+        age_ms = _age_ms(view, self._replica)
+        return max(self._replica.table.now_ms, self._replica.now_ms()), age_ms
+
+
+def _age_ms(view: ConsensusView, replica: LockReplica) -> int:
+    """Return the age of this node's state; for display, as it rests on clocks and contacts.
+
+    For a leader, it is the time since its latest contact with a majority; for a follower that has
+    applied all it heard of, since its latest contact with the leader. Otherwise it is the time
+    since the latest stamp.
+    """
+    if view.role is Role.LEADER:
+        contact_s = _majority_contact_s(view)
+    elif view.leader is not None and view.caught_up and view.applied_index >= view.commit_index:
+        contact_s = _contact_s(view, view.leader.id)
+    else:
+        contact_s = None
+    return replica.stamped_ago_ms() if contact_s is None else int(contact_s * 1_000)
+
+
+def _contact_s(view: ConsensusView, member_id: str) -> float | None:
+    for progress in view.progress:
+        if progress.member.id == member_id:
+            return progress.heard_s
+    return None
+
+
+def _majority_contact_s(view: ConsensusView) -> float | None:
+    """Return the time since this node last heard from enough others for a majority (seconds)."""
+    others = [progress for progress in view.progress if progress.member.id != view.me.id]
+    needed = (len(others) + 1) // 2
+    if not needed:
+        return 0.0
+    heard_s = sorted(progress.heard_s for progress in others if progress.heard_s is not None)
+    return heard_s[needed - 1] if len(heard_s) >= needed else None
