@@ -131,7 +131,7 @@ MAY_SCHEDULE = {
     },
     "once, for one connection, request or event": {
         "api/http/tls.py": "take",
-        "api/events/feed.py": "_arm _on_news",
+        "api/events/feed.py": "_arm _on_event",
         "api/http/listener.py": "_open _pause",
         "api/http/connection.py": "_start",
         "consensus/driver.py": "_log_leader _fail",

@@ -49,7 +49,7 @@ class Piece(msgspec.Struct, frozen=True):
     """The next piece of a stream."""
 
     data: bytes
-    told: int
+    last_sent: int
     """Number of the last event in ``data``; 0: no event passed the filter."""
     end: int
     """Number of the last event examined."""
@@ -58,15 +58,23 @@ class Piece(msgspec.Struct, frozen=True):
 class Watcher:
     """A stream with its filter and its position."""
 
-    __slots__ = ("beat_due", "full_since_s", "is_due", "position", "stream", "told", "wanted",
-                 "written_s")  # fmt: skip
+    __slots__ = (
+        "beat_due",
+        "event_filter",
+        "full_since_s",
+        "is_due",
+        "last_sent",
+        "position",
+        "stream",
+        "written_s",
+    )
 
-    def __init__(self, stream: StreamAnswer, wanted: EventFilter, position: int) -> None:
+    def __init__(self, stream: StreamAnswer, event_filter: EventFilter, position: int) -> None:
         """Start after the event ``position``."""
         self.stream = stream
-        self.wanted = wanted
+        self.event_filter = event_filter
         self.position = position
-        self.told = position
+        self.last_sent = position
         self.written_s = 0.0
         self.full_since_s: float | None = None
         self.is_due = False
@@ -85,7 +93,6 @@ class EventFeed:
     """The feed of all watchers of this node."""
 
     def __init__(self, events: EventService, limits: HttpLimits) -> None:
-        """Serve ``events``, within ``limits``."""
         self.events = events
         self.counts = FeedCounts()
         self._source = events.source
@@ -124,7 +131,7 @@ class EventFeed:
                 "(http.max_watchers)"
             )
 
-    def open(self, stream: StreamAnswer, wanted: EventFilter, start: StreamStart) -> None:
+    def open(self, stream: StreamAnswer, event_filter: EventFilter, start: StreamStart) -> None:
         """Start a stream with a frame that tells its position, or the events missing before it."""
         first, number = self._source.first_number, start.number
         if start.unknown is not None:
@@ -134,19 +141,21 @@ class EventFeed:
             number = first - 1
         else:
             opening = position_frame(number)
-        self.add(stream, wanted, number, opening)
+        self.add(stream, event_filter, number, opening)
 
-    def add(self, stream: StreamAnswer, wanted: EventFilter, position: int, first: bytes) -> None:
+    def add(
+        self, stream: StreamAnswer, event_filter: EventFilter, position: int, first: bytes
+    ) -> None:
         """Add an open stream to the feed.
 
         Args:
             stream: The stream.
-            wanted: The filter of its events.
+            event_filter: The filter of its events.
             position: The event before the first one to send.
             first: The first frame to send.
 
         """
-        watcher = self._watchers[stream] = Watcher(stream, wanted, position)
+        watcher = self._watchers[stream] = Watcher(stream, event_filter, position)
         self.counts.opened += 1
         retry_ms = RETRY_MS_MIN + self.counts.opened * RETRY_MS_STEP % RETRY_MS_SPREAD
         self._write(watcher, b"retry: %d\n\n%b" % (retry_ms, first))
@@ -215,10 +224,10 @@ class EventFeed:
         if self._source.last_number > self._seen:
             self._loop.call_at(self._next_round_s, self._begin_round)
         else:
-            self._source.wakeup().add_done_callback(self._on_news)
+            self._source.wakeup().add_done_callback(self._on_event)
         self._is_armed = True
 
-    def _on_news(self, _news: asyncio.Future[None]) -> None:
+    def _on_event(self, _wakeup: asyncio.Future[None]) -> None:
         self._loop.call_at(self._next_round_s, self._begin_round)
 
     def _feed(self, watcher: Watcher) -> None:
@@ -229,10 +238,10 @@ class EventFeed:
             if watcher.position + 1 < self._source.first_number:
                 watcher.stream.end(Ended.BEHIND)
                 return
-            piece = self._piece(watcher.wanted, watcher.position)
+            piece = self._piece(watcher.event_filter, watcher.position)
             watcher.position = piece.end
-            if piece.told:
-                watcher.told = piece.told
+            if piece.last_sent:
+                watcher.last_sent = piece.last_sent
                 self._write(watcher, piece.data)
             if piece.end < last:
                 self._make_due(watcher)
@@ -240,13 +249,13 @@ class EventFeed:
         if watcher.beat_due:
             self._beat(watcher)
 
-    def _piece(self, wanted: EventFilter, position: int) -> Piece:
-        key = (wanted, position)
+    def _piece(self, event_filter: EventFilter, position: int) -> Piece:
+        key = (event_filter, position)
         piece = self._pieces.get(key)
         if piece is None:
             events = self._source.after(position, PIECE_EVENTS_MAX)
-            data, told = self._frames.joined(events, wanted)
-            piece = Piece(data, told, events[-1].number)
+            data, last_sent = self._frames.joined(events, event_filter)
+            piece = Piece(data, last_sent, events[-1].number)
             if len(self._pieces) >= PIECES_KEPT_MAX:
                 self._pieces.clear()
             self._pieces[key] = piece
@@ -255,8 +264,8 @@ class EventFeed:
     def _beat(self, watcher: Watcher) -> None:
         """Send a heartbeat; if events were left out, advance the reader's last id."""
         watcher.beat_due = False
-        if watcher.told < watcher.position:
-            watcher.told = watcher.position
+        if watcher.last_sent < watcher.position:
+            watcher.last_sent = watcher.position
             self._write(watcher, HEARTBEAT + position_frame(watcher.position))
         else:
             self._write(watcher, HEARTBEAT)
@@ -276,11 +285,11 @@ class EventFeed:
             self.end_all()
             return
         for watcher in self._watchers.values():
-            self._look_at(watcher, now_s)
+            self._check(watcher, now_s)
         if self._due and not self._is_turning:
             self._begin()
 
-    def _look_at(self, watcher: Watcher, now_s: float) -> None:
+    def _check(self, watcher: Watcher, now_s: float) -> None:
         if not watcher.stream.is_full:
             watcher.full_since_s = None
             if now_s - watcher.written_s >= self._limits.heartbeat_s:

@@ -62,7 +62,7 @@ TYPES: Final[dict[type[msgspec.Struct], str]] = {
 }
 """Names of the lock table's events in the stream."""
 
-_TO_DO: Final = (
+_GAP: Final = (
     "Events {from_} to {to} are no longer available on this node. List the locks again: GET "
     "/api/v1/locks. The stream continues with later events."
 )
@@ -105,7 +105,6 @@ class Frames:
     """An encoder of events that keeps the latest frames."""
 
     def __init__(self) -> None:
-        """Start without frames."""
         self._kept: list[tuple[int, bytes]] = [(0, b"")] * FRAMES_KEPT
 
     def of(self, event: Event) -> bytes:
@@ -117,15 +116,19 @@ class Frames:
             self._kept[slot] = (event.number, frame)
         return frame
 
-    def joined(self, events: Sequence[Event], wanted: EventFilter) -> tuple[bytes, int]:
-        """Return the frames of the wanted events, and the number of the last one, or 0."""
-        chosen = events if wanted.takes_all else [event for event in events if wanted.takes(event)]
+    def joined(self, events: Sequence[Event], event_filter: EventFilter) -> tuple[bytes, int]:
+        """Return the frames of the events that pass, and the number of the last one, or 0."""
+        chosen = (
+            events
+            if event_filter.takes_all
+            else [event for event in events if event_filter.takes(event)]
+        )
         if not chosen:
             return b"", 0
-        return b"".join([self._shown(event, wanted) for event in chosen]), chosen[-1].number
+        return b"".join([self._shown(event, event_filter) for event in chosen]), chosen[-1].number
 
-    def _shown(self, event: Event, wanted: EventFilter) -> bytes:
-        seen = wanted.seen
+    def _shown(self, event: Event, event_filter: EventFilter) -> bytes:
+        seen = event_filter.seen
         # Only a chain of waits names other locks; all other frames are shared by their watchers.
         if seen is None or not (isinstance(event, QueuedEvent) and event.chain):
             return self.of(event)
@@ -149,15 +152,15 @@ def position_frame(number: int) -> bytes:
 
 def history_gap_frame(after: int, first: int) -> bytes:
     """Return the frame that reports the events between ``after`` and ``first`` as missing."""
-    told = _TO_DO.format(from_=after + 1, to=first - 1)
-    body = GapEventBody(from_=after + 1, to=first - 1, reason="history", detail=told)
+    detail = _GAP.format(from_=after + 1, to=first - 1)
+    body = GapEventBody(from_=after + 1, to=first - 1, reason="history", detail=detail)
     return frame_of(first - 1, "gap", body)
 
 
 def unknown_gap_frame(after: int, last: int) -> bytes:
     """Return the frame that reports ``after`` as greater than ``last``, the last event of all."""
-    told = _UNKNOWN.format(to=after)
-    body = GapEventBody(from_=last + 1, to=after, reason="unknown_id", detail=told)
+    detail = _UNKNOWN.format(to=after)
+    body = GapEventBody(from_=last + 1, to=after, reason="unknown_id", detail=detail)
     return frame_of(last, "gap", body)
 
 

@@ -71,9 +71,6 @@ class Answer:
         self.more_headers = headers
         self.is_last = close
 
-    def add_header(self, name: str, value: str) -> None:
-        self.more_headers = (*self.more_headers, (name, value))
-
     def head(self, common: bytes, connection: bytes = b"") -> bytes:
         """Return all that is sent before the body.
 

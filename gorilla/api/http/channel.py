@@ -27,6 +27,7 @@ class Channel(asyncio.Protocol):
         "_is_reading_paused",
         "_waiter",
         "buffer",
+        "is_closed",
         "is_full",
         "limits",
         "loop",
@@ -44,6 +45,8 @@ class Channel(asyncio.Protocol):
         """Received bytes; a reader deletes what it has taken."""
         self.read_s = 0.0
         """When the last bytes arrived (loop time)."""
+        self.is_closed = False
+        """Whether this side has ended the connection. TLS may still deliver bytes after that."""
         self.is_full = False
         """Whether the client has left so much unread that nothing more should be written."""
         self.on_writable: Callable[[], None] | None = None
@@ -71,6 +74,8 @@ class Channel(asyncio.Protocol):
 
     @override
     def data_received(self, data: bytes) -> None:
+        if self.is_closed:
+            return
         self.read_s = self.loop.time()
         self.buffer += data
         if len(self.buffer) > BUFFER_BYTES_MAX and not self._is_reading_paused:
@@ -148,11 +153,13 @@ class Channel(asyncio.Protocol):
 
     def close(self) -> None:
         """End the connection after what was written is sent."""
+        self.is_closed = True
         if self.transport is not None and not self.transport.is_closing():
             self.transport.close()
 
     def abort(self) -> None:
         """End the connection at once."""
+        self.is_closed = True
         if self.transport is not None:
             self.transport.abort()
 

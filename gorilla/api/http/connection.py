@@ -116,13 +116,13 @@ class Connection(Channel):
     """One client's connection. A task serves one request; later bytes wait in the buffer."""
 
     __slots__ = (
-        "_all",
         "_head",
         "_is_last",
         "_is_new",
         "_is_reserved",
         "_is_waiting_for_body",
         "_parser",
+        "_shared",
         "_task",
         "deadline_s",
         "delayed",
@@ -135,7 +135,7 @@ class Connection(Channel):
         """When it has been idle for too long (loop time); a task minds its own time limits."""
         self.delayed: bytes | None = None
         self.refused_s = float("-inf")
-        self._all = connections
+        self._shared = connections
         self._is_reserved = is_reserved
         self._is_new = True
         """Whether no request has begun: the time for the first head runs from the connection on."""
@@ -150,24 +150,24 @@ class Connection(Channel):
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
-        if self._all.is_closing:
+        if self._shared.is_closing:
             self.close()
 
     @override
     def connection_lost(self, exc: Exception | None) -> None:
         """Tell the request in progress; its handler goes on, and decides what to do."""
         if self._head is not None and self._hung_up is None:
-            self._all.shedding.admission.given_up(self.loop.time())
+            self._shared.shedding.admission.record_hang_up(self.loop.time())
         super().connection_lost(exc)
         self._release_reservation()
         self.delayed = None
         # Commands under way have their own bound. Other work is bounded by that of connections.
         if self._parser is None:
-            self._all.open.discard(self)
+            self._shared.open.discard(self)
 
     @override
     def data_received(self, data: bytes) -> None:
-        if self._task is not None:
+        if self._task is not None or self.is_closed:
             super().data_received(data)
             return
         self.read_s = self.loop.time()
@@ -190,16 +190,16 @@ class Connection(Channel):
 
     def _next_request(self) -> None:
         """Start to serve what the buffer begins with."""
-        if self.delayed is not None:
-            refusal, self.delayed = self.delayed, None
-            self.write(refusal)
-        elif self._all.shedding.admission.is_limiting and self._shed():
-            return
         buffer = self.buffer
         if buffer[0] in b"\r\n":  # RFC 9112 allows empty lines before a request
             buffer[:] = buffer.lstrip(b"\r\n")
             if not buffer:
                 return
+        if self.delayed is not None:
+            refusal, self.delayed = self.delayed, None
+            self.write(refusal)
+        elif self._shared.shedding.admission.is_limiting and self._shed():
+            return
         head = read_plain_head(buffer)
         is_incomplete = head is not None and len(buffer) < head.size + (head.body_size or 0)
         if is_incomplete and not self._is_waiting_for_body:
@@ -212,7 +212,7 @@ class Connection(Channel):
         """Refuse an acquire for which there is no room, unparsed; return whether that was done."""
         if self._is_reserved or self.is_full:
             return False
-        shedding = self._all.shedding
+        shedding = self._shared.shedding
         # A reservation lasts only until the handler starts, so other requests do no harm.
         self._is_reserved = shedding.reserve()
         refusal = None if self._is_reserved else shedding.refusal(self.buffer)
@@ -227,7 +227,7 @@ class Connection(Channel):
     def _release_reservation(self) -> None:
         if self._is_reserved:
             self._is_reserved = False
-            self._all.shedding.release()
+            self._shared.shedding.release()
 
     def _start(self, plain: Head | None) -> None:
         self._is_waiting_for_body = False
@@ -235,7 +235,7 @@ class Connection(Channel):
 
     async def _serve(self, head: Head | None) -> None:
         """Serve one request, whose head aiohttp has to read if it is not given."""
-        shared, buffer, is_reusable = self._all, self.buffer, False
+        shared, buffer, is_reusable = self._shared, self.buffer, False
         try:
             if head is None:
                 head = await self._parse_head()
@@ -276,7 +276,7 @@ class Connection(Channel):
 
     async def _parse_head(self) -> Head:
         deadline_s = self.deadline_s if self._is_new else self.read_s + self.limits.head_s_max
-        self._parser = Parser(self._all.new_parser(), self)
+        self._parser = Parser(self._shared.new_parser(), self)
         return await self._parser.read_head(deadline_s)
 
     def _send(self, answer: Answer, head: Head, common: bytes) -> bytes:
@@ -300,7 +300,7 @@ class Connection(Channel):
             self._parser.release()
             self._parser = None
         if self.transport is None:
-            self._all.open.discard(self)
+            self._shared.open.discard(self)
         elif self._is_last or not is_reusable or self.transport.is_closing():
             self.close()
         else:

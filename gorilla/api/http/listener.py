@@ -147,7 +147,7 @@ class Listener:
             else:
                 opened += self._park_or_open(connected)
         if gone:
-            self._shedding.admission.given_up_at_door(self._loop.time(), gone)
+            self._shedding.admission.record_unread_hang_ups(self._loop.time(), gone)
 
     def _park_or_open(self, connected: socket.socket) -> bool:
         """Take a socket without TLS; return whether it was opened."""
@@ -190,7 +190,7 @@ class Listener:
             data = b""
         if not data:
             if parked.delayed is not None:
-                shedding.admission.given_up(self._loop.time())
+                shedding.admission.record_hang_up(self._loop.time())
             self._close_parked(parked)
         elif parked.delayed is not None:
             # It sent another request before its answer, and answers must keep their order.

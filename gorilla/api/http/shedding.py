@@ -112,12 +112,12 @@ class Shedding:
         """Count an acquire that is about to be read; return False if there is no room for it."""
         if not self.admission.has_room(self._proposals.pending, time.monotonic()):
             return False
-        self.admission.coming += 1
+        self.admission.reserved += 1
         return True
 
     def release(self) -> None:
         """End a reservation."""
-        self.admission.coming -= 1
+        self.admission.reserved -= 1
 
     def check(self, channel: Channel, *, waits: bool) -> None:
         """Refuse a parsed acquire that comes too late, or whose client has gone.

@@ -34,7 +34,7 @@ LIMIT_MIN: Final = 16
 """Smallest bound, however slow the commands are."""
 
 CROWDED_S: Final = 1.0
-"""Time for which a crowd at the door counts: ``IMPATIENT_FROM`` clients at once that hung up before
+"""Time for which a crowd counts: ``IMPATIENT_FROM`` clients at once that hung up before
 their requests were read. Such requests are no commands yet, so latency does not show them."""
 
 CROWDED_LIMIT: Final = 64
@@ -53,7 +53,7 @@ class Admission:
     Attributes:
         most: The bound while no queue stands. The rest of the node's bound is for other commands.
         limit: The present bound.
-        coming: Acquires that were let in and have not been proposed yet.
+        reserved: Places for acquires that have arrived and have not been proposed yet.
 
     """
 
@@ -68,15 +68,15 @@ class Admission:
         "_impatient_until_s",
         "_least_s",
         "_long",
-        "coming",
         "limit",
         "most",
+        "reserved",
     )
 
     def __init__(self, pending_max: int) -> None:
         """Start with nine tenths of ``pending_max``, the node's bound on commands under way."""
         self.most = self.limit = pending_max - pending_max // 10
-        self.coming = 0
+        self.reserved = 0
         self._begun_s = 0.0
         self._idle_s = 0.0
         self._emptied_s: float | None = 0.0
@@ -101,13 +101,13 @@ class Admission:
         if not pending:
             self._begin(now_s)
         limit = min(self.limit * PATIENCE, self.most) if waits else self.limit
-        return pending + self.coming < limit
+        return pending + self.reserved < limit
 
     def is_patient(self, now_s: float) -> bool:
         """Return whether clients have lately waited for their answers (loop time, seconds)."""
         return now_s >= self._impatient_until_s
 
-    def given_up(self, now_s: float) -> None:
+    def record_hang_up(self, now_s: float) -> None:
         """Record that a client hung up before its answer (loop time, seconds)."""
         if now_s - self._gone_since_s > 1:
             self._gone, self._gone_since_s = 0, now_s
@@ -115,9 +115,9 @@ class Admission:
         if self._gone >= IMPATIENT_FROM or not self.is_patient(now_s):
             self._impatient_until_s = now_s + IMPATIENCE_KEPT_S
 
-    def given_up_at_door(self, now_s: float, count: int) -> None:
+    def record_unread_hang_ups(self, now_s: float, count: int) -> None:
         """Record that ``count`` clients hung up before their requests were read (loop time)."""
-        self.given_up(now_s)
+        self.record_hang_up(now_s)
         if count >= IMPATIENT_FROM:
             self._crowded_until_s = now_s + CROWDED_S
             if not self.is_limiting:

@@ -86,6 +86,19 @@ async def test_broken_requests_get_a_problem_and_the_connection_ends(name: str, 
     assert not caplog.records
 
 
+async def test_what_tls_still_delivers_while_the_connection_ends_is_not_served() -> None:
+    async with running_api() as api, raw_connection(api.port) as (reader, writer):
+        await until(lambda: api.connections.open)
+        (connection,) = api.connections.open
+        writer.write(b"GET /_health HTTP/1.0\r\n\r\n")
+        assert (await read_raw(reader)).closed
+
+        connection.data_received(_acquire(BODY, LENGTH))
+
+        assert (await api.ask("GET", "/api/v1/locks/a")).json["held"] is False
+        assert api.server.requests == 2
+
+
 async def test_endless_headers_are_cut_off_before_they_end() -> None:
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         writer.write(b"GET / HTTP/1.1\r\n" + HOST)

@@ -121,7 +121,7 @@ def test_who_was_refused_while_parked_keeps_the_connection_and_is_served_later(o
                 let_a_queue_stand(api, 1)
                 writer.write(acquire("a"))
                 assert (await read_raw(reader)).status == 200
-                assert api.node.proposals.admission.coming == 0
+                assert api.node.proposals.admission.reserved == 0
             await until(lambda: api.server.connections == 0)
 
     on_loop(test)
@@ -246,7 +246,7 @@ async def test_what_asks_for_more_than_a_plain_answer_is_parsed_and_refused_all_
 async def test_who_waits_for_a_lock_has_more_patience() -> None:
     async with running_api() as api:
         let_a_queue_stand(api, 1)
-        api.node.proposals.admission.coming = 1
+        api.node.proposals.admission.reserved = 1
         asked = {"owner": "anna", "timeout": 30}
         statuses = [
             (await api.ask("POST", "/api/v1/locks/a", json=asked | more)).status

@@ -61,7 +61,7 @@ async def load(node: Node, times: float, count: Callable[[str], None]) -> None:
         call = asyncio.ensure_future(acquired(node, name, name))
         done, _ = await asyncio.wait([call], timeout=PATIENCE_S)
         if not done:
-            admission.given_up(loop.time())
+            admission.record_hang_up(loop.time())
         count("done" if done else "given up")
         await call
 
@@ -128,7 +128,7 @@ def test_a_queue_is_forgotten_when_there_was_nothing_to_do() -> None:
     stood = judged([(n / 100, 1.0, 100 if n < 299 else 1) for n in range(300)])
     assert not stood.has_room(500, 3.0)
     # Slow clients are no work.
-    stood.coming = 100
+    stood.reserved = 100
     assert stood.has_room(0, 4.0)
     assert stood.has_room(500, 4.0)
 
@@ -144,17 +144,17 @@ def test_a_burst_after_a_rest_is_no_queue() -> None:
 def test_clients_that_hang_up_are_answered_sooner() -> None:
     admission = Admission(10_000)
     for _ in range(IMPATIENT_FROM):
-        admission.given_up(0.0)
+        admission.record_hang_up(0.0)
     for n in range(300):
         admission.learn(n * INTERVAL_S / 10, 0.2, 20)
     assert admission.limit == LIMIT_MIN
 
 
-def test_a_crowd_at_the_door_is_bounded_at_once_and_forgotten_when_it_is_gone() -> None:
+def test_a_crowd_unread_is_bounded_at_once_and_forgotten_when_it_is_gone() -> None:
     admission = Admission(10_000)
-    admission.given_up_at_door(5.0, IMPATIENT_FROM - 1)
+    admission.record_unread_hang_ups(5.0, IMPATIENT_FROM - 1)
     assert not admission.is_limiting
-    admission.given_up_at_door(5.0, IMPATIENT_FROM)
+    admission.record_unread_hang_ups(5.0, IMPATIENT_FROM)
     assert admission.has_room(CROWDED_LIMIT - 1, 5.5)
     assert not admission.has_room(CROWDED_LIMIT, 5.5)
     # That nothing was proposed meanwhile says nothing: all may have waited at the door.
@@ -167,7 +167,7 @@ def test_a_crowd_at_the_door_is_bounded_at_once_and_forgotten_when_it_is_gone() 
 def test_few_who_hang_up_make_nobody_impatient() -> None:
     admission = Admission(10_000)
     for n in range(100):
-        admission.given_up(n / 2)
+        admission.record_hang_up(n / 2)
     assert admission.is_patient(50.0)
 
 
