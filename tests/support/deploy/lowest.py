@@ -17,8 +17,7 @@ from tools.install.packages import UV, uv_environment
 EXTRAS = {"client": ("async", "cli"), "server": ("server", "cli", "tracing", "embedded")}
 TEST_PACKAGES = ("hypothesis", "pytest", "pytest-asyncio", "pytest-timeout")
 SERVER_TESTS = (
-    "tests/integration/api/http/test_broken_requests.py",  # aiohttp
-    "tests/integration/api/http/test_plain_requests.py",
+    "tests/integration/api/http/test_plain_requests.py",  # aiohttp
     "tests/integration/api/http/test_broken_requests.py",
     "tests/integration/identity/test_issuers.py",  # PyJWT, with a weak RSA key
     "tests/integration/api/test_metrics.py",  # prometheus-client
