@@ -1,14 +1,29 @@
 """Who may do what over HTTP: every route, right, prefix and mode."""
 
 import asyncio
+import contextlib
 import re
 
 import pytest
 
 from gorilla.api.declaration import PUBLIC, Scope
 from gorilla.domain.access import Right
-from gorilla.service.access.authentication import AccessMode, ConfiguredRule, RuleKind
-from tests.support.api.access import ALL, grant, guarded_api
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
+from gorilla.domain.versions import ACCESS_LEVEL
+from gorilla.service.access.authentication import (
+    AccessMode,
+    ConfiguredRule,
+    ConfiguredTokens,
+    RuleKind,
+    VerifiedProof,
+    digest_of,
+)
+from gorilla.service.access.rights import EVERYTHING
+from tests.support.api.access import ALL, GuardedApi, first_version, grant, guarded_api
+from tests.support.api.server import changeable_api
+from tests.support.domain.builders import raised
+from tests.support.service.node import Node, acquired
 
 DENIED = {401, 403}
 
@@ -343,3 +358,161 @@ async def test_every_act_but_a_snapshot_waits_for_revocations_and_is_no_part_of_
 
     assert {route.operation_id for route in acts if route.need.harmless} == {"takeSnapshot"}
     assert not any(route.in_batch for route in acts)
+
+
+TOKENS = "/api/v1/access/tokens"
+SESSIONS = "/api/v1/sessions"
+
+
+def of(team, *rights):
+    return grant(*rights, prefixes=(f"{team}/",))
+
+
+def create(api, who, name, team):
+    body = {"name": name, "grants": [{"may": ["lock"], "prefixes": [f"{team}/"]}]}
+    return api.ask(who, "POST", TOKENS, json=body)
+
+
+async def expired(api, name, *grants):
+    await api.allow(name, *grants, ttl_ms=1)
+    await asyncio.sleep(0.01)
+
+
+async def test_the_name_of_an_expired_token_goes_only_to_whoever_has_its_rights():
+    async with guarded_api() as api:
+        for team in "ab":
+            await api.allow(team, of(team, Right.LOCK, Right.OPERATE))
+        await expired(api, "ci", of("b", Right.LOCK))
+
+        taken, renewed = [await create(api, team, "ci", team) for team in "ab"]
+
+    assert (taken.json["code"], renewed.status) == ("token_exists", 201)
+
+
+async def test_before_cluster_version_3_whoever_rotates_an_expired_token_is_told_what_to_do():
+    async with guarded_api(node=Node(table=raised(2))) as api:
+        await expired(api, "ci", grant(Right.LOCK))
+
+        answered = await api.ask("root", "POST", f"{TOKENS}/ci/rotate")
+
+    assert "has expired" in answered.json["detail"]
+    assert "Create it again" in answered.json["detail"]
+
+
+@pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
+async def test_a_session_needs_the_rights_to_its_locks_also_from_its_own_identity(method):
+    async with guarded_api() as api:
+        await api.allow("ci", of("b", Right.LOCK))
+        session = (await api.ask("ci", "POST", SESSIONS, json={"owner": "w", "ttl": 99})).json["id"]
+        assert (await api.acquire("ci", "b%2Fpayroll", session=session)).status == 200
+        await api.node.tokens.revoke("ci")
+        await api.allow("ci", of("a", Right.LOCK))
+
+        answered = await api.ask("ci", method, f"{SESSIONS}/{session}")
+        [refusal] = api.api.api._access._control.refusals
+
+    assert answered.status == 403
+    assert "payroll" not in answered.content.decode()
+    assert "payroll" in refusal.reason, "the audit trail has it"
+
+
+async def test_a_session_without_locks_is_ended_only_by_its_own_identity():
+    async with guarded_api() as api:
+        for team in "ab":
+            await api.allow(team, of(team, Right.LOCK))
+        session = (await api.ask("b", "POST", SESSIONS, json={"owner": "w", "ttl": 99})).json["id"]
+
+        ended = [(await api.ask(team, "DELETE", f"{SESSIONS}/{session}")).status for team in "ab"]
+
+    assert ended == [403, 204]
+
+
+@pytest.mark.parametrize(
+    ("prefix", "listed"), [("", ["a", "b", "op", "root"]), ("a/", ["a", "op"])]
+)
+async def test_operate_alone_lists_and_revokes_the_tokens_of_its_locks_and_gets_none(
+    prefix, listed
+):
+    async with guarded_api() as api:
+        await api.allow("op", grant(Right.OPERATE, prefixes=(prefix,)))
+        for team in "ab":
+            await api.allow(team, of(team, Right.LOCK))
+
+        tokens = (await api.ask("op", "GET", TOKENS)).json["tokens"]
+        answers = [
+            await api.ask("op", "POST", f"{TOKENS}/a/rotate"),
+            await create(api, "op", "new", "a"),
+            await api.ask("op", "GET", f"{TOKENS}/a"),
+            await api.ask("op", "DELETE", f"{TOKENS}/a"),
+            await api.ask("op", "DELETE", f"{TOKENS}/b"),
+        ]
+
+    assert [one["name"] for one in tokens] == listed
+    assert [one.status for one in answers] == [403, 403, 200, 204, 403 if prefix else 204]
+
+
+async def test_a_limit_that_another_team_has_used_up_says_that_it_is_shared():
+    node = Node(table=LockTable(raised().freeze(), Bounds(policies=1)))
+    async with guarded_api(node=node) as api:
+        for team in "ab":
+            await api.allow(team, of(team, Right.OPERATE))
+            path = f"/api/v1/policies?prefix={team}/"
+            answered = await api.ask(team, "PUT", path, json={"minGap": 60})
+
+    assert "policies_max is reached; all callers share it." in answered.json["detail"]
+
+
+TOKEN = "gorilla_of_the_settings"
+REMEDY = "set cluster.finalise_level to 2"
+
+
+@contextlib.asynccontextmanager
+async def enforcing(node: Node):
+    known = ConfiguredTokens(
+        {digest_of(TOKEN): VerifiedProof(identity="ops", permissions=EVERYTHING)}
+    )
+    access = node.access(AccessMode.ENFORCE, verifiers=[known])
+    made = {"access": access, "tokens": node.tokens, "audit": node.audit(access)}
+    async with changeable_api(node=node, **made) as api:
+        yield GuardedApi(api)
+
+
+@pytest.mark.parametrize("is_formed", [True, False])
+async def test_no_call_is_served_without_a_proof(is_formed):
+    node = Node(table=first_version() if is_formed else LockTable(), elected=is_formed)
+    async with enforcing(node) as api:
+        answers = {
+            route.operation_id: await api.ask(
+                None, route.method, route.template.replace("{", "").replace("}", "")
+            )
+            for route in api.api.api.router.routes
+            if route.template.startswith("/api/")
+        }
+
+    assert {"acquireLock", "getCluster", "listFindings", "getCaller"} <= set(answers)
+    assert {name: one.status for name, one in answers.items()} == dict.fromkeys(answers, 401)
+    assert {REMEDY in one.json["detail"] for one in answers.values()} == {is_formed}
+
+
+async def test_with_a_proof_holds_go_on_and_new_ones_wait_for_the_upgrade():
+    node = Node(table=first_version())
+    held = await acquired(node, "w")
+    wish = {"owner": "w", "timeout": 30}
+    batch = {"operations": [{"method": "POST", "path": "/api/v1/locks/new", "body": wish}]}
+    async with enforcing(node) as api:
+        refused = [
+            await api.acquire(TOKEN, "new"),
+            await api.ask(TOKEN, "POST", "/api/v1/locks", json={**wish, "resources": ["a", "b"]}),
+            await api.ask(TOKEN, "POST", "/api/v1/sessions", json=wish),
+        ]
+        batched = await api.ask(TOKEN, "POST", "/api/v1/batch", json=batch)
+        path = f"/api/v1/locks/db/{held.lease.secret}"
+        extended = await api.ask(TOKEN, "PUT", path, json={"timeout": 60})
+        looked = await api.ask(TOKEN, "GET", "/api/v1/cluster")
+        node.replica.raise_to(ACCESS_LEVEL)
+        released = await api.ask(TOKEN, "DELETE", f"/api/v1/locks/db/{extended.json['token']}")
+        granted = await api.acquire(TOKEN, "new")
+
+    assert [(one.status, REMEDY in one.json["detail"]) for one in refused] == [(503, True)] * 3
+    assert batched.json["results"][0]["status"] == 503
+    assert [one.status < 300 for one in (extended, looked, released, granted)] == [True] * 4
