@@ -83,9 +83,10 @@ class AsyncPolicies(_Area):
         if "owners" in fields:
             fields["owners"] = tuple(fields["owners"])
         body, query = SetPolicyBody(**fields), {"prefix": prefix}
-        return await self._value(
-            write("PUT", _POLICIES, decoder(PolicyBody), body, key=idempotency_key, query=query)
+        call: Call[PolicyBody] = write(
+            "PUT", _POLICIES, decoder(PolicyBody), body, key=idempotency_key, query=query
         )
+        return await self._value(call)
 
     async def drop(self, prefix: str, *, idempotency_key: str | None = None) -> None:
         """Remove the policy of exactly this prefix."""

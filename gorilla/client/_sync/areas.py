@@ -85,9 +85,10 @@ class Policies(_Area):
         if "owners" in fields:
             fields["owners"] = tuple(fields["owners"])
         body, query = SetPolicyBody(**fields), {"prefix": prefix}
-        return self._value(
-            write("PUT", _POLICIES, decoder(PolicyBody), body, key=idempotency_key, query=query)
+        call: Call[PolicyBody] = write(
+            "PUT", _POLICIES, decoder(PolicyBody), body, key=idempotency_key, query=query
         )
+        return self._value(call)
 
     def drop(self, prefix: str, *, idempotency_key: str | None = None) -> None:
         """Remove the policy of exactly this prefix."""

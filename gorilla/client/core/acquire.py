@@ -22,6 +22,7 @@ from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import Answered, Requester
 from gorilla.client.core.wait import AT_ONCE, Slice, Slices, ask_slice, sliced
 from gorilla.client.errors import (
+    ClosedError,
     GorillaError,
     InvalidRequest,
     LossReason,
@@ -213,14 +214,19 @@ class LockAcquirer:
     async def _ask(self, one: Slice) -> Answered[GroupBody | LockBody]:
         session = self._spec.session
         call = self._spec.call(self._owner, self._instance, one)
-        self._acquisition.undo = partial(self._undo, call, self._requester.now_s())
         try:
-            return await ask_slice(self._requester, one, call)
+            return await ask_slice(self._requester, one, call, self._on_send)
         except SessionNotFound as error:
             lost = None if session is None else session.lose(LossReason.NOT_FOUND)
             if lost is None:
                 raise
             raise lost from error
+
+    def _on_send(self, call: Call[Any]) -> None:
+        """Prepare to undo a request; one that has only queued in the client needs nothing."""
+        if self._acquisition.registry.is_closing:
+            raise ClosedError
+        self._acquisition.undo = partial(self._undo, call, self._requester.now_s())
 
     def _undo(self, call: Call[Any], sent_s: float) -> Work:
         """Return a cleanup that finds out what ``call`` was granted, and releases it."""

@@ -68,7 +68,8 @@ class Registry(Generic[H]):
 
     Attributes:
         outer: Locks that are held around this program, until it has ended.
-        is_closed: Whether the client is being closed, and takes no more holds.
+        is_closing: Whether the client is being closed, and asks for no more locks.
+        is_closed: Whether it takes no more holds either.
 
     """
 
@@ -78,6 +79,7 @@ class Registry(Generic[H]):
         self.cleanup = cleanup
         self.short_grants = ShortGrantWarnings()
         self.outer = outer_holds()
+        self.is_closing = False
         self.is_closed = False
         self._pid = os.getpid()
         self._guard = threading.Lock()

@@ -23,6 +23,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import msgspec
@@ -223,7 +224,7 @@ class Requester:
         self.io = io
         self.settings = settings
         self.endpoints = endpoints
-        self.watch = watch
+        self._watch = watch
         self._limits = Limits(io)
 
     def now_s(self) -> float:
@@ -246,6 +247,7 @@ class Requester:
         deadline_s: float | None = None,
         attempt_s: float | None = None,
         endpoint: str | None = None,
+        on_send: Callable[[Call[Any]], None] | None = None,
     ) -> Answered[T]:
         """Ask until the answer is definite.
 
@@ -255,6 +257,8 @@ class Requester:
                 default what the settings say.
             attempt_s: How long one attempt may take, likewise.
             endpoint: Ask only this endpoint, once; it need not be one of the client's.
+            on_send: Gets each request just before it is sent, and may raise instead. Until then,
+                the call has only queued in the client.
 
         Raises:
             RequestRefused: It was refused; nothing was done.
@@ -267,22 +271,29 @@ class Requester:
         deadline_s = self.settings.deadline_s if deadline_s is None else deadline_s
         attempt_s = self.settings.attempt_s if attempt_s is None else attempt_s
         once = endpoint is not None
-        with self.watch(call.wait_s):
+        send = None if on_send is None else partial(self._send, on_send)
+        with self._watch(call.wait_s):
             if call.with_wait is not None and not once:
-                return await self._wait_for_lock(call, deadline_s, attempt_s)
+                return await self._wait_for_lock(call, deadline_s, attempt_s, send)
             # With the caller's own key, a wait can only be sent as it is.
             is_wait = call.wait_s > 0 and call.key is not None
             limit = self._limits.waits if is_wait else self._limits.of(call)
             return await ask(
-                self.io, endpoints, call, deadline_s, attempt_s, once=once, limit=limit
+                self.io, endpoints, call, deadline_s, attempt_s, once=once, limit=limit, send=send
             )
 
     async def value(self, call: Call[T], endpoint: str | None = None) -> T:
         """Return the decoded answer; as :meth:`ask`."""
         return (await self.ask(call, endpoint=endpoint)).value
 
+    def _send(
+        self, on_send: Callable[[Call[Any]], None], endpoint: str, call: Call[Any], timeout_s: float
+    ) -> Awaitable[HttpAnswer]:
+        on_send(call)
+        return self.io.send(endpoint, call, timeout_s)
+
     async def _wait_for_lock(
-        self, call: Call[T], deadline_s: float, attempt_s: float
+        self, call: Call[T], deadline_s: float, attempt_s: float, send: Send | None
     ) -> Answered[T]:
         """Ask for a lock with a wait, which takes a connection for as long as it lasts.
 
@@ -296,14 +307,14 @@ class Requester:
         async def ask_with(wait_s: float, limit: Limit | None) -> Answered[T]:
             left_s = permit.until_s - io.now_s() - wait_s
             shorter = call.shortened(wait_s)
-            return await ask(io, self.endpoints, shorter, left_s, attempt_s, limit=limit)
+            return await ask(io, self.endpoints, shorter, left_s, attempt_s, limit=limit, send=send)
 
         is_queued = False
         try:
             if self._limits.is_next_slice(call) or waits.granted < limits.REQUESTS_MAX:
                 waits.force(permit)
                 is_queued = True
-                return await ask(io, self.endpoints, call, deadline_s, attempt_s)
+                return await ask(io, self.endpoints, call, deadline_s, attempt_s, send=send)
             while not is_queued:
                 try:
                     return await ask_with(0.0, self._limits.of(call))

@@ -28,6 +28,7 @@ async def release_all(requester: Requester, registry: HoldRegistry) -> None:
     """
     if registry.is_forked:
         return
+    registry.is_closing = True
     await _wait_for_acquires(requester, registry)
     registry.is_closed = True
     releases = _Releases(requester, registry)

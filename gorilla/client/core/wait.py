@@ -9,7 +9,7 @@ request each. All but the last one say ``keepPlace``, and the last one ends with
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -135,9 +135,15 @@ async def acquire_in_slices(
                 raise
 
 
-async def ask_slice(requester: Requester, one: Slice, call: Call[T]) -> Answered[T]:
+async def ask_slice(
+    requester: Requester,
+    one: Slice,
+    call: Call[T],
+    on_send: Callable[[Call[Any]], None] | None = None,
+) -> Answered[T]:
     """Ask for one slice; as :meth:`~gorilla.client.core.retry.Requester.ask`."""
-    return await requester.ask(call, deadline_s=requester.settings.deadline_s + one.outage_s)
+    deadline_s = requester.settings.deadline_s + one.outage_s
+    return await requester.ask(call, deadline_s=deadline_s, on_send=on_send)
 
 
 def sliced(body: B, one: Slice) -> B:

@@ -239,22 +239,39 @@ class BlockingIo(Io):
         probe_s = first_probe_s(call)
         if probe_s is None or connection.is_answered_within(probe_s):
             return connection.response()
-        prober = None
         try:
-            with self._guard:
-                prober = self._probers.get(endpoint)
-                if prober is None or prober.is_over.is_set():
-                    prober = self._probers[endpoint] = _Prober(self, endpoint, attempt)
-                prober.attempts.add(attempt)
+            self._probe_for(endpoint, attempt)
             return connection.response()
         finally:
+            self._stop_probing_for(endpoint, attempt)
+
+    def _probe_for(self, endpoint: str, attempt: Attempt) -> None:
+        with self._guard:
+            prober = self._probers.get(endpoint)
+            if prober is not None and not prober.is_over.is_set():
+                prober.attempts.add(attempt)
+                return
+            prober = self._probers[endpoint] = _Prober(attempt)
+            threading.Thread(
+                target=self._probe, args=(endpoint, prober), name="gorilla-watch", daemon=True
+            ).start()
+
+    def _stop_probing_for(self, endpoint: str, attempt: Attempt) -> None:
+        with self._guard:
+            prober = self._probers.get(endpoint)
+            if prober is not None and attempt in prober.attempts:
+                prober.attempts.remove(attempt)
+                if not prober.attempts:
+                    prober.is_over.set()
+                    del self._probers[endpoint]
+
+    def _probe(self, endpoint: str, prober: "_Prober") -> None:
+        with contextlib.suppress(ClosedError):
+            run_now(until_dead(self, endpoint, prober.pause))
             with self._guard:
-                if prober is not None:
-                    prober.attempts.discard(attempt)
-                    if not prober.attempts:
-                        prober.is_over.set()
-                        if self._probers.get(endpoint) is prober:
-                            del self._probers[endpoint]
+                prober.is_over.set()
+                for attempt in prober.attempts:
+                    attempt.abort(DEAD)
 
     def _add_pool(self, endpoint: str) -> Pool:
         with self._guard:
@@ -264,30 +281,15 @@ class BlockingIo(Io):
         self.check()
         return pool
 
-    def abort_waits(self, prober: "_Prober") -> None:
-        """Abort the waits at a node that has stopped responding."""
-        with self._guard:
-            prober.is_over.set()
-            for attempt in prober.attempts:
-                attempt.abort(DEAD)
-
 
 class _Prober:
-    """A thread that probes one node for all long waits there, until the last one is over."""
+    """The long waits at one node, for which one thread probes it until the last one is over."""
 
-    def __init__(self, io: BlockingIo, endpoint: str, first: Attempt) -> None:
+    def __init__(self, first: Attempt) -> None:
         self.attempts = {first}
         self.is_over = Latch()
-        threading.Thread(
-            target=self._run, args=(io, endpoint), name="gorilla-watch", daemon=True
-        ).start()
 
-    def _run(self, io: BlockingIo, endpoint: str) -> None:
-        with contextlib.suppress(ClosedError):
-            run_now(until_dead(io, endpoint, self._pause))
-            io.abort_waits(self)
-
-    async def _pause(self, seconds: float) -> None:
+    async def pause(self, seconds: float) -> None:
         if self.is_over.wait(seconds):
             raise ClosedError
 

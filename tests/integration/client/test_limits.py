@@ -202,6 +202,25 @@ async def test_closing_ends_the_waits_that_queue_in_the_client(kind):
         await waiters(other, "a", 0)
 
 
+@pytest.mark.parametrize("end", ["cancel", "close"])
+async def test_locks_that_were_only_queued_for_in_the_client_are_never_asked_for(end, monkeypatch):
+    monkeypatch.setattr(limits, "REQUESTS_MAX", REQUESTS)
+    async with running_api() as api, AsyncClient(api.base_url) as other:
+        async with AsyncClient(api.base_url) as client:
+            under_way = UnderWay(client)
+            locks = [client.lock(f"a/{number}", timeout=600) for number in range(20)]
+            tasks = [asyncio.create_task(lock.acquire()) for lock in locks]
+            await asyncio.sleep(0)
+            if end == "cancel":
+                for task in tasks:
+                    task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+        asked = {call.path for call in under_way.sent if "/locks/" in call.path and call.body}
+        assert len(asked) == REQUESTS
+        assert [lock async for lock in other.list_locks()] == []
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("wait", [0, 60])
 async def test_five_thousand_free_locks_are_granted_to_one_gather(wait):

@@ -52,8 +52,8 @@ async def test_closing_just_as_a_wait_runs_out_is_no_error():
         io, waiting = face.client._io, face(lambda c: c.acquire("a", owner="o", timeout=3, wait=9))
         asking = asyncio.create_task(waiting)
         await until(lambda: bool(node.requests))
-        [timeout] = io._waits
-        timeout._on_timeout()
+        [attempt] = io._waits
+        attempt.timeout._on_timeout()
         io.end_waits()
 
         with pytest.raises(ClosedError):
@@ -285,16 +285,19 @@ async def test_a_long_wait_that_is_interrupted_as_it_begins_leaves_no_thread(mon
             raise KeyboardInterrupt
 
     monkeypatch.setattr(threading.Thread, "start", interrupted)
+    monkeypatch.setattr("gorilla.client.transports.common.PROBE_EVERY_S", 0.05)
 
-    def wait() -> None:
-        with Client("http://127.0.0.1:1") as client, pytest.raises(KeyboardInterrupt):
-            client.acquire("job", owner="bert", timeout=60, wait=60)
-        for thread in threading.enumerate():
-            if thread.name == "gorilla-watch":
-                thread.join(2)
-                assert not thread.is_alive()
+    def wait(url: str) -> None:
+        with Client(url) as client:
+            with pytest.raises(KeyboardInterrupt):
+                client.acquire("job", owner="bert", timeout=60, wait=60)
+            for thread in threading.enumerate():
+                if thread.name == "gorilla-watch":
+                    thread.join(10)
+                    assert not thread.is_alive()
 
-    await asyncio.to_thread(wait)
+    async with stub(is_silent) as node:
+        await asyncio.to_thread(wait, node.url)
 
 
 SCRIPT_LEAVES = """
