@@ -172,7 +172,7 @@ def test_a_certificate_that_ends_soon_and_waits_that_are_cut_short_are_bad(nodes
     by_about = {one["about"]: one for one in told.of("tls")}
     host = balancer.url.removeprefix("https://")
     assert by_about[host]["grade"] == "bad"
-    assert "expires in" in by_about[host]["text"]
+    assert "ends in" in by_about[host]["text"]
     assert by_about["client certificate"]["grade"] == "warning"
     (cut,) = told.of("balancer", "bad")
     assert "A wait of 2 s was cut off after 1" in cut["text"]
