@@ -1,1 +1,1 @@
-"""The HTTP API: it parses requests, calls services and presents the results. It decides nothing."""
+"""The HTTP API: it reads requests, calls services and presents the results. See ``DESIGN.md``."""

@@ -269,7 +269,6 @@ def explanation_body(found: Explanation) -> ExplanationBody:
 
 
 def link_body(link: Link) -> LinkBody:
-    """Present a link of a chain of waits."""
     return LinkBody(owner=link.waiter, waits_for=link.lock, held_by=link.holder, holds=link.holds)
 
 

@@ -45,8 +45,6 @@ class _RouteNode(msgspec.Struct):
 
 
 class Router:
-    """The table of routes by method and path."""
-
     def __init__(self, routes: Sequence[Route]) -> None:
         """Take all routes; no two may have the same method and template."""
         self.routes = tuple(routes)

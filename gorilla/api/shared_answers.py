@@ -32,13 +32,6 @@ class SharedAnswers:
     """
 
     def __init__(self, pause: int = PAUSE, pause_s_max: float = PAUSE_S_MAX) -> None:
-        """Start without any answer.
-
-        Args:
-            pause: See ``PAUSE``.
-            pause_s_max: The longest pause (seconds).
-
-        """
         self._pause = pause
         self._pause_s_max = pause_s_max
         self._pauses: dict[Hashable, _Pause] = {}
@@ -57,7 +50,7 @@ class SharedAnswers:
             return await self._make(question, make)
         if pause.coming is None:
             pause.coming = loop.create_task(self._make_later(question, pause, make))
-            pause.coming.add_done_callback(_note)  # also if nobody waits for it any more
+            pause.coming.add_done_callback(_retrieve_error)  # also if nobody waits for it any more
         coming = pause.coming
         await asyncio.wait((coming,))  # unlike the task itself, this may be cancelled
         return coming.result()
@@ -86,7 +79,7 @@ class SharedAnswers:
             self._pauses[question] = _Pause(until_s)
 
 
-def _note(made: "asyncio.Task[bytes]") -> None:
-    """Take note of a failure, which is raised where callers wait."""
+def _retrieve_error(made: "asyncio.Task[bytes]") -> None:
+    """Keep asyncio from logging a failure: it is raised where callers wait."""
     if not made.cancelled():
         made.exception()

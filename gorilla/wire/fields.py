@@ -76,7 +76,6 @@ class Errors:
     __slots__ = ("_found",)
 
     def __init__(self) -> None:
-        """Begin with none."""
         self._found: list[FieldError] = []
 
     def add(self, field: str, message: str) -> None:
@@ -164,7 +163,6 @@ def _milliseconds_of(raw: bytes, *, may_be_0: bool) -> int:
 
 
 def owner_of(raw: bytes) -> str:
-    """Read an owner."""
     return name_of(string_of(raw))
 
 

@@ -93,5 +93,5 @@ def test_a_node_that_ignores_reuse_is_noticed():
     async def same(_self, owner, _key):
         return owner
 
-    with replaced(LockService, rival=same):
+    with replaced(LockService, owner_instance=same):
         assert run("request", 1).faults["two at work"]

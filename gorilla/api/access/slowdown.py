@@ -28,7 +28,6 @@ class Slowdown:
     """The delays of refusals by address."""
 
     def __init__(self) -> None:
-        """Start without any."""
         self._loop = asyncio.get_running_loop()
         self._failed: dict[str, tuple[int, float]] = {}
         self._waiting = 0

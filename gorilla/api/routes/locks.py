@@ -162,7 +162,7 @@ class LockRoutes(Routes):
             reuse=body.optional("reuse", rules["reuse"], None),
         )
         if asked.reuse is False or not self._locks.allows_reuse(locks):
-            asked.holder = await self._locks.rival(owner, asked.key)
+            asked.holder = await self._locks.owner_instance(owner, asked.key)
             if asked.key is None:
                 asked.keep_ms = 0  # no later request could continue from its place
         if call.caller is not ANYBODY or self._locks.replica.has_tokens:

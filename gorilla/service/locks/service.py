@@ -66,7 +66,7 @@ class FencingCheck(msgspec.Struct, frozen=True):
 
 
 class LockService(LockReader):
-    """The operations on locks: acquire, release, renew and read. Each call ends by one deadline."""
+    """The operations on locks and groups. Each ends by one deadline."""
 
     def __init__(self, commands: Submitter, reads: ReadPoints) -> None:
         """Submit through ``commands``; read at the points that ``reads`` confirms."""
@@ -94,7 +94,7 @@ class LockService(LockReader):
             return True
         return all(table.policy_of(granted_as(table, lock)).reuse for lock in locks)
 
-    async def rival(self, owner: str, key: Key | None) -> str:
+    async def owner_instance(self, owner: str, key: Key | None) -> str:
         """Return ``owner`` with an instance that only retries under ``key`` share.
 
         Raises:
@@ -170,15 +170,15 @@ class LockService(LockReader):
             return SessionNotFound()
         command = Acquire(lock, *terms) if isinstance(lock, str) else AcquireAll(lock, *terms)
         names = lock if isinstance(lock, str) else "".join(lock)
-        ask = self._ask if names.isascii() else self._ask_by_every_name
-        return await ask(command, keep_ms, key, hung_up, is_gone)
+        acquire = self._acquire if names.isascii() else self._acquire_by_every_spelling
+        return await acquire(command, keep_ms, key, hung_up, is_gone)
 
     def _place_ms(self, wait_ms: int, keep_ms: int) -> int:
         """Return the time in the queue: the wait, and the time for which the place is kept."""
         capped_ms = min(wait_ms, self._settings.max_wait_ms, limits.WAIT_MS_MAX - keep_ms)
         return capped_ms + keep_ms if capped_ms else 0
 
-    async def _ask(
+    async def _acquire(
         self,
         command: Acquire | AcquireAll,
         keep_ms: int,
@@ -191,7 +191,7 @@ class LockService(LockReader):
         result = await self.waits.acquire(command, key, hung_up, keep_ms)
         return aged(result.outcome, self._loop.time() - result.asked_s)
 
-    async def _ask_by_every_name(
+    async def _acquire_by_every_spelling(
         self,
         command: Acquire | AcquireAll,
         keep_ms: int,
@@ -199,7 +199,7 @@ class LockService(LockReader):
         hung_up: asyncio.Future[None] | None,
         is_gone: IsGone | None,
     ) -> Outcome | WaitEnded:
-        """Do as :meth:`_ask` for locks that may be in use under another spelling of their names.
+        """Do as :meth:`_acquire` for locks that may be in use under another spelling.
 
         The other spellings are asked for first. Their holder gets its lease again; others are
         refused or queue there. A new grant under another spelling is released at once, and the lock
@@ -211,7 +211,7 @@ class LockService(LockReader):
         ends_s = self._loop.time() + command.wait_ms / 1_000
         for names in others:
             passing = renamed(command, names, PASSING + self._make_secret())
-            outcome = await self._ask(passing, keep_ms, None, hung_up, is_gone)
+            outcome = await self._acquire(passing, keep_ms, None, hung_up, is_gone)
             release = release_of_passing(outcome)
             if release is None:
                 return outcome
@@ -222,7 +222,7 @@ class LockService(LockReader):
                 rest_ms = round((ends_s - self._loop.time()) * 1_000)
                 command = replace(command, wait_ms=max(rest_ms, keep_ms + 1))
         command = renamed(command, granted, command.secret)
-        return await self._ask(command, keep_ms, key, hung_up, is_gone)
+        return await self._acquire(command, keep_ms, key, hung_up, is_gone)
 
     async def release(
         self, lock: str, secret: str, *, failed: bool = False, key: Key | None = None

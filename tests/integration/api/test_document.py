@@ -8,7 +8,6 @@ import pytest
 
 from gorilla.api.app import Api
 from gorilla.wire.problems import PROBLEMS, ProblemCode
-from tests.support.api.cases.catalogue import CASES, Case
 from tests.support.api.server import RunningApi, changeable_api, dependencies, running_api
 from tests.support.service.node import Node
 
@@ -218,9 +217,3 @@ async def test_pages_are_compressed_for_those_who_take_that(path: str) -> None:
     assert small.headers["vary"] == plain.headers["vary"] == "Accept-Encoding"
     assert small.content == plain.content  # as the client has decompressed it
     assert 3 * int(small.headers["content-length"]) < len(plain.content)
-
-
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case.__name__)
-async def test_documented(case: Case) -> None:
-    async with running_api() as api:
-        await case(api.session, api.base_url)

@@ -64,7 +64,7 @@ _CHANGES: tuple[tuple[str, str, str], ...] = (
         r"^( +)case Release\(\):$",
         r"\1case Noop():\n\1    return held_locks._NOT_FOUND\n\1case Release():",
     ),
-    ("service/locks/service.py", r"^(from gorilla.domain.commands import) ", r"\1 Noop, "),
+    ("service/locks/service.py", r"^(from gorilla.domain.commands import) \(", r"\1 (Noop, "),
     # It does not look at the cluster version, which is a bug: the leader has to hold it back.
     (
         "service/locks/service.py",

@@ -1,0 +1,12 @@
+"""Every row of the documented API, over a real socket, against one node in memory."""
+
+import pytest
+
+from tests.support.api.cases.catalogue import CASES, Case
+from tests.support.api.server import running_api
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.__name__)
+async def test_documented(case: Case) -> None:
+    async with running_api() as api:
+        await case(api.session, api.base_url)
