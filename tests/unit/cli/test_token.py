@@ -1,9 +1,88 @@
-"""What the options of ``gorilla token create`` mean."""
+"""The options of a new token, and what an audit makes of refusals."""
+
+import shlex
 
 import click
 import pytest
+from msgspec import UNSET
 
 from gorilla.cli.token import grants_of
+from gorilla.cli.token_audit import PREFIXES_MAX, merged, refused
+from gorilla.service.audit.records import plain
+from gorilla.wire.audit import AuditRecordBody
+
+
+def record(target=UNSET, right="lock", identity="ci", **changed):
+    fields = {
+        "id": changed.pop("number", 1),
+        "node": "n1",
+        "kind": "warned",
+        "address": "10.0.0.1",
+        "operation": "acquireLock",
+        "count": 1,
+        "first_at": "2026-01-01T00:00:00",
+        "first_at_ms": 1,
+        "last_at": "2026-01-01T00:00:00",
+        "last_at_ms": 1,
+        **changed,
+    }
+    return AuditRecordBody(target=target, right=right, identity=identity, **fields)
+
+
+def command(*records):
+    (caller,) = refused(records)
+    return None if caller.create is None else shlex.split(caller.create)[4:]
+
+
+def test_locks_of_one_directory_need_one_prefix():
+    assert command(record("a/b/1"), record("a/b/2"), record("a/1")) == ["--may", "lock:a/"]
+    assert command(record("two words")) == ["--may", "lock:two words"]
+
+
+def test_many_directories_need_a_shorter_prefix_or_none():
+    deep = [record(f"a/{n}/x") for n in range(PREFIXES_MAX + 1)]
+    many = [record(f"lock-{n}") for n in range(PREFIXES_MAX + 1)]
+
+    assert command(*deep) == ["--may", "lock:a/"]
+    assert command(*many) == ["--may", "lock"]
+
+
+def test_each_right_has_its_own_prefixes():
+    operates = record("", right="operate")
+
+    assert command(operates, record("a/1")) == ["--may", "lock:a/", "--may", "operate"]
+
+
+def test_the_right_to_look_comes_with_every_other():
+    looks = record("a/1", right="look")
+
+    assert command(record(right="look"), record("a/1")) == ["--may", "lock:a/"]
+    assert command(looks, record("a/2")) == ["--may", "lock:a/"]
+    assert command(looks, record("b/1")) == ["--may", "lock:b/", "--may", "look:a/"]
+    assert command(looks) == ["--may", "look:a/"]
+    assert command(record(right="look")) == ["--may", "look"]
+
+
+def test_a_wrong_token_needs_no_other_rights():
+    assert command(record(right=UNSET)) is None
+
+
+def test_whoever_proves_nothing_is_told_apart_by_the_address():
+    callers = refused(record("a", identity=None, address=one) for one in ("1.1.1.1", "2.2.2.2"))
+
+    assert [caller.addresses for caller in callers] == [("1.1.1.1",), ("2.2.2.2",)]
+
+
+def test_a_record_from_several_members_counts_once():
+    same = [record(count=3), record(count=5), record(count=4), record(number=2, count=7)]
+
+    assert sorted(one.count for one in merged(same)) == [5, 7]
+
+
+def test_a_joiner_in_a_name_gets_into_the_command():
+    (caller,) = refused([record(plain("a\u200cb/job"))])
+
+    assert caller.create.endswith(r"""--may 'lock:a'"$(printf '\342\200\214')"'b/'""")
 
 
 def test_a_right_applies_to_its_own_prefix_or_to_those_for_all():

@@ -1,13 +1,39 @@
-"""What the doctor makes of what it saw of the cluster: one fact each, and its sentence."""
+"""What the doctor makes of what it has collected: the cluster, the way to it, the machines."""
+
+from datetime import timedelta
 
 import msgspec
 import pytest
 
-from gorilla.cli.cluster.checks import check_cluster
-from gorilla.cli.cluster.evidence import Address, Certificate, RoundTrips
+from gorilla.cli.cluster import checks
+from gorilla.cli.cluster.checks import (
+    check_cluster,
+    check_endpoints,
+    check_machines,
+    rate_of,
+    wall_offset_of,
+)
+from gorilla.cli.cluster.evidence import Address, Certificate, RoundTrips, WaitResult
+from gorilla.daemon.commands import doctor as examining
+from gorilla.diagnosis.checks import FREE_BYTES_MIN
 from gorilla.diagnosis.findings import Check, Grade, Verdict, diagnosis
+from gorilla.domain import limits
 from gorilla.wire.cluster import HistoryHealthBody, SnapshotHealthBody
-from tests.support.cli.doctor_cases import every, evidence, fields_of, found, node, silent, three
+from tests.support.cli.cluster_views import certificate
+from tests.support.cli.doctor_cases import (
+    NOW,
+    WALL_S,
+    balancer,
+    every,
+    evidence,
+    fields_of,
+    found,
+    look,
+    node,
+    silent,
+    three,
+    worst,
+)
 
 
 def test_a_healthy_cluster_has_nothing_but_good_findings():
@@ -256,3 +282,220 @@ def test_a_member_without_a_vote_is_missing_in_the_quorum():
     [(grade, _, text), *_] = found(check_cluster(seen), Check.QUORUM)
     assert grade == "bad"
     assert "1 of 3 members" in text
+
+
+def test_a_balancer_that_reaches_several_nodes_is_fine_and_one_that_does_not_is_told():
+    good = found(check_endpoints(evidence(balancer("n1", "n2", "n1"))), Check.BALANCER)
+    one = found(check_endpoints(evidence(balancer("n1", "n1", "n1"))), Check.BALANCER)
+    alone = evidence(balancer("n1", "n1", samples=(look(count=1),)))
+
+    assert [grade for grade, _, _ in good] == ["ok"]
+    assert one[0][2] == "It is not a member's address, and n1 alone answered 3 requests."
+    assert found(check_endpoints(alone), Check.BALANCER)[0][0] == "ok"
+
+
+def test_each_node_tells_of_its_certificate_and_of_one_that_it_cannot_use():
+    nodes = three(certificate=certificate(40))
+    nodes[1] = node("n2", certificate=certificate(6, refused="2025-05-04T09:00:00"))
+
+    told = found(check_endpoints(evidence(*nodes)), Check.TLS)
+
+    assert [(grade, about) for grade, about, _ in told] == [
+        ("ok", "n1"),
+        ("bad", "n2"),
+        ("bad", "n2"),
+        ("ok", "n3"),
+    ]
+    assert "ends in 6 days" in told[1][2]
+    assert "can't use its renewed certificate since 2025-05-04T09:00:00 UTC" in told[2][2]
+
+
+def test_a_node_without_tls_among_others_with_it_is_told():
+    nodes = [node("n1", certificate=certificate(40)), node("n2"), node("n3")]
+
+    told = found(check_endpoints(evidence(*nodes)), Check.TLS)
+
+    assert [(grade, about) for grade, about, _ in told] == [
+        ("ok", "n1"),
+        ("warning", "n2"),
+        ("warning", "n3"),
+    ]
+
+
+def test_a_member_is_no_balancer():
+    assert found(check_endpoints(evidence(*three())), Check.BALANCER) == []
+
+
+@pytest.mark.parametrize(
+    ("code", "took_s", "grade"),
+    [
+        ("wait_timeout", 20.01, "ok"),
+        ("wait_timeout", 15.0, "bad"),
+        ("outcome_unknown", 15.0, "bad"),
+    ],
+)
+def test_a_wait_that_is_cut_short_on_its_way_is_bad(code, took_s, grade):
+    passed = WaitResult(asked_s=20.0, took_s=took_s, code=code)
+    seen = evidence(balancer("n1", "n2", waited=passed))
+
+    assert found(check_endpoints(seen), Check.BALANCER)[-1][0] == grade
+
+
+@pytest.mark.parametrize(
+    ("days", "grade"),
+    [(-1, "bad"), (6.9, "bad"), (7.1, "warning"), (29.9, "warning"), (30.1, "ok")],
+)
+def test_a_certificate_is_told_before_it_ends(days, grade):
+    ending = Certificate(ends=NOW + timedelta(days=days))
+    seen = evidence(balancer("n1", "n2", certificate=ending), client_certificate=ending)
+
+    told = found(check_endpoints(seen), Check.TLS)
+
+    assert [one[:2] for one in told] == [
+        (grade, "127.0.0.9:4080"),
+        (grade, "client certificate"),
+    ]
+
+
+def test_a_certificate_that_is_not_accepted_is_bad():
+    refused = Certificate(ends=NOW + timedelta(days=90), failure="it is signed by nobody we know")
+    told = found(check_endpoints(evidence(balancer("n1", certificate=refused))), Check.TLS)
+
+    assert told[0][0] == "bad"
+    assert "signed by nobody we know" in told[0][2]
+
+
+def test_a_token_in_the_clear_and_an_open_file_are_told_but_not_on_loopback():
+    far = node("n1")
+    far = Address(**fields_of(far, url="http://10.0.0.7:4000"))
+    told = evidence(far, node("n2"), has_token=True, open_files=("/etc/x.toml",))
+    near = evidence(*three(), has_token=True)
+
+    about = [
+        name for grade, name, _ in found(check_endpoints(told), Check.SETTINGS) if grade != "ok"
+    ]
+    assert about == ["token", "/etc/x.toml"]
+    assert worst(check_endpoints(near)) is Grade.OK
+
+
+def test_one_endpoint_of_one_node_is_told_and_a_balancer_is_enough():
+    one = found(check_endpoints(evidence(node("n2"))), Check.SETTINGS)
+    enough = found(check_endpoints(evidence(balancer("n1", "n2"))), Check.SETTINGS)
+
+    assert [grade for grade, _, _ in one] == ["ok", "warning"]
+    assert [grade for grade, _, _ in enough] == ["ok"]
+
+
+@pytest.mark.parametrize(
+    ("trips", "grade"),
+    [
+        (RoundTrips(seconds=(0.002, 0.1)), "ok"),
+        (RoundTrips(seconds=(0.3, 0.3, 0.01)), "warning"),
+        (RoundTrips(code="recovering", detail="Wait."), "warning"),
+        (RoundTrips(code="forbidden", detail="No."), "warning"),
+        (RoundTrips(code="no_quorum", detail="No leader."), "bad"),
+    ],
+)
+def test_a_round_trip_is_judged_by_its_median(trips, grade):
+    told = found(check_endpoints(evidence(*three(), trips=trips)), Check.ROUND_TRIP)
+
+    assert [one[0] for one in told] == [grade]
+
+
+@pytest.mark.parametrize(
+    ("uptime", "grade"),
+    [
+        (63.0, "ok"),
+        (63.002, "ok"),
+        (63.010, "bad"),
+        (62.990, "bad"),
+        (60.0, "bad"),
+        (5.0, "warning"),
+    ],
+)
+def test_a_clock_is_as_fast_as_ours_to_a_thousandth(uptime, grade):
+    told = found(check_machines(evidence(node("n1", late={"uptime": uptime}))), Check.CLOCK)
+
+    assert [one[0] for one in told] == [grade]
+
+
+def test_a_slow_network_never_makes_a_clock_look_wrong():
+    seen = look(took_s=0.5), look(at_s=3.0, uptime=63.4, took_s=0.5)
+
+    low, high = rate_of(*seen)
+
+    assert low < 1 < high
+    assert high - low > 0.2
+
+
+def test_rates_are_judged_by_what_a_lease_bears():
+    assert checks.RATE_ERROR_MAX == limits.CLOCK_RATE_PPM / 1e6
+
+
+@pytest.mark.parametrize(("ahead_s", "count"), [(0, 0), (2, 0), (-2, 0), (9, 1), (-9, 1)])
+def test_a_wall_clock_that_is_off_is_a_warning(ahead_s, count):
+    seen = evidence(node("n1", date_s=WALL_S + ahead_s))
+
+    told = [one for one in found(check_machines(seen), Check.CLOCK) if "wall clock" in one[2]]
+
+    assert [grade for grade, _, _ in told] == ["warning"] * count
+
+
+def test_the_offset_of_a_wall_clock_is_narrowed_by_every_look():
+    samples = (look(date_s=WALL_S), look(at_s=0.9, date_s=WALL_S), look(at_s=1.1, date_s=WALL_S))
+
+    low, high = wall_offset_of(samples)
+
+    assert low <= 0 <= high
+    assert high - low < 2.01
+    assert wall_offset_of((look(date_s=None),)) is None
+
+
+def test_nodes_behind_other_addresses_are_looked_at_all_the_same():
+    """Ports of a container, for example: the addresses of the members are of another network."""
+    figures = {"gorilla_data_free_bytes": 5e9}
+    mapped = [
+        Address(
+            **fields_of(node(name), url=f"http://127.0.0.1:{port}", member=None, metrics=figures)
+        )
+        for port, name in ((5001, "n1"), (5002, "n2"), (5003, "n3"))
+    ]
+    hidden = [silent(name, given=False, failure="no way") for name in ("n1", "n2", "n3")]
+
+    findings = every(evidence(*mapped, *hidden))
+
+    assert worst(findings) is Grade.OK
+    assert [about for _, about, _ in found(findings, Check.DISK)] == ["n1", "n2", "n3"]
+    assert found(findings, Check.BALANCER)[0][2] == "Another address of n1."
+
+
+def test_free_space_that_is_not_known_is_not_told():
+    seen = Address(**fields_of(node("n1"), metrics={"gorilla_data_free_bytes": float("nan")}))
+
+    assert found(check_machines(evidence(seen)), Check.DISK) == []
+
+
+@pytest.mark.parametrize(
+    ("free_mib", "grade"), [(100, "bad"), (255, "bad"), (256, "warning"), (1024, "ok")]
+)
+def test_free_space_is_judged_as_on_the_machine_itself(free_mib, grade):
+    figures = {"gorilla_data_free_bytes": free_mib * 1024 * 1024}
+    seen = Address(**fields_of(node("n1"), metrics=figures))
+
+    told = found(check_machines(evidence(seen)), Check.DISK)
+
+    assert [one[0] for one in told] == [grade]
+    assert FREE_BYTES_MIN == examining.FREE_BYTES_MIN
+
+
+def test_a_slow_disk_and_files_that_run_out_are_told():
+    figures = {
+        "gorilla_journal_sync_seconds_sum": 6.0,
+        "gorilla_journal_sync_seconds_count": 100.0,
+        "process_open_fds": 900.0,
+        "process_max_fds": 1024.0,
+    }
+    seen = evidence(Address(**fields_of(node("n1"), metrics=figures)))
+
+    assert "60 ms on average" in found(check_machines(seen), Check.DISK)[0][2]
+    assert "900 of at most 1024" in found(check_machines(seen), Check.RESOURCES)[0][2]
