@@ -64,7 +64,6 @@ class HeldOutside(AlreadyHeld):
     """The lock is held around this program until that ends, so a wait would never succeed."""
 
     def __init__(self, hold: OuterHold) -> None:
-        """Record the hold that is in the way."""
         super().__init__(hold.resource, hold.owner)
         self.args = (hold,)
         self.hold = hold

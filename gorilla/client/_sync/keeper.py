@@ -25,7 +25,7 @@ from gorilla.client.transports.latches import Latch
 log: Final = logging.getLogger("gorilla.client")
 
 STALL_S: Final = 0.01
-"""A pool grows if jobs wait, and none of its threads has taken one for so long (seconds)."""
+"""A pool grows if jobs wait, and all its threads have been busy for so long (seconds)."""
 
 IDLE_S: Final = 2.0
 """A thread of a pool ends after so long without a job (seconds)."""
@@ -146,6 +146,7 @@ class _Pool:
         self.jobs: SimpleQueue[_ThreadJob | None] = SimpleQueue()
         self._name = name
         self._threads: set[threading.Thread] = set()
+        self._busy: set[threading.Thread] = set()
         self._progress_s: float | None = None
         """When a job was last taken, or was first seen waiting."""
 
@@ -157,7 +158,8 @@ class _Pool:
             return False
         if self._progress_s is None:
             self._progress_s = now_s()
-        if not self._threads or now_s() - self._progress_s >= STALL_S:
+        is_stalled = len(self._busy) >= len(self._threads) and now_s() - self._progress_s >= STALL_S
+        if not self._threads or is_stalled:
             # Doubling gets past a thousand jobs that block in ten steps.
             for _ in range(min(waiting, max(1, len(self._threads)))):
                 if not self._add_thread():
@@ -189,10 +191,15 @@ class _Pool:
             job = self.jobs.get(timeout=timeout_s)
         except Empty:
             return False
-        if job is not None:
-            self._progress_s = now_s()
+        if job is None:
+            return False
+        self._progress_s = now_s()
+        self._busy.add(threading.current_thread())
+        try:
             job.run()
-        return job is not None
+        finally:
+            self._busy.discard(threading.current_thread())
+        return True
 
     def stop(self) -> list[threading.Thread]:
         """Let the threads end after the jobs that are there, and return them."""

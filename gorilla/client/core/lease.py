@@ -18,8 +18,6 @@ EXTEND_AFTER: Final = 1 / 3
 
 
 class LeaseState(enum.Enum):
-    """The state of a hold."""
-
     HELD = "held"
     LOST = "lost"
     RELEASED = "released"
@@ -112,7 +110,6 @@ class Hold:
         return None
 
     def released(self) -> None:
-        """Note that it was released."""
         if self.standing is LeaseState.HELD:
             self.standing = LeaseState.RELEASED
 

@@ -147,5 +147,4 @@ async def ask_slice(
 
 
 def sliced(body: B, one: Slice) -> B:
-    """Return the request for one slice."""
     return replace(body, wait=one.wait_s or UNSET, keep_place=one.keep_s or UNSET)

@@ -5,6 +5,8 @@ test-client-hunt` and `make test-client-soak` run the same for longer.
 """
 
 import asyncio
+import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -12,9 +14,11 @@ import uvloop
 
 from gorilla.client import AsyncClient, LockHeld
 from tests.support.client.cluster import Place, cluster, extended, face, new_name, place
+from tests.support.client.faces import face_of
+from tests.support.cluster.nodes import Nodes
 from tests.support.hunts.double_holds import Certain, falling, hunt, overlaps
 from tests.support.hunts.interrupts import hunt as hunt_interrupts
-from tests.support.hunts.soak import FACES, leaks
+from tests.support.hunts.soak import FACES, Figures, leaks
 from tests.support.selection import sized
 from tests.support.waiting import eventually
 
@@ -24,6 +28,8 @@ pytestmark = pytest.mark.e2e
 HUNT_S = sized(8.0, 12.0)
 INTERRUPTS_S = sized(3.0, 6.0)
 CYCLES = 300
+MANY = 10_000
+MANY_LEASE_S = 30
 
 
 async def test_no_lock_is_held_twice_whatever_fails(place: Place, tmp_path: Path):
@@ -70,6 +76,46 @@ async def test_hundreds_of_holds_leave_nothing_in_the_process(face: str, place: 
 
     print(f"\n{warm}\n{end}")
     assert leaks(warm, end) == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+async def test_ten_thousand_locks_are_kept_by_a_few_threads_and_released_by_closing(
+    face: str, tmp_path: Path
+):
+    def acquire(client, number: int):
+        return client.lock(f"many/{number}", timeout=MANY_LEASE_S).acquire()
+
+    nodes = Nodes(tmp_path, 1)
+    try:
+        nodes.start()
+        await nodes.until_ready()
+        url, before = nodes.url(nodes.names[0]), Figures.now(0, 0.0, 0)
+        async with face_of(face, url, attempt_s=None, deadline_s=None) as one:
+            began_s = time.monotonic()
+            held = [await one(lambda c, n=n: acquire(c, n)) for n in range(MANY)]
+            acquired_s, cpu_s = time.monotonic(), time.process_time()
+            threads = tasks = 0
+            while time.monotonic() < acquired_s + 1.2 * MANY_LEASE_S:
+                own = [thread for thread in threading.enumerate() if "gorilla" in thread.name]
+                threads = max(threads, len(own))
+                tasks = max(tasks, len(asyncio.all_tasks()))
+                await asyncio.sleep(0.1)
+            cpu_share = (time.process_time() - cpu_s) / (time.monotonic() - acquired_s)
+            lost = sum(lock.lost is not None for lock in held)
+            end = Figures.now(MANY, 0.0, 0)  # idle connections are kept for longer than this
+            sockets = end.sockets - before.sockets
+            closing_s = time.monotonic()
+        print(
+            f"\n{face}: acquired in {acquired_s - began_s:.0f} s; {threads} threads, "
+            f"{tasks} tasks, {sockets} connections, {end.resident_kib - before.resident_kib} KiB, "
+            f"{cpu_share:.0%} of a core; closed in {time.monotonic() - closing_s:.1f} s"
+        )
+        assert lost == 0
+        assert max(threads, tasks, sockets) <= 20
+        assert nodes.ask(nodes.names[0], "/api/v1/locks", 10.0)["locks"] == []
+    finally:
+        nodes.close()
 
 
 @pytest.mark.parametrize("loop", [asyncio.new_event_loop, uvloop.new_event_loop])

@@ -1,12 +1,15 @@
-"""Both faces of the client with many locks at once, on a real API: few requests for all of them."""
+"""The keeper of both faces on a real API: few requests and threads, and callbacks that block."""
 
 import asyncio
 import contextlib
+import subprocess
+import sys
 import threading
 from typing import Any
 
 import pytest
 
+from gorilla.client import Client
 from tests.support.api.server import running_api, until
 from tests.support.client.faces import FACES, face_of
 
@@ -85,6 +88,107 @@ async def test_whoever_is_asked_for_its_lock_may_let_go_as_it_is_told(kind):
 
         assert api.node.replica.table.holders("job") == ()
         assert held.lost is None
-    assert not [thread for thread in threading.enumerate() if "keeper" in thread.name]
+    await until(lambda: not keeper_threads())
     assert threading.active_count() <= before + 2
     assert not [task for task in asyncio.all_tasks() if "keeper" in task.get_name()]
+
+
+def keeper_threads() -> list[threading.Thread]:
+    return [thread for thread in threading.enumerate() if "keeper" in thread.name]
+
+
+async def test_short_holds_share_one_thread_that_ends_with_their_client():
+    def work(url: str) -> set[threading.Thread]:
+        seen = set()
+        with Client(url) as client, client.lock("long", timeout=600):
+            for _ in range(20):
+                with client.lock("job", timeout=600):
+                    seen.update(keeper_threads())
+        return seen
+
+    async with running_api() as api:
+        earlier = set(keeper_threads())
+        [thread] = await asyncio.to_thread(work, api.base_url) - earlier
+
+        assert api.server.requests == 2 * 21
+        await until(lambda: not thread.is_alive())
+
+
+async def test_callbacks_that_block_delay_neither_extensions_nor_the_news_of_a_loss():
+    may_end, blocked, lost = threading.Event(), set(), set()
+
+    def on_extended(held: Any) -> None:
+        blocked.add(held.resource)
+        may_end.wait(60)
+
+    def on_lost(error: Any) -> None:
+        lost.add(error.resource)
+        may_end.wait(60)
+
+    names = {f"shard/{number}" for number in range(20)}
+    options = {"timeout": 3, "on_extended": on_extended, "on_lost": on_lost}
+    async with running_api() as api, face_of("blocking", api.base_url) as face:
+        try:
+            *gone, kept = await face(lambda c: [c.lock(one, **options).acquire() for one in names])
+            await until(lambda: blocked == names, 20.0)
+            token = kept.token
+            for held in gone:
+                await face(lambda c, name=held.resource: c.force_release(name, "a test"))
+
+            await until(lambda: lost == names - {kept.resource} and kept.token != token, 20.0)
+        finally:
+            may_end.set()
+
+
+async def test_a_request_that_hangs_for_a_long_lease_does_not_cost_a_short_one_its_lock():
+    is_hanging, may_end = threading.Event(), threading.Event()
+    async with running_api() as api, face_of("blocking", api.base_url) as face:
+        long = await face(lambda c: c.lock("long", timeout=600).acquire())
+        short = await face(lambda c: c.lock("short", timeout=3).acquire())
+        io = face.client._requester.io
+        send = io.send
+
+        async def send_or_hang(endpoint, call, timeout_s):
+            if call.method == "PUT" and "/long/" in call.path:
+                is_hanging.set()
+                may_end.wait(60)
+            return await send(endpoint, call, timeout_s)
+
+        io.send = send_or_hang
+        try:
+            long._hold.sent_s -= 600  # so that it is due
+            long.nudge()
+            await until(is_hanging.is_set, 20.0)
+            token = short.token
+
+            await until(lambda: short.token != token, 20.0)
+        finally:
+            may_end.set()
+
+
+SCRIPT_WITHOUT_THREADS = """
+import atexit, sys, threading
+from gorilla.client import Client
+client, extended = Client(sys.argv[1]), threading.Event()
+atexit.register(client.close)
+held = [client.lock("first", timeout=600).acquire()]
+
+def refuse(thread):
+    raise RuntimeError("can't start new thread")
+
+threading.Thread.start = refuse
+held.append(client.lock("second", timeout=3, on_extended=lambda _: extended.set()).acquire())
+print(extended.wait(20))
+"""
+
+
+async def test_holds_are_extended_and_released_at_exit_when_no_more_threads_can_be_started():
+    async with running_api() as api:
+        done = await asyncio.to_thread(
+            subprocess.run,
+            [sys.executable, "-c", SCRIPT_WITHOUT_THREADS, api.base_url],
+            capture_output=True, text=True, timeout=60, check=False,
+        )  # fmt: skip
+
+        assert (done.stdout, done.stderr) == ("True\n", "")
+        assert not (await api.ask("GET", "/api/v1/locks")).json["locks"]
