@@ -37,6 +37,5 @@ class CommandError(Exception):
     """A command can't continue; the message says why and what to do."""
 
     def __init__(self, message: str, code: Exit = Exit.FAILED) -> None:
-        """Store the message and the exit code."""
         super().__init__(message)
         self.code = code

@@ -200,7 +200,6 @@ class DiscoveredKeys:
 
 
 def source_of(config: IssuerConfig) -> KeySource:
-    """Return the source that the configuration names."""
     if not config.keys:
         return DiscoveredKeys(config.issuer)
     return KeyUrl(config.keys) if is_url(config.keys) else KeyFile(config.keys)

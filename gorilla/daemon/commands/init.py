@@ -225,7 +225,6 @@ def _machine(text: str) -> Machine:
 
 
 def _authority(certificates: Path, key: Path) -> Authority:
-    """Return the authority of two files."""
     try:
         return Authority.load(_read(certificates), _read(key))
     except ValueError as error:

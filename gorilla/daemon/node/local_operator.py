@@ -76,7 +76,6 @@ class LocalOperator:
             self._key = key
 
     def accepts(self, proof: str) -> bool:
-        """Return whether ``proof`` is of this kind."""
         return proof.startswith(_KIND)
 
     async def verify(self, proof: str) -> VerifiedProof:

@@ -14,7 +14,6 @@ class ReplicaHistorySource:
     """The node's state as the history sees it: the replica and consensus (a ``HistorySource``)."""
 
     def __init__(self, consensus: Consensus, replica: LockReplica) -> None:
-        """Read from ``consensus`` and ``replica``."""
         self._consensus = consensus
         self._replica = replica
 
@@ -48,7 +47,6 @@ class ReplicaSource:
     """Captures the state of the replica; consensus knows whether this node leads."""
 
     def __init__(self, node: str, consensus: Consensus, replica: LockReplica) -> None:
-        """Capture the state of the node with this name."""
         self._node = node
         self._consensus = consensus
         self._replica = replica
@@ -68,7 +66,6 @@ class ReplicaSource:
         return f"{table.event_counter:016x}{tokens}"
 
     def leads(self) -> bool:
-        """Return whether this node leads now."""
         return self._consensus.view().role is Role.LEADER
 
     def capture(self) -> CapturedState:

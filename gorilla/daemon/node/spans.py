@@ -71,7 +71,6 @@ class _TracedRequest:
     __slots__ = ("commands", "is_over")
 
     def __init__(self) -> None:
-        """Begin without any command."""
         self.commands: list[_CommandTimes] = []
         self.is_over = False
 

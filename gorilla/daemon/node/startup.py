@@ -39,7 +39,6 @@ class StartProgress:
     """The progress of reading a node's data, counted within a ``with`` until the node stops."""
 
     def __init__(self, disk: DirectoryDisk, is_stopped: Callable[[], bool]) -> None:
-        """Read ``disk`` until ``is_stopped`` returns true."""
         self.disk: Final = disk
         self._is_stopped = is_stopped
         self._done = 0

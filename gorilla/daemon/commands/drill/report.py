@@ -95,7 +95,6 @@ class FailedReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 def as_json(report: Report | FailedReport) -> str:
-    """Return the report as a JSON document."""
     return visible_json(msgspec.json.format(msgspec.json.encode(report), indent=2).decode()) + "\n"
 
 
