@@ -71,6 +71,8 @@ class Limit:
     async def acquire(self, permit: Permit, timeout_s: float, *, first: bool = False) -> bool:
         """Queue for it, and return whether it was granted in time; if not, it keeps its place."""
         if permit.wakeup is None:
+            if self.try_acquire(permit):
+                return True
             if not self._queue:
                 self._drop_void()
             self._queue[permit] = permit.wakeup = self._io.wakeup()
