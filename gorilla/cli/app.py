@@ -162,7 +162,6 @@ def _prepare_streams() -> None:
 
 
 def main() -> NoReturn:
-    """Run ``gorilla``."""
     code: int = Exit.INTERRUPTED
     try:
         INTERRUPTS.install()

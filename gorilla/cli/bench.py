@@ -289,8 +289,6 @@ _ENDING: Final = (signal.SIGINT, signal.SIGTERM)
 
 
 class Load(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of a run."""
-
     workload: str
     connections: int
     seconds: float
@@ -387,7 +385,6 @@ class _Run:
             self._failed("unanswered")
 
     def figures(self) -> Figures:
-        """Return the figures so far."""
         until_s = self._ends_s or time.perf_counter()
         seconds = until_s - self._begins_s if self._begins_s else 0.0
         complete = seconds >= self._load.seconds

@@ -26,8 +26,6 @@ from gorilla.wire.problems import PROBLEMS, ProblemCode
 
 
 class Exit(IntEnum):
-    """Exit codes of ``gorilla``."""
-
     OK = 0
     CONFLICT = 1
     USAGE = 2

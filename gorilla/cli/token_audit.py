@@ -248,7 +248,6 @@ def rows(caller: Refused) -> Iterator[Sequence[Cell]]:
 
 
 def act_row(record: AuditRecordBody) -> Sequence[Cell]:
-    """Return the cells of an act."""
     who = record.identity or record.by or "nobody"
     is_done = record.outcome == "done"
     return [

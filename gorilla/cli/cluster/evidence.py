@@ -138,7 +138,6 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def denied(self) -> tuple[Address, ...]:
-        """The addresses that refused this client."""
         return tuple(one for one in self.addresses if one.is_denied)
 
     @property

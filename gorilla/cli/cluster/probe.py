@@ -363,7 +363,6 @@ class Parallel(Generic[T, R]):
     """
 
     def __init__(self, items: Iterable[T], work: Callable[[T], R]) -> None:
-        """Start the threads."""
         self._items = list(items)
         self._work = work
         self._todo = queue.SimpleQueue[int]()

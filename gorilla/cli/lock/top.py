@@ -54,8 +54,6 @@ SAMPLES_MAX: Final = 4_096
 
 
 class ContendedLock(WireBody, frozen=True, kw_only=True):
-    """A lock with waiters."""
-
     resource: str
     holder: str | None
     holders: int
@@ -66,8 +64,6 @@ class ContendedLock(WireBody, frozen=True, kw_only=True):
 
 
 class WaitEntry(WireBody, frozen=True, kw_only=True):
-    """A wait for a lock."""
-
     resource: str
     owner: str
     position: int
@@ -76,8 +72,6 @@ class WaitEntry(WireBody, frozen=True, kw_only=True):
 
 
 class HoldEntry(WireBody, frozen=True, kw_only=True):
-    """A hold of a lock."""
-
     resource: str
     owner: str
     held: float
@@ -115,7 +109,6 @@ class Samples:
         self._waits: dict[int, tuple[str, float]] = {}
 
     def note_event(self, event: StreamBody) -> None:
-        """Add the lengths in a new event."""
         match event:
             case ReleasedEventBody() | ExpiredEventBody() | ForcedEventBody():
                 _keep(self._holds, event.fencing_token, event.resource, event.held)
@@ -125,7 +118,6 @@ class Samples:
                 return
 
     def note_entry(self, entry: HoldEntryBody | WaitEntryBody) -> None:
-        """Add the lengths in an entry of the history."""
         if isinstance(entry, WaitEntryBody):
             return
         held, waited = or_none(entry.held), or_none(entry.waited)

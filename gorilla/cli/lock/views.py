@@ -111,7 +111,6 @@ def time_left(seconds: float) -> Cell:
 
 
 def state(body: LockStateBody) -> tuple[View, ...]:
-    """Format the full state of a lock."""
     views: list[View] = [
         Facts(
             [

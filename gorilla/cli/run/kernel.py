@@ -55,18 +55,15 @@ class Watch:
     """Waits until a file is readable, or until a time on the client's clock."""
 
     def __init__(self) -> None:
-        """Begin without files."""
         self._poll = select.poll()
         self._timer = _timer()
         if self._timer is not None:
             self.add(self._timer)
 
     def add(self, file: int) -> None:
-        """Also wait for ``file``."""
         self._poll.register(file, select.POLLIN)
 
     def remove(self, file: int) -> None:
-        """No longer wait for ``file``."""
         self._poll.unregister(file)
 
     def until(self, at_s: float) -> set[int]:
@@ -85,7 +82,6 @@ class Watch:
         return None
 
     def close(self) -> None:
-        """Close the timer."""
         if self._timer is not None:
             os.close(self._timer)
 
@@ -139,7 +135,6 @@ class Signals:
         return self._read_end
 
     def read(self) -> list[Arrived]:
-        """Return the signals that have arrived."""
         try:
             data = os.read(self._read_end, 32 * _SIGINFO.size)
         except BlockingIOError:

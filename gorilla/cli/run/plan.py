@@ -88,8 +88,6 @@ def timing_of(timeout_s: float, kill_after_s: float | None = None) -> Timing:
 
 
 class Why(enum.StrEnum):
-    """The reason why a command is ended."""
-
     DEADLINE = "deadline"
     """The lease was not extended in time, for whatever reason."""
     LOST = "lost"

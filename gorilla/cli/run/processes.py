@@ -314,7 +314,6 @@ class ProcessTree:
     # -- signals
 
     def signal_command(self, number: int) -> None:
-        """Send a signal to the command only."""
         if not self._is_reaped:
             with contextlib.suppress(OSError):
                 os.kill(self.command, number)

@@ -51,7 +51,6 @@ class Moment(NamedTuple):
 
     @property
     def is_day(self) -> bool:
-        """Whether this is a whole day."""
         return self.ends is not None and self.ends - self.begins > _SECOND
 
 
