@@ -11,6 +11,7 @@ import pytest
 
 from gorilla.client import AsyncClient, Client, LockLost
 from gorilla.client.outer_holds import VARIABLE, HeldOutside, OuterHold, with_inner
+from tests.support.api.direct import answered
 from tests.support.api.server import RunningApi, running_api
 
 LEASE_S = 0.6
@@ -151,7 +152,7 @@ async def test_a_block_extends_its_own_hold_whoever_else_is_in_one():
 
         async def lose(is_lost: asyncio.Event, may_end: asyncio.Event) -> None:
             async with lock as held:
-                await api.node.repairs.force("other", reason="a test")
+                await answered(api.node, "DELETE", "locks/other", reason="a test")
                 with pytest.raises(LockLost):
                     await held.status()
                 is_lost.set()
@@ -173,7 +174,7 @@ async def test_a_lost_lock_is_told_by_its_release():
     async with running_api() as api, AsyncClient(api.base_url) as client:
         lock = client.lock("db", timeout=30)
         await lock.acquire()
-        await api.node.repairs.force("db", reason="a test")
+        await answered(api.node, "DELETE", "locks/db", reason="a test")
         with pytest.raises(LockLost):
             await lock.release()
 

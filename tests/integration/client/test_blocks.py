@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from gorilla.client import AlreadyHeld, AsyncClient, Client, LockHeld, LockLost, WaitTimeout
+from tests.support.api.direct import answered
 from tests.support.api.server import RunningApi, running_api, until
 
 Thread = Callable[..., Any]
@@ -75,7 +76,7 @@ async def test_who_lost_a_lock_does_not_let_go_of_the_next_holders():
         lock = client.lock("db", timeout=30)
         lost, works = request(lock), request(lock)
         await one(next, lost)
-        await api.node.repairs.force("db", reason="it hangs")
+        await answered(api.node, "DELETE", "locks/db", reason="it hangs")
         held = await two(next, works)
 
         with pytest.raises(LockLost):

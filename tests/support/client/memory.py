@@ -21,11 +21,13 @@ from gorilla.client._async.factory import AsyncHolds
 from gorilla.client._async.keeper import TaskKeeper
 from gorilla.client._async.tasks import TaskCleanup, TaskOwners
 from gorilla.client.calls import Call
+from gorilla.client.calls.call import segment
 from gorilla.client.core.owners import Registry
 from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, NotSent, Opened
 from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings
+from tests.support.api.direct import answered
 from tests.support.api.server import dependencies
 from tests.support.service.node import Node
 
@@ -164,7 +166,7 @@ def holders(one: MemoryClient, lock: str = "db") -> list[str]:
 
 async def force(one: MemoryClient, lock: str = "db") -> None:
     """Take a lock away from whoever holds it."""
-    await one.io.node.repairs.force(lock, reason="a test")
+    await answered(one.io.node, "DELETE", f"locks/{segment(lock)}", reason="a test")
 
 
 def tasks() -> set[asyncio.Task[Any]]:

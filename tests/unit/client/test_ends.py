@@ -16,7 +16,7 @@ from gorilla.client.core.runner import run_now
 from gorilla.client.errors import ClosedError, LockLost
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.problems import ProblemCode
-from tests.support.client.memory import Fate, MemoryClient, tasks
+from tests.support.client.memory import Fate, MemoryClient, force, tasks
 from tests.support.client.scripted import ScriptedIo, Step, ok, problem
 from tests.support.service.node import Node, on_virtual_time
 
@@ -105,7 +105,7 @@ async def test_what_is_left_of_several_is_released_after_an_extension_without_an
     await asyncio.sleep(1)
     one.io.fate = lambda _call: Fate.UNANSWERED
     await asyncio.sleep(20)
-    await one.io.node.repairs.force("a", reason="a test")
+    await force(one, "a")
     may_end.set()
     one.io.fate = lambda _call: Fate.SERVED
     await asyncio.wait([block])
@@ -130,7 +130,7 @@ async def test_a_callback_that_will_not_end_does_not_keep_the_block():
 
     async def job() -> None:
         async with one.lock("db", timeout=6, on_lost=on_lost):
-            await one.io.node.repairs.force("db", reason="a test")
+            await force(one, "db")
             await asyncio.sleep(5)
 
     block = asyncio.ensure_future(job())
