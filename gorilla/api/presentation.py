@@ -143,7 +143,7 @@ def _with_more(body: Shown, lease: Lease) -> Shown:
     They are not part of the first call, because Python passes more than 15 keywords by a
     dictionary, which takes longer than everything else.
     """
-    is_plain = lease.slots == EXCLUSIVE and lease.wish is None
+    is_plain = lease.slots == EXCLUSIVE and lease.release_request is None
     if is_plain and not (lease.session or lease.waited_ms or lease.reason):
         return body
     return replace(
@@ -158,7 +158,7 @@ def _with_more(body: Shown, lease: Lease) -> Shown:
 
 
 def _release_requested(lease: Lease) -> ReleaseRequestBody | UnsetType:
-    request = lease.wish
+    request = lease.release_request
     if request is None:
         return UNSET
     return ReleaseRequestBody(

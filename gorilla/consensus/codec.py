@@ -35,7 +35,6 @@ class MemberNode(Node):
     """A member as a node of the library; its hash is the same in every process."""
 
     def __init__(self, member: Member) -> None:
-        """Wrap ``member``."""
         super().__init__(member.id)
         self.member = member
         self._hash = int.from_bytes(member.id.encode()[:8], "big")

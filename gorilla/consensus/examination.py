@@ -18,8 +18,8 @@ from gorilla.consensus.identity import (
     GENESIS_FILE,
     IDENTITY_FILE,
     OPERATOR_KEY_FILE,
+    DirectoryIdentity,
     GenesisRef,
-    Identity,
     IdentityError,
     load,
 )
@@ -124,7 +124,7 @@ class Examination:
 
     # -- identity
 
-    def _identity(self, names: list[str]) -> Identity | None:
+    def _identity(self, names: list[str]) -> DirectoryIdentity | None:
         if IDENTITY_FILE not in names:
             self._no_identity(names)
             return None
@@ -164,7 +164,7 @@ class Examination:
 
     # -- journal
 
-    def _journal(self, identity: Identity | None) -> Recovered | None:
+    def _journal(self, identity: DirectoryIdentity | None) -> Recovered | None:
         if identity is None:
             if segment_numbers(self._disk):
                 self._add(Grade.NOTE, "journal", "not examined, because this needs the identity")
@@ -232,7 +232,7 @@ class Examination:
     # -- snapshots
 
     def _snapshots(
-        self, names: list[str], identity: Identity | None
+        self, names: list[str], identity: DirectoryIdentity | None
     ) -> SnapshotMeta | Finding | None:
         """Check every snapshot; returns the newest, or the finding against that one."""
         newest: SnapshotMeta | Finding | None = None
@@ -242,7 +242,7 @@ class Examination:
             self._add(Grade.OK, "snapshot", "none yet: the journal contains everything")
         return newest
 
-    def _snapshot(self, name: str, identity: Identity | None) -> SnapshotMeta | Finding:
+    def _snapshot(self, name: str, identity: DirectoryIdentity | None) -> SnapshotMeta | Finding:
         try:
             meta, size = self._reader(name).verify_all()
             self._try_to_decode(name, meta)
@@ -280,7 +280,9 @@ class Examination:
 
     # -- the rest
 
-    def _genesis(self, names: list[str], identity: Identity | None, *, has_snapshot: bool) -> None:
+    def _genesis(
+        self, names: list[str], identity: DirectoryIdentity | None, *, has_snapshot: bool
+    ) -> None:
         """Check the state that the cluster began with: it is needed until there is a snapshot."""
         ref = identity.genesis if identity is not None else None
         if ref is None:
@@ -338,14 +340,14 @@ def _is_ours(name: str) -> bool:
     )
 
 
-def _describe(identity: Identity) -> str:
+def _describe(identity: DirectoryIdentity) -> str:
     who = f"node {identity.name}, member {identity.node_id}"
     if not identity.formed:
         return f"{who}; it belongs to no cluster yet"
     return f"{who} of cluster {identity.cluster_id}, formed with {len(identity.members)} members"
 
 
-def _misplaced(name: str, meta: SnapshotMeta, identity: Identity | None) -> str | None:
+def _misplaced(name: str, meta: SnapshotMeta, identity: DirectoryIdentity | None) -> str | None:
     if name != f"snapshot-{meta.index:016d}.snap":
         return f"the file contains snapshot {meta.index}"
     if identity is not None and identity.cluster_id not in (None, meta.cluster_id):

@@ -21,7 +21,6 @@ class ConsensusGate:
     """A ``service.ports.Consensus`` that says "starting" until it is opened."""
 
     def __init__(self, me: Member) -> None:
-        """Stand in for the consensus of ``me``."""
         self._me = me
         self._inner: Consensus | None = None
         self._cluster_id = ""
@@ -82,7 +81,6 @@ class MembershipGate:
     """A ``service.ports.Membership`` that says "starting" until it is opened."""
 
     def __init__(self) -> None:
-        """Begin closed."""
         self._inner: Membership | None = None
 
     def open(self, membership: Membership) -> None:

@@ -57,7 +57,7 @@ class GenesisRef(msgspec.Struct, frozen=True, kw_only=True):
     """In hexadecimal."""
 
 
-class Identity(msgspec.Struct, frozen=True, kw_only=True):
+class DirectoryIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """The identity of one data directory. A field that is set never changes afterwards."""
 
     node_id: str
@@ -89,7 +89,7 @@ class _File(msgspec.Struct, frozen=True, kw_only=True):
     identity: msgspec.Raw = msgspec.Raw()
 
 
-def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> Identity:
+def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> DirectoryIdentity:
     """Return the identity of a data directory; a new one, durable, when it is empty.
 
     Args:
@@ -115,12 +115,12 @@ def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> Ide
             "it has lost its identity, so it may also have forgotten its votes. Bring back the "
             f"whole directory; if it is lost, {MAKE_ANEW}"
         )
-    identity = Identity(node_id=uuid.uuid4().hex, name=name)
+    identity = DirectoryIdentity(node_id=uuid.uuid4().hex, name=name)
     save(disk, identity)
     return identity
 
 
-def load(disk: Readable) -> Identity:
+def load(disk: Readable) -> DirectoryIdentity:
     """Read the identity.
 
     Raises:
@@ -141,12 +141,12 @@ def load(disk: Readable) -> Identity:
     if zlib.crc32(file.identity) != file.crc32:
         raise _unreadable("its checksum does not match")
     try:
-        return msgspec.json.decode(file.identity, type=Identity)
+        return msgspec.json.decode(file.identity, type=DirectoryIdentity)
     except (msgspec.MsgspecError, ValueError) as error:
         raise _unreadable(str(error)) from error
 
 
-def save(disk: Disk, identity: Identity) -> None:
+def save(disk: Disk, identity: DirectoryIdentity) -> None:
     """Make ``identity`` durable, in one step: a crash leaves the old one or the new one.
 
     Raises:
@@ -161,7 +161,7 @@ def save(disk: Disk, identity: Identity) -> None:
     write_atomically(disk, IDENTITY_FILE, [msgspec.json.encode(file) + b"\n"])
 
 
-def _require_name(identity: Identity, name: str) -> None:
+def _require_name(identity: DirectoryIdentity, name: str) -> None:
     if identity.name != name:
         raise IdentityError(
             f"this data directory belongs to node {identity.name}, but this node is configured as "
@@ -169,7 +169,7 @@ def _require_name(identity: Identity, name: str) -> None:
         )
 
 
-def _require_succession(old: Identity, new: Identity) -> None:
+def _require_succession(old: DirectoryIdentity, new: DirectoryIdentity) -> None:
     fixed = [
         field
         for field in new.__struct_fields__

@@ -13,7 +13,13 @@ from typing import Final
 
 from gorilla.consensus.codec import NO_OP, LogEntry
 from gorilla.consensus.disk import DirectoryDisk, DiskInUseError, write_atomically
-from gorilla.consensus.identity import GENESIS_FILE, Identity, IdentityError, load, load_or_create
+from gorilla.consensus.identity import (
+    GENESIS_FILE,
+    DirectoryIdentity,
+    IdentityError,
+    load,
+    load_or_create,
+)
 from gorilla.consensus.ports import Disk
 from gorilla.consensus.raft.roster import encode_members
 from gorilla.consensus.snapshots.format import SnapshotMeta
@@ -68,7 +74,7 @@ def keep_genesis(disk: Disk, chunks: Iterable[bytes]) -> None:
     write_atomically(disk, GENESIS_FILE, [_MAGIC, *pack_chunks(chunks).pieces])
 
 
-def seed_snapshot(disk: Disk, store: SnapshotStore, identity: Identity) -> bool:
+def seed_snapshot(disk: Disk, store: SnapshotStore, identity: DirectoryIdentity) -> bool:
     """Make the genesis of a formed cluster its first local snapshot; True when it was done now.
 
     Safe at any interruption: until the snapshot is published, nothing of the log exists.
@@ -96,7 +102,7 @@ def seed_snapshot(disk: Disk, store: SnapshotStore, identity: Identity) -> bool:
     return True
 
 
-def _genesis_meta(identity: Identity) -> SnapshotMeta:
+def _genesis_meta(identity: DirectoryIdentity) -> SnapshotMeta:
     no_op = bytes((NO_OP,))
     previous: LogEntry = (no_op, GENESIS_INDEX - 1, 0)
     last: LogEntry = (no_op, GENESIS_INDEX, 0)

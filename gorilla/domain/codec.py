@@ -59,7 +59,6 @@ _version_decoder: Final = msgspec.msgpack.Decoder(_Version)
 
 
 def encode_batch(batch: Batch) -> bytes:
-    """Return the bytes of ``batch``."""
     return _encoder.encode(batch)
 
 

@@ -25,7 +25,6 @@ def holder_of(owner: str, identity: str, instance: str = "") -> str:
 
 
 def owner_of(holder: str) -> str:
-    """Return the owner of a holder."""
     return holder.partition(SEPARATOR)[0] if SEPARATOR in holder else holder
 
 

@@ -67,7 +67,7 @@ class Lease(Record, frozen=True):
     """Cluster time of its grant."""
     waited_ms: int = 0
     reason: str = ""
-    wish: ReleaseRequest | None = None
+    release_request: ReleaseRequest | None = None
     """The last request to its holder to release it."""
     is_known: bool = False
     """Whether its holder certainly knows of it, because it was told again or has extended it."""

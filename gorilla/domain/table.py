@@ -78,7 +78,6 @@ class TableReader:
     """Wall time minus cluster time, as last stamped; for display only."""
 
     def __init__(self, state: WorkingState) -> None:
-        """Read from ``state``."""
         self._state = state
         self.access = state.access
         """The access tokens; for reading only."""

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from gorilla.consensus.formation.messages import Formed
-from gorilla.consensus.identity import Identity
+from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.ports import Message
 from gorilla.consensus.remedies import MAKE_ANEW
 
@@ -21,7 +21,7 @@ class Send:
 class Save:
     """Make this identity durable."""
 
-    identity: Identity
+    identity: DirectoryIdentity
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ class Close:
 class Join:
     """This node is a member now: leave formation."""
 
-    identity: Identity
+    identity: DirectoryIdentity
 
 
 @dataclass(frozen=True)
@@ -104,7 +104,7 @@ def bound_to_another(name: str, coordinator: str) -> str:
     )
 
 
-def bound_elsewhere(identity: Identity) -> str:
+def bound_elsewhere(identity: DirectoryIdentity) -> str:
     """Say that this coordinator has itself promised to follow another."""
     return (
         f"it has agreed to form a cluster with another coordinator ({identity.promised_to}) under "
@@ -121,7 +121,7 @@ def lists_differ(theirs: tuple[str, ...], ours: tuple[str, ...]) -> str:
     )
 
 
-def not_in(formed: Formed, me: Identity) -> str:
+def not_in(formed: Formed, me: DirectoryIdentity) -> str:
     """Say that the cluster was formed without this directory."""
     return (
         f"a cluster ({formed.cluster_id}) was formed without this data directory of {me.name}: "
@@ -130,7 +130,7 @@ def not_in(formed: Formed, me: Identity) -> str:
     )
 
 
-def forgotten(formed: Formed, me: Identity) -> str:
+def forgotten(formed: Formed, me: DirectoryIdentity) -> str:
     """Say that this directory was a member already and no longer knows it."""
     return (
         f"{me.name} is a member of cluster {formed.cluster_id}, but its data directory does not "

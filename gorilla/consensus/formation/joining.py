@@ -11,13 +11,13 @@ import msgspec
 
 from gorilla.consensus.formation.actions import AwaitedMember
 from gorilla.consensus.formation.messages import Formed, Invite
-from gorilla.consensus.identity import GenesisRef, Identity
+from gorilla.consensus.identity import DirectoryIdentity, GenesisRef
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.service.ports import Member
 
 
 def why_not_join(
-    me: Identity, genesis: GenesisRef | None, inviter: PeerInfo, invite: Invite
+    me: DirectoryIdentity, genesis: GenesisRef | None, inviter: PeerInfo, invite: Invite
 ) -> str | None:
     """Return why this node must not accept an invitation; None when it may.
 
@@ -45,7 +45,7 @@ def why_not_join(
     return _why_taken(me, genesis)
 
 
-def _why_taken(me: Identity, genesis: GenesisRef | None) -> str | None:
+def _why_taken(me: DirectoryIdentity, genesis: GenesisRef | None) -> str | None:
     if me.promised_to is not None:
         return (
             f"{me.name} has agreed to form another cluster; empty its data directory (it holds no "
@@ -59,14 +59,16 @@ def _why_taken(me: Identity, genesis: GenesisRef | None) -> str | None:
     return None
 
 
-def joined(me: Identity, invite: Invite) -> Identity:
+def joined(me: DirectoryIdentity, invite: Invite) -> DirectoryIdentity:
     """Return the identity of a node that accepts."""
     return msgspec.structs.replace(
         me, cluster_id=invite.cluster_id, members=invite.members, joining=True
     )
 
 
-def waiting_to_be_added(me: Identity, clusters: Iterable[tuple[str, Formed]]) -> AwaitedMember:
+def waiting_to_be_added(
+    me: DirectoryIdentity, clusters: Iterable[tuple[str, Formed]]
+) -> AwaitedMember:
     """Say that a cluster is there and this node is not in it.
 
     Args:
@@ -99,7 +101,7 @@ def waiting_to_be_added(me: Identity, clusters: Iterable[tuple[str, Formed]]) ->
     )
 
 
-def _instead_of(me: Identity, lost: Member) -> str:
+def _instead_of(me: DirectoryIdentity, lost: Member) -> str:
     return (
         f". The cluster knows {me.name} with another data directory ({lost.id}; this one is "
         f'{me.node_id}): bring that one back, or, if it is lost, add this one with "replaces"'

@@ -26,7 +26,7 @@ from gorilla.consensus.formation.actions import (
 from gorilla.consensus.formation.genesis import GenesisFile, describe_genesis
 from gorilla.consensus.formation.messages import Chunk, encode
 from gorilla.consensus.formation.rules import GENESIS_BYTES_MAX, Formation
-from gorilla.consensus.identity import GENESIS_FILE, GenesisRef, Identity, save
+from gorilla.consensus.identity import GENESIS_FILE, DirectoryIdentity, GenesisRef, save
 from gorilla.consensus.peers.handshake import PeerInfo
 from gorilla.consensus.peers.network import LINK_LOST, FormationLinks
 from gorilla.consensus.ports import Disk, Message
@@ -78,7 +78,7 @@ class FormationOptions:
     """
 
 
-def roster(identity: Identity, configured: Sequence[Member]) -> tuple[Member, ...]:
+def roster(identity: DirectoryIdentity, configured: Sequence[Member]) -> tuple[Member, ...]:
     """Return the first voters of the cluster, with today's addresses where they are configured.
 
     Nothing else of the configuration counts once the cluster is formed.
@@ -95,12 +95,12 @@ def roster(identity: Identity, configured: Sequence[Member]) -> tuple[Member, ..
 
 
 async def form(
-    identity: Identity,
+    identity: DirectoryIdentity,
     disk: Disk,
     initial_members: Sequence[Member],
     network: FormationNetwork,
     options: FormationOptions | None = None,
-) -> Identity:
+) -> DirectoryIdentity:
     """Return this node's identity once it belongs to a cluster; at once when it does already.
 
     Waits as long as it takes for the other members (cancel it to stop). From then on, and also on
@@ -147,7 +147,9 @@ async def form(
         run.stop()
 
 
-async def _report_until_joined(run: "_Run", disk: Disk, options: FormationOptions) -> Identity:
+async def _report_until_joined(
+    run: "_Run", disk: Disk, options: FormationOptions
+) -> DirectoryIdentity:
     shown: tuple[AwaitedMember, ...] = ()
     while not run.joined.done():
         await run.until_due(REPORT_EVERY_S)
@@ -171,7 +173,7 @@ async def _report_until_joined(run: "_Run", disk: Disk, options: FormationOption
     return run.joined.result()
 
 
-def _require_listed(identity: Identity, members: Sequence[Member]) -> None:
+def _require_listed(identity: DirectoryIdentity, members: Sequence[Member]) -> None:
     names = [member.name for member in members]
     if len(set(names)) != len(names):
         raise FormationError(f"two members have the same name: {', '.join(names)}")
@@ -182,7 +184,7 @@ def _require_listed(identity: Identity, members: Sequence[Member]) -> None:
 
 
 def _require_coordinator_for_genesis(
-    identity: Identity, disk: Disk, members: Sequence[Member]
+    identity: DirectoryIdentity, disk: Disk, members: Sequence[Member]
 ) -> None:
     first = members[0].name
     # A node that has promised may have fetched its genesis and stopped before it joined.
@@ -205,7 +207,7 @@ class _Run:
         configured: Sequence[Member],
         network: FormationNetwork,
     ) -> None:
-        self.joined: asyncio.Future[Identity] = asyncio.get_running_loop().create_future()
+        self.joined: asyncio.Future[DirectoryIdentity] = asyncio.get_running_loop().create_future()
         self._rules = rules
         self._disk = disk
         self._configured = configured

@@ -56,7 +56,7 @@ from gorilla.consensus.formation.messages import (
     decode,
     encode,
 )
-from gorilla.consensus.identity import GenesisRef, Identity
+from gorilla.consensus.identity import DirectoryIdentity, GenesisRef
 from gorilla.consensus.peers.handshake import PeerInfo, Reason
 from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FEATURE_LEVEL
@@ -101,7 +101,7 @@ class Formation:
 
     def __init__(
         self,
-        identity: Identity,
+        identity: DirectoryIdentity,
         members: Sequence[Member],
         new_cluster_id: Callable[[], str],
         genesis: GenesisRef | None = None,

@@ -7,13 +7,13 @@ from gorilla.consensus.journal.errors import (
     JournalInvariantError,
 )
 from gorilla.consensus.journal.journal import Journal
-from gorilla.consensus.journal.records import Entry
+from gorilla.consensus.journal.records import JournalEntry
 from gorilla.consensus.journal.recovery import RecoveryReport
 
 __all__ = [
     "CorruptJournalError",
-    "Entry",
     "Journal",
+    "JournalEntry",
     "JournalError",
     "JournalFailedError",
     "JournalInvariantError",

@@ -19,8 +19,8 @@ from gorilla.consensus.journal.log import Log
 from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.journal.records import (
     FRAME_BYTES_MAX,
-    Entry,
     Forget,
+    JournalEntry,
     Record,
     Reset,
     SetCommit,
@@ -39,7 +39,7 @@ class Journal(LibraryJournal):
     """Log entries, term, vote and commit hint of one member.
 
     The *view* is the list of entries that the library sees; positions count from its first. Once
-    the journal is closed or has failed, every method but ``_destroy`` raises JournalFailedError.
+    the journal is closed or has failed, every method but ``close`` raises JournalFailedError.
 
     Attributes:
         before_forget: Called before entries are dropped in favour of a snapshot, which must be
@@ -164,10 +164,10 @@ class Journal(LibraryJournal):
             self._forget_below(self._entries[keep_from][1])
 
     @overload
-    def __getitem__(self, item: int) -> Entry: ...
+    def __getitem__(self, item: int) -> JournalEntry: ...
     @overload
-    def __getitem__(self, item: slice) -> list[Entry]: ...
-    def __getitem__(self, item: int | slice) -> Entry | list[Entry]:
+    def __getitem__(self, item: slice) -> list[JournalEntry]: ...
+    def __getitem__(self, item: int | slice) -> JournalEntry | list[JournalEntry]:
         """Return the entry at a position, or those of a slice."""
         if self._failure is not None:
             self._refuse()
@@ -179,7 +179,7 @@ class Journal(LibraryJournal):
             self._refuse()
         return len(self._entries)
 
-    def _destroy(self) -> None:
+    def close(self) -> None:
         """Sync and close; after a failure only close."""
         try:
             if self._failure is None:
@@ -187,6 +187,8 @@ class Journal(LibraryJournal):
         finally:
             self._failure = self._failure or "it is closed"
             self._segments.close()
+
+    _destroy = close  # the library's name for it
 
     # -- called by the library: term, vote, commit index
 
@@ -267,7 +269,7 @@ class Journal(LibraryJournal):
         position = index - self._log.first_index
         return self._entries[position][2] if 0 <= position < len(self._entries) else None
 
-    def entries_from(self, index: int) -> list[Entry]:
+    def entries_from(self, index: int) -> list[JournalEntry]:
         """Return the entries from ``index`` on.
 
         Raises:
@@ -306,7 +308,7 @@ class Journal(LibraryJournal):
                 f"the journal can't be written: {error_text(error)}"
             ) from error
 
-    def align(self, prev: Entry, last: Entry) -> None:
+    def align(self, prev: JournalEntry, last: JournalEntry) -> None:
         """Make the view start exactly at the two last entries of the snapshot, at start-up.
 
         Later entries are kept if they follow on from these two. A log that is older or conflicts is
@@ -356,7 +358,7 @@ class Journal(LibraryJournal):
     def _refuse(self) -> NoReturn:
         raise JournalFailedError(f"the journal can't be used: {self._failure}")
 
-    def _refuse_misfit(self, snapshot: tuple[Entry, Entry] | None) -> None:
+    def _refuse_misfit(self, snapshot: tuple[JournalEntry, JournalEntry] | None) -> None:
         problem = self._usable.misfit(snapshot)
         if problem is not None:
             raise CorruptJournalError(self._segments.oldest, 0, problem)

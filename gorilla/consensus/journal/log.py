@@ -11,8 +11,8 @@ from gorilla.consensus.journal.records import (
     Append,
     Checkpoint,
     Close,
-    Entry,
     Forget,
+    JournalEntry,
     Record,
     Reset,
     SetCommit,
@@ -32,7 +32,7 @@ class Log:
     __slots__ = ("bytes_held", "commit", "entries", "first_index", "missing_to", "term", "vote")
 
     def __init__(self) -> None:
-        self.entries: Final[list[Entry]] = []
+        self.entries: Final[list[JournalEntry]] = []
         self.first_index = 0
         self.missing_to = 0
         self.term = 0
@@ -45,11 +45,11 @@ class Log:
         """The largest index; 0 when there is none."""
         return self.entries[-1][1] if self.entries else self.missing_to
 
-    def holds(self, prev: Entry, last: Entry) -> bool:
+    def holds(self, prev: JournalEntry, last: JournalEntry) -> bool:
         """Return whether two consecutive entries are in it, by index and term."""
         return [entry[1:] for entry in self._pair(prev[1])] == [prev[1:], last[1:]]
 
-    def misfit(self, snapshot: tuple[Entry, Entry] | None) -> str | None:
+    def misfit(self, snapshot: tuple[JournalEntry, JournalEntry] | None) -> str | None:
         """Return why the log can't follow a snapshot with these last two entries, else None.
 
         Without a snapshot it must begin at entry 1; with one, not after it.
@@ -67,7 +67,7 @@ class Log:
                 problem = is_other and f"its entry {prev[1]} or {last[1]} differs"
         return f"the log does not match the snapshot: {problem}, {against}" if problem else None
 
-    def _pair(self, index: int) -> list[Entry]:
+    def _pair(self, index: int) -> list[JournalEntry]:
         position = index - self.first_index
         return self.entries[position : position + 2] if position >= 0 else []
 

@@ -46,7 +46,7 @@ _KIND_RESET: Final = 5
 _KIND_FORGET: Final = 6
 _KIND_CLOSE: Final = 7
 
-Entry = tuple[bytes, int, int]
+JournalEntry = tuple[bytes, int, int]
 """A log entry as PySyncObj has it: command, index, term."""
 
 
@@ -134,7 +134,6 @@ def frame_seed(node: str) -> int:
 
 
 def encode_frame(magic: bytes, sequence: int, payload: bytes, seed: int = 0) -> bytes:
-    """Return the bytes of a frame."""
     crc = zlib.crc32(payload, zlib.crc32(_CHECKED.pack(sequence, len(payload)), seed))
     return FRAME.pack(magic, sequence, len(payload), crc) + payload
 
@@ -210,7 +209,6 @@ def entry_head(command: bytes, index: int, term: int) -> bytes:
 
 
 def encode_record(record: Record) -> bytes:
-    """Return the bytes of a record."""
     kind, body = _encode_body(record)
     return _RECORD.pack(len(body), kind) + body
 

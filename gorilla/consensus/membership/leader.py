@@ -12,12 +12,12 @@ from gorilla.consensus.driver import Driver
 from gorilla.consensus.membership.draining import Draining
 from gorilla.consensus.membership.messages import (
     Answer,
+    ChangeDone,
+    ChangeRefused,
     ChangeRequest,
-    Done,
     Moved,
     NotFound,
     NotLeading,
-    Refused,
     Unsure,
 )
 from gorilla.consensus.membership.plan import (
@@ -79,7 +79,7 @@ class LeaderChanges:
             change, task = self._current
             if asked.resumed and change == asked.change:
                 return await asyncio.shield(task)
-            return Refused(
+            return ChangeRefused(
                 Why.UNDER_WAY,
                 "another change of the cluster is in progress: try again when it is finished",
             )
@@ -107,7 +107,7 @@ class LeaderChanges:
             answer = await self.make(
                 ChangeRequest(change=change, force=False, dry_run=False, left_s=HAND_OVER_S_MAX)
             )
-            if isinstance(answer, Refused):
+            if isinstance(answer, ChangeRefused):
                 log.warning(
                     "this drained node is the leader, and can't hand over leadership: %s",
                     answer.message,
@@ -118,7 +118,7 @@ class LeaderChanges:
         try:
             return await self._planned(asked, deadline_s)
         except ChangeRefusedError as error:
-            return Refused(error.reason, str(error))
+            return ChangeRefused(error.reason, str(error))
         except MemberNotFoundError as error:
             return NotFound(str(error))
 
@@ -129,14 +129,14 @@ class LeaderChanges:
             if asked.resumed:
                 if is_in_force(sight, change) or _has_moved(asked, sight):
                     members = tuple(one.member for one in sight.members)
-                    return Done(Plan((), members).report(done=True))
+                    return ChangeDone(Plan((), members).report(done=True))
                 change, done = as_resumed(sight, change)
             try:
                 plan_ = plan(sight, change, force=asked.force)
             except ChangeRefusedError as error:
                 raise ChangeRefusedError(error.reason, with_done(error, done)) from error
             if asked.dry_run:
-                return Done(plan_.report(done=False))
+                return ChangeDone(plan_.report(done=False))
             return await self._carry_out(plan_, deadline_s, done)
 
     # -- looking
@@ -202,7 +202,7 @@ class LeaderChanges:
             done += (str(step),)
             if isinstance(step, HandOver) and number < len(plan_.steps):
                 return Moved(done)
-        return Done(msgspec.structs.replace(plan_.report(done=True), steps=done))
+        return ChangeDone(msgspec.structs.replace(plan_.report(done=True), steps=done))
 
     async def _take(self, step: Step, deadline_s: float) -> bool:
         """Take a step; returns whether it was seen to the end."""

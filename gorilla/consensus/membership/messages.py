@@ -26,7 +26,7 @@ class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Member id of the leader that was asked first."""
 
 
-class Done(msgspec.Struct, frozen=True, tag="done"):
+class ChangeDone(msgspec.Struct, frozen=True, tag="done"):
     """The change was made; or, for a dry run, this is what it would be."""
 
     report: ChangeReport
@@ -38,7 +38,7 @@ class Moved(msgspec.Struct, frozen=True, tag="moved"):
     steps: tuple[str, ...]
 
 
-class Refused(msgspec.Struct, frozen=True, tag="refused"):
+class ChangeRefused(msgspec.Struct, frozen=True, tag="refused"):
     """The change must not be made."""
 
     reason: str
@@ -59,7 +59,7 @@ class Unsure(msgspec.Struct, frozen=True, tag="unsure"):
     """The change was proposed, and its end was not seen."""
 
 
-Answer = Done | Moved | Refused | NotFound | NotLeading | Unsure
+Answer = ChangeDone | Moved | ChangeRefused | NotFound | NotLeading | Unsure
 
 _encode = msgspec.msgpack.Encoder().encode
 _asked = msgspec.msgpack.Decoder(ChangeRequest)

@@ -17,12 +17,12 @@ from gorilla.consensus.membership.messages import (
     DRAIN,
     DRAINING,
     Answer,
+    ChangeDone,
+    ChangeRefused,
     ChangeRequest,
-    Done,
     Moved,
     NotFound,
     NotLeading,
-    Refused,
     decode_answer,
     decode_asked,
     encode,
@@ -30,6 +30,7 @@ from gorilla.consensus.membership.messages import (
 from gorilla.consensus.membership.plan import pinned
 from gorilla.consensus.peers.network import PeerAccess
 from gorilla.consensus.ports import Message
+from gorilla.service.background import is_set_within
 from gorilla.service.errors import (
     ChangeRefusal as Why,
     ChangeRefusedError,
@@ -99,10 +100,7 @@ class ClusterChanges:
         """Keep a drained node from leading, until ``stop`` is set or it is cancelled."""
         while not stop.is_set():
             await self._leading.step_down()
-            try:
-                await asyncio.wait_for(stop.wait(), STEP_DOWN_EVERY_S)
-            except TimeoutError:
-                continue
+            await is_set_within(stop, STEP_DOWN_EVERY_S)
 
     async def change(
         self, change: Change, *, force: bool, dry_run: bool, deadline_s: float
@@ -172,10 +170,12 @@ class ClusterChanges:
         try:
             asked = decode_asked(message["asked"])
         except msgspec.MsgspecError as error:
-            self._answer(peer, number, Refused(Why.UNSUPPORTED, f"the leader can't do it: {error}"))
+            self._answer(
+                peer, number, ChangeRefused(Why.UNSUPPORTED, f"the leader can't do it: {error}")
+            )
             return
         if len(self._serving) >= SERVED_MAX:
-            self._answer(peer, number, Refused(Why.UNDER_WAY, "too many changes are waiting"))
+            self._answer(peer, number, ChangeRefused(Why.UNDER_WAY, "too many changes are waiting"))
             return
         task = self._loop.create_task(self._serve(peer, number, asked))
         self._serving.add(task)
@@ -221,7 +221,7 @@ class ClusterChanges:
                 view.me.name,
             }
             if is_mine and not future.done():
-                future.set_result(Done(report))
+                future.set_result(ChangeDone(report))
 
 
 def _concluded(answer: Answer | None, steps: tuple[str, ...]) -> ChangeReport | None:
@@ -233,9 +233,9 @@ def _concluded(answer: Answer | None, steps: tuple[str, ...]) -> ChangeReport | 
 
     """
     match answer:
-        case Done(report=report):
+        case ChangeDone(report=report):
             return msgspec.structs.replace(report, steps=(*steps, *report.steps))
-        case Refused(reason=reason, message=message):
+        case ChangeRefused(reason=reason, message=message):
             raise ChangeRefusedError(reason, with_done(message, steps))
         case NotFound(message=message):
             raise MemberNotFoundError(with_done(message, steps))

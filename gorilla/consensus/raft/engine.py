@@ -28,7 +28,7 @@ from gorilla.consensus.raft.leader import CommitNotes, LeaderSide, Offer
 from gorilla.consensus.raft.library import GuardedTransport, RaftCore
 from gorilla.consensus.raft.links import Links
 from gorilla.consensus.raft.outbox import Outbox
-from gorilla.consensus.raft.reads import Done, PendingReads
+from gorilla.consensus.raft.reads import OnReadPoint, PendingReads
 from gorilla.consensus.raft.roster import Roster, RosterLog, Voters
 from gorilla.consensus.raft.roster_changes import RosterSide
 from gorilla.consensus.raft.settings import EngineSettings
@@ -229,7 +229,7 @@ class Engine:
         """Return whether the offer that was just taken needs no turn of its own."""
         return not self._outbox and self._leading.is_patient(self._now())
 
-    def read(self, done: Done, deadline: float) -> None:
+    def read(self, done: OnReadPoint, deadline: float) -> None:
         """Ask for a linearizable read; ``done`` gets the point, or None at the deadline."""
         self._reads.add(done, deadline)
 

@@ -211,7 +211,6 @@ class RaftCore(SyncObj):
         on_roster: Callable[[int, RosterChange], None],
         on_change: Callable[[], None],
     ) -> None:
-        """Start from the journal."""
         self.enter(now)
         self.election_deadline = math.inf
         """Time of the next election (this node's clock, seconds); the library sets it."""

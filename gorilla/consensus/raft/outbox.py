@@ -39,7 +39,6 @@ class Outbox:
         self._until_stamps.pop(peer, None)
 
     def put(self, peer: str, message: Message) -> None:
-        """Keep a message for ``peer``."""
         self._messages.append((peer, message))
 
     def flush(self) -> None:

@@ -13,7 +13,7 @@ import msgspec
 from gorilla.consensus.raft.guards import is_majority
 from gorilla.service.ports import ReadPoint
 
-Done = Callable[[ReadPoint | None], None]
+OnReadPoint = Callable[[ReadPoint | None], None]
 Confirm = Callable[[ReadPoint | None], None]
 
 RESEND_S = 0.5
@@ -94,7 +94,7 @@ class LeaderRounds:
 
 
 class _Request(msgspec.Struct):
-    done: Done
+    done: OnReadPoint
     deadline: float
 
 
@@ -108,7 +108,7 @@ class PendingReads:
         self._confirmed: list[tuple[ReadPoint, _Request]] = []
         self._number = first_number
 
-    def add(self, done: Done, deadline: float) -> None:
+    def add(self, done: OnReadPoint, deadline: float) -> None:
         """Ask for a read point until ``deadline`` (this node's monotonic clock, seconds)."""
         sent = sum(len(requests) for _, requests in self._sent.values())
         count = len(self._unsent) + sent + len(self._confirmed)

@@ -102,7 +102,6 @@ class RosterLog:
     def __init__(
         self, roster: Roster, index: int, entries: Callable[[], Sequence[LogEntry]]
     ) -> None:
-        """Begin with ``roster`` as of ``index``; ``entries`` returns the log."""
         self._roster = roster
         self._entries = entries
         self.index = index

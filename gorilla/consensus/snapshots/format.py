@@ -37,7 +37,7 @@ _END: Final = struct.Struct("<QQ32s")
 _COMPRESSION: Final = 1
 _READ_BYTES: Final = 1024 * 1024
 
-Entry = tuple[bytes, int, int]
+BoundaryEntry = tuple[bytes, int, int]
 """A log entry: command, index, term."""
 
 Read = Callable[[int, int], bytes]
@@ -73,9 +73,9 @@ class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
     index: int
     """Log index of the last entry that is applied in it."""
     term: int
-    last: Entry
+    last: BoundaryEntry
     """That entry."""
-    previous: Entry
+    previous: BoundaryEntry
     """The entry before it."""
     members: bytes
     """The configuration as of ``index``, opaque here."""

@@ -18,9 +18,9 @@ from gorilla.consensus.remedies import START_LATER
 from gorilla.consensus.snapshots.format import (
     CHUNK_BYTES_MAX,
     KIND_CHUNK,
+    BoundaryEntry,
     CorruptSnapshotError,
     Encoder,
-    Entry,
     Reader,
     SnapshotError,
     SnapshotMeta,
@@ -31,8 +31,8 @@ from gorilla.domain.versions import ClusterVersionError
 __all__ = [
     "CHUNK_BYTES_MAX",
     "SNAPSHOT_BYTES_MAX",
+    "BoundaryEntry",
     "CorruptSnapshotError",
-    "Entry",
     "Snapshot",
     "SnapshotError",
     "SnapshotFailedError",

@@ -156,8 +156,8 @@ def _check_empty(data_dir: Path) -> None:
 
     An interrupted restore may be repeated, and a node that waited for a cluster has no data.
     """
-    from gorilla.consensus.identity import (
-        IdentityError,  # noqa: PLC0415
+    from gorilla.consensus.identity import (  # noqa: PLC0415
+        IdentityError,
     )
 
     unfinished = {LOCK_NAME, IDENTITY_FILE, IDENTITY_FILE + PART_SUFFIX, GENESIS_FILE + PART_SUFFIX}

@@ -24,7 +24,7 @@ from gorilla.consensus.driver import Driver
 from gorilla.consensus.formation.actions import public_reason
 from gorilla.consensus.formation.node import FormationError, FormationOptions, form, roster
 from gorilla.consensus.gate import ConsensusGate, MembershipGate
-from gorilla.consensus.identity import Identity, IdentityError, load_or_create
+from gorilla.consensus.identity import DirectoryIdentity, IdentityError, load_or_create
 from gorilla.consensus.journal import CorruptJournalError, Journal, JournalFailedError
 from gorilla.consensus.membership.requests import ClusterChanges
 from gorilla.consensus.peers.handshake import require_protection
@@ -222,7 +222,7 @@ class NodeProcess:
             await services.close()
             await network.close()
             if journal is not None:
-                journal._destroy()  # noqa: SLF001  the library's name for closing
+                journal.close()
 
     # -- parts
 
@@ -235,7 +235,7 @@ class NodeProcess:
             *(keep_running(name, partial(run, self._stop)) for name, run in tasks.items())
         )
 
-    def _network(self, me: Member, identity: Identity) -> PeerNetwork:
+    def _network(self, me: Member, identity: DirectoryIdentity) -> PeerNetwork:
         configured, secret = self._configured_members(), self._config.cluster.secret
         options = peer_options(self._config, self._member, self._version)
         return PeerNetwork(me, identity.cluster_id, secret, lambda: configured, options=options)
@@ -245,12 +245,12 @@ class NodeProcess:
 
     async def _form(
         self,
-        identity: Identity,
+        identity: DirectoryIdentity,
         disk: DirectoryDisk,
         network: PeerNetwork,
         services: Services,
         gate: ConsensusGate,
-    ) -> Identity:
+    ) -> DirectoryIdentity:
         options = FormationOptions(
             progress=lambda waiting: gate.explain(public_reason(waiting)),
             objection=partial(objection, self._config, services.archive, disk, self._clock),
@@ -268,7 +268,7 @@ class NodeProcess:
 
     async def _start_consensus(
         self,
-        identity: Identity,
+        identity: DirectoryIdentity,
         reading: StartProgress,
         journal: Journal,
         services: Services,

@@ -13,7 +13,7 @@ from typing import Final
 from gorilla.config import ClusterConfig
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.formation.actions import AwaitedMember
-from gorilla.consensus.identity import Identity
+from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.raft.compaction import LocalState, read_local
@@ -81,7 +81,7 @@ def log_progress(starting: Callable[[], str | None]) -> Recurring:
 def open_journal(
     reading: StartProgress,
     config: ClusterConfig,
-    identity: Identity,
+    identity: DirectoryIdentity,
     on_sync: Callable[[float], None],
 ) -> Journal:
     """Read the journal; ``on_sync`` receives the duration of each later sync (seconds).
@@ -108,7 +108,7 @@ def open_journal(
 
 
 def open_snapshots(
-    reading: StartProgress, identity: Identity, replica: Replica
+    reading: StartProgress, identity: DirectoryIdentity, replica: Replica
 ) -> tuple[SnapshotStore, LocalState | None]:
     """Read a member's local snapshot; ``replica`` decodes it and is not changed.
 

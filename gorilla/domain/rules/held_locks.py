@@ -163,9 +163,9 @@ def held_refusal(state: WorkingState, lease: Lease, named: str = "") -> Held:
 def ask_release(state: WorkingState, command: AskRelease) -> Fresh:
     """Ask the holders of a lock to release it: record the request in their leases."""
     leases = state.records.holders(command.lock)
-    wish = ReleaseRequest(command.by, command.reason, state.wall_ms)
+    request = ReleaseRequest(command.by, command.reason, state.wall_ms)
     for lease in leases:
-        state.replace(lease, msgspec.structs.replace(lease, wish=wish))
+        state.replace(lease, msgspec.structs.replace(lease, release_request=request))
         fields = (*state.number(lease.lock, lease.holder), lease.fencing_token)
         state.record(ReleaseAsked(*fields, command.by, command.reason))
     return ReleaseRequested(tuple(owner_of(lease.holder) for lease in leases))
@@ -213,7 +213,7 @@ def extended(
         old.granted_ms,
         old.waited_ms,
         old.reason,
-        old.wish,
+        old.release_request,
         # A holder that extends a lease knows of it.
         True,  # noqa: FBT003
     )

@@ -21,7 +21,6 @@ from gorilla.domain.state.working_state import Used, WorkingState
 
 
 def open_session(state: WorkingState, command: OpenSession) -> Fresh:
-    """Open a session."""
     known = state.sessions.get(command.session)
     if known is not None:
         return SessionAlive(known, remaining_ms(state.now_ms, known.expires_at_ms))

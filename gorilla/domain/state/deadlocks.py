@@ -40,7 +40,6 @@ class Steps:
     __slots__ = ("left",)
 
     def __init__(self, left: int) -> None:
-        """Start with ``left`` steps."""
         self.left = left
 
     def take(self, places: int = 1) -> None:

@@ -47,7 +47,6 @@ class LockNames:
             self._merge()
 
     def remove(self, name: str) -> None:
-        """Remove a name that is in the set."""
         if name in self._added:
             del self._added[name]
             return
@@ -298,7 +297,6 @@ class LockRecords:
         return [lease for record in self._parts[number].values() for lease in record.holders]
 
     def count(self, prefix: str) -> int:
-        """Return how many locks in use start with ``prefix``."""
         return self._names.count(prefix)
 
     def freeze(self) -> FrozenRecords:

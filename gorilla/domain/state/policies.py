@@ -23,7 +23,6 @@ class Policies:
         self._measure()
 
     def __len__(self) -> int:
-        """Return the number of policies."""
         return len(self._policies)
 
     def __iter__(self) -> Iterator[Policy]:

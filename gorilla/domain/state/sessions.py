@@ -18,7 +18,6 @@ class Sessions:
             self.add(session)
 
     def __len__(self) -> int:
-        """Return the number of sessions."""
         return len(self._sessions)
 
     def get(self, session_id: str) -> Session | None:
@@ -30,7 +29,6 @@ class Sessions:
         return self._sessions[self._ids[number]]
 
     def add(self, session: Session) -> None:
-        """Add a session."""
         self._sessions[session.id] = session
         self._ids[session.number] = session.id
 
@@ -55,7 +53,6 @@ class Sessions:
             del self._leases[lease.session]
 
     def lease_count(self, number: int) -> int:
-        """Return the number of leases in a session."""
         return len(self._leases.get(number, ()))
 
     def leases(self, number: int) -> list[tuple[int, str]]:

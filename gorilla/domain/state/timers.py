@@ -25,7 +25,6 @@ class Timers(Generic[Key]):
     """
 
     def __init__(self, deadlines: Iterable[tuple[Key, int]] = ()) -> None:
-        """Start with these keys and their deadlines."""
         self.due_ms: dict[Key, int] = dict(deadlines)
         self._heap: list[tuple[int, Key]] = []
         """Entries with a former deadline are dropped when they surface."""

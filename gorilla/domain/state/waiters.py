@@ -36,7 +36,6 @@ class QueuePlaces:
         self._of_holder.setdefault(holder, {})[ticket] = None
 
     def remove(self, ticket: int, holder: str) -> None:
-        """Remove a ticket."""
         del self._tickets[bisect_left(self._tickets, ticket)]
         own = self._of_holder[holder]
         del own[ticket]

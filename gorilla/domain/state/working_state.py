@@ -44,7 +44,6 @@ class Usage:
     """The counts by identity; holders without one are not counted."""
 
     def __init__(self) -> None:
-        """Start from nothing."""
         self._counts: dict[tuple[Used, str], int] = {}
 
     def of(self, what: Used, identity: str) -> int:
@@ -400,7 +399,6 @@ class WorkingState:
         return (self.event_counter, self.now_ms, self.wall_ms, lock, holder)
 
     def record(self, event: Event) -> None:
-        """Record an event."""
         self.events.append(event)
 
     def record_end(self, lease: Lease, *, expired: bool, session: int = 0) -> None:

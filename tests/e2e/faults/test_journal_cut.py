@@ -9,11 +9,11 @@ import pytest
 
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.identity import load
-from gorilla.consensus.journal import Entry
 from gorilla.consensus.journal.records import (
     FRAME_MAGIC,
     HEADER_MAGIC,
     Append,
+    JournalEntry,
     decode_frame,
     decode_records,
     frame_seed,
@@ -65,7 +65,7 @@ def frames_of(data: bytes, node: str) -> list[tuple[int, int]]:
     return ends
 
 
-def entries(journal) -> list[Entry]:
+def entries(journal) -> list[JournalEntry]:
     return list(journal[:])
 
 
@@ -102,11 +102,11 @@ def test_a_cut_file_on_a_real_disk_is_mended_once_and_then_goes_on(stopped_node,
             first = open_journal(disk, node=node, must_exist=True)
             kept, index, term = entries(first), first.last_index, first.last_term
             first.add(b"more", index + 1, term)
-            first._destroy()
+            first.close()
             second = open_journal(disk, node=node, must_exist=True)
             assert entries(second) == [*kept, (b"more", index + 1, term)], (SEED, cut)
             assert second.recovered.bytes_cut == 0
-            second._destroy()
+            second.close()
 
 
 async def test_a_node_whose_newest_records_are_cut_off_gets_them_from_the_others(tmp_path):

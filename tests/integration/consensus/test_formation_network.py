@@ -7,7 +7,7 @@ import pytest
 
 from gorilla.config.values import Secret
 from gorilla.consensus.formation.node import FormationError, form, roster
-from gorilla.consensus.identity import GENESIS_FILE, Identity, load, load_or_create, save
+from gorilla.consensus.identity import GENESIS_FILE, DirectoryIdentity, load, load_or_create, save
 from gorilla.consensus.peers import network as joining
 from gorilla.consensus.peers.network import InviteError, PeerNetwork
 from gorilla.service.ports import Member
@@ -149,7 +149,7 @@ async def test_a_member_that_was_away_while_the_others_adopted_is_taught_later()
         await n3.stop()
         coordinator, _, third = formed.members
         promised = MemoryDisk()  # as if it had stopped right after its promise
-        save(promised, Identity(node_id=third.id, name="n3", promised_to=coordinator.id))
+        save(promised, DirectoryIdentity(node_id=third.id, name="n3", promised_to=coordinator.id))
 
         late = town.machine("n3", promised)
         await late.start()
@@ -177,7 +177,7 @@ async def test_what_can_never_work_is_said_at_once():
         return Member(id="", name=name, peer="127.0.0.1:1", http="")
 
     unused = PeerNetwork(member("n2"), None, SECRET, lambda: ())
-    n2 = Identity(node_id="two", name="n2")
+    n2 = DirectoryIdentity(node_id="two", name="n2")
     with pytest.raises(FormationError, match="not one of the members"):
         await form(n2, MemoryDisk(), [member("n1")], unused)
     with pytest.raises(FormationError, match="two members have the same name: n2, n2"):
@@ -305,7 +305,7 @@ def test_only_the_addresses_of_members_follow_the_configuration():
         Member(id="one", name="n1", peer="old:1", http="old:2"),
         Member(id="two", name="n2", peer="old:3", http="old:4"),
     )
-    identity = Identity(node_id="one", name="n1", cluster_id="c", members=fixed)
+    identity = DirectoryIdentity(node_id="one", name="n1", cluster_id="c", members=fixed)
     configured = [
         Member(id="", name="n3", peer="new:5", http="new:6"),
         Member(id="", name="n2", peer="new:3", http="new:4"),

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from gorilla.consensus.identity import IDENTITY_FILE, Identity, save
+from gorilla.consensus.identity import IDENTITY_FILE, DirectoryIdentity, save
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.ports import Member
 from tests.support.cluster import forking
@@ -29,9 +29,11 @@ def files() -> dict[str, bytes]:
     cluster.restart("a")
     cluster.run(0.1)
     cluster.fill(node, range(1, 30))
-    node.journal._destroy()
+    node.journal.close()
     members = (Member(id="a", name="n1", peer="a:1", http="a:2"),)
-    save(node.disk, Identity(node_id="a", name="n1", cluster_id="cluster", members=members))
+    save(
+        node.disk, DirectoryIdentity(node_id="a", name="n1", cluster_id="cluster", members=members)
+    )
     found = files_of(node.disk)
     assert len([name for name in found if name.startswith("journal-")]) >= 3
     assert len([name for name in found if name.startswith("snapshot-")]) == 1

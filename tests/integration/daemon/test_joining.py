@@ -5,7 +5,7 @@ import asyncio
 from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.formation.node import form
-from gorilla.consensus.identity import Identity
+from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
 from tests.support.cluster.nodes import Nodes
@@ -29,7 +29,9 @@ async def test_an_empty_node_is_invited_comes_back_after_a_restart_and_ends_when
     secret = Secret(nodes.environment.get("GORILLA_CLUSTER_SECRET", ""))
     bind = Address(LOOPBACK, nodes.peer["n1"])
     network = PeerNetwork(n1, "c", secret, lambda: (n1,), None, options(bind=bind))
-    identity = Identity(node_id="one", name="n1", promised_to="one", cluster_id="c", members=(n1,))
+    identity = DirectoryIdentity(
+        node_id="one", name="n1", promised_to="one", cluster_id="c", members=(n1,)
+    )
     handler = Recorder()
     await form(identity, MemoryDisk(), (n1,), network)
     network.attach(handler)

@@ -5,7 +5,7 @@ import asyncio
 from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.consensus.identity import Identity, save
+from gorilla.consensus.identity import DirectoryIdentity, save
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
@@ -19,7 +19,7 @@ def a_directory(path, node_id, voters):
     """Make the data directory of a member, as it is after the cluster was formed."""
     path.mkdir(parents=True)
     with DirectoryDisk(path) as disk:
-        identity = Identity(
+        identity = DirectoryIdentity(
             node_id=node_id, name="n2", promised_to="one", cluster_id="c", members=voters
         )
         save(disk, identity)
@@ -31,7 +31,7 @@ def a_directory(path, node_id, voters):
             segment_bytes=1_000_000,
             must_exist=False,
         )
-        journal._destroy()
+        journal.close()
 
 
 async def test_a_removed_node_says_why_and_ends_with_a_code_of_its_own(tmp_path):

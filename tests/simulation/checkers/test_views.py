@@ -68,7 +68,9 @@ def test_what_is_so_is_fine():
         {"slots": SHARED},
         {
             "holders": (
-                LeaseView(replace(HELD.lease, wish=ReleaseRequest("cay", "", 0)), 500, 9_000),
+                LeaseView(
+                    replace(HELD.lease, release_request=ReleaseRequest("cay", "", 0)), 500, 9_000
+                ),
             )
         },
     ],
@@ -171,7 +173,7 @@ def asked(log: Log, *holders: str, number: int = 1) -> None:
 
 
 def extended(log: Log, wish: ReleaseRequest | None) -> list[str]:
-    lease = replace(lease_of(ANN, "r", 1), wish=wish)
+    lease = replace(lease_of(ANN, "r", 1), release_request=wish)
     event = Extended(*log.fields("r", "ann"), 1, 1_000)
     log.do(Renew("r", "s-ann", "t", 1_000), Renewed(lease, 1_000), event)
     return objections(views.check, log.history)

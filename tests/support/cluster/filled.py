@@ -4,7 +4,7 @@ import uuid
 from typing import Final
 
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.consensus.identity import Identity, save
+from gorilla.consensus.identity import DirectoryIdentity, save
 from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.service.ports import Member
 from tests.support.cluster.nodes import Nodes
@@ -32,7 +32,7 @@ def fill(nodes: Nodes, locks: int, kept: str) -> None:
         http=f"127.0.0.1:{nodes.http[name]}",
     )
     with DirectoryDisk(nodes.data(name)) as disk:
-        save(disk, Identity(node_id=me.id, name=name, cluster_id="cluster", members=(me,)))
+        save(disk, DirectoryIdentity(node_id=me.id, name=name, cluster_id="cluster", members=(me,)))
         clock = TestClock()
         node = Node(me.id, [me], clock, disk, _settings(kept, locks))
         node.turn()
@@ -44,7 +44,7 @@ def fill(nodes: Nodes, locks: int, kept: str) -> None:
         node.turn()  # a snapshot that the last entry made due begins only now
         has_all = node.engine.view().snapshot_index == node.applied
         assert kept == "usual" or has_all == (kept == "snapshot")
-        node.journal._destroy()
+        node.journal.close()
 
 
 def _settings(kept: str, locks: int) -> EngineSettings:

@@ -4,8 +4,8 @@ import random
 from pathlib import Path
 
 from gorilla.consensus.disk import DirectoryDisk
-from gorilla.consensus.journal import Entry, Journal
-from gorilla.consensus.journal.records import FRAME, HEADER_MAGIC, decode_frame
+from gorilla.consensus.journal import Journal
+from gorilla.consensus.journal.records import FRAME, HEADER_MAGIC, JournalEntry, decode_frame
 from gorilla.consensus.journal.segments import segment_name
 from gorilla.consensus.ports import Disk
 from tests.support.consensus.simdisk import SimDisk
@@ -27,7 +27,7 @@ def open_journal(disk: Disk, **settings) -> Journal:
     return Journal.open(disk, **(defaults | settings))
 
 
-def entry(index: int, term: int = 1, size: int = 8) -> Entry:
+def entry(index: int, term: int = 1, size: int = 8) -> JournalEntry:
     return (f"{index}/{term}:".encode().ljust(size, b"x"), index, term)
 
 

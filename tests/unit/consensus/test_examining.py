@@ -10,8 +10,8 @@ from gorilla.consensus.examination import Examination, Grade
 from gorilla.consensus.identity import (
     GENESIS_FILE,
     IDENTITY_FILE,
+    DirectoryIdentity,
     GenesisRef,
-    Identity,
     save,
 )
 from gorilla.consensus.journal.losses import LOSSES_FILE, SyncedFrames
@@ -41,7 +41,7 @@ SNAPSHOT = name_of(6)
 def identity(**changes):
     members = (Member(id=NODE, name="n1", peer="a:1", http="a:2"),)
     fields = {"node_id": NODE, "name": "n1", "cluster_id": "c0ffee", "members": members}
-    return Identity(**(fields | changes))
+    return DirectoryIdentity(**(fields | changes))
 
 
 def healthy(**changes) -> dict[str, bytes]:
@@ -253,7 +253,7 @@ def test_a_journal_whose_confirmed_end_is_gone_is_named_and_later_remembered():
     journal = open_journal(disk, frames=frames)
     synced(journal, *range(1, 6))
     frames.mark()
-    journal._destroy()
+    journal.close()
     files = files_of(disk)
     assert not trouble(files)
     cut = files | {FIRST: files[FIRST][: frame_starts(files[FIRST])[2]]}
@@ -263,7 +263,7 @@ def test_a_journal_whose_confirmed_end_is_gone_is_named_and_later_remembered():
     assert "3 frames are missing" in gone.text
     assert "Check the machine's log" in gone.remedy
     disk = disk_with(cut)
-    open_journal(disk, frames=SyncedFrames(disk, NODE))._destroy()
+    open_journal(disk, frames=SyncedFrames(disk, NODE)).close()
     assert not trouble(files_of(disk))
     assert any(
         one.place == LOSSES_FILE and "is recovering it" in one.text for one in look(files_of(disk))

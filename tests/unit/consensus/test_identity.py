@@ -8,8 +8,8 @@ import pytest
 from gorilla.consensus import identity as identities
 from gorilla.consensus.identity import (
     IDENTITY_FILE,
+    DirectoryIdentity,
     GenesisRef,
-    Identity,
     IdentityError,
     load,
     load_or_create,
@@ -23,7 +23,7 @@ N2 = Member(id="b", name="n2", peer="127.0.0.1:4101", http="127.0.0.1:4001")
 
 
 def formed(node_id="a"):
-    return Identity(
+    return DirectoryIdentity(
         node_id=node_id,
         name="n1",
         promised_to="a",

@@ -27,7 +27,7 @@ def wish_lost_at_extension() -> AbstractContextManager[None]:
     """Forget at an extension that the holder was asked to let go."""
 
     def extended(*args: Any, **more: Any) -> Any:
-        return replace(original(*args, **more), wish=None)
+        return replace(original(*args, **more), release_request=None)
 
     original = holding.extended
     return replaced(holding, extended=extended)

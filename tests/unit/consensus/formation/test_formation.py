@@ -5,7 +5,7 @@ import pytest
 from gorilla.consensus.formation.actions import (
     AwaitedMember,
 )
-from gorilla.consensus.identity import GENESIS_FILE, Identity, save
+from gorilla.consensus.identity import GENESIS_FILE, DirectoryIdentity, save
 from tests.support.consensus.disks import MemoryDisk
 from tests.support.consensus.forming import World, genesis_of, stored
 
@@ -284,7 +284,7 @@ def test_two_nodes_that_adopted_apart_leave_their_formation_link(world):
 
 
 def test_a_directory_bound_to_one_coordinator_never_becomes_another(world):
-    bound = Identity(node_id="one", name="n1", promised_to="two")
+    bound = DirectoryIdentity(node_id="one", name="n1", promised_to="two")
     disk = MemoryDisk()
     save(disk, bound)
 

@@ -5,7 +5,7 @@ import pytest
 
 from gorilla.consensus.formation.actions import Answered, Close, Join, Save, Send
 from gorilla.consensus.formation.messages import Accepted, Formed, Invite, encode
-from gorilla.consensus.identity import Identity
+from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.peers.handshake import PeerInfo
 from tests.support.consensus.forming import World, genesis_of, member, stored
 
@@ -92,7 +92,7 @@ def test_a_newcomer_that_stops_at_any_step_can_be_invited_again_or_has_come(step
 
 
 def test_it_is_on_disk_before_it_is_answered():
-    rules = rules_of(Identity(node_id="three", name="n3"))
+    rules = rules_of(DirectoryIdentity(node_id="three", name="n3"))
     rules.linked(info("n1", "one", "c"))
     rules.linked(info("n2", "two", "c"))
     rules.received("two", encode(Formed("c", VOTERS, None)))
@@ -136,7 +136,7 @@ def test_it_is_on_disk_before_it_is_answered():
     ],
 )
 def test_an_invitation_that_makes_no_sense_is_refused_with_the_reason(me, inviter, changes, words):
-    before = Identity(**({"node_id": "three", "name": "n3"} | me))
+    before = DirectoryIdentity(**({"node_id": "three", "name": "n3"} | me))
     rules = rules_of(before)
     rules.linked(info(*inviter))
 
@@ -174,10 +174,11 @@ def test_the_inviter_hears_of_an_objection():
 def test_a_node_that_was_invited_teaches_nobody_its_members_as_the_first_ones():
     first = (member("n1", "one"), member("n2", "two"), member("n3", "three"))
     joined = rules_of(
-        Identity(node_id="four", name="n4", cluster_id="c", members=first, joining=True), MORE
+        DirectoryIdentity(node_id="four", name="n4", cluster_id="c", members=first, joining=True),
+        MORE,
     )
     [told] = joined.linked(info("n3", "three", None))
-    late = rules_of(Identity(node_id="three", name="n3", promised_to="one"))
+    late = rules_of(DirectoryIdentity(node_id="three", name="n3", promised_to="one"))
     late.linked(info("n4", "four", "c"))
     late.linked(info("n2", "two", "c"))
 
@@ -190,7 +191,7 @@ def test_a_node_that_was_invited_teaches_nobody_its_members_as_the_first_ones():
 
 
 def test_members_of_two_clusters_at_the_listed_addresses_are_told_apart():
-    rules = rules_of(Identity(node_id="three", name="n3"))
+    rules = rules_of(DirectoryIdentity(node_id="three", name="n3"))
     for name, node_id, cluster_id in (("n1", "one", "c"), ("n2", "two", "d")):
         rules.linked(info(name, node_id, cluster_id))
         voters = (member(name, node_id),)
@@ -206,7 +207,7 @@ def test_members_of_two_clusters_at_the_listed_addresses_are_told_apart():
 def test_an_offer_of_a_version_without_invitations_is_understood():
     message = encode(Formed("c", VOTERS, None))
     del message["joined"]
-    rules = rules_of(Identity(node_id="three", name="n3"))
+    rules = rules_of(DirectoryIdentity(node_id="three", name="n3"))
     rules.linked(info("n1", "one", "c"))
 
     assert rules.received("one", msgspec.msgpack.decode(msgspec.msgpack.encode(message))) == []

@@ -13,7 +13,7 @@ from gorilla.consensus.formation.actions import (
     Send,
 )
 from gorilla.consensus.formation.messages import CHUNK_BYTES, Ask, Chunk, Promise, State, encode
-from gorilla.consensus.identity import Identity
+from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.peers.handshake import PeerInfo
 from tests.support.consensus.forming import World, genesis_of, member, stored
 
@@ -29,7 +29,7 @@ def world():
 def an_adopter():
     """Return rules that have promised, with their coordinator's info and offer of a genesis."""
     world = World()
-    coordinator = Identity(
+    coordinator = DirectoryIdentity(
         node_id="one",
         name="n1",
         promised_to="one",
@@ -39,7 +39,7 @@ def an_adopter():
     )
     adopter = world.start("n2", ("n1", "n2"))
     rules = adopter.rules
-    rules.identity = Identity(node_id="two", name="n2", promised_to="one")
+    rules.identity = DirectoryIdentity(node_id="two", name="n2", promised_to="one")
     info = PeerInfo(name="n1", id="one", version="1", cluster_id="c", protocol=1)
     rules.linked(info)
     offer = {
@@ -231,7 +231,7 @@ def test_all_learn_the_lowest_feature_level_of_those_that_formed_the_cluster(wor
     n1.rules.received("n2", encode(Promise()))
     saved, told, *_ = n1.rules.received("n3", encode(Promise()))
     n2, first = world.start("n2", NAMES).rules, n1.info()
-    n2.identity = Identity(node_id="n2", name="n2", promised_to=first.id)
+    n2.identity = DirectoryIdentity(node_id="n2", name="n2", promised_to=first.id)
     n2.linked(first)
 
     adopted, *_ = n2.received(first.id, told.message)

@@ -148,7 +148,7 @@ def test_after_a_write_that_failed_every_use_is_refused_for_good(disk, journal, 
     for use in USES.values():
         with pytest.raises(JournalFailedError, match="writing failed"):
             use(journal)
-    journal._destroy()
+    journal.close()
     assert held(open_journal(disk)) in ([1], [1, 2])
 
 

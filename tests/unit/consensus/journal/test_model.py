@@ -15,7 +15,8 @@ import pytest
 from hypothesis import settings, strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from gorilla.consensus.journal import Entry, Journal, JournalFailedError
+from gorilla.consensus.journal import Journal, JournalFailedError
+from gorilla.consensus.journal.records import JournalEntry
 from tests.support.consensus.journals import Killed, kill_at, open_journal
 from tests.support.consensus.simdisk import SimDisk
 from tests.support.selection import examples
@@ -25,7 +26,7 @@ from tests.support.selection import examples
 class Model:
     """What a journal holds."""
 
-    entries: list[Entry] = field(default_factory=list)
+    entries: list[JournalEntry] = field(default_factory=list)
     term: int = 0
     vote: str | None = None
     commit: int = 0
@@ -176,7 +177,7 @@ class JournalMachine(RuleBasedStateMachine):
     def restart_in_order(self) -> None:
         if self.journal.dirty:
             self.synced()
-        self.journal._destroy()
+        self.journal.close()
         self.disk.crash(random.Random(0), power=False)
         self.reopen([self.durable])
 

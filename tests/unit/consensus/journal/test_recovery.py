@@ -43,7 +43,7 @@ def cut_at(disk: Disk, data: bytes, size: int) -> None:
     assert journal.recovered.bytes_cut == size - starts[frames]
     assert len(disk.read(FIRST)) == starts[frames]
     synced(journal, last + 1)
-    journal._destroy()
+    journal.close()
     assert held(open_journal(disk)) == [*range(1, last + 2)]
 
 

@@ -259,8 +259,8 @@ def test_much_at_once_is_spread_over_frames_of_bounded_size(disk):
 def test_closing_syncs_and_ends_it(disk, journal):
     add(journal, 1)
 
-    journal._destroy()
-    journal._destroy()
+    journal.close()
+    journal.close()
 
     with pytest.raises(JournalFailedError, match="it is closed"):
         len(journal)

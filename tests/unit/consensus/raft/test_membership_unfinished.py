@@ -4,7 +4,7 @@ import pytest
 
 from gorilla.consensus.codec import RosterChange, _encoder
 from gorilla.consensus.formation.genesis import GENESIS_FILE
-from gorilla.consensus.identity import GenesisRef, Identity
+from gorilla.consensus.identity import DirectoryIdentity, GenesisRef
 from gorilla.consensus.raft.library import FailStopError
 from gorilla.consensus.restored_state import _MAGIC, seed_snapshot
 from gorilla.consensus.snapshots.store import SnapshotStore
@@ -123,7 +123,7 @@ def restored_from(node, name, members):
         file.write(piece)
     file.sync()
     disk.sync_directory()
-    identity = Identity(
+    identity = DirectoryIdentity(
         node_id=name,
         name=name,
         cluster_id="cluster",

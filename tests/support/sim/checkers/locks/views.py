@@ -91,7 +91,11 @@ def _wish_lost(scene: Scene, lease: Lease, told: _Told) -> Iterator[str]:
 
 
 def _wish(lease: Lease) -> tuple[str, str] | None:
-    return None if lease.wish is None else (lease.wish.by, lease.wish.reason)
+    return (
+        None
+        if lease.release_request is None
+        else (lease.release_request.by, lease.release_request.reason)
+    )
 
 
 def _compared(state: State, told: _Told, looks: list[Look]) -> Iterator[str]:
