@@ -11,7 +11,7 @@ from typing_extensions import override
 
 from gorilla.text import visible, visible_json, visible_lines
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("gorilla.observability")
 
 LEVELS: Final = {
     "debug": logging.DEBUG,

@@ -9,6 +9,4 @@ Each folder imports only those below it:
 * ``history``: holds and waits in the database (``writer``), and queries of them.
 * ``replication``: commands into the log, exactly once (``proposals``), and this node's copy of the
   lock table (``replica``).
-
-The names of the loggers are written out, and stay when a module moves: they are a field of the log.
 """

@@ -25,7 +25,7 @@ from gorilla.api.http.shedding import has_hung_up
 from gorilla.api.http.tls import Tls, TlsAcceptor
 from gorilla.service.background import Recurring
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.api.listener")
 
 BACKLOG: Final = 4_096
 """Connections that may wait to be accepted; the system may allow fewer. Further clients can't

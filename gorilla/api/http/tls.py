@@ -26,7 +26,7 @@ from gorilla.api.http.shedding import has_hung_up
 from gorilla.service.background import Recurring
 from gorilla.tls.files import TLS_FIRST_BYTE, CertificateFiles
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.api.entrance")
 
 HANDSHAKE_S_MAX: Final = 10.0
 SHUTDOWN_S_MAX: Final = 2.0

@@ -33,7 +33,7 @@ from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.background import Recurring, keep_running
 from gorilla.service.ports import Member
 
-logger = logging.getLogger(__name__)
+logger = logging.getLogger("gorilla.consensus.peers.registry")
 
 STRANGERS_MAX: Final = 32
 """Maximum number of connections that have not proved anything yet. One more closes the oldest."""

@@ -31,7 +31,7 @@ from gorilla.domain.codec import FormatError
 from gorilla.domain.versions import ClusterVersionError
 from gorilla.service.ports import FrozenState, Member, Replica
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.consensus.compaction")
 
 SYNC_BYTES: Final = 1024 * 1024
 """Bytes of a snapshot that are synced at once. The journal is on the same disk: behind a whole

@@ -21,7 +21,7 @@ from gorilla.consensus.snapshots.shipping import Installer
 from gorilla.consensus.snapshots.store import SnapshotReceiver, SnapshotStore
 from gorilla.service.ports import Replica
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.consensus.follower")
 
 ToLibrary = Callable[[MemberNode, Message], None]
 

@@ -16,7 +16,7 @@ from gorilla.consensus.raft.relearning import Relearning
 from gorilla.consensus.raft.roster import RemovedError, Voters
 from gorilla.service.ports import Member, ReadPoint
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.consensus.inbox")
 
 ToLibrary = Callable[[MemberNode, Message], None]
 Handler = Callable[[MemberNode, Message], None]

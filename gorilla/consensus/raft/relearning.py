@@ -14,7 +14,7 @@ from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import RaftCore
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.consensus.relearning")
 
 
 class Relearning:

@@ -198,7 +198,7 @@ def change_in_flight(entries: Iterable[LogEntry], committed: int) -> bool:
     )
 
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.consensus.voters")
 
 _TOO_FEW: Final = 2
 """Largest number of members of which one that lost data leaves no majority without it."""

@@ -19,7 +19,7 @@ from gorilla.consensus.snapshots.store import (
     SnapshotStore,
 )
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.consensus.snapshot_shipping")
 
 CHUNK_BYTES: Final = 256 * 1024
 WINDOW_BYTES: Final = 4 * CHUNK_BYTES

@@ -47,7 +47,7 @@ __all__ = [
     "meaningless",
 ]
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.consensus.snapshots")
 
 SNAPSHOT_BYTES_MAX: Final = 8 * 1024 * 1024 * 1024
 """Largest file unless the store is told otherwise."""

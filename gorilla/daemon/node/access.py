@@ -33,7 +33,7 @@ from gorilla.service.replication.replica import LockReplica
 if TYPE_CHECKING:
     from gorilla.identity.issuers import TrustedIssuers
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.daemon.access_notice")
 
 READY_CHECK_S: Final = 5.0
 """Interval until a node is ready, and knows the cluster version (seconds)."""

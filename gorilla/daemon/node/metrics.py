@@ -30,7 +30,7 @@ from gorilla.service.ports import Clock, Consensus, ConsensusView, Role
 from gorilla.service.snapshots.writer import SnapshotHealth
 from gorilla.wire.access import is_expiring
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.daemon.background_errors")
 
 FAILING_S: Final = 600.0
 """Time after an error for which its work counts as failing (seconds)."""

@@ -61,7 +61,8 @@ from gorilla.service.membership import MembershipService
 from gorilla.service.ports import Clock, Member, Role
 from gorilla.service.time import SystemClock
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.daemon.node")
+_fail_stop_log = logging.getLogger("gorilla.daemon.fail_stop")
 
 LEAVE_BALANCER_S: Final = 0.6
 """Time for which a stopping node still serves while ``/_ready`` says no: two checks of a balancer
@@ -419,15 +420,15 @@ def fail_stop(error: BaseException) -> None:
     code = Exit.STOPPED_ITSELF
     if isinstance(error, JournalFailedError | SnapshotFailedError | CorruptSnapshotError):
         # The disk is at fault, not the program: a traceback helps nobody.
-        log.critical("this node stops itself: %s", error)
+        _fail_stop_log.critical("this node stops itself: %s", error)
     elif isinstance(error, OSError) and error.filename is not None:
-        log.critical("this node stops itself: %s", error_text(error))
+        _fail_stop_log.critical("this node stops itself: %s", error_text(error))
     elif isinstance(error, RemovedError):
-        log.critical("this node stops for good: %s", error)
+        _fail_stop_log.critical("this node stops for good: %s", error)
         code = Exit.REMOVED
     elif isinstance(error, ClusterVersionError):
-        log.critical("this node stops itself: %s", error)
+        _fail_stop_log.critical("this node stops itself: %s", error)
     else:
-        log.critical("this node stops itself: %s", error, exc_info=error)
+        _fail_stop_log.critical("this node stops itself: %s", error, exc_info=error)
     logging.shutdown()
     os._exit(code)

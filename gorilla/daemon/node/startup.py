@@ -25,7 +25,7 @@ from gorilla.service.ports import Clock, Replica
 from gorilla.service.snapshots.archive import SnapshotArchive, described, of_name
 from gorilla.service.snapshots.restore import prepare_anew
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.daemon.startup")
 
 LOG_EVERY_S: Final = 5.0
 """Time between two log lines about a slow start (seconds)."""

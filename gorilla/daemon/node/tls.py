@@ -19,7 +19,7 @@ from gorilla.tls.files import CertificateError, CertificateFiles, Check
 from gorilla.tls.names import member_names
 from gorilla.tls.strict import warnings_of_node
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.daemon.certificates")
 
 REFRESH_S: Final = 5.0
 """Interval at which the files are checked for changes (seconds)."""

@@ -11,7 +11,7 @@ from gorilla.extras import install_command
 if TYPE_CHECKING:
     from gorilla.daemon.node.spans import Spans
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("gorilla.daemon.tracing")
 
 _ENDPOINTS: Final = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT")
 _PROTOCOLS: Final = ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "OTEL_EXPORTER_OTLP_PROTOCOL")
