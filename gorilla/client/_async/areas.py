@@ -1,15 +1,13 @@
 """The calls under ``client.sessions``, ``.policies``, ``.cluster``, ``.snapshots``, ``.tokens``."""
 
 from collections.abc import Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
 from typing_extensions import Unpack
 
-from gorilla.client.calls import Call, access, cluster, sessions
-from gorilla.client.calls.call import decoder, nothing, read, write
-from gorilla.client.calls.locks import consistency
+from gorilla.client.calls import Call, access, cluster, policies, sessions
 from gorilla.client.calls.options import ChangeOptions, Grant, Rules
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
@@ -17,12 +15,10 @@ from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
 from gorilla.wire.membership import ChangeReportBody
-from gorilla.wire.policies import PolicyBody, PolicyListBody, SetPolicyBody
+from gorilla.wire.policies import PolicyBody, PolicyListBody
 from gorilla.wire.sessions import SessionBody, SessionListBody, SessionStateBody
 
 T = TypeVar("T")
-
-_POLICIES: Final = "/api/v1/policies"
 
 
 class _Area:
@@ -72,26 +68,17 @@ class AsyncPolicies(_Area):
 
     async def list(self, resource: str | None = None, *, stale: bool = False) -> PolicyListBody:
         """Return all policies, or the one that applies to a lock."""
-        query = {"resource": resource, "consistency": consistency(stale=stale)}
-        return await self._value(read(_POLICIES, PolicyListBody, query))
+        return await self._value(policies.listed(resource, stale=stale))
 
     async def set(
         self, prefix: str, *, idempotency_key: str | None = None, **rules: Unpack[Rules]
     ) -> PolicyBody:
         """Set the policy of a prefix; locks that are already held stay as they were granted."""
-        fields: dict[str, Any] = {name: rule for name, rule in rules.items() if rule is not None}
-        if "owners" in fields:
-            fields["owners"] = tuple(fields["owners"])
-        body, query = SetPolicyBody(**fields), {"prefix": prefix}
-        call: Call[PolicyBody] = write(
-            "PUT", _POLICIES, decoder(PolicyBody), body, key=idempotency_key, query=query
-        )
-        return await self._value(call)
+        return await self._value(policies.put(prefix, rules, idempotency_key))
 
     async def drop(self, prefix: str, *, idempotency_key: str | None = None) -> None:
         """Remove the policy of exactly this prefix."""
-        query = {"prefix": prefix}
-        await self._value(write("DELETE", _POLICIES, nothing, key=idempotency_key, query=query))
+        await self._value(policies.drop(prefix, idempotency_key))
 
 
 class AsyncCluster(_Area):

@@ -3,18 +3,17 @@
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from types import TracebackType
-from typing import Final, NoReturn, Self, TypeVar
+from typing import NoReturn, Self, TypeVar
 
 from typing_extensions import Unpack, override
 
-from gorilla.client.calls import Call, cluster, groups, history, locks
-from gorilla.client.calls.call import new_instance, read
+from gorilla.client.calls import Call, cluster, groups, history, incidents, locks, overviews
+from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.options import (
     AcquireOptions,
     HistoryQuery,
     Moment,
     fields_of,
-    moment_text,
 )
 from gorilla.client.core.events import EventWatch
 from gorilla.client.core.grant_warnings import warn_if_repeated
@@ -87,9 +86,6 @@ class AsyncEvents:
 
 
 T = TypeVar("T")
-
-SCAN_S: Final = 5.0
-"""How long a node may take to go through all locks (seconds)."""
 
 
 class AsyncPlainCalls:
@@ -214,9 +210,7 @@ class AsyncPlainCalls:
             endpoint: The node to ask; None: any.
 
         """
-        query = {"prefix": prefix, "limit": limit}
-        call = read("/api/v1/overview", OverviewBody, query, wait_s=SCAN_S)
-        return await self._value(call, endpoint)
+        return await self._value(overviews.overview(prefix, limit), endpoint)
 
     async def search(
         self, text: str, *, limit: int | None = None, endpoint: str | None = None
@@ -231,8 +225,7 @@ class AsyncPlainCalls:
             endpoint: The node to ask; None: any.
 
         """
-        call = read("/api/v1/search", SearchBody, {"q": text, "limit": limit}, wait_s=SCAN_S)
-        return await self._value(call, endpoint)
+        return await self._value(overviews.search(text, limit), endpoint)
 
     async def show(
         self, resource: str, *, stale: bool = False, endpoint: str | None = None
@@ -332,15 +325,7 @@ class AsyncPlainCalls:
             cursor: The cursor of the page before.
 
         """
-        query = {
-            "kind": kind,
-            "prefix": prefix,
-            "from": moment_text("since", since),
-            "to": moment_text("until", until),
-            "limit": limit,
-            "cursor": cursor,
-        }
-        return await self._value(read("/api/v1/incidents", IncidentsBody, query))
+        return await self._value(incidents.page(kind, prefix, since, until, limit, cursor))
 
     def events(
         self,

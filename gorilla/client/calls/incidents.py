@@ -1,0 +1,30 @@
+"""The call that reads incidents."""
+
+from gorilla.client.calls.call import Call, read
+from gorilla.client.calls.options import Moment, moment_text
+from gorilla.wire.incidents import IncidentsBody
+
+
+def page(
+    kind: str | None,
+    prefix: str | None,
+    since: Moment | None,
+    until: Moment | None,
+    limit: int | None,
+    cursor: str | None,
+) -> Call[IncidentsBody]:
+    """Ask for a page of incidents, those that began last first.
+
+    Raises:
+        ValueError: A moment has no time zone.
+
+    """
+    asked = {
+        "kind": kind,
+        "prefix": prefix,
+        "from": moment_text("since", since),
+        "to": moment_text("until", until),
+        "limit": limit,
+        "cursor": cursor,
+    }
+    return read("/api/v1/incidents", IncidentsBody, asked)
