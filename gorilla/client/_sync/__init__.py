@@ -1,1 +1,5 @@
 """The blocking client."""
+
+from gorilla import keep_old_names
+
+keep_old_names(__name__)

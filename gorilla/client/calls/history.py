@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from gorilla import keep_old_names
 from gorilla.client.calls.call import Call, read
 from gorilla.client.calls.options import HistoryQuery, moment_text
 from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
@@ -45,3 +46,6 @@ def pages(query: HistoryQuery, limit: int | None) -> Callable[[str | None], Call
 def on_page(body: HistoryBody) -> tuple[tuple[Entry, ...], str | None]:
     """Return the entries of a page, and the cursor of the next one."""
     return body.entries, body.cursor
+
+
+keep_old_names(__name__)

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from msgspec import UNSET, structs
 
+from gorilla import keep_old_names
 from gorilla.client.calls import Call, groups, locks
 from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work, is_interruption, undo
 from gorilla.client.core.extension import RELEASE_S, Extension, Kind, kind_of
@@ -327,3 +328,6 @@ class LockAcquirer:
             hold.trouble = error
         else:
             hold.confirmed(hold.secret, status.value.timeout, status.sent_s)
+
+
+keep_old_names(__name__)

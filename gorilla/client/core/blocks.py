@@ -18,6 +18,7 @@ from types import TracebackType
 from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 from weakref import ref
 
+from gorilla import keep_old_names
 from gorilla.client.core.hold import HoldBase, log
 
 H = TypeVar("H", bound=HoldBase)
@@ -232,3 +233,6 @@ def entered_block(target: object) -> tuple[Block[Any] | None, bool]:
     if block.held is not None or (block.target is not None and block.target is not target):
         return None, False
     return block, block.target is target
+
+
+keep_old_names(__name__)

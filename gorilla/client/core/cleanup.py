@@ -11,6 +11,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from typing import Any, Final, TypeVar
 
+from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import OtherLoop
 from gorilla.client.core.retry import Requester
@@ -168,3 +169,6 @@ async def undo(
             await release(answered.value)
             if not pause_s:
                 return
+
+
+keep_old_names(__name__)

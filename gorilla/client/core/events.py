@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import msgspec
 
+from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.calls.call import target
 from gorilla.client.core.ports import AnswerLost, HttpAnswer, Stream
@@ -226,3 +227,6 @@ def watch(
 
 def _ignored(_body: bytes) -> None:
     """Decode nothing: the answer is read as a stream."""
+
+
+keep_old_names(__name__)

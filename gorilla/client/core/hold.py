@@ -15,6 +15,7 @@ from weakref import finalize, ref
 from msgspec import UNSET
 from typing_extensions import override
 
+from gorilla import keep_old_names
 from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work
 from gorilla.client.core.extension import Extension, Kind
 from gorilla.client.core.keeper import Keeper, KeptHold
@@ -493,3 +494,6 @@ def _abandon(keeper: Keeper, kept: KeptHold, pid: int) -> None:
         message = f"{hold.resource!r} was not released: it is no longer extended, and expires"
         log.warning("%s (the program has no reference to it any more)", message)
         warnings.warn(message, ResourceWarning, stacklevel=2)
+
+
+keep_old_names(__name__)

@@ -7,6 +7,7 @@ from typing import Any, Final, NoReturn, TypedDict, TypeVar
 
 from typing_extensions import override
 
+from gorilla import keep_old_names
 from gorilla.client.calls import locks
 from gorilla.client.core.acquire import Acquisition, LockAcquirer, LockSpec
 from gorilla.client.core.cleanup import lock_keys
@@ -278,3 +279,6 @@ def raise_nothing_held(binding: Binding[Any]) -> NoReturn:
         "this thread or task has acquired nothing through this object: keep the result of "
         "acquire(), and call its release(); a block releases its lock at its end"
     )
+
+
+keep_old_names(__name__)

@@ -13,6 +13,7 @@ from inspect import currentframe
 from typing import Final, Generic, Protocol, TypeVar
 from weakref import WeakSet, WeakValueDictionary
 
+from gorilla import keep_old_names
 from gorilla.client.core.cleanup import Cleanup, LockKeys
 from gorilla.client.core.grant_warnings import ShortGrantWarnings
 from gorilla.client.core.keeper import Keeper
@@ -167,3 +168,6 @@ class Registry(Generic[H]):
     def sessions(self) -> list[H]:
         with self._guard:
             return list(self._sessions)
+
+
+keep_old_names(__name__)

@@ -28,6 +28,7 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import msgspec
 
+from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core import limits
 from gorilla.client.core.limits import Limit, Limits, Permit
@@ -637,3 +638,6 @@ class AnswerTimes:
     def wanted_s(self, endpoints: Iterable[str]) -> float:
         """Return the least time that an attempt needs, at the quickest of these endpoints."""
         return ANSWER_TIME_FACTOR * min(self._least_s.get(endpoint, 0.0) for endpoint in endpoints)
+
+
+keep_old_names(__name__)

@@ -11,6 +11,7 @@ from weakref import WeakSet
 from msgspec import UNSET
 from typing_extensions import override
 
+from gorilla import keep_old_names
 from gorilla.client.calls import sessions
 from gorilla.client.core.acquire import Acquisition
 from gorilla.client.core.cleanup import CLEANUP_S, undo
@@ -177,3 +178,6 @@ class SessionHolder(HolderBase[S]):
         )
         await held.begin()
         return held
+
+
+keep_old_names(__name__)

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from gorilla import keep_old_names
 from gorilla.client.core.batch import is_retryable
 from gorilla.client.core.cleanup import CLEANUP_S, is_interruption
 from gorilla.client.core.extension import ANSWER_S, ATTEMPTS, POLL_S, RELEASE_S, Extension
@@ -160,3 +161,6 @@ class _Releases:
             self._answered_s = self._requester.now_s()
         else:
             log.warning("%s could not be released when its client was closed: %s", name, why)
+
+
+keep_old_names(__name__)

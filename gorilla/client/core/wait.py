@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core.retry import WAIT_S_MIN, Answered, Requester
 from gorilla.client.errors import (
@@ -148,3 +149,6 @@ async def ask_slice(
 
 def sliced(body: B, one: Slice) -> B:
     return replace(body, wait=one.wait_s or UNSET, keep_place=one.keep_s or UNSET)
+
+
+keep_old_names(__name__)

@@ -9,6 +9,7 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.calls.cluster import health
 from gorilla.client.core.ports import BODY_BYTES_MAX, AttemptFailed, Io
@@ -184,3 +185,6 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
         yield cause
         todo += [cause.__cause__, cause.__context__]
         todo += [one for one in cause.args if isinstance(one, BaseException)]
+
+
+keep_old_names(__name__)

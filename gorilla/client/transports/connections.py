@@ -16,6 +16,7 @@ from weakref import finalize
 
 from typing_extensions import Buffer, override
 
+from gorilla import keep_old_names
 from gorilla.client.core import clock
 from gorilla.client.core.ports import CONNECT_S_MAX
 from gorilla.client.transports.common import KEPT_S, EndpointUrl, socket_options
@@ -223,3 +224,6 @@ def _left_s(until_s: float) -> float:
     if left_s <= 0:
         raise TimeoutError("the attempt took too long")
     return left_s
+
+
+keep_old_names(__name__)

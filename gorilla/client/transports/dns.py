@@ -9,6 +9,7 @@ import threading
 from collections.abc import Sequence
 from typing import Final
 
+from gorilla import keep_old_names
 from gorilla.client.core import clock
 from gorilla.client.transports.latches import Latch
 
@@ -127,3 +128,6 @@ def _getaddrinfo(host: str, port: int, flags: int = 0) -> list[Address]:
     # The resolver may return an address that it can't write as text; no connection is possible.
     found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
     return [address for address in found if isinstance(address[4][0], str)]  # type: ignore[misc]
+
+
+keep_old_names(__name__)

@@ -21,6 +21,7 @@ from urllib.parse import quote, urlsplit
 import msgspec
 from typing_extensions import override
 
+from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core import clock
 from gorilla.client.core.ports import HttpAnswer, Io, NotSent, Opened, Wakeup
@@ -439,3 +440,6 @@ class IdTokenRequest(NamedTuple):
                 if len(content) > ANSWER_BYTES_MAX or clock.now_s() > until_s:
                     raise TimeoutError
         return bytes(content)
+
+
+keep_old_names(__name__)

@@ -19,8 +19,29 @@ from tests.support.tree import ROOT
 
 RELEASED = ROOT / "tests" / "released"
 
-REMOVED = {"gorilla.client.ending:acquire", "gorilla.client.taking:Taken"}
-"""Internals of 0.1.0 that have no successor."""
+REMOVED = {
+    f"gorilla.client.{module}:{name}"
+    for module, names in {
+        # The steps of an acquire.
+        "ending": "acquire",
+        "taking": "Taken take let_go",
+        "core.acquire": "take let_go",
+        # A thread for each hold, and the layer that gathered their requests.
+        "keeping": "keep",
+        "kinds": "Kept",
+        "core.keepalive": "keep",
+        "core.kinds": "RenewedHold",
+        "core.batch": "with_others",
+        "core.batching": "GATHERED_S_LEAST LOOK_S LOOKS_MAX Place place_of",
+        # What adapted urllib3.
+        "connections": "current",
+        "transports.connections": "current",
+        "transports.latches": "Idle",
+        "transports.log_filter": "install mask",
+    }.items()
+    for name in names.split()
+}
+"""Internals without a successor. No client ever gave one of them to a program, or took one."""
 
 GENERATORS = ("gorilla.client.reference:", "gorilla.client.reference_reading:")
 """They wrote the reference, which ``tools/docs`` does now; that is not installed."""
