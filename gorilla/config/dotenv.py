@@ -88,8 +88,6 @@ class _LineError(ValueError):
 
 
 class _Parser:
-    """One pass over a text."""
-
     def __init__(self, text: str, environ: Mapping[str, str]) -> None:
         self.text = text
         self.environ = environ

@@ -21,7 +21,6 @@ SECRET_CHARS_MIN: Final = 16
 
 
 def relation_problems(config: ClusterConfig) -> list[Problem]:
-    """Return all violations of the rules between settings."""
     checks: tuple[Callable[[ClusterConfig], Iterator[Problem]], ...] = (
         _members,
         _unique,

@@ -90,8 +90,6 @@ def unknown_key(key: str, name: str, known: Iterable[str]) -> Problem:
 
 
 class ValueProblemError(Exception):
-    """Carries the problem of one value."""
-
     def __init__(self, problem: Problem) -> None:
         super().__init__(str(problem))
         self.problem = problem

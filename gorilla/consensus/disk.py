@@ -104,8 +104,6 @@ def _placed(path: Path, doing: str) -> Iterator[None]:
 
 
 class _DirectoryFile:
-    """An open file of a :class:`DirectoryDisk`."""
-
     def __init__(self, path: Path) -> None:
         self._path = path
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
@@ -113,7 +111,6 @@ class _DirectoryFile:
         self._size = os.fstat(self._fd).st_size
 
     def write(self, data: bytes) -> None:
-        """Append ``data``."""
         self._check_open()
         rest = memoryview(data)
         with _placed(self._path, f"writing {len(data)} bytes at byte {self._size}"):
@@ -123,13 +120,11 @@ class _DirectoryFile:
                 rest = rest[written:]
 
     def sync(self) -> None:
-        """Make everything written so far durable."""
         self._check_open()
         with _placed(self._path, f"syncing all up to byte {self._size}"):
             _datasync(self._fd)
 
     def size(self) -> int:
-        """Return the bytes written so far."""
         self._check_open()
         return self._size
 
@@ -181,7 +176,6 @@ class DirectoryDisk:
             os.close(fd)
 
     def __enter__(self) -> Self:
-        """Return itself."""
         return self
 
     def __exit__(
@@ -190,7 +184,6 @@ class DirectoryDisk:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Close."""
         self.close()
 
     def names(self) -> list[str]:
@@ -212,11 +205,9 @@ class DirectoryDisk:
             os.close(fd)
 
     def append(self, name: str) -> AppendFile:
-        """Open a file for appending, made when missing."""
         return _DirectoryFile(self._path(name))
 
     def truncate(self, name: str, size: int) -> None:
-        """Cut a file, durably."""
         path = self._path(name)
         fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
         try:
@@ -227,15 +218,12 @@ class DirectoryDisk:
             os.close(fd)
 
     def rename(self, old: str, new: str) -> None:
-        """Rename, replacing ``new``."""
         self._path(old).replace(self._path(new))
 
     def remove(self, name: str) -> None:
-        """Remove a file."""
         self._path(name).unlink()
 
     def sync_directory(self) -> None:
-        """Make creations, renames and removals durable."""
         _sync_directory(self.directory)
 
     def free_bytes(self) -> int:

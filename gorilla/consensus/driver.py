@@ -94,7 +94,6 @@ class Driver:
         self.wake()
 
     def stop(self) -> None:
-        """Run no more turns."""
         self._is_stopped = True
         for handle in (self._soon, self._timer, self._leaderless):
             if handle is not None:
@@ -231,13 +230,11 @@ class Driver:
     # -- called by the peer network
 
     def connected(self, peer_id: str, info: PeerInfo) -> None:
-        """Note a new connection to a member."""
         self._has_changed = True
         self._guarded(lambda: self.engine.connected(peer_id, info.version, info.level))
         self._on_linked(peer_id)
 
     def disconnected(self, peer_id: str) -> None:
-        """Note a broken connection."""
         self._has_changed = True
         self._guarded(lambda: self.engine.disconnected(peer_id))
         self._on_unlinked(peer_id)
@@ -252,7 +249,6 @@ class Driver:
             self._fail(RemovedError(f"{peer_name} refuses this node: {text}"))
 
     def received(self, peer_id: str, message: Message) -> None:
-        """Handle a message of a peer."""
         if self._is_stopped:
             return
         try:
@@ -279,7 +275,6 @@ class Driver:
         return msgspec.structs.replace(view, progress=progress)
 
     def offer(self, offer: int, batch: bytes) -> bool:
-        """Hand one encoded batch to the leader."""
         taken = not self._is_stopped and self.engine.offer(offer, batch)
         if taken and not self.engine.is_patient():
             self.wake()

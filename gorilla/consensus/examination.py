@@ -49,8 +49,6 @@ _READ_BYTES: Final = 1024 * 1024
 
 
 class Grade(StrEnum):
-    """The severity of a finding."""
-
     OK = "ok"
     NOTE = "note"
     """Worth knowing; nothing to be done now."""
@@ -59,8 +57,6 @@ class Grade(StrEnum):
 
 
 class Finding(NamedTuple):
-    """The result of one check."""
-
     grade: Grade
     place: str
     """The file, or another subject of the finding."""

@@ -42,7 +42,6 @@ class IdentityError(Exception):
     """
 
     def __init__(self, problem: str, remedy: str = "") -> None:
-        """Join both into the message."""
         super().__init__(f"{problem}. {remedy}" if remedy else problem)
         self.problem = problem
         self.remedy = remedy

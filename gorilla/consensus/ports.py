@@ -13,9 +13,7 @@ SendMessage = Callable[[str, Message], None]
 class AppendFile(Protocol):
     """A file that only grows. What was written is durable after :meth:`sync`, not before."""
 
-    def write(self, data: bytes) -> None:
-        """Append ``data`` (in full, or OSError)."""
-        ...
+    def write(self, data: bytes) -> None: ...
 
     def sync(self) -> None:
         """Make everything written so far durable (fdatasync). An error is never retried."""

@@ -17,7 +17,6 @@ more of the time to load. Examining this many takes a millisecond."""
 
 
 def main(argv: "Sequence[str] | None" = None) -> int:
-    """Run one command and return the exit code."""
     if argv is None:
         own_modules_first()
         gc.set_threshold(NEW_OBJECTS)

@@ -86,7 +86,6 @@ _FILE_OPTIONS: Final = ("config", "env_file", "ca_cert", "ca_key")
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command and return the exit code."""
     for package in _SERVER_PACKAGES:
         if importlib.util.find_spec(package) is None:
             return _not_installed(package)

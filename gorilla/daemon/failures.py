@@ -4,8 +4,6 @@ from enum import IntEnum
 
 
 class Exit(IntEnum):
-    """Exit codes of ``gorillad``."""
-
     DONE = 0
     FAILED = 1
     """The command was understood and could not be carried out."""

@@ -100,8 +100,6 @@ class RevokeAccessToken(Record, frozen=True, tag=24):
 
 
 class NoteAccessTokens(Record, frozen=True, tag=25):
-    """Record that tokens were used."""
-
     names: tuple[str, ...]
 
 
@@ -134,7 +132,6 @@ class AccessTokens:
         return (self._tokens[name] for name in sorted(self._tokens))
 
     def get(self, name: str) -> AccessToken | None:
-        """Return the token of this name, or None."""
         return self._tokens.get(name)
 
     def find(self, digest: bytes) -> AccessToken | None:
@@ -143,7 +140,6 @@ class AccessTokens:
         return None if name is None else self._tokens[name]
 
     def set(self, token: AccessToken) -> None:
-        """Add a token, or replace the one of the same name."""
         if token.name in self._tokens:
             self.drop(token.name)
         self._tokens[token.name] = token

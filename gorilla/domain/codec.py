@@ -28,7 +28,6 @@ class UnknownVersionError(FormatError):
     """The bytes were written by a later version: this node has to be upgraded first."""
 
     def __init__(self, what: str, version: int, known: int) -> None:
-        """Record what was read, its version, and the latest version known here."""
         super().__init__(
             f"{what} of format version {version}; this node knows version {known}: a later release"
             " of Gorilla wrote it, start one that knows it (docs/operations/upgrading.md)"
@@ -43,8 +42,6 @@ class _Version(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Outline(msgspec.Struct, frozen=True, array_like=True):
-    """A batch with its commands left encoded."""
-
     origin: str
     confirmed: int
     opens: bool

@@ -89,8 +89,6 @@ class Claim(Record, frozen=True, tag=5):
 
 
 class Leave(Record, frozen=True, tag=6):
-    """Leave the queue: the caller hung up."""
-
     ticket: int
     secret: str
 
@@ -207,8 +205,6 @@ class SetNoReusePolicy(SetPolicy, frozen=True, tag=40, gc=False):
 
 
 class DropPolicy(Record, frozen=True, tag=15):
-    """Remove the policy of ``prefix``."""
-
     prefix: str
 
 

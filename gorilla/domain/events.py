@@ -24,7 +24,6 @@ class Link(Record, frozen=True):
 
 
 def link_of(waiter: str, lock: str, holder: str, holds: bool) -> Link:  # noqa: FBT001  as in Link
-    """Return the link between two holders, with their owners."""
     if SEPARATOR in waiter:
         waiter = owner_of(waiter)
     if SEPARATOR in holder:
@@ -33,8 +32,6 @@ def link_of(waiter: str, lock: str, holder: str, holds: bool) -> Link:  # noqa: 
 
 
 class WaitEndReason(StrEnum):
-    """The reason why a waiter left its queue without the lock."""
-
     TIMEOUT = "timeout"
     """Its wait was over."""
     HUNG_UP = "hung_up"

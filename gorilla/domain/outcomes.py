@@ -9,8 +9,6 @@ from gorilla.domain.structs import Record
 
 
 class Clash(StrEnum):
-    """The way in which a request clashes with a lock as it is held or queued for."""
-
     SLOTS = "slots"
     """Others hold it, or queue for it, with another limit."""
     UPGRADE = "upgrade"
@@ -24,15 +22,11 @@ class Clash(StrEnum):
 
 
 class Rule(StrEnum):
-    """A rule of a policy that can refuse."""
-
     OWNERS = "owners"
     HOLDERS = "holders_max"
 
 
 class ReleaseRequest(Record, frozen=True):
-    """A request to the holder of a lease to release it."""
-
     by: str
     reason: str
     wall_ms: int
@@ -89,8 +83,6 @@ class Renewed(Record, frozen=True, tag=2):
 
 
 class Released(Record, frozen=True, tag=3):
-    """The lease has ended; ``fencing_token`` is the one it carried."""
-
     fencing_token: int
 
 
@@ -217,8 +209,6 @@ class SessionNotFound(Record, frozen=True, tag=18):
 
 
 class SessionEnded(Record, frozen=True, tag=19):
-    """The session has ended, with ``released`` leases."""
-
     released: int
 
 

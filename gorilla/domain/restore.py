@@ -112,7 +112,6 @@ def _next_epoch(number: int) -> int:
 
 
 def _renewed_session(session: Session, now_ms: int, wall_offset_ms: int) -> Session:
-    """Give ``session`` its full ttl from ``now_ms`` on."""
     return msgspec.structs.replace(
         session,
         expires_at_ms=deadline_ms(now_ms, session.ttl_ms),

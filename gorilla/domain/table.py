@@ -138,17 +138,14 @@ class TableReader:
 
     @property
     def session_count(self) -> int:
-        """Number of open sessions."""
         return len(self._state.sessions)
 
     @property
     def key_count(self) -> int:
-        """Number of idempotency keys that are remembered."""
         return len(self._state.keys)
 
     @property
     def gap_count(self) -> int:
-        """Number of gaps that run."""
         return len(self._state.gaps)
 
     @property

@@ -104,7 +104,6 @@ def fault_of(command: Command) -> str | None:  # noqa: C901  one case a command
 
 
 def text_fault(name: str, text: str, chars_max: int, chars_min: int = 1) -> str | None:
-    """Return the fault in the length of ``text``, or None."""
     if chars_min <= len(text) <= chars_max:
         return None
     return f"{name} must have {chars_min} to {chars_max} characters"

@@ -80,7 +80,6 @@ class ClusterVersionError(FormatError):
     """The cluster uses features that this software doesn't have."""
 
     def __init__(self, cluster_version: int, level: int) -> None:
-        """Record the version in use, and the highest level supported here."""
         super().__init__(
             f"the cluster version is {cluster_version}, and this release of Gorilla supports"
             f" feature level {level} at most. An upgrade that was finalised can't be rolled back:"

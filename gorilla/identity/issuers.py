@@ -55,10 +55,7 @@ def _identity(issuer: str, subject: str) -> str:
 
 
 class TrustedIssuer:
-    """One issuer, with its keys and its rules."""
-
     def __init__(self, config: IssuerConfig, keys: KeyCache, leeway_s: float) -> None:
-        """Verify its tokens with ``keys``; map them to rights as ``config`` says."""
         self.keys = keys
         self._config = config
         self._leeway_s = leeway_s
@@ -145,8 +142,6 @@ class TrustedIssuer:
 
 
 class TrustedIssuers(Verifier):
-    """The issuers that the operator trusts."""
-
     def __init__(
         self, configs: Sequence[IssuerConfig], clock: Clock, leeway_s: float = LEEWAY_S
     ) -> None:
@@ -193,7 +188,6 @@ class TrustedIssuers(Verifier):
 
 
 def grants_for(rules: Iterable[IssuerRule], claims: Mapping[str, Any]) -> tuple[AccessGrant, ...]:
-    """Return the grants of every rule that fits ``claims``."""
     return tuple(
         AccessGrant(rights_of(rule.may), rule.prefixes, rule.owners)
         for rule in rules

@@ -161,8 +161,6 @@ class KeyFile:
 
 
 class KeyUrl:
-    """A JWK set at a URL."""
-
     refresh_s = 3_600.0
     retry_s = 30.0
 

@@ -149,8 +149,6 @@ def _size_of(event: Event) -> int:
 
 
 class StreamStart(msgspec.Struct, frozen=True):
-    """The start of a stream of events."""
-
     number: int
     """The event before the first one to send. This node has applied it."""
     unknown: int | None = None

@@ -155,8 +155,6 @@ class Replica(Protocol):
 
 
 class Role(StrEnum):
-    """The role of a node in its term."""
-
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
     LEADER = "leader"
@@ -231,11 +229,7 @@ class ReadPoint(msgspec.Struct, frozen=True):
 
 
 class Consensus(Protocol):
-    """The port to consensus."""
-
-    def view(self) -> ConsensusView:
-        """Return the present state of consensus on this node."""
-        ...
+    def view(self) -> ConsensusView: ...
 
     def offer(self, offer: int, batch: bytes) -> bool:
         """Hand one encoded ``Batch`` to the leader, here or over the peer link.

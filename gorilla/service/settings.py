@@ -4,8 +4,6 @@ import msgspec
 
 
 class LockSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits of times, as the operator sets them."""
-
     max_timeout_ms: int = 24 * 3600 * 1_000
     """Longest ttl; a longer one is lowered to it."""
     max_wait_ms: int = 300 * 1_000

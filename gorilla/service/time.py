@@ -63,8 +63,6 @@ class ClusterClock:
 
 
 class TimerHandle(Protocol):
-    """The handle of a call that an :class:`EventLoop` has scheduled."""
-
     def cancel(self) -> None: ...
 
 

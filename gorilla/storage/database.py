@@ -223,7 +223,6 @@ def translated(url: URL) -> Iterator[None]:
 
 
 def explain(error: Exception, url: URL) -> ArchiveError:
-    """Return our own error, with a message of one line, for an error of the driver."""
     where = f"database {shown(url)}"
     if isinstance(error, PoolTimeoutError):
         return StorageUnavailableError(f"{where}: all connections of this node are busy")

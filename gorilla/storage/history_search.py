@@ -60,8 +60,6 @@ _SURROGATES: Final = range(0xD800, 0xE000)
 
 
 class _Part(msgspec.Struct, frozen=True):
-    """A cluster whose history is searched."""
-
     cluster_id: str
     state: HistoryState
     until_ms: int
@@ -201,7 +199,6 @@ async def _rows(
 
 
 def _sort_key(table: Table) -> "tuple[ColumnElement[Any], ColumnElement[Any]]":
-    """Return the columns by which rows are ordered."""
     if table is holds:
         return holds.c.granted_at, holds.c.fencing_token
     return waits.c.began_at, waits.c.number

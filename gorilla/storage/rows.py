@@ -115,7 +115,6 @@ def writable(text: str, encoding: str, *, backslash: str = "\\") -> str:
 
 
 def readable(text: str, encoding: str) -> str:
-    """Undo :func:`writable`."""
     if encoding in WHOLE or "\\" not in text:
         return text
     codec = _codec(encoding)

@@ -11,8 +11,6 @@ from gorilla.consensus.remedies import MAKE_ANEW
 
 @dataclass(frozen=True)
 class Send:
-    """Send to the peer with this id."""
-
     peer: str
     message: Message
 
@@ -47,8 +45,6 @@ class ServeChunk:
 
 @dataclass(frozen=True)
 class Close:
-    """Close the link to the peer."""
-
     peer: str
 
 

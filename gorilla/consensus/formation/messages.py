@@ -71,8 +71,6 @@ class Fetch(msgspec.Struct, frozen=True, tag="formation.fetch"):
 
 
 class Chunk(msgspec.Struct, frozen=True, tag="formation.chunk"):
-    """A piece of the genesis."""
-
     offset: int
     data: Annotated[bytes, Meta(max_length=CHUNK_BYTES)]
 

@@ -44,17 +44,13 @@ class FormationError(Exception):
 class FormationNetwork(Protocol):
     """The part that formation needs of :class:`~gorilla.consensus.peers.network.PeerNetwork`."""
 
-    def send(self, peer: str, message: Message) -> None:
-        """Send over the link to this peer."""
-        ...
+    def send(self, peer: str, message: Message) -> None: ...
 
     def flush(self) -> None:
         """Hand what was sent to the sockets."""
         ...
 
-    def drop(self, peer: str) -> None:
-        """Close the link to this peer."""
-        ...
+    def drop(self, peer: str) -> None: ...
 
     def enter(self, cluster_id: str, members: Callable[[], Sequence[Member]]) -> None:
         """This node belongs to a cluster from now on."""
@@ -67,8 +63,6 @@ class FormationNetwork(Protocol):
 
 @dataclass(frozen=True)
 class FormationOptions:
-    """Options of :func:`form`."""
-
     genesis_bytes_max: int = GENESIS_BYTES_MAX
     progress: Callable[[tuple[AwaitedMember, ...]], None] | None = None
     """Told whom formation waits for, and why, whenever that changes (checked every second)."""

@@ -160,7 +160,6 @@ class Formation:
         return [Send(info.id, encode(state))]
 
     def unlinked(self, peer: str) -> list[Action]:
-        """The link to this peer is gone."""
         link = self._links.pop(peer, None)
         if link is not None:
             self.troubled(link.info.name, "connection lost")
@@ -182,7 +181,6 @@ class Formation:
         return []
 
     def received(self, peer: str, message: Message) -> list[Action]:
-        """A message came over the link to this peer."""
         link = self._links.get(peer)
         body = decode(message)
         if link is None or body is None:

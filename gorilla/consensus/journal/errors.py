@@ -18,7 +18,6 @@ class CorruptJournalError(JournalError):
     """
 
     def __init__(self, file: str, offset: int, problem: str, remedy: str = SET_ASIDE) -> None:
-        """Name the place, the problem and the remedy."""
         super().__init__(f"{file} at byte {offset}: {problem}. {remedy}.")
         self.file = file
         self.offset = offset

@@ -174,7 +174,6 @@ class Journal(LibraryJournal):
         return self._entries[item]
 
     def __len__(self) -> int:
-        """Return how many entries the view has."""
         if self._failure is not None:
             self._refuse()
         return len(self._entries)

@@ -163,7 +163,6 @@ def find_frame(data: bytes, offset: int, seed: int) -> int | None:
 
 
 def encode_header(header: Header) -> bytes:
-    """Return the payload of a header frame."""
     state = header.checkpoint
     vote = (state.vote or "").encode()
     node = header.node.encode()

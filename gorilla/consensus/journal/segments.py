@@ -34,7 +34,6 @@ _NAME: Final = re.compile(r"journal-(\d{16})\.log")
 
 
 def segment_name(number: int) -> str:
-    """Return the file name of a segment."""
     return f"journal-{number:016d}.log"
 
 

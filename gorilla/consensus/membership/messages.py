@@ -13,8 +13,6 @@ DRAINING: Final = "draining"
 
 
 class ChangeRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """A request to the leader for a change."""
-
     change: Change
     force: bool
     dry_run: bool
@@ -39,8 +37,6 @@ class Moved(msgspec.Struct, frozen=True, tag="moved"):
 
 
 class ChangeRefused(msgspec.Struct, frozen=True, tag="refused"):
-    """The change must not be made."""
-
     reason: str
     message: str
 
@@ -67,7 +63,6 @@ _answer = msgspec.msgpack.Decoder(Answer)
 
 
 def encode(value: ChangeRequest | Answer) -> bytes:
-    """Encode what goes into a message."""
     return _encode(value)
 
 

@@ -55,7 +55,6 @@ class Learn(msgspec.Struct, frozen=True):
 
     @override
     def __str__(self) -> str:
-        """Describe the step to people."""
         return f"let {self.member.name} learn the log, without a vote"
 
 
@@ -68,7 +67,6 @@ class Propose(msgspec.Struct, frozen=True):
 
     @override
     def __str__(self) -> str:
-        """Describe the step to people."""
         name = self.member.name
         match self.kind:
             case "add":
@@ -86,7 +84,6 @@ class HandOver(msgspec.Struct, frozen=True):
 
     @override
     def __str__(self) -> str:
-        """Describe the step to people."""
         return f"hand leadership over to {self.to.name}"
 
 
@@ -98,7 +95,6 @@ class SetDraining(msgspec.Struct, frozen=True):
 
     @override
     def __str__(self) -> str:
-        """Describe the step to people."""
         name = self.member.name
         return f"drain {name}" if self.draining else f"end the draining of {name}"
 

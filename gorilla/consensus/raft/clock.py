@@ -23,14 +23,12 @@ class RunningClock:
     """A clock that shows how long its process ran: it never goes back, nor outruns the real one."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
-        """Follow ``clock`` (monotonic, seconds)."""
         self._clock = clock
         self._seen = clock()
         self.missed = 0.0
         """Total time left out so far (seconds): this and the reading add up to the real clock."""
 
     def __call__(self) -> float:
-        """Read the clock."""
         real = self._clock()
         if real - self._seen > STOOD_STILL_S:
             self.missed += real - self._seen - STOOD_STILL_S

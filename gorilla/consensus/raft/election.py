@@ -41,7 +41,6 @@ class Election:
         settings: EngineSettings,
         send: SendMessage,
     ) -> None:
-        """Control ``core``; messages go out through ``send``."""
         self._core = core
         self._clock = clock
         self._log = log

@@ -191,7 +191,6 @@ class Engine:
         self._transport.linked(self._voters.node_of(peer))
 
     def disconnected(self, peer: str) -> None:
-        """Note that the connection to ``peer`` broke."""
         self._core.enter(self._now)
         self._links.down(peer)
         self._leading.lost_link(peer)

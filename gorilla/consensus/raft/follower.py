@@ -42,7 +42,6 @@ class FollowerSide:
         send: SendMessage,
         to_library: ToLibrary,
     ) -> None:
-        """Work on ``core``; answers go out through ``send``."""
         self._core = core
         self._journal = journal
         self._compactor = compactor

@@ -25,14 +25,10 @@ class LogView(Protocol):
         ...
 
     @property
-    def last_index(self) -> int:
-        """Index of the last entry."""
-        ...
+    def last_index(self) -> int: ...
 
     @property
-    def last_term(self) -> int:
-        """Term of the last entry."""
-        ...
+    def last_term(self) -> int: ...
 
     def term_at(self, index: int) -> int | None:
         """Return the term of an entry, None when it isn't kept."""

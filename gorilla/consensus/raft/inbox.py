@@ -77,7 +77,6 @@ class Inbox:
         }
 
     def handle(self, peer: MemberNode, message: Message) -> None:
-        """Act on one message."""
         if "stamps" in message:
             self._hear_stamps(message)
         handler = self._handlers.get(message["type"])

@@ -37,7 +37,6 @@ class OfferQueue:
         self._bytes = 0
 
     def __len__(self) -> int:
-        """Return the number of waiting offers."""
         return len(self._queue)
 
     def put(self, offer: Offer) -> bool:
@@ -226,7 +225,6 @@ class LeaderSide:
         send: SendMessage,
         notes: CommitNotes,
     ) -> None:
-        """Work on ``core``; answers go out through ``send``."""
         self._core = core
         self._transport = transport
         self._election = election

@@ -69,7 +69,6 @@ class LibrarySnapshots(Protocol):
 def library_settings(
     timing: Timing, journal: Journal, snapshots: LibrarySnapshots, append_bytes_max: int
 ) -> SyncObjConf:
-    """Return the library's configuration."""
     return SyncObjConf(
         autoTick=False,  # H45: its thread starts inside the constructor
         commandsWaitLeader=False,  # H29: commands must not run long after the caller gave up
@@ -170,7 +169,6 @@ class GuardedTransport(Transport):
         self._send = send
 
     def send(self, node: Node, message: dict[str, Any]) -> bool:
-        """Hand over a message."""
         self._send(node.id, message)
         return True
 
@@ -375,7 +373,6 @@ class RaftCore(SyncObj):
 
     @property
     def is_candidate(self) -> bool:
-        """Whether it campaigns."""
         return self._SyncObj__raftState == 1
 
     @property
@@ -385,7 +382,6 @@ class RaftCore(SyncObj):
         return None if leader is None else leader.id
 
     def draw_election_timeout(self) -> float:
-        """Return a random election timeout (seconds)."""
         return self._SyncObj__generateRaftTimeout()
 
     def match_index(self, peer: str) -> int:
@@ -400,7 +396,6 @@ class RaftCore(SyncObj):
 
     @property
     def last_index(self) -> int:
-        """Index of the last entry of its log."""
         return int(self._SyncObj__raftLog.last_index)
 
     def next_append_at(self) -> float:

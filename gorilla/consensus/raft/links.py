@@ -16,19 +16,16 @@ class Links:
         """Members that report that an operator drained them."""
 
     def up(self, peer: str, version: str | None, level: int) -> None:
-        """Note a new connection, with the peer's version and feature level."""
         self._heard[peer] = self._clock()
         self.levels[peer] = level
         if version is not None:
             self.versions[peer] = version
 
     def down(self, peer: str) -> None:
-        """Note a broken connection."""
         self._heard.pop(peer, None)
         self.drained.discard(peer)
 
     def touch(self, peer: str) -> None:
-        """Note a message."""
         if peer in self._heard:
             self._heard[peer] = self._clock()
 
@@ -38,5 +35,4 @@ class Links:
         return None if heard is None else self._clock() - heard
 
     def __contains__(self, peer: object) -> bool:
-        """Return whether ``peer`` is connected."""
         return peer in self._heard

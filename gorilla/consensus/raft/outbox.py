@@ -24,7 +24,6 @@ class Outbox:
     """Keeps messages until the turn's end."""
 
     def __init__(self, wire: Wire, journal: Journal) -> None:
-        """Send over ``wire``; promises only when ``journal`` is durable."""
         self._wire = wire
         self._journal = journal
         self._messages: list[tuple[str, Message]] = []

@@ -23,7 +23,6 @@ class Relearning:
     def __init__(
         self, core: RaftCore, leading: LeaderSide, frames: SyncedFrames, send: SendMessage
     ) -> None:
-        """Limit what ``core`` counts; members are notified through ``send``."""
         self._core = core
         self._leading = leading
         self._frames: Final = frames

@@ -41,7 +41,6 @@ class RosterSide:
         *,
         send: SendMessage,
     ) -> None:
-        """Work on ``core``; removed members are notified through ``send``."""
         self._core = core
         self._journal = journal
         self._roster = roster
@@ -132,7 +131,6 @@ class RosterSide:
         return self._core.is_changing_roster or change_in_flight(self._journal[:], committed)
 
     def is_linked(self, peer: str) -> bool:
-        """Return whether there is a link to a node."""
         return peer in self._links
 
     def is_in_force(self, kind: str, member: Member) -> bool:
@@ -160,7 +158,6 @@ class RosterSide:
 
     @property
     def removed(self) -> frozenset[str]:
-        """Ids of removed members."""
         return self._voters.removed
 
     @property

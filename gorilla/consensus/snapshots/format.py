@@ -59,7 +59,6 @@ class CorruptSnapshotError(SnapshotError):
     """
 
     def __init__(self, file: str, offset: int, problem: str, remedy: str = SET_ASIDE) -> None:
-        """Name the place, the problem and the remedy."""
         super().__init__(f"{file} at byte {offset}: {problem}. {remedy}.")
         self.file = file
         self.offset = offset
@@ -68,8 +67,6 @@ class CorruptSnapshotError(SnapshotError):
 
 
 class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
-    """The meta data of a snapshot."""
-
     index: int
     """Log index of the last entry that is applied in it."""
     term: int
@@ -83,7 +80,6 @@ class SnapshotMeta(msgspec.Struct, frozen=True, kw_only=True):
     format: int = FORMAT_VERSION
 
     def __post_init__(self) -> None:
-        """Check that the fields agree."""
         if self.last[1:] != (self.index, self.term) or self.previous[1] != self.index - 1:
             raise ValueError(f"the entries do not belong to snapshot {self.index}")
 
@@ -151,7 +147,6 @@ class Reader:
     """Reads a file section by section. Everything wrong with it is a CorruptSnapshotError."""
 
     def __init__(self, name: str, read: Read) -> None:
-        """Read the file ``name`` through ``read``."""
         self._name = name
         self._read = read
         self._buffer = b""

@@ -75,7 +75,6 @@ class Snapshot:
     """A verified snapshot file. It can be read until a newer one is published."""
 
     def __init__(self, disk: Disk, name: str, meta: SnapshotMeta, size: int) -> None:
-        """Describe the file ``name`` of ``size`` bytes."""
         self._disk = disk
         self.name: Final = name
         self.meta: Final = meta
@@ -275,7 +274,6 @@ class SnapshotWriter:
         return self._store.publish(self._part, self._meta, self._size)
 
     def abort(self) -> None:
-        """Abort, and remove the file."""
         self._file.close()
         self._store.discard(self._part)
 
@@ -351,13 +349,11 @@ class SnapshotReceiver:
             raise
 
     def abort(self) -> None:
-        """Abort, and remove the file."""
         self._file.close()
         self._store.discard(self._part)
 
 
 def chunks_in(reader: Reader) -> Iterator[bytes]:
-    """Yield the state in a snapshot file, piece by piece."""
     for section in reader.sections():
         if section.kind == KIND_CHUNK:
             yield reader.inflate(section)

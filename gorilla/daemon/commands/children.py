@@ -101,5 +101,4 @@ def describe_end(code: int) -> str:
 
 
 def gorillad(*arguments: str) -> list[str]:
-    """Return a command line that runs ``gorillad`` from this installation."""
     return [sys.executable, "-m", "gorilla.daemon", *arguments]

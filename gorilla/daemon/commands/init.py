@@ -78,8 +78,6 @@ GORILLA_NODE_DATA_DIR={data}
 
 
 class Machine(msgspec.Struct, frozen=True):
-    """A machine of the new cluster."""
-
     name: str
     host: str
     http: str

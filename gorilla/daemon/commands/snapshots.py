@@ -66,7 +66,6 @@ def add_cluster_option(command: argparse.ArgumentParser) -> None:
 
 
 def snapshot_id(text: str) -> int | str:
-    """Parse an argument that names a snapshot."""
     if text == "latest":
         return text
     try:
@@ -143,7 +142,6 @@ def _table(rows: Sequence[Sequence[str]]) -> str:
 
 
 def _size(size_bytes: int) -> str:
-    """Format a number of bytes for people."""
     value, unit = float(size_bytes), "B"
     for larger in ("KiB", "MiB", "GiB"):
         if value < 1_024:  # noqa: PLR2004 - what the units say

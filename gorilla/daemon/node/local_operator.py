@@ -42,7 +42,6 @@ def load_key(directory: Path) -> bytes | None:
 
 
 def proof_with(key: bytes, wall_ms: int) -> str:
-    """Return a proof for the node with this key."""
     message = f"{wall_ms}-{secrets.token_hex(16)}"
     return f"{_KIND}{message}-{_signature(key, message)}"
 

@@ -127,8 +127,6 @@ def _why(error: Exception, directory: Path) -> str:
 
 
 class NodeProcess:
-    """The parts of one node, and their start and end."""
-
     def __init__(
         self, config: ClusterConfig, member: MemberConfig, clock: Clock, node_log: NodeLog
     ) -> None:
@@ -143,7 +141,6 @@ class NodeProcess:
         self._stop = asyncio.Event()
 
     async def run(self) -> int:
-        """Run the node until it is told to stop."""
         loop = asyncio.get_running_loop()
         loop.set_exception_handler(self._errors)
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -230,7 +227,6 @@ class NodeProcess:
     def _start_background(
         self, services: Services, changes: ClusterChanges
     ) -> asyncio.Future[list[None]]:
-        """Start the tasks that last until the node stops."""
         tasks = services.background() | {"handover of a drained leader": changes.run}
         return asyncio.gather(
             *(keep_running(name, partial(run, self._stop)) for name, run in tasks.items())

@@ -18,27 +18,22 @@ class ReplicaHistorySource:
         self._replica = replica
 
     def cluster_id(self) -> str:
-        """Return the cluster's id, or an empty string before the cluster is formed."""
         return self._consensus.view().cluster_id
 
     def writer_rank(self) -> WriterRank | None:
         return rank_of(self._consensus.view(), self._replica.table.cluster_version)
 
     def fencing_counter(self) -> int:
-        """Return the largest fencing token granted so far."""
         return self._replica.table.fencing_counter
 
     def leases(self, after: str, limit: int) -> Sequence[Lease]:
-        """Return about ``limit`` leases of locks whose names come after ``after``, in order."""
         return self._replica.table.leases(after=after, limit=limit)
 
     def lease(self, resource: str, fencing_token: int) -> Lease | None:
-        """Return the lease with this fencing token, or None if it is no longer held."""
         holders = self._replica.table.holders(resource)
         return next((one for one in holders if one.fencing_token == fencing_token), None)
 
     def stamped_wall_ms(self) -> int:
-        """Return the wall time of the last applied entry, as stamped by its leader."""
         table = self._replica.table
         return max(0, table.now_ms + table.wall_offset_ms)
 
@@ -52,7 +47,6 @@ class ReplicaSource:
         self._replica = replica
 
     def cluster_id(self) -> str:
-        """Return the cluster's id, or an empty string before the cluster is formed."""
         return self._consensus.view().cluster_id
 
     def chain(self) -> str:
@@ -69,7 +63,6 @@ class ReplicaSource:
         return self._consensus.view().role is Role.LEADER
 
     def capture(self) -> CapturedState:
-        """Freeze the state as of the last applied entry."""
         table = self._replica.table
         return CapturedState(
             cluster_id=self.cluster_id(),

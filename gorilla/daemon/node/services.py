@@ -200,8 +200,6 @@ class FailStopLoop:
 
 
 class ArchiveOperations:
-    """The operations on snapshots that the API offers."""
-
     def __init__(
         self, archive: "PostgresSnapshots", writer: SnapshotWriter, reads: ReadPoints
     ) -> None:
@@ -210,7 +208,6 @@ class ArchiveOperations:
         self._writer = writer
 
     async def list(self, limit: int) -> Sequence[StoredSnapshot]:
-        """Return up to ``limit`` snapshots, the last stored first."""
         return await self._archive.list(limit)
 
     async def take(self) -> StoredSnapshot:

@@ -393,7 +393,6 @@ def claim(state: WorkingState, command: Claim) -> Fresh:
 
 
 def leave(state: WorkingState, command: Leave) -> Fresh:
-    """End a wait whose caller hung up."""
     waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
         return Gone()
@@ -402,7 +401,6 @@ def leave(state: WorkingState, command: Leave) -> Fresh:
 
 
 def policy_refusal(state: WorkingState, asked: Waiter) -> PolicyRefused | None:
-    """Return the refusal of a request by a policy, or None."""
     if not state.policies:
         return None
     for lock in asked.locks:
@@ -415,7 +413,6 @@ def policy_refusal(state: WorkingState, asked: Waiter) -> PolicyRefused | None:
 
 
 def no_room(state: WorkingState, asked: Waiter) -> Recovering | Full | None:
-    """Return the refusal of a request by a bound, or None."""
     refusal = state.refusal(len(asked.locks))
     if refusal is None and asked.session:
         most = state.bounds.session_leases - len(asked.locks)

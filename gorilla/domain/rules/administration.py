@@ -47,7 +47,6 @@ def set_policy(state: WorkingState, command: SetPolicy) -> Fresh:
 
 
 def drop_policy(state: WorkingState, command: DropPolicy) -> Fresh:
-    """Remove a policy."""
     if state.policies.get(command.prefix) is None:
         return NotFound()
     if (refusal := gaps.no_room_for_change(state)) is not None:
@@ -59,7 +58,6 @@ def drop_policy(state: WorkingState, command: DropPolicy) -> Fresh:
 
 
 def note_members(state: WorkingState, command: NoteMembers) -> Fresh:
-    """Record the new members of the cluster."""
     if command.index <= state.members_index or command.members == state.members:
         return Done(changed=False)
     is_first = not state.members
@@ -135,7 +133,6 @@ def rotate_token(state: WorkingState, command: RotateAccessToken) -> Fresh:
 
 
 def revoke_token(state: WorkingState, command: RevokeAccessToken) -> Fresh:
-    """End a token."""
     if state.access.get(command.name) is None:
         return NotFound()
     state.access.drop(command.name)
@@ -143,7 +140,6 @@ def revoke_token(state: WorkingState, command: RevokeAccessToken) -> Fresh:
 
 
 def note_tokens(state: WorkingState, command: NoteAccessTokens) -> Fresh:
-    """Record that tokens were used."""
     for name in command.names:
         known = state.access.get(name)
         if known is not None and known.used_wall_ms < state.wall_ms:

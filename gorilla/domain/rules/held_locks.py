@@ -46,7 +46,6 @@ def find(state: WorkingState, lock: str, secret: str) -> Lease | None:
 
 
 def release(state: WorkingState, command: Release) -> Fresh:
-    """Release a lease for its holder."""
     lease = find(state, command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
@@ -94,7 +93,6 @@ def _end_all(state: WorkingState, leases: list[Lease]) -> Fresh:
 
 
 def renew(state: WorkingState, command: Renew) -> Fresh:
-    """Renew a lease for its holder."""
     lease = find(state, command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND

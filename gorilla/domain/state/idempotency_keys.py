@@ -23,8 +23,6 @@ _GRANT_BYTES: Final = 256
 
 
 class KeyRecord(Record, frozen=True, gc=True):
-    """The record of a key."""
-
     key: str
     fingerprint: bytes
     outcome: Fresh
@@ -65,7 +63,6 @@ class KeyMemory:
         self._bytes = sum(record.size for record in self._records.values())
 
     def __len__(self) -> int:
-        """Return the number of keys."""
         return len(self._records)
 
     @property

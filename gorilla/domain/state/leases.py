@@ -175,18 +175,15 @@ class FrozenRecords(Collection[LockRecord]):
         self._parts = list(parts)
 
     def __len__(self) -> int:
-        """Return the number of locks that were in use."""
         return sum(map(len, self._names))
 
     def __iter__(self) -> Iterator[LockRecord]:
-        """Yield the records."""
         parts = self._parts
         for block in self._names:
             for name in block:
                 yield parts[hash(name) & _MASK][name]
 
     def __contains__(self, record: object) -> bool:
-        """Return whether an equal record was there."""
         return isinstance(record, LockRecord) and (
             self._parts[hash(record.lock) & _MASK].get(record.lock) == record
         )
@@ -241,7 +238,6 @@ class LockRecords:
         return self.held >= self._bounds.locks
 
     def grant(self, lease: Lease) -> None:
-        """Add a lease to those of its lock."""
         lock, part = lease.lock, self._part(lease.lock)
         record = part.get(lock)
         if record is None:

@@ -35,7 +35,6 @@ class Origin(msgspec.Struct):
             self.outcomes = {n: outcome for n, outcome in outcomes.items() if n > confirmed}
 
     def copy(self) -> "Origin":
-        """Return a copy that later batches do not change."""
         return Origin(self.confirmed, self.used_ms, self.outcomes.copy())
 
 

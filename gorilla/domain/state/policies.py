@@ -42,7 +42,6 @@ class Policies:
         return NO_POLICY
 
     def set(self, policy: Policy) -> None:
-        """Set the policy of its prefix."""
         self._policies[policy.prefix] = policy
         self._measure()
 

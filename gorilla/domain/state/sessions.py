@@ -42,7 +42,6 @@ class Sessions:
         del self._ids[session.number]
 
     def attach(self, lease: Lease) -> None:
-        """Add ``lease`` to its session."""
         self._leases.setdefault(lease.session, {})[lease.fencing_token] = lease.lock
 
     def detach(self, lease: Lease) -> None:

@@ -38,7 +38,6 @@ class Timers(Generic[Key]):
             self._rebuild()
 
     def discard(self, key: Key) -> bool:
-        """Remove ``key``; return whether it had a deadline."""
         return self.due_ms.pop(key, None) is not None
 
     def next_ms(self) -> int | None:
@@ -127,12 +126,10 @@ class RunningGaps:
         return until_ms or 0
 
     def set(self, lock: str, until_ms: int) -> None:
-        """Let the gap of ``lock`` end at ``until_ms``, in place of a former one."""
         self.discard(lock)
         self.current.set(lock, until_ms)
 
     def discard(self, lock: str) -> bool:
-        """Remove the gap of ``lock``; return whether it had one."""
         return self.current.discard(lock) or any(gaps.discard(lock) for _, gaps in self.aside)
 
     def put_aside(self, change: GapChange) -> None:
@@ -150,9 +147,7 @@ class RunningGaps:
         return None
 
     def copy_current(self) -> GapEnds:
-        """Return the current gaps as they are now."""
         return self.current.due_ms.copy().items()
 
     def copy_aside(self) -> list[tuple[GapChange, GapEnds]]:
-        """Return the pending changes with their gaps, as they are now."""
         return [(change, gaps.due_ms.copy().items()) for change, gaps in self.aside]

@@ -24,7 +24,6 @@ class QueuePlaces:
     __slots__ = ("_of_holder", "_tickets")
 
     def __init__(self, queue: Iterable[tuple[int, str]]) -> None:
-        """Take tickets and their owners, the first one first."""
         self._tickets: list[int] = []
         self._of_holder: dict[str, dict[int, None]] = {}
         for ticket, holder in queue:
@@ -126,11 +125,9 @@ class Waiters:
             self.add(waiter)
 
     def __len__(self) -> int:
-        """Return the number of waits."""
         return len(self._waiters)
 
     def get(self, ticket: int) -> Waiter | None:
-        """Return the waiter of ``ticket``, or None."""
         return self._waiters.get(ticket)
 
     def queue(self, lock: str) -> Mapping[int, Waiter]:

@@ -33,8 +33,6 @@ from gorilla.domain.versions import KEY_EXPIRY_LEVEL
 
 
 class Used(StrEnum):
-    """The things that are counted."""
-
     LOCKS = "locks"
     WAITS = "waits"
     SESSIONS = "sessions"
@@ -264,7 +262,6 @@ class WorkingState:
         return party in self._contended or self.waiters.is_ahead(party)
 
     def enqueue(self, waiter: Waiter) -> None:
-        """Add ``waiter`` at the end of its queues."""
         for lock in waiter.locks:
             if not self.waiters.queue(lock):
                 if self.gaps.aside:
@@ -409,7 +406,6 @@ class WorkingState:
         self.record(kind(*fields, held_ms, session))
 
     def record_forced(self, lease: Lease, reason: str, by: str) -> None:
-        """Record that an operator ended ``lease``."""
         fields = (*self.number(lease.lock, lease.holder), lease.fencing_token)
         self.record(Forced(*fields, self.now_ms - lease.granted_ms, reason, by))
 

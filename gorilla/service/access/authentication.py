@@ -80,8 +80,6 @@ class AccessMode(StrEnum):
 
 
 class RuleKind(StrEnum):
-    """The kind of proof that a rule is about."""
-
     TOKEN = "token"  # noqa: S105  a kind
     CERTIFICATE = "certificate"
     ISSUER = "issuer"
@@ -99,8 +97,6 @@ class ConfiguredRule(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VerifiedProof(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a proof."""
-
     identity: str
     permissions: Permissions
     ends_wall_ms: int = 0
@@ -133,7 +129,6 @@ class ConfiguredTokens:
     """The verifier of the configuration's tokens, valid before the cluster has any of its own."""
 
     def __init__(self, proved: Mapping[bytes, VerifiedProof]) -> None:
-        """Accept tokens with these digests."""
         self._proved = dict(proved)
 
     def accepts(self, proof: str) -> bool:

@@ -32,7 +32,6 @@ class LimitReachedError(GorillaError):
     """Definite: the identity has as much as it may have."""
 
     def __init__(self, message: str, setting: str, retry_after_s: float) -> None:
-        """Take the sentence, the setting that says so, and when asking again makes sense."""
         super().__init__(message)
         self.setting = setting
         self.retry_after_s = retry_after_s
@@ -43,8 +42,6 @@ class RateExceededError(LimitReachedError):
 
 
 class IdentityLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """The limits; 0: there is none."""
-
     locks: int = 0
     waits: int = 0
     sessions: int = 0
@@ -63,7 +60,6 @@ class Quotas:
     """
 
     def __init__(self, limits: IdentityLimits, loop: EventLoop, usage: Callable[[], Usage]) -> None:
-        """Enforce ``limits``; ``usage`` returns what each identity has now."""
         self._most = {
             Used.LOCKS: limits.locks,
             Used.WAITS: limits.waits,

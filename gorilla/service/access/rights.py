@@ -112,7 +112,6 @@ class Permissions:
     __slots__ = ("_rules", "grants")
 
     def __init__(self, grants: Iterable[AccessGrant]) -> None:
-        """Take the grants; without any, nothing is allowed."""
         self.grants = tuple(grants)
         self._rules = {
             right: tuple(

@@ -40,8 +40,6 @@ NO_DATABASE: Final = "there is no database with a history, so each node knows on
 
 
 class AuditAnswer(msgspec.Struct, frozen=True, kw_only=True):
-    """An answer of the audit trail."""
-
     page: AuditPage
     only_here: str = ""
     """The reason why it has only the records of this node since its start; empty: it has all."""

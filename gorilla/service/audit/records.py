@@ -27,8 +27,6 @@ TEXT_CHARS_MAX: Final = 512
 
 
 class AuditKind(StrEnum):
-    """The kind of a record."""
-
     ACT = "act"
     """Somebody used the right ``break`` or ``operate``, or tried to."""
     REFUSED = "refused"
@@ -129,8 +127,6 @@ class AuditQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AuditPage(msgspec.Struct, frozen=True):
-    """Some records, and whether there are more after them."""
-
     records: tuple[AuditRecord, ...]
     has_more: bool
 

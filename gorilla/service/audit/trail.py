@@ -216,7 +216,6 @@ class AuditTrail:
         outcome: str,
         request_id: str,
     ) -> None:
-        """Record an act, and log it."""
         now_ms = self._clock.wall_ms()
         act = AuditRecord(
             id=new_id(),

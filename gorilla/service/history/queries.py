@@ -42,8 +42,6 @@ class Completeness(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HistoryAnswer(msgspec.Struct, frozen=True, kw_only=True):
-    """An answer of the history."""
-
     found: HistoryPage
     complete: Completeness | None
     """None: nothing was ever written."""

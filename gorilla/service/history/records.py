@@ -40,8 +40,6 @@ _End = ReleasedEvent | Expired | Forced
 
 
 class EndedBy(StrEnum):
-    """The way in which a hold ended."""
-
     RELEASED = "released"
     EXPIRED = "expired"
     FORCED = "forced"
@@ -154,8 +152,6 @@ class HistoryState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HistoryStart(msgspec.Struct, frozen=True, kw_only=True):
-    """The beginning of a cluster's history."""
-
     number: int
     """The event before the first one that the history has."""
     at_ms: int
@@ -178,8 +174,6 @@ class HistoryGap(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class EntryKind(StrEnum):
-    """The kind of record that a query asks for."""
-
     HOLD = "hold"
     WAIT = "wait"
 

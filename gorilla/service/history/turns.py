@@ -103,7 +103,6 @@ class Turns:
         self._may_step_in = not self.is_idle(state) and (self._wrote_last or is_overdue)
 
     def note_write(self, state: HistoryState) -> None:
-        """Record the state of the history after a write by this node."""
         self.note_idle()
         self._number, self._written_ms = state.number, state.written_ms
         self._wrote_last, self._may_step_in = True, False

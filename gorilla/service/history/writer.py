@@ -312,7 +312,6 @@ class HistoryWriter:
     async def _write(
         self, history: History, writer: WriterTerm, state: HistoryState
     ) -> HistoryState:
-        """Write the next part of the history, if there is one."""
         if self._turns.is_idle(state):
             self._turns.note_idle()
             return state
@@ -420,7 +419,6 @@ class HistoryWriter:
         return events[0].wall_ms if events else self._source.stamped_wall_ms()
 
     async def _pause(self, stopped: "asyncio.Task[Literal[True]]") -> None:
-        """Wait until the next step is due."""
         if self._alarm.last_failed:
             await asyncio.wait((stopped,), timeout=self._alarm.retry_s())
         elif not self._is_sure:

@@ -78,8 +78,6 @@ class Overview(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a search."""
-
     leases: tuple[LeaseView, ...]
     """In order of lock names."""
     is_complete: bool
@@ -408,8 +406,6 @@ class LockSearch:
 
 
 class OverviewService:
-    """Overviews and searches of one node."""
-
     def __init__(
         self, locks: LockReader, reads: ReadPoints, events: EventSource, loop: EventLoop
     ) -> None:

@@ -51,8 +51,6 @@ class LeaseView(msgspec.Struct, frozen=True):
 
 
 class WaiterView(msgspec.Struct, frozen=True):
-    """A wait in the queue of a lock."""
-
     waiter: Waiter
     position: int
     ready: bool = False
@@ -90,8 +88,6 @@ class LeasePage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LockReader:
-    """The reads of the lock service."""
-
     def __init__(self, reads: ReadPoints, replica: LockReplica) -> None:
         self._reads = reads
         self.replica = replica

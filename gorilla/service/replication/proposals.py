@@ -68,8 +68,6 @@ _RETRY: Final = 0
 
 
 class ProposalLimits(msgspec.Struct, frozen=True, kw_only=True):
-    """The time limits and bounds of proposals."""
-
     pending_max: int = 10_000
     """Commands without an outcome; one more is refused at once."""
     ahead_max: int = limits.OUTCOMES_PER_ORIGIN_MAX

@@ -8,8 +8,6 @@ from gorilla.service.time import EventLoop
 
 
 class ReadPoints:
-    """The points in the log that reads are answered from."""
-
     def __init__(
         self, consensus: Consensus, replica: LockReplica, loop: EventLoop, settings: LockSettings
     ) -> None:

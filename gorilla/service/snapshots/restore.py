@@ -72,8 +72,6 @@ class HoldOff(msgspec.Struct, frozen=True):
 
 
 class ChosenSnapshot(msgspec.Struct, frozen=True):
-    """The snapshot that is meant."""
-
     snapshot_id: int
     names: Mapping[str, str | None]
     """The names of the archive's clusters, by their ids."""

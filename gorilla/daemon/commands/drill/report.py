@@ -21,8 +21,6 @@ _UNITS: Final = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 
 
 class SnapshotPart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """The snapshot that was restored."""
-
     id: int
     cluster_id: str
     cluster_name: str | None = None
@@ -76,8 +74,6 @@ class MissingPart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """The result of a drill that succeeded."""
-
     ok: Literal[True] = True
     snapshot: SnapshotPart
     restore: RestorePart
@@ -85,8 +81,6 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 class FailedReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """The result of a drill that failed."""
-
     ok: Literal[False] = False
     exit_code: int
     reason: str
