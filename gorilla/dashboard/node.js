@@ -70,6 +70,21 @@ function historyAlarm(history) {
 // Troubles of the database, the certificate and the access are worded by the node.
 const isAlarm = ({ check, grade }) => check === "database" ? grade === "bad" : (check === "tls" || check === "access") && grade !== "ok";
 
+// The page is shown without findings too, unless the caller has to sign in or has changed.
+function withoutFindings(failure) {
+  if (failure.status === 401 || failure.isOutdated) throw failure;
+  return { findings: [], failure };
+}
+
+// Behind a load balancer, a node of 0.1.0 may answer: it has no findings.
+function alarmsWithoutFindings({ snapshots, history }, failure) {
+  const since = snapshots.failingSince || history.failingSince;
+  return [
+    ...since ? ["Storing in the database has failed since " + time(since) + " UTC; locks still work. The node's log says why."] : [],
+    ...failure.status === 404 ? [] : ["This node has not answered with its findings, so troubles of its certificate or access are not shown."],
+  ];
+}
+
 const isUp = (member, cluster) => member.connected || member.name === cluster.node;
 const upIn = (cluster) => cluster.members.filter((member) => isUp(member, cluster)).length;
 
@@ -83,8 +98,8 @@ function withoutLeader(cluster) {
   return [what + ", so it can't grant, extend or release locks, and what it shows may be out of date. If they see each other, they can. Look at ", ...listed(others.filter((member) => !member.connected).map(pageOf)), "."];
 }
 
-// Each alarm: how bad it is, then its parts.
-function alarms(cluster, findings) {
+// Each alarm: how bad it is, then its parts. `failure` is why there are no findings.
+function alarms(cluster, findings, failure) {
   if (cluster.clusterId === "") return [["bad", "This node belongs to no cluster yet. " + (cluster.starting ? "It says: " + cluster.starting + "." : "Its log says what it is waiting for.")]];
   if (cluster.starting) return [["warn", "This node is starting: " + cluster.starting + ". Another node may already take requests."]];
   if (!cluster.leader) return [["bad", ...withoutLeader(cluster)]];
@@ -93,7 +108,8 @@ function alarms(cluster, findings) {
   if (away.length) told.push(["This node can't reach ", ...listed(away.map(pageOf)), spareOf(cluster) > 0 ? "; locks still work." : "; locks work until another node fails."]);
   const alarm = historyAlarm(cluster.history);
   if (alarm) told.push(alarm);
-  for (const { about, text, remedy } of findings.filter(isAlarm)) told.push((about === cluster.node ? about + ": " : "") + text + " " + remedy);
+  for (const { check, about, text, remedy } of findings.filter(isAlarm)) told.push((check === "database" ? "" : about + ": ") + text + " " + remedy);
+  if (failure) told.push(...alarmsWithoutFindings(cluster, failure));
   return told.map((parts) => ["warn", ...[parts].flat()]);
 }
 

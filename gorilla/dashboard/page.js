@@ -36,10 +36,13 @@ function show(parts, here) {
 
 async function refresh() {
   await recognise();
-  const here = location.hash, at = place(), asked = ask("api/v1/cluster"), examined = ask("api/v1/cluster/findings");
+  const here = location.hash, at = place(), asked = ask("api/v1/cluster");
+  // Both need the same right, and each refusal is on record.
+  const examined = asked.then(() => ask("api/v1/cluster/findings"));
   const drawn = VIEWS.get(at.view)(at, asked, examined);
   drawn.catch(() => {}); // seen to below, after the cluster is shown
-  const [cluster, { findings }] = await Promise.all([asked, examined]), told = alarms(cluster, findings);
+  const [cluster, { findings, failure }] = await Promise.all([asked, examined.catch(withoutFindings)]);
+  const told = alarms(cluster, findings, failure);
   lookAtThePast(cluster.history);
   noteMode(cluster.access && cluster.access.mode);
   lastMembers = cluster.members.filter((member) => member.name !== cluster.node);

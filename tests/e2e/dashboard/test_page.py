@@ -159,3 +159,35 @@ async def test_the_page_tells_of_a_certificate_that_ends_or_cannot_be_renewed(tm
             await page.until("can't use its renewed certificate since", "#banner", within_s=30)
             made.issue("n1", days=40)
             await page.until_gone("certificate", "#banner", within_s=30)
+
+
+ANSWER_FINDINGS = """
+window.realFetch ??= fetch;
+window.fetch = async (path, how) => path.endsWith("/findings") ? ANSWER : realFetch(path, how);
+turn();
+"""
+
+
+async def test_the_page_is_shown_whatever_is_answered_for_the_findings(tmp_path):
+    """Behind a load balancer, another node may answer for them, also one of 0.1.0."""
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        await page.open(f"{url}/")
+        await page.until("All is well", "#health")
+        of_n2 = {"check": "tls", "grade": "bad", "about": "n2", "text": "It ended.", "remedy": ""}
+        for number, (answer, health, banner) in enumerate((
+            ("new Response('', {status: 502})", "Needs attention", "has not answered with its"),
+            ("new Response('', {status: 404})", "All is well", ""),
+            ("Promise.reject(new TypeError())", "Needs attention", "has not answered with its"),
+            (f"Response.json({json.dumps({'findings': [of_n2]})})", "Needs attention", "n2: It e"),
+        )):  # fmt: skip
+            await page.evaluate(ANSWER_FINDINGS.replace("ANSWER", answer))
+            await ask(url, "POST", f"locks/lock-{number}", owner="anna", timeout=600)
+            await page.until(f"lock-{number}", "#view")
+            await page.until(health, "#health")
+            await page.until(banner, "#banner")
+
+        cluster = await ask(url, "GET", "cluster")
+        cluster["snapshots"]["failingSince"] = "2026-01-02T03:04:05.000"
+        alarms = await page.evaluate(f"alarms({json.dumps(cluster)}, [], {{status: 404}}).join()")
+        assert "Storing in the database has failed since" in alarms
