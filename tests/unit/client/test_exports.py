@@ -11,8 +11,8 @@ from pathlib import Path
 import gorilla.client
 from gorilla.client import AsyncClient, Client, GorillaError
 
-INTERNAL = {"hold", "adopt"}
-"""Members by which a session and its locks work together."""
+INTERNAL = {"hold", "adopt", "end_as"}
+"""Members by which sessions, locks, holds and their client work together."""
 
 
 def annotations(kind: type) -> Iterator[object]:
