@@ -178,11 +178,11 @@ class Examination:
         except OSError as error:
             self._unreadable(error.filename or "journal", error)
             return None
-        self._tell_journal(found)
-        self._tell_losses(losses, frames_missing(losses, mark, found.sequence))
+        self._report_journal(found)
+        self._report_losses(losses, frames_missing(losses, mark, found.sequence))
         return found
 
-    def _tell_losses(self, losses: Losses, missing: int) -> None:
+    def _report_losses(self, losses: Losses, missing: int) -> None:
         """Report synced frames that are missing now, or were once."""
         if missing:
             text = (
@@ -195,7 +195,7 @@ class Examination:
             text = f"the disk lost confirmed data {losses.count}x; the node {state}"
             self._add(Grade.NOTE, LOSSES_FILE, text, LOOK_AT_DISK)
 
-    def _tell_journal(self, found: Recovered) -> None:
+    def _report_journal(self, found: Recovered) -> None:
         for one in found.found:
             text = f"{one.entries} entries in {one.frames} frames, {one.size} bytes"
             self._add(Grade.OK, one.name, text)

@@ -111,20 +111,19 @@ def explain(
     return msgspec.structs.replace(found, sentence=_sentence(found))
 
 
-def restricted(found: Explanation, sight: Callable[[str], bool]) -> Explanation:
-    """Return an explanation that names no other locks than those in ``sight``."""
+def restricted(found: Explanation, may_see: Callable[[str], bool]) -> Explanation:
+    """Return an explanation that names no lock that ``may_see`` refuses."""
     holders = tuple(
-        msgspec.structs.replace(holder, waits_for=seen_links(holder.waits_for, sight))
+        msgspec.structs.replace(holder, waits_for=seen_links(holder.waits_for, may_see))
         for holder in found.holders
     )
-    first_waits_for = seen_links(found.first_waits_for, sight)
+    first_waits_for = seen_links(found.first_waits_for, may_see)
     found = msgspec.structs.replace(found, holders=holders, first_waits_for=first_waits_for)
     return msgspec.structs.replace(found, sentence=_sentence(found))
 
 
-def seen_links(links: Iterable[Link], sight: Callable[[str], bool]) -> tuple[Link, ...]:
-    """Return the links whose locks are in ``sight``."""
-    return tuple(link for link in links if sight(link.lock))
+def seen_links(links: Iterable[Link], may_see: Callable[[str], bool]) -> tuple[Link, ...]:
+    return tuple(link for link in links if may_see(link.lock))
 
 
 def _holder(table: TableReader, lease: Lease, now_ms: int) -> ExplainedHolder:

@@ -22,8 +22,8 @@ from gorilla.consensus.membership.messages import (
 )
 from gorilla.consensus.membership.plan import (
     BEHIND_MAX,
-    ClusterSight,
     HandOver,
+    LeaderView,
     Learn,
     MemberState,
     Plan,
@@ -98,7 +98,7 @@ class LeaderChanges:
         busy = self._current is not None or not self._engine.roster.leads
         if busy or not self._draining.mine or not self._engine.roster.members[1:]:
             return
-        others = [one for one in self._sight(None).members if one.member != self._engine.me]
+        others = [one for one in self._leader_view(None).members if one.member != self._engine.me]
         able = [one for one in others if one.reachable and one.has_vote and not one.draining]
         fit = [one for one in able if one.behind <= BEHIND_MAX]
         if fit:
@@ -124,15 +124,18 @@ class LeaderChanges:
 
     async def _planned(self, asked: ChangeRequest, deadline_s: float) -> Answer:
         change = asked.change
-        with self._looking_for(change):
-            sight, done = self._sight(await self._newcomer(change, deadline_s)), tuple[str, ...]()
+        with self._dialing(change):
+            cluster, done = (
+                self._leader_view(await self._newcomer(change, deadline_s)),
+                tuple[str, ...](),
+            )
             if asked.resumed:
-                if is_in_force(sight, change) or _has_moved(asked, sight):
-                    members = tuple(one.member for one in sight.members)
+                if is_in_force(cluster, change) or _has_moved(asked, cluster):
+                    members = tuple(one.member for one in cluster.members)
                     return ChangeDone(Plan((), members).report(done=True))
-                change, done = as_resumed(sight, change)
+                change, done = as_resumed(cluster, change)
             try:
-                plan_ = plan(sight, change, force=asked.force)
+                plan_ = plan(cluster, change, force=asked.force)
             except ChangeRefusedError as error:
                 raise ChangeRefusedError(error.reason, with_done(error, done)) from error
             if asked.dry_run:
@@ -142,7 +145,7 @@ class LeaderChanges:
     # -- looking
 
     @contextmanager
-    def _looking_for(self, change: Change) -> Iterator[None]:
+    def _dialing(self, change: Change) -> Iterator[None]:
         """Dial the newcomer for as long as it takes."""
         if not isinstance(change, AddMember):
             yield
@@ -163,7 +166,7 @@ class LeaderChanges:
         info = self._access.unformed(name)
         return None if info is None else info.id
 
-    def _sight(self, newcomer: str | None) -> ClusterSight:
+    def _leader_view(self, newcomer: str | None) -> LeaderView:
         view, roster = self._driver.view(), self._engine.roster
         others = (
             MemberState(
@@ -176,7 +179,7 @@ class LeaderChanges:
             for one in view.progress
         )
         me = MemberState(view.me, draining=self._draining.mine)
-        return ClusterSight(
+        return LeaderView(
             leader=view.me.id,
             members=(me, *others),
             removed=roster.removed,
@@ -289,10 +292,10 @@ class LeaderChanges:
         return holds()
 
 
-def _has_moved(asked: ChangeRequest, sight: ClusterSight) -> bool:
+def _has_moved(asked: ChangeRequest, cluster: LeaderView) -> bool:
     """Return whether a transfer to any member is done: the leader asked first leads no more."""
     wants_any = getattr(asked.change, "to", "") is None
-    return wants_any and asked.led_by is not None and asked.led_by != sight.leader
+    return wants_any and asked.led_by is not None and asked.led_by != cluster.leader
 
 
 def with_done(error: Exception | str, done: tuple[str, ...]) -> str:

@@ -35,7 +35,7 @@ class MemberState(msgspec.Struct, frozen=True):
     """Whether it counts: not while it learns again what its disk has lost."""
 
 
-class ClusterSight(msgspec.Struct, frozen=True):
+class LeaderView(msgspec.Struct, frozen=True):
     """The leader's view of the cluster when it is asked for a change."""
 
     leader: str
@@ -120,11 +120,11 @@ class Plan(msgspec.Struct, frozen=True):
         )
 
 
-def plan(sight: ClusterSight, change: Change, *, force: bool) -> Plan:
+def plan(cluster: LeaderView, change: Change, *, force: bool) -> Plan:
     """Return the steps of a change.
 
     Args:
-        sight: The cluster as its leader sees it.
+        cluster: The cluster as its leader sees it.
         change: The requested change.
         force: Skip what only protects availability: whether enough members are up and caught up.
 
@@ -133,22 +133,22 @@ def plan(sight: ClusterSight, change: Change, *, force: bool) -> Plan:
         MemberNotFoundError: The change is about a member that does not exist.
 
     """
-    if sight.under_way:
+    if cluster.under_way:
         _refuse(
             Why.UNDER_WAY,
             "another change of the cluster is in progress: try again when it is finished",
         )
     match change:
         case AddMember():
-            return _add(sight, change, force=force)
+            return _add(cluster, change, force=force)
         case RemoveMember(member=key):
-            return _remove(sight, find(sight, key), force=force)
+            return _remove(cluster, find(cluster, key), force=force)
         case MoveMember():
-            return _move(sight, change)
+            return _move(cluster, change)
         case TransferLeadership(to=to):
-            return _transfer(sight, to, force=force)
+            return _transfer(cluster, to, force=force)
         case DrainMember(member=key, draining=draining):
-            return _drain(sight, find(sight, key), draining=draining)
+            return _drain(cluster, find(cluster, key), draining=draining)
 
 
 def pinned(change: Change, members: Iterable[Member]) -> Change:
@@ -161,7 +161,7 @@ def pinned(change: Change, members: Iterable[Member]) -> Change:
             return change
 
 
-def is_in_force(sight: ClusterSight, change: Change) -> bool:
+def is_in_force(cluster: LeaderView, change: Change) -> bool:
     """Return whether a change that was asked for before is complete already.
 
     Only for changes that can't be planned again once they are made; for others, it returns False.
@@ -169,30 +169,30 @@ def is_in_force(sight: ClusterSight, change: Change) -> bool:
     match change:
         case AddMember(name=name, peer=peer, http=http, replaces=leaving):
             wanted = (name, peer, http)
-            members = (one.member for one in sight.members)
-            has_left = leaving is None or not _is_member(sight, leaving)
+            members = (one.member for one in cluster.members)
+            has_left = leaving is None or not _is_member(cluster, leaving)
             return has_left and any((one.name, one.peer, one.http) == wanted for one in members)
         case RemoveMember(member=key):
-            return not _is_member(sight, key)
+            return not _is_member(cluster, key)
         case _:
             return False
 
 
-def as_resumed(sight: ClusterSight, change: Change) -> tuple[Change, tuple[str, ...]]:
+def as_resumed(cluster: LeaderView, change: Change) -> tuple[Change, tuple[str, ...]]:
     """Return the rest of a change, and the steps of it that were already taken, in words."""
     match change:
-        case AddMember(replaces=str() as leaving) if not _is_member(sight, leaving):
+        case AddMember(replaces=str() as leaving) if not _is_member(cluster, leaving):
             return msgspec.structs.replace(change, replaces=None), (f"remove {leaving}",)
         case _:
             return change, ()
 
 
-def _is_member(sight: ClusterSight, key: str) -> bool:
-    return any(key in (one.member.id, one.member.name) for one in sight.members)
+def _is_member(cluster: LeaderView, key: str) -> bool:
+    return any(key in (one.member.id, one.member.name) for one in cluster.members)
 
 
-def _drain(sight: ClusterSight, standing: MemberState, *, draining: bool) -> Plan:
-    members = tuple(one.member for one in sight.members)
+def _drain(cluster: LeaderView, standing: MemberState, *, draining: bool) -> Plan:
+    members = tuple(one.member for one in cluster.members)
     name = standing.member.name
     if standing.draining == draining:
         return Plan((), members)
@@ -203,17 +203,17 @@ def _drain(sight: ClusterSight, standing: MemberState, *, draining: bool) -> Pla
         )
     if not draining:
         return Plan((SetDraining(standing.member, draining=False),), members)
-    others = (one for one in sight.members if one is not standing)
+    others = (one for one in cluster.members if one is not standing)
     if not any(one.reachable and one.has_vote and not one.draining for one in others):
         _refuse(
             Why.LAST_SERVING,
             f"no member except {name} takes requests: let another one take them first",
         )
-    handing_over = _hand_over_of(sight, standing, force=False)
+    handing_over = _hand_over_of(cluster, standing, force=False)
     return Plan((SetDraining(standing.member, draining=True), *handing_over), members)
 
 
-def find(sight: ClusterSight, key: str) -> MemberState:
+def find(cluster: LeaderView, key: str) -> MemberState:
     """Return the member of an id or a name.
 
     Raises:
@@ -221,36 +221,36 @@ def find(sight: ClusterSight, key: str) -> MemberState:
 
     """
     for attribute in ("id", "name"):
-        for one in sight.members:
+        for one in cluster.members:
             if getattr(one.member, attribute) == key:
                 return one
     raise MemberNotFoundError(f"no member has the id or the name {key!r}")
 
 
-def _add(sight: ClusterSight, change: AddMember, *, force: bool) -> Plan:
-    leaving = None if change.replaces is None else find(sight, change.replaces)
-    staying = tuple(one for one in sight.members if one is not leaving)
+def _add(cluster: LeaderView, change: AddMember, *, force: bool) -> Plan:
+    leaving = None if change.replaces is None else find(cluster, change.replaces)
+    staying = tuple(one for one in cluster.members if one is not leaving)
     _check_unused(staying, name=change.name, peer=change.peer, http=change.http)
-    if sight.newcomer is None:
+    if cluster.newcomer is None:
         _refuse(
             Why.NEWCOMER_NOT_UP,
             f"{change.name} is not waiting to be added at {change.peer}: start it first, with an "
             f"empty data directory (gorillad run --node {change.name})",
         )
-    if sight.newcomer in sight.removed:
+    if cluster.newcomer in cluster.removed:
         _refuse(
             Why.REMOVED,
             f"{change.name} was removed for good: start it with an empty data directory",
         )
-    if any(one.member.id == sight.newcomer for one in sight.members):
+    if any(one.member.id == cluster.newcomer for one in cluster.members):
         _refuse(Why.EXISTS, f"{change.name} is already a member")
-    new = Member(id=sight.newcomer, name=change.name, peer=change.peer, http=change.http)
+    new = Member(id=cluster.newcomer, name=change.name, peer=change.peer, http=change.http)
     steps: list[Step] = []
     if leaving is not None:
         if not staying:
             _refuse(Why.LAST_MEMBER, "the only member can't be replaced: add the new one first")
         _check_quorum(staying, force=force)
-        steps += _hand_over_of(sight, leaving, force=force)
+        steps += _hand_over_of(cluster, leaving, force=force)
     steps.append(Learn(new))
     if leaving is not None:
         steps.append(Propose("rem", leaving.member))
@@ -259,42 +259,42 @@ def _add(sight: ClusterSight, change: AddMember, *, force: bool) -> Plan:
     return Plan(tuple(steps), (*(one.member for one in staying), new))
 
 
-def _remove(sight: ClusterSight, leaving: MemberState, *, force: bool) -> Plan:
-    staying = tuple(one for one in sight.members if one is not leaving)
+def _remove(cluster: LeaderView, leaving: MemberState, *, force: bool) -> Plan:
+    staying = tuple(one for one in cluster.members if one is not leaving)
     if not staying:
         _refuse(Why.LAST_MEMBER, "the last member can't be removed: stop the node instead")
     _check_quorum(staying, force=force)
-    steps = (*_hand_over_of(sight, leaving, force=force), Propose("rem", leaving.member))
+    steps = (*_hand_over_of(cluster, leaving, force=force), Propose("rem", leaving.member))
     return Plan(steps, tuple(one.member for one in staying))
 
 
-def _move(sight: ClusterSight, change: MoveMember) -> Plan:
-    moving = find(sight, change.member).member
+def _move(cluster: LeaderView, change: MoveMember) -> Plan:
+    moving = find(cluster, change.member).member
     peer, http = change.peer or moving.peer, change.http or moving.http
-    others = tuple(one for one in sight.members if one.member is not moving)
+    others = tuple(one for one in cluster.members if one.member is not moving)
     _check_unused(others, name=moving.name, peer=peer, http=http)
     moved = msgspec.structs.replace(moving, peer=peer, http=http)
     steps = () if moved == moving else (Propose("set", moved),)
     return Plan(steps, (*(one.member for one in others), moved))
 
 
-def _transfer(sight: ClusterSight, to: str | None, *, force: bool) -> Plan:
-    members = tuple(one.member for one in sight.members)
-    target = None if to is None else find(sight, to)
-    if target is not None and target.member.id == sight.leader:
+def _transfer(cluster: LeaderView, to: str | None, *, force: bool) -> Plan:
+    members = tuple(one.member for one in cluster.members)
+    target = None if to is None else find(cluster, to)
+    if target is not None and target.member.id == cluster.leader:
         return Plan((), members)
-    return Plan((HandOver(_successor(sight, target, force=force)),), members)
+    return Plan((HandOver(_successor(cluster, target, force=force)),), members)
 
 
-def _hand_over_of(sight: ClusterSight, leaving: MemberState, *, force: bool) -> tuple[Step, ...]:
-    if leaving.member.id != sight.leader:
+def _hand_over_of(cluster: LeaderView, leaving: MemberState, *, force: bool) -> tuple[Step, ...]:
+    if leaving.member.id != cluster.leader:
         return ()
-    return (HandOver(_successor(sight, None, force=force)),)
+    return (HandOver(_successor(cluster, None, force=force)),)
 
 
-def _successor(sight: ClusterSight, target: MemberState | None, *, force: bool) -> Member:
+def _successor(cluster: LeaderView, target: MemberState | None, *, force: bool) -> Member:
     """Return the next leader: the target, or the most suitable of the reachable members."""
-    others = [one for one in sight.members if one.member.id != sight.leader]
+    others = [one for one in cluster.members if one.member.id != cluster.leader]
     if target is None:
         reachable = [one for one in others if one.reachable]
         if not reachable:

@@ -147,11 +147,11 @@ class FollowerSide:
         """Take a piece of a snapshot; it counts as a heartbeat (H1)."""
         self._to_library(peer, heartbeat_only(message))
         if message["index"] <= self.committed:
-            self._tell_position(peer.id, self.committed)
+            self._send_position(peer.id, self.committed)
         else:
             self._installer.receive(peer.id, message)
 
-    def _tell_position(self, peer: str, index: int) -> None:
+    def _send_position(self, peer: str, index: int) -> None:
         """Tell the leader up to where the logs are known to be equal (H11)."""
         self._send(
             peer,
@@ -184,7 +184,7 @@ class FollowerSide:
         leader = self._core.leader_id
         if leader is not None:
             # If index and term of an entry match, all entries before it are equal too.
-            self._tell_position(leader, max(meta.index, self.committed))
+            self._send_position(leader, max(meta.index, self.committed))
 
     def abort_install(self) -> None:
         """Discard a partly received snapshot: its sender is gone."""

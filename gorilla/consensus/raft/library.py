@@ -278,7 +278,7 @@ class RaftCore(SyncObj):
         """Discard what ``node`` acknowledged to this leader so far."""
         self._SyncObj__raftMatchIndex[node] = 0
 
-    def go_on_from(self, node: MemberNode, index: int) -> None:
+    def advance_next_index(self, node: MemberNode, index: int) -> None:
         """Continue at ``index`` or later for ``node``: it reports to have everything before."""
         indices: dict[Node, int] = self._SyncObj__raftNextIndex
         indices[node] = max(indices[node], index)

@@ -59,7 +59,7 @@ class Relearning:
         """Reduce an acknowledgement to where the log continues; None if the library needs none."""
         self._end_if_whole(peer)
         if ack["success"] and not ack["reset"]:
-            self._core.go_on_from(peer, ack["next_node_idx"])
+            self._core.advance_next_index(peer, ack["next_node_idx"])
             return None
         return ack | {"success": False}
 

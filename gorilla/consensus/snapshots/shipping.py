@@ -30,7 +30,7 @@ class _Transfer:
         self.snapshot = snapshot
         self.sent = 0
         self.acked = 0
-        self.told_at = float("-inf")
+        self.last_sent_at = float("-inf")
 
 
 class Shipper:
@@ -90,10 +90,10 @@ class Shipper:
             size = min(CHUNK_BYTES, limit - transfer.sent)
             self._send_piece(peer, transfer, term, transfer.snapshot.read(transfer.sent, size))
             transfer.sent += size
-            transfer.told_at = now
-        if now - transfer.told_at >= self._heartbeat_s:
+            transfer.last_sent_at = now
+        if now - transfer.last_sent_at >= self._heartbeat_s:
             self._send_piece(peer, transfer, term, b"")
-            transfer.told_at = now
+            transfer.last_sent_at = now
 
     def _send_piece(self, peer: str, transfer: _Transfer, term: int, data: bytes) -> None:
         self._send(

@@ -440,7 +440,7 @@ class Proposals:
         if len(pending.offers) > 1:
             self._give_up(pending)
             return
-        self._conceal(pending)
+        self._leave_offers(pending)
         pending.grace_ends_s = self._loop.time() + self._bounds.leader_grace_s
         self._enqueue(pending)
         self._schedule_flush()
@@ -492,14 +492,14 @@ class Proposals:
 
     def _forget(self, pending: Proposal) -> None:
         """Forget a command that nobody waits for; its number may be confirmed from now on."""
-        self._conceal(pending)
+        self._leave_offers(pending)
         del self._pending[pending.number]
         self._queue.pop(pending.number, None)
         self._timers.discard(pending.number)
         if self._drained is not None and not self._pending and not self._drained.done():
             self._drained.set_result(None)
 
-    def _conceal(self, pending: Proposal) -> None:
+    def _leave_offers(self, pending: Proposal) -> None:
         """Remove a command from its offers; offers without others are forgotten."""
         self._exposed -= bool(pending.offers)
         for number in pending.offers:
