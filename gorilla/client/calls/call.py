@@ -5,7 +5,7 @@ still works with a newer cluster.
 """
 
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass, replace
 from functools import cache
 from typing import Final, Generic, TypeVar
@@ -50,6 +50,7 @@ class Call(Generic[T]):
         wait_s: How long the node may wait on purpose (seconds), on top of an attempt's time.
         with_wait: Returns the same call with another wait (seconds), under another key; None if it
             does not wait, or if the caller chose the key.
+        waiter: Who waits for which locks: the same in calls that can take over each other's place.
         accept: Media type of the answer.
         headers: Further headers.
 
@@ -66,6 +67,7 @@ class Call(Generic[T]):
     bare: bool | None = None
     wait_s: float = 0.0
     with_wait: "Callable[[float], Call[T]] | None" = None
+    waiter: Hashable = None
     accept: str = JSON
     headers: Mapping[str, str] | None = None
 
@@ -158,20 +160,23 @@ def change(
     )
 
 
-def waiting(make: Callable[[float], "Call[T]"], wait_s: float, *, fixed: bool) -> "Call[T]":
+def waiting(
+    make: Callable[[float], "Call[T]"], wait_s: float, *, fixed: bool, waiter: Hashable = None
+) -> "Call[T]":
     """Return a call that waits, and that can be shortened.
 
     Args:
         make: Returns the call for a given wait (seconds), each time under a new key.
         wait_s: The whole wait (seconds).
         fixed: Whether the caller chose the key: the call can't be shortened then.
+        waiter: As that of :class:`Call`.
 
     """
     call = make(wait_s)
     if not wait_s:
         return call
-    shorter = None if fixed else lambda left_s: waiting(make, left_s, fixed=False)
-    return replace(call, wait_s=wait_s, with_wait=shorter)
+    shorter = None if fixed else lambda left_s: waiting(make, left_s, fixed=False, waiter=waiter)
+    return replace(call, wait_s=wait_s, with_wait=shorter, waiter=waiter)
 
 
 def new_key() -> str:

@@ -20,7 +20,8 @@ def acquire(body: AcquireAllBody, key: str | None = None, *, instance: str = "")
         asked = replace(body, wait=wait_s or UNSET, keep_place=keep_place)
         return of_instance(write("POST", LOCKS, decoder(GroupBody), asked, key=key), instance)
 
-    return waiting(make, wait_of(body), fixed=key is not None)
+    waiter = (frozenset(body.resources), body.owner)
+    return waiting(make, wait_of(body), fixed=key is not None, waiter=waiter)
 
 
 def extend(

@@ -55,7 +55,7 @@ def acquire(
         call = write("POST", _lock(resource), decoder(LockBody), asked, key=key)
         return of_instance(call, instance)
 
-    return waiting(make, wait_of(body), fixed=key is not None)
+    return waiting(make, wait_of(body), fixed=key is not None, waiter=(resource, body.owner))
 
 
 def release(

@@ -7,13 +7,12 @@ each other. Requests that wait for a lock count apart from all of them.
 
 import contextlib
 import resource
-import threading
 from collections import OrderedDict
+from collections.abc import Hashable
 from typing import Any, Final
 
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import Io, Wakeup
-from gorilla.wire.fields import KEPT_PLACE_S_MAX
 
 REQUESTS_MAX: Final = 100
 """Requests of one method that are under way at once."""
@@ -127,21 +126,30 @@ class Limits:
         files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         is_ample = files == resource.RLIM_INFINITY or files >= 2 * WAITS_MAX
         self.waits = Limit(io, WAITS_MAX if is_ample else max(REQUESTS_MAX, files // 2))
-        self._last_wait = threading.local()
+        self._kept: dict[Permit, Hashable] = {}
 
     def of(self, call: Call[Any]) -> Limit:
         """Return the limit of a call that does not wait for a lock; batches extend."""
         return self._by_method["PUT" if call.path == _BATCH else call.method]
 
-    def note_timeout(self, call: Call[Any]) -> None:
-        """Note that a wait in the cluster's queue is over, for :meth:`is_next_slice`."""
-        self._last_wait.ended = (call.path, self._io.now_s())
+    def keep_place(self, waiter: Hashable, kept_s: float) -> None:
+        """Keep a share of ``waits`` for a waiter, for as long as the cluster keeps its place.
 
-    def is_next_slice(self, call: Call[Any]) -> bool:
-        """Return whether a call goes on with the wait that this thread or task has just ended.
-
-        The cluster keeps its place only for seconds, so it must not queue in the client. No other
-        task runs between two slices.
+        That is only seconds, so its next call must not queue in the client.
         """
-        path, ended_s = vars(self._last_wait).pop("ended", ("", 0.0))
-        return bool(path == call.path and self._io.now_s() - ended_s < KEPT_PLACE_S_MAX)
+        kept = Permit(self._io.now_s() + kept_s)
+        self._kept[kept] = waiter
+        self.waits.force(kept)
+
+    def take_place(self, waiter: Hashable, permit: Permit) -> bool:
+        """Grant ``permit`` if a share is kept for the waiter, and return whether one was."""
+        now_s, is_taken = self._io.now_s(), False
+        for kept, whose in self._kept.copy().items():
+            is_own = not is_taken and whose == waiter and now_s <= kept.until_s
+            if is_own:
+                self.waits.force(permit)
+                is_taken = True
+            if is_own or kept.until_s < now_s:
+                self._kept.pop(kept, None)
+                self.waits.release(kept)
+        return is_taken

@@ -274,11 +274,9 @@ class Requester:
         once = endpoint is not None
         send = None if on_send is None else partial(self._send, on_send)
         with self._watch(call.wait_s):
-            if call.with_wait is not None and not once:
+            if call.wait_s and call.key is not None and not once:
                 return await self._wait_for_lock(call, deadline_s, attempt_s, send)
-            # With the caller's own key, a wait can only be sent as it is.
-            is_wait = call.wait_s > 0 and call.key is not None
-            limit = self._limits.waits if is_wait else self._limits.of(call)
+            limit = self._limits.of(call)
             return await ask(
                 self.io, endpoints, call, deadline_s, attempt_s, once=once, limit=limit, send=send
             )
@@ -310,13 +308,15 @@ class Requester:
             shorter = call.shortened(wait_s)
             return await ask(io, self.endpoints, shorter, left_s, attempt_s, limit=limit, send=send)
 
-        is_queued = False
+        ask_as_it_is = partial(ask, io, self.endpoints, call, deadline_s, attempt_s, send=send)
+        is_beyond_limit = False
         try:
-            if self._limits.is_next_slice(call) or waits.granted < limits.REQUESTS_MAX:
+            if self._limits.take_place(call.waiter, permit) or waits.granted < limits.REQUESTS_MAX:
                 waits.force(permit)
-                is_queued = True
-                return await ask(io, self.endpoints, call, deadline_s, attempt_s, send=send)
-            while not is_queued:
+                return await ask_as_it_is()
+            if call.with_wait is None:  # the caller's own key stands for these very bytes
+                return await ask_as_it_is(limit=waits)
+            while True:
                 try:
                     return await ask_with(0.0, self._limits.of(call))
                 except (LockHeld, CoolingDown):
@@ -324,14 +324,17 @@ class Requester:
                 except Conflict:
                     break  # only the call itself can tell what it is refused for
                 poll_s = min(left_s, POLL_S + waits.queued / POLLS_PER_S)
-                is_queued = left_s > 0 and await waits.acquire(permit, poll_s)
-                if not is_queued and poll_s == left_s:
+                if left_s > 0 and await waits.acquire(permit, poll_s):
+                    break
+                if poll_s == left_s:
+                    is_beyond_limit = not waits.try_acquire(permit)
                     return await ask_with(WAIT_S_MIN, self._limits.of(call))
             waits.force(permit)
             return await ask_with(max(WAIT_S_MIN, wait_until_s - io.now_s()), None)
-        except WaitTimeout:
-            if is_queued:
-                self._limits.note_timeout(call)
+        except WaitTimeout as error:
+            place = None if is_beyond_limit else error.place
+            if place is not None and place.kept_for is not msgspec.UNSET:
+                self._limits.keep_place(call.waiter, place.kept_for)
             raise
         finally:
             waits.release(permit)

@@ -85,6 +85,7 @@ class Attempt:
     def hang_up(self) -> None:
         """Close the connection, so that a node still at work on it sees that nobody waits."""
         if (connection := self.detach()) is not None:
+            connection.shut_down()
             connection.close()
 
 

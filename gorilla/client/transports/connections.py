@@ -6,10 +6,12 @@ here: it has a timeout for each read, but none for an answer that drips.
 
 import contextlib
 import io
+import os
 import socket
 import ssl
 from collections import deque
 from collections.abc import Mapping
+from http import HTTPStatus
 from http.client import HTTPS_PORT, HTTPConnection, HTTPResponse
 from typing import Final
 from weakref import finalize
@@ -74,15 +76,28 @@ class _Reader(io.RawIOBase):
         return len(piece)
 
 
+class _Response(HTTPResponse):
+    """Skips all interim answers, as a proxy may send them; ``http.client`` skips only 100."""
+
+    @override
+    def begin(self) -> None:
+        super().begin()
+        while self.status < HTTPStatus.OK:
+            self.headers = None  # type: ignore[assignment]  # as before it began
+            super().begin()
+
+
 class Connection:
     """One connection. One thread at a time uses it; any may :meth:`shut_down` it."""
 
     def __init__(self, raw: socket.socket, url: EndpointUrl, tls: ssl.SSLContext | None) -> None:
         self.tls = tls
         self._socket = _DeadlineSocket(raw)
+        self._pid = os.getpid()
         self._idle_since_s = 0.0
         self._http = HTTPConnection(url.host.rstrip("."), url.port)
         self._http.sock = self._socket
+        self._http.response_class = _Response
         self._http.auto_open = False
         self._http.set_debuglevel(0)  # whatever the program sets for all: paths have tokens
         if tls is not None:
@@ -141,7 +156,12 @@ class Connection:
         return True
 
     def shut_down(self) -> None:
-        """Make the thread that waits for it fail at once."""
+        """End it for the node, and for the thread that waits for it; not in a child process.
+
+        Closing it is not enough for the node while a child has a copy of the socket.
+        """
+        if os.getpid() != self._pid:
+            return
         with contextlib.suppress(OSError):
             # Not the method of the TLS socket, which would change the socket under its reader.
             socket.socket.shutdown(self._socket.raw, socket.SHUT_RDWR)

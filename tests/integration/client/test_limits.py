@@ -185,6 +185,31 @@ async def test_those_in_the_queue_of_the_cluster_keep_their_order_from_slice_to_
         await asyncio.gather(*crowd, return_exceptions=True)
 
 
+@pytest.mark.parametrize("key", [None, "own"])
+async def test_a_place_that_the_caller_has_kept_is_not_given_to_a_wait_in_the_client(kind, key):
+    async with (
+        running_api() as api,
+        AsyncClient(api.base_url) as other,
+        face_of(kind, api.base_url, **PATIENT) as face,
+    ):
+        await other.acquire("a", owner="x", timeout=600)
+        crowd = [started(face, acquires("a", f"w{n}", wait=120)) for n in range(WAITS - 1)]
+        await waiters(other, "a", WAITS - 1)
+        with pytest.raises(WaitTimeout):
+            await face(acquires("a", "back", wait=0.05, keep_place=5, idempotency_key=key))
+        crowd.append(started(face, acquires("a", "late", wait=120)))
+        await until(lambda: queued(face) == 1)
+        under_way = UnderWay(face.client)
+
+        crowd.append(started(face, acquires("a", "back", wait=120, idempotency_key=key and "next")))
+
+        await until(lambda: any(b'"back"' in call.body for call in under_way.sent))
+        assert all(call.wait_s for call in under_way.sent if b'"back"' in call.body)
+        assert queued(face) == 1
+        await face.close()
+        await asyncio.gather(*crowd, return_exceptions=True)
+
+
 async def test_closing_ends_the_waits_that_queue_in_the_client(kind):
     async with (
         running_api() as api,

@@ -17,6 +17,8 @@ from gorilla.client.core.ports import BODY_BYTES_MAX
 from gorilla.client.transports import (
     common as transport,
 )
+from gorilla.client.transports.blocking import Attempt
+from gorilla.client.transports.connections import Connection
 from tests.support.client.faces import FACES, face_of
 from tests.support.client.scripted import problem
 from tests.support.client.stub_server import (
@@ -320,6 +322,50 @@ async def test_a_connection_is_kept_after_an_answer_unless_that_says_otherwise(
         assert [await face(lambda c: c.metrics()) for _ in range(2)] == ["up 1"] * 2
 
     assert node.connections == connections
+
+
+@pytest.mark.parametrize("status", [100, 102, 103])
+async def test_an_interim_answer_is_not_taken_for_the_answer(kind, status):
+    async def early_then_granted(writer: asyncio.StreamWriter) -> bool:
+        writer.write(b"HTTP/1.1 %d Soon\r\nLink: </a>\r\n\r\n" % status * 2)
+        await asyncio.sleep(0.02)
+        return await GRANTED(writer)
+
+    async with stub(early_then_granted, says(OK)) as node, face_of(kind, node.url) as face:
+        lock = await face(lambda c: c.acquire("a", owner="o", timeout=30))
+        await face(lambda c: c.release("a", lock.token))
+
+    assert [request.connection for request in node.requests] == [1, 1]
+
+
+def connected_pair() -> tuple[Connection, socket.socket, socket.socket]:
+    """Return a connection, its socket, and the node's end of it."""
+    ours, theirs = socket.socketpair()
+    theirs.settimeout(0)
+    return Connection(ours, transport.split_endpoint("http://node"), None), ours, theirs
+
+
+def test_the_node_sees_a_hang_up_although_a_child_has_inherited_the_connection():
+    connection, ours, theirs = connected_pair()
+    attempt = Attempt(is_waiting=True)
+    attempt.attach(connection)
+    with theirs, ours.dup():
+        attempt.hang_up()
+
+        assert theirs.recv(1) == b""
+
+
+def test_a_child_that_hangs_up_leaves_the_connection_to_its_parent(monkeypatch):
+    connection, ours, theirs = connected_pair()
+    attempt = Attempt(is_waiting=False)
+    attempt.attach(connection)
+    with theirs, ours.dup(), monkeypatch.context() as child:
+        child.setattr(os, "getpid", os.getppid)
+        attempt.abort("the stream was closed")
+        attempt.hang_up()
+
+        with pytest.raises(BlockingIOError):
+            theirs.recv(1)
 
 
 async def test_no_token_is_logged_or_printed_at_any_level(kind, caplog, capsys, monkeypatch):

@@ -80,6 +80,21 @@ def test_a_request_counts_as_sent_after_the_queue_and_has_all_the_time_of_an_att
     assert (attempt.timeout_s, limit.granted) == (6.0, 0)
 
 
+def test_a_kept_place_is_taken_once_by_its_waiter_and_given_up_after_its_time():
+    io = QueueingIo()
+    limits = Limits(io)
+    for waiter in ("back", "gone"):
+        limits.keep_place(waiter, 5)
+
+    assert not limits.take_place("other", Permit(NEVER_S))
+    assert limits.take_place("back", Permit(NEVER_S))
+    assert not limits.take_place("back", Permit(NEVER_S))
+    assert limits.waits.granted == 2
+    io.pass_time(6)
+    assert not limits.take_place("gone", Permit(NEVER_S))
+    assert limits.waits.granted == 1
+
+
 def test_a_batch_queues_with_extensions_and_never_behind_acquires():
     limits = Limits(QueueingIo())
     batch = limits.of(Call(method="POST", path="/api/v1/batch", decode=nothing))
