@@ -6,8 +6,18 @@ all follow from it::
     class RepairRoutes(Routes):
         tag = "locks"
 
-        @route("POST", f"{LOCK}/lift-gap", "liftGap", BREAK, body=LiftGapBody, problems=WRITE)
-        async def lift_gap(self, call: Call, resource: str, owner: str, key: Key | None) -> None:
+        @route(
+            "POST",
+            "/api/v1/locks/{resource}/lift-gap",
+            "liftGap",
+            Need(Right.BREAK, Scope.LOCK),
+            body=LiftGapBody,
+            example={"owner": "anna", "reason": "the run failed"},
+            problems=(Code.NOT_FOUND, *WRITE),
+        )
+        async def lift_gap(
+            self, call: Call, resource: str, owner: str, reason: str, key: Key | None
+        ) -> None:
             ...
 
 The handler's docstring is its documentation: the summary, the description, and under ``Returns``
@@ -16,7 +26,8 @@ the description of the answer.
 The arguments after ``call`` are read from the request, in their order, which is also the order in
 which faults are named. The handler runs only if there are none. An argument is, by its name, a
 parameter of the path or the query, a field of the body, or the idempotency ``key``; the name may
-end with a unit (``ttl_ms``). What takes several fields at once has a :class:`Reader`.
+end with a unit (``ttl_ms``), or with ``_``. A field that is left out gives the argument's default,
+or None; a parameter has its own. What takes several fields at once has a :class:`Reader`.
 
 The handler returns the body of the answer, or None for 204, or an ``Answer`` of another media type.
 """
@@ -324,6 +335,8 @@ def _fault_of(declared: Route) -> str | None:
         return "changes something, so it needs a right"
     if need.scope is Scope.LOCK and declared.path_names[:1] != ("resource",):
         return "needs a right to the lock in its path, but has none there"
+    if need.scope is Scope.SOME and "resource" in declared.path_names:
+        return "is about the lock in its path, but a right to any other lock would do: Scope.LOCK"
     if declared.in_batch and (declared.is_act or need.in_every_mode):
         return "can't be in a batch, whose caller is checked less strictly"
     if unknown := set(declared.path_names) - PATH_PARAMETERS.keys():
@@ -351,9 +364,13 @@ def _argument(
         return Argument(Source.PATH, name)
     for parameter in query:
         if name == (parameter.argument or parameter.name):
+            if given.default is not given.empty:
+                raise DeclarationError(f"the default of {given.name} belongs in its Parameter")
             return Argument(Source.QUERY, parameter.name)
     for field in () if body is None else fields(body):
         if name == field.name:
+            if not field.required and field.default is not msgspec.UNSET:
+                raise DeclarationError(f"the default of {name} belongs at the handler's argument")
             default = None if given.default is given.empty else given.default
             return Argument(Source.BODY, field.encode_name, field.required, default)
     raise DeclarationError(f"the argument {given.name} is not declared")

@@ -22,7 +22,7 @@ from gorilla.service.access.rights import (
 )
 from gorilla.service.errors import AccessError, NotServedError
 from gorilla.tls.names import ClientCertificate, read_client
-from gorilla.wire.fields import FieldRuleError, name_of
+from gorilla.wire.fields import Errors, FieldRuleError, name_of
 
 
 class AccessCheck:
@@ -91,9 +91,10 @@ class AccessCheck:
 
     async def _admit_in_every_mode(self, call: Call) -> None:
         proof = single_proof_of(call)
-        is_optional = call.route.need.right is None and self._control.mode is not AccessMode.ENFORCE
-        if proof is None and is_optional:
-            return
+        if call.route.need.right is None:
+            call.errors = Errors()  # a header that is given twice only proves nothing here
+            if proof is None and self._control.mode is not AccessMode.ENFORCE:
+                return
         identity, _ = await self._identify(call, proof, is_enforced=True)
         call.caller = Caller(
             identity, partial(self._record, call, is_enforced=True), is_enforced=True

@@ -8,6 +8,7 @@ import pytest
 
 from gorilla.api.app import Api
 from gorilla.wire.problems import PROBLEMS, ProblemCode
+from tests.support.api.access import guarded_api
 from tests.support.api.server import RunningApi, changeable_api, dependencies, running_api
 from tests.support.service.node import Node
 
@@ -87,6 +88,17 @@ async def test_every_documented_call_is_served_and_no_other_method() -> None:
                 asked = "HEAD" if (path, method) == ("/api/v1/events", "get") else method.upper()
                 answered = await api.ask(asked, concrete)
                 assert (answered.status == 405) == (method not in methods), (method, path)
+
+
+async def test_every_call_is_explained_by_the_docstring_of_its_handler() -> None:
+    async with guarded_api() as guarded:
+        routes = guarded.api.api.router.routes
+
+    texts = {
+        one.operation_id: (one.summary, one.description, one.success.description) for one in routes
+    }
+    assert "createToken" in texts
+    assert [name for name, parts in texts.items() if not all(parts)] == []
 
 
 async def test_every_problem_code_is_documented() -> None:

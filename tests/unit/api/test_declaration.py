@@ -16,6 +16,7 @@ from gorilla.api.declaration import (
     Need,
     Reader,
     Routes,
+    Scope,
     route,
 )
 from gorilla.api.document.openapi import document_of
@@ -25,6 +26,8 @@ from gorilla.wire.bodies import Owner, WireBody
 from gorilla.wire.lock_requests import AskedSeconds
 from gorilla.wire.problems import InvalidFieldsError
 from tests.support.api.direct import request_of
+
+BREAK = Need(Right.BREAK, Scope.LOCK)
 
 
 class ParkBody(WireBody, frozen=True, kw_only=True):
@@ -36,10 +39,14 @@ class ParkedBody(WireBody, frozen=True, kw_only=True):
     arguments: tuple[Any, ...]
 
 
+class StayBody(WireBody, frozen=True, kw_only=True):
+    how_long: AskedSeconds = 30
+
+
 class Parking(Routes):
     tag = "locks"
 
-    @route("POST", "/park/{resource}", "park", Need(Right.BREAK), query=(FAILED,), body=ParkBody)
+    @route("POST", "/park/{resource}", "park", BREAK, query=(FAILED,), body=ParkBody)
     async def park(self, call, resource, failed, owner, how_long_ms=7, key=None) -> ParkedBody:
         """Park a lock.
 
@@ -104,6 +111,8 @@ def test_a_call_without_a_declared_right_can_not_be_registered():
     [
         ("POST", "/x", PUBLIC, {}, "needs a right"),
         ("GET", "/x", LOOK_AT_LOCK, {}, "lock in its path"),
+        ("POST", "/x/{resource}", Need(Right.BREAK), {}, "right to any other lock"),
+        ("GET", "/x/{resource}", LOOK, {}, "right to any other lock"),
         ("POST", "/x", OPERATE, {"in_batch": True}, "can't be in a batch"),
         ("GET", "/x/{colour}", LOOK, {}, "unknown parameters"),
         ("GET", "/x", LOOK, {"query": (FAILED,)}, "does not read"),
@@ -126,3 +135,16 @@ def test_an_argument_must_be_declared_or_have_a_reader():
     route("GET", "/x", "x", LOOK)(read)
     with pytest.raises(DeclarationError, match="colour is not declared"):
         route("GET", "/x", "x", LOOK)(plain)
+
+
+def test_a_default_that_would_be_ignored_is_refused():
+    async def fail(self, call, failed=True) -> None:
+        pass
+
+    async def stay(self, call, how_long_ms) -> None:
+        pass
+
+    with pytest.raises(DeclarationError, match="default of failed belongs in its Parameter"):
+        route("GET", "/x", "x", LOOK, query=(FAILED,))(fail)
+    with pytest.raises(DeclarationError, match="default of how_long belongs at the handler"):
+        route("POST", "/x", "x", OPERATE, body=StayBody)(stay)

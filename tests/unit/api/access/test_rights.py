@@ -188,6 +188,16 @@ async def test_who_gives_more_than_it_has_is_told_what_is_missing(given, told):
     assert told in answered.json["detail"]
 
 
+@pytest.mark.parametrize(("mode", "status"), [(AccessMode.OPEN, 200), (AccessMode.ENFORCE, 401)])
+async def test_a_token_that_is_sent_twice_proves_nothing(mode, status):
+    async with guarded_api(mode) as api:
+        twice = [("Authorization", f"Bearer {api.tokens['root']}")] * 2
+        caller = await api.api.ask("GET", "/api/v1/access", headers=twice)
+        tokens = await api.api.ask("GET", "/api/v1/access/tokens", headers=twice)
+
+    assert (caller.status, caller.json.get("identity"), tokens.status) == (status, None, 401)
+
+
 async def test_operations_of_a_batch_are_checked_one_by_one():
     async with guarded_api() as api:
         await api.allow("a", grant(Right.LOCK, prefixes=("a/",)))
