@@ -1,6 +1,7 @@
 """Pages that are shown again and again until Ctrl-C."""
 
 import queue
+import re
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -9,6 +10,7 @@ from types import FrameType
 from typing import Final, Generic, NamedTuple, Self, TypeVar
 
 from gorilla.cli.terminal.output import Output
+from gorilla.cli.terminal.tables import cell_len
 from gorilla.client.core.clock import now_s
 
 T = TypeVar("T")
@@ -17,7 +19,10 @@ _ENDING: Final = (signal.SIGINT, signal.SIGTERM)
 
 _ALTERNATE_SCREEN: Final = "\x1b[?1049h\x1b[?25l"
 _NORMAL_SCREEN: Final = "\x1b[?25h\x1b[?1049l"
-_CLEAR_SCREEN: Final = "\x1b[H\x1b[J"
+_HOME: Final = "\x1b[H"
+_ERASE_LINE: Final = "\x1b[K"
+_ERASE_BELOW: Final = "\x1b[J"
+_STYLE: Final = re.compile(r"\x1b\[[\d;]*m")
 
 
 class Pages:
@@ -47,9 +52,19 @@ class Pages:
 
     def show(self, data: object, text: str) -> None:
         """Show the next page: ``data`` to programs, and ``text`` to people."""
-        before = _CLEAR_SCREEN if self.is_in_place else "\n" if self._last else ""
+        if self.is_in_place:
+            # Erasing the screen first would make it flicker.
+            lines = "".join(map(self._overwriting, text.split("\n")))
+            self._out.write(f"{_HOME}{lines}{_ERASE_BELOW}")
+            self._out.flush()
+        else:
+            self._out.show_next(data, f"\n{text}" if self._last else text)
         self._last = f"{text}\n"
-        self._out.show_next(data, before + text)
+
+    def _overwriting(self, line: str) -> str:
+        # After a full line the cursor is still on its last character, which would be erased.
+        is_full = cell_len(_STYLE.sub("", line)) == self._out.width
+        return f"{line}\n" if is_full else f"{line}{_ERASE_LINE}\n"
 
 
 class _Result(NamedTuple, Generic[T]):

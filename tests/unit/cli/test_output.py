@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from gorilla.cli.failures import CommandError, Exit, OutputClosed
+from gorilla.cli.terminal.live import Pages
 from gorilla.cli.terminal.output import ROWS_AT_ONCE, Output
 from gorilla.cli.terminal.tables import Column, Facts, Table
 from gorilla.wire.cluster import HealthBody
@@ -295,3 +296,14 @@ def test_a_suggested_command_is_never_wrapped(start, tty, monkeypatch):
     assert out.text == f"{line}\n"
     assert err.text.endswith(f"{line}\n")
     assert all(len(one) <= 40 for one in err.text.splitlines()[:-1])
+
+
+def test_a_live_page_overwrites_the_last_one_without_a_blank_screen_between(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "20")
+    output, out, _ = outputs(tty=True)
+    full = f"\x1b[1m{'锁' * 10}\x1b[0m"
+
+    with Pages(output) as pages:
+        pages.show(None, f"short\n{full}")
+        # After a full line, erasing would take its last character.
+        assert out.text.endswith(f"\x1b[Hshort\x1b[K\n{full}\n\x1b[J")
