@@ -25,7 +25,10 @@ from gorilla.client.transports.latches import Latch
 log: Final = logging.getLogger("gorilla.client")
 
 STALL_S: Final = 0.01
-"""A pool grows if jobs wait, and all its threads have been busy for so long (seconds)."""
+"""How often a pool in which jobs wait is checked for whether it needs more threads (seconds)."""
+
+QUICK_S: Final = 0.001
+"""Jobs that take less than this don't block, so more threads would not help (seconds)."""
 
 IDLE_S: Final = 2.0
 """A thread of a pool ends after so long without a job (seconds)."""
@@ -120,7 +123,7 @@ class _ThreadJob(Job):
     def run(self) -> None:
         self._thread = threading.current_thread()
         try:
-            run_now(self._work())
+            Context().run(run_now, self._work())  # nothing of the thread's last job is left in it
         except Exception:
             log.exception("a job of the keeper failed")
         finally:
@@ -147,24 +150,34 @@ class _Pool:
         self._name = name
         self._threads: set[threading.Thread] = set()
         self._busy: set[threading.Thread] = set()
-        self._progress_s: float | None = None
-        """When a job was last taken, or was first seen waiting."""
+        self._checked_s: float | None = None
+        """When its progress was last checked, or jobs were first seen waiting."""
+        self._taken = 0
+        """About how many jobs were taken since then."""
 
     def grow(self) -> bool:
         """Add threads if jobs are stuck; return whether any waits. Only the timer calls it."""
         waiting = self.jobs.qsize()
         if not waiting:
-            self._progress_s = None
+            self._checked_s = None
             return False
-        if self._progress_s is None:
-            self._progress_s = now_s()
-        is_stalled = len(self._busy) >= len(self._threads) and now_s() - self._progress_s >= STALL_S
-        if not self._threads or is_stalled:
+        if self._falls_behind(waiting) or not self._threads:
             # Doubling gets past a thousand jobs that block in ten steps.
             for _ in range(min(waiting, max(1, len(self._threads)))):
                 if not self._add_thread():
                     break
         return True
+
+    def _falls_behind(self, waiting: int) -> bool:
+        """Return whether all threads are in jobs that block, and more wait than were just taken."""
+        at_s, checked_s, taken = now_s(), self._checked_s, self._taken
+        if checked_s is not None and at_s - checked_s < STALL_S:
+            return False
+        self._checked_s, self._taken = at_s, 0
+        threads = len(self._threads)
+        if checked_s is None or len(self._busy) < threads or waiting <= taken:
+            return False
+        return taken * QUICK_S < (at_s - checked_s) * threads
 
     def _add_thread(self) -> bool:
         thread = threading.Thread(target=self._work, name=self._name, daemon=True)
@@ -193,7 +206,7 @@ class _Pool:
             return False
         if job is None:
             return False
-        self._progress_s = now_s()
+        self._taken += 1
         self._busy.add(threading.current_thread())
         try:
             job.run()

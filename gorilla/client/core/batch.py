@@ -25,6 +25,7 @@ from gorilla.client.errors import (
 )
 from gorilla.wire.fields import BODY_BYTES_MAX
 from gorilla.wire.operations import OPERATIONS_MAX, OperationBody, ResultBody, ResultsBody
+from gorilla.wire.problems import ProblemCode
 
 BATCH: Final = "/api/v1/batch"
 
@@ -141,6 +142,12 @@ class BatchSender:
 
 def is_retryable(outcome: Outcome) -> bool:
     return isinstance(outcome, Unavailable | OutcomeUnknown)
+
+
+def is_internal(error: GorillaError) -> bool:
+    """Return whether a call failed inside a node."""
+    refusal = error.refusal if isinstance(error, OutcomeUnknown) else None
+    return refusal is not None and refusal.code == ProblemCode.INTERNAL
 
 
 def _outcome(call: Call[Any], result: ResultBody, endpoint: str, sent_s: float) -> Outcome:

@@ -306,10 +306,12 @@ class HoldBase(HeldView):
             return
         extension, deadline_s = self._extension, self._requester.settings.deadline_s
         async with self._turn():
-            if timeout_s is not None:
+            if timeout_s is None:
+                timeout_s = self._hold.timeout_s
+            elif timeout_s > 0:  # the cluster refuses any other, and would refuse all later ones
                 self._hold.timeout_s = timeout_s
             await extension.resolve(deadline_s)
-            call = extension.next_call(self._hold.timeout_s)
+            call = extension.next_call(timeout_s)
             is_extended = await extension.send(call, deadline_s)
         if is_extended and self._hold.is_held:
             await self.after_extension()

@@ -23,11 +23,11 @@ from typing import Any, Final, Protocol
 from weakref import ref
 
 from gorilla.client.calls import Call
-from gorilla.client.core.batch import BatchSender
+from gorilla.client.core.batch import BatchSender, is_internal
 from gorilla.client.core.cleanup import Work
 from gorilla.client.core.clock import pause_s
-from gorilla.client.core.extension import Extension
-from gorilla.client.core.retry import Requester
+from gorilla.client.core.extension import Extension, log
+from gorilla.client.core.retry import FAULTS_MAX, Requester
 from gorilla.client.errors import GorillaError, LockLost
 from gorilla.wire.operations import OPERATIONS_MAX
 
@@ -247,7 +247,12 @@ class Keeper(ABC):
             return
         if kept.is_extended and not kept.is_reporting:
             self._report_extension(kept)
-        due_s = inf if kept.is_queued else max(self._due_s(kept), kept.retry_at_s)
+        try:
+            due_s = inf if kept.is_queued else max(self._due_s(kept), kept.retry_at_s)
+        except Exception:
+            # Its timeout is whatever the program gave, and all other holds depend on this tick.
+            log.exception("%r can't be extended any more", hold.resource)
+            kept.extends, due_s = False, inf
         if due_s <= now_s and kept.is_handed_over:
             self._enqueue(kept, now_s)
             due_s = inf
@@ -348,6 +353,8 @@ class Keeper(ABC):
                     backoff_s = self.batches.pause_s(kept.failures, error)
                     retry_at_s = now_s + min(backoff_s, _retry_s(urgent, now_s))
                 _note_failure(kept, error, retry_at_s)
+                # The batch itself may be what the nodes fail at.
+                kept.is_single = kept.failures >= FAULTS_MAX and is_internal(error)
 
     def _after_request(self, holds: Sequence[KeptHold], request: object, lane: _Lane) -> None:
         for kept in holds:

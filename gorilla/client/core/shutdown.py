@@ -21,6 +21,10 @@ if TYPE_CHECKING:
 ACQUIRING_S: Final = CLEANUP_S + 0.5
 """Longest wait for calls that are asking for a lock (seconds)."""
 
+RELEASES_S: Final = 2 * RELEASE_S
+PER_HOLD_S: Final = 0.002
+"""Longest time of all releases together, and what each hold adds to it (seconds)."""
+
 
 async def release_all(requester: Requester, registry: HoldRegistry) -> None:
     """Release what is still held, and what is being granted.
@@ -51,21 +55,23 @@ async def _wait_for_acquires(requester: Requester, registry: HoldRegistry) -> No
 
 
 class _Releases:
-    """Releases many holds. It gives up when none was answered for :data:`RELEASE_S`."""
+    """Releases many holds. It gives up when its time is over, or no node answers any more."""
 
     def __init__(self, requester: Requester, registry: HoldRegistry) -> None:
         self._requester = requester
         self._registry = registry
         self._patience_s = RELEASE_S
         self._answered_s = requester.now_s()
+        self._until_s = self._answered_s + RELEASES_S
         self._pending: dict[Extension, Call[None] | None] = {}
         """What is not released yet; with its release, once a batch has had that."""
 
     @property
     def _left_s(self) -> float:
-        return self._answered_s + self._patience_s - self._requester.now_s()
+        return min(self._answered_s + self._patience_s, self._until_s) - self._requester.now_s()
 
     async def run(self, holds: Sequence[HoldBase]) -> None:
+        self._until_s += PER_HOLD_S * len(holds)
         is_late = self._left_s <= 0
         try:
             for held in holds:

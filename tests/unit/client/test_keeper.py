@@ -3,10 +3,15 @@
 import asyncio
 import contextvars
 import random
+import threading
+import time
+from collections.abc import Callable
+from math import nan
 from typing import Any
 
 import pytest
 
+from gorilla.client._sync.keeper import STALL_S, ThreadKeeper
 from gorilla.client.calls import Call, locks
 from gorilla.client.core.batch import BATCH, Batch, BatchSender
 from gorilla.client.core.cleanup import CLEANUP_S
@@ -16,7 +21,14 @@ from gorilla.client.core.keeper import BATCHES_MAX, SINGLE_CALLS_MAX
 from gorilla.client.core.ports import HttpAnswer
 from gorilla.client.core.retry import Endpoints, Requester
 from gorilla.client.core.runner import run_now
-from gorilla.client.errors import LockLost, LossReason, NotFound, OutcomeUnknown, Unavailable
+from gorilla.client.errors import (
+    InvalidRequest,
+    LockLost,
+    LossReason,
+    NotFound,
+    OutcomeUnknown,
+    Unavailable,
+)
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.fields import BODY_BYTES_MAX
 from gorilla.wire.operations import OPERATIONS_MAX
@@ -141,6 +153,49 @@ async def test_a_node_or_proxy_that_knows_no_batches_is_sent_single_calls(answer
     assert sent(one, "PUT") >= 4 * HOLDS
     await one.close()
     assert [holders(one, lock.resource) for lock in held] == [[]] * HOLDS
+
+
+@on_virtual_time
+async def test_holds_whose_batches_fail_inside_the_nodes_are_kept_by_single_calls():
+    one = client()
+    answer_batches(one, problem(ProblemCode.INTERNAL))
+    held = await hold(one, 2, over_s=0.0)
+
+    await asyncio.sleep(70)
+
+    assert all(lock.remaining() > 17 for lock in held)
+    await release(held)
+
+
+@pytest.mark.parametrize("timeout_s", [0, -1, nan])
+@on_virtual_time
+async def test_an_extension_with_an_invalid_timeout_costs_no_hold_its_lock(timeout_s: float):
+    one = client()
+    held = await hold(one, 2, over_s=0.0)
+
+    with pytest.raises(InvalidRequest):
+        await held[0].extend(timeout_s)
+    await asyncio.sleep(70)
+
+    assert all(lock.remaining() > 17 for lock in held)
+    await release(held)
+
+
+@on_virtual_time
+async def test_an_error_about_one_hold_stops_neither_the_keeper_nor_the_news_of_its_loss(
+    caplog: pytest.LogCaptureFixture,
+):
+    one, losses = client(), list[LockLost]()
+    broken = await one.lock("broken", timeout=30, on_lost=losses.append).acquire()
+    other = await one.lock("other", timeout=30).acquire()
+    broken._hold.timeout_s = 0.0
+
+    await asyncio.sleep(31)
+
+    assert [error.resource for error in losses] == ["broken"]
+    assert other.remaining() > 17
+    assert "ZeroDivisionError" in caplog.text
+    await other.release()
 
 
 @on_virtual_time
@@ -316,6 +371,30 @@ async def test_closing_without_a_cluster_takes_no_longer_for_many_than_for_one(
 
 
 @on_virtual_time
+async def test_closing_ends_in_time_though_a_slow_cluster_keeps_answering():
+    one, loop = client(), asyncio.get_running_loop()
+    held = [await one.locks([f"{n}"], timeout=600).acquire() for n in range(HOLDS)]
+    send = one.io.send
+
+    async def send_slowly(endpoint: str, call: Call[Any], timeout_s: float) -> HttpAnswer:
+        await asyncio.sleep(0.5)
+        return await send(endpoint, call, timeout_s)
+
+    async def gather_as_the_blocking_client(works: Any) -> None:
+        for work in works:
+            await work()
+
+    one.io.send = send_slowly
+    one._registry.keeper.gather = gather_as_the_blocking_client
+    began_s = loop.time()
+
+    await one.close()
+
+    assert loop.time() - began_s == pytest.approx(2 * RELEASE_S, abs=1.0)
+    assert all(lock.is_over for lock in held)
+
+
+@on_virtual_time
 async def test_closing_that_is_interrupted_releases_all_the_same():
     one = client()
     held = await hold(one, over_s=0.0)
@@ -355,6 +434,49 @@ async def test_only_what_a_batch_serves_goes_into_one():
 
     assert (sent(one, "PUT"), sent(one, "batch")) == (2, 1)
     await release(held)
+
+
+# The threads of the blocking client
+
+
+def run_jobs(count: int, work: Callable[[], object]) -> None:
+    """Let a keeper run so many callbacks that are due at once."""
+    urls = ("http://a",)
+    endpoints = Endpoints(urls, random.Random(1))
+    keeper = ThreadKeeper(Requester(ScriptedIo([]), endpoints, ClientSettings(endpoints=urls)))
+    ended = threading.Semaphore(0)
+
+    async def job() -> None:
+        work()
+
+    for _ in range(count):
+        keeper._start(job, ended.release, None, is_callback=True)
+    assert all(ended.acquire(timeout=30) for _ in range(count))
+    run_now(keeper.close())
+
+
+def test_many_jobs_that_each_block_briefly_do_not_wait_in_one_line():
+    threads = set()
+
+    def block_briefly() -> None:
+        threads.add(threading.current_thread())
+        time.sleep(STALL_S / 4)
+
+    run_jobs(400, block_briefly)
+
+    assert len(threads) >= 8
+
+
+def test_a_callback_does_not_see_the_context_that_another_has_left_in_its_thread():
+    job, seen = contextvars.ContextVar("job", default="none"), []
+
+    def look_and_set() -> None:
+        seen.append(job.get())
+        job.set("another's")
+
+    run_jobs(20, look_and_set)
+
+    assert seen == ["none"] * 20
 
 
 # One batch
