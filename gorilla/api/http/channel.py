@@ -78,10 +78,8 @@ class Channel(asyncio.Protocol):
             return
         self.read_s = self.loop.time()
         self.buffer += data
-        if len(self.buffer) > BUFFER_BYTES_MAX and not self._is_reading_paused:
-            assert self.transport is not None
-            self._is_reading_paused = True
-            self.transport.pause_reading()
+        if len(self.buffer) > BUFFER_BYTES_MAX:
+            self.pause_reading()
         self.wake()
 
     @override
@@ -120,6 +118,17 @@ class Channel(asyncio.Protocol):
         """
         self._resume_reading()
         await self._wait()
+
+    def pause_reading(self) -> None:
+        if not self._is_reading_paused and not self.is_gone():
+            assert self.transport is not None
+            self._is_reading_paused = True
+            self.transport.pause_reading()
+
+    def resume_reading_if_room(self) -> None:
+        """Call this after taking from the buffer, or a client that hangs up goes unnoticed."""
+        if len(self.buffer) <= BUFFER_BYTES_MAX:
+            self._resume_reading()
 
     def wake(self) -> None:
         """Make the task that waits look again."""

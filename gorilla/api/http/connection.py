@@ -178,8 +178,15 @@ class Connection(Channel):
         """End an idle connection, or leave a body that is late to the handler."""
         if self._is_waiting_for_body and not self.is_gone():
             self._start(read_plain_head(self.buffer))
+        elif self._task is None and self.is_closed:
+            self.abort()  # the client does not read the rest of its last answer
         elif self._task is None:
             self.close()
+
+    @override
+    def close(self) -> None:
+        self.deadline_s = self.loop.time() + self.limits.reader_s_max
+        super().close()
 
     def stop(self) -> asyncio.Task[None] | None:
         """End the connection with the answer to a request that has arrived, or else at once."""
@@ -251,6 +258,8 @@ class Connection(Channel):
             else:
                 body = BodyReader(head, self, self._parser)
                 del buffer[: head.size]
+            if self._is_reading_paused:
+                self.resume_reading_if_room()
             request_id = head.request_id or shared.headers.new_request_id()
             if head.fault is None:
                 answer = await shared.handler(

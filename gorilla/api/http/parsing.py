@@ -1,8 +1,8 @@
 """The two readers of a request's head: a pattern for plain ones, and aiohttp for all others.
 
-A *plain* head concerns locks, sessions or a batch, has arrived in full and has nothing unusual
-about it. It needs no parser and none of its tasks, which take five times as long as the system
-needs for HTTP.
+A *plain* head concerns locks, sessions, a batch or what monitors poll, has arrived in full and has
+nothing unusual about it. It needs no parser and none of its tasks, which take five times as long as
+the system needs for HTTP.
 
 aiohttp gets every other request in a handler of its own, and never a byte beyond the request's end.
 So neither reader can begin in the middle of what the other has read, and the next request of the
@@ -58,7 +58,8 @@ class Head(msgspec.Struct, gc=False):
 # Plain heads.
 
 _PLAIN_HEAD: Final = re.compile(
-    rb"(GET|POST|PUT|DELETE) (/api/v1/(?:locks|sessions|batch)[!-~]*) HTTP/1\.1\r\n"
+    rb"(GET|POST|PUT|DELETE) "
+    rb"(/(?:api/v1/(?:locks|sessions|batch|cluster)|_health|_ready)[!-~]*) HTTP/1\.1\r\n"
     rb"((?:[\w!#$%&'*+.^`|~-]+:[\t -~]*\r\n)+)\r\n"
 )
 _UNUSUAL: Final = ("Transfer-Encoding", "Content-Encoding", "Expect", "Upgrade", "TE", "Trailer")
@@ -109,6 +110,9 @@ _BARE_LINE_FEED: Final = re.compile(rb"[^\r]\n")
 _UNANSWERED: Final = re.compile(rb"PRI |[^ ]+ *\r\n")
 """Heads that aiohttp neither passes on nor refuses: HTTP/2's preface, and one without a target."""
 
+_PARSE_S_MAX: Final = 10.0
+"""Time for which aiohttp may keep a complete head: on some hosts in a target, its task dies."""
+
 
 def parser_factory() -> Callable[[], asyncio.Protocol]:
     """Return aiohttp's server, set up to make the protocols that :class:`Parser` takes."""
@@ -150,12 +154,20 @@ class Parser(asyncio.Transport):
         try:
             async with asyncio.timeout_at(deadline_s):
                 size = await self._feed_head()
-                request = await self._parsed
         except TimeoutError as error:
             detail = f"The headers did not arrive within {self._channel.limits.head_s_max:g} s."
             raise BrokenRequestError(detail) from error
-        if request is None:
-            raise self._malformed(size)
+        # aiohttp takes some turns of the loop. A probe that has closed its half would count as gone
+        # by then, and get no answer.
+        self._channel.pause_reading()
+        try:
+            async with asyncio.timeout(_PARSE_S_MAX):
+                request = await self._parsed
+            if request is None:
+                raise self._malformed(size)
+            length = request.content_length or 0
+        except (TimeoutError, ValueError) as error:  # the latter: thousands of digits
+            raise self._malformed(size) from error
         is_chunked = "Transfer-Encoding" in request.headers
         if is_chunked and (request.content.is_eof() or "Content-Length" in request.headers):
             raise self._malformed(size)  # its end would be a matter of opinion
@@ -166,18 +178,21 @@ class Parser(asyncio.Transport):
             request.raw_path,
             request.headers,
             size,
-            None if is_chunked else request.content_length or 0,
+            None if is_chunked else length,
             request_id_of(request.headers),
             request.keep_alive,
             request.version < HttpVersion11,
             _fault_of(request),
         )
 
-    def decode(self, chunks: bytes, *, is_last: bool) -> bytes:
-        """Return the content of the next part of a chunked body.
+    def decode(self, chunks: bytes, content_size: int, *, is_last: bool) -> bytes:
+        """Return the content of the next part of a chunked body, which must have some or be last.
+
+        aiohttp may give up without a word, and then keeps all that it is given. Only the missing
+        content or end shows that.
 
         Raises:
-            BrokenRequestError: It is invalid, or aiohttp does not agree on where it ends.
+            BrokenRequestError: It is invalid, or aiohttp does not agree on its size or its end.
 
         """
         request = self._parsed.result()
@@ -189,9 +204,10 @@ class Parser(asyncio.Transport):
                 pieces.append(piece)
         except (web.RequestPayloadError, HttpProcessingError) as error:
             raise BrokenRequestError(INVALID_CODING) from error
-        if request.content.is_eof() != is_last:
+        content = b"".join(pieces)
+        if len(content) != content_size or request.content.is_eof() != is_last:
             raise BrokenRequestError(INVALID_CODING)
-        return b"".join(pieces)
+        return content
 
     def release(self) -> None:
         """End aiohttp's handler and its tasks."""

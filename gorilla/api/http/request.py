@@ -7,7 +7,7 @@ from typing import Final
 
 from gorilla.api.http.answers import Answer, BrokenRequestError
 from gorilla.api.http.channel import Channel
-from gorilla.api.http.limits import LINE_BYTES_MAX
+from gorilla.api.http.limits import HEADER_BYTES_MAX, LINE_BYTES_MAX
 from gorilla.api.http.parsing import INVALID_CODING, Head, Headers, Parser
 from gorilla.api.http.shedding import Shedding
 from gorilla.wire.fields import BODY_BYTES_MAX
@@ -120,6 +120,8 @@ class BodyReader:
         """Bytes to come of the body, or of the present chunk."""
         self._next_line = _CHUNK_SIZE if head.body_size is None else None
         """The pattern of the line that follows them; None at the end of the body."""
+        self._undecoded = bytearray()
+        """Lines of a chunked body that no content has followed yet."""
         self._is_broken = False
 
     def _is_complete(self) -> bool:
@@ -174,29 +176,39 @@ class BodyReader:
         """Return the content of as much of the body as has arrived."""
         buffer = self._channel.buffer
         try:
-            size = self._advance(buffer)
+            size, content_size = self._advance(buffer)
             data = bytes(buffer[:size])
             del buffer[:size]
-            if self._head.body_size is not None:
-                return data
-            assert self._parser is not None
-            return self._parser.decode(data, is_last=self._is_complete())
+            self._channel.resume_reading_if_room()
+            return self._decode(data, content_size) if self._head.body_size is None else data
         except BrokenRequestError:
             self._is_broken = True
             raise
 
-    def _advance(self, buffer: bytearray) -> int:
-        """Return how many bytes of the buffer belong to the body, and count them as taken."""
-        size = 0
+    def _decode(self, data: bytes, content_size: int) -> bytes:
+        assert self._parser is not None
+        self._undecoded += data
+        is_last = self._is_complete()
+        if content_size or is_last:
+            chunks, self._undecoded = bytes(self._undecoded), bytearray()
+            return self._parser.decode(chunks, content_size, is_last=is_last)
+        if len(self._undecoded) > HEADER_BYTES_MAX:
+            raise BrokenRequestError(INVALID_CODING)
+        return b""
+
+    def _advance(self, buffer: bytearray) -> tuple[int, int]:
+        """Count the body's bytes in the buffer as taken; return their number, and the content's."""
+        size = content_size = 0
         while True:
             data_size = min(self._left, len(buffer) - size)
             size += data_size
+            content_size += data_size
             self._left -= data_size
             if self._left or self._next_line is None:
-                return size
+                return size, content_size
             end = buffer.find(b"\n", size, size + LINE_BYTES_MAX) + 1
             if not end and len(buffer) - size < LINE_BYTES_MAX:
-                return size
+                return size, content_size
             line = self._next_line.fullmatch(buffer, size, end)
             if line is None:
                 raise BrokenRequestError(INVALID_CODING)

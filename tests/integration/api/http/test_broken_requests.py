@@ -69,6 +69,7 @@ BROKEN = {
     "negative length": _acquire(BODY, b"Content-Length: -1"),
     "two lengths": _acquire(BODY, LENGTH, LENGTH),
     "huge length": _acquire(BODY, b"Content-Length: 99999999999999999999999"),
+    "endless length": _acquire(BODY, b"Content-Length: " + b"0" * 5_000),
     "length and chunks": _acquire(BODY, LENGTH, b"Transfer-Encoding: chunked"),
     "unknown coding": _acquire(BODY, b"Transfer-Encoding: chunked, chonked"),
     "two content types": _acquire(
@@ -116,6 +117,8 @@ async def test_endless_headers_are_cut_off_before_they_end() -> None:
         b"-1\r\n\r\n",
         b"2\n{}\n0\n\n",
         b"2\r\n{}\r\n0\r\nno trailer\r\n\r\n",
+        pytest.param(b"2;\x00\r\n{}\r\n", id="bad extension, and no end"),
+        pytest.param(b"0\r\n" + b"X: y\r\n" * 5_000, id="trailers without an end"),
     ],
 )
 async def test_broken_chunks_are_refused(chunks: bytes) -> None:

@@ -8,6 +8,7 @@ import pytest
 import uvloop
 from msgspec.structs import replace
 
+from gorilla.api.http.channel import BUFFER_BYTES_MAX
 from gorilla.api.routes.locks import LockRoutes
 from gorilla.domain.commands import Acquire, Release
 from tests.support.api.server import raw_connection, read_raw, running_api, until
@@ -74,16 +75,51 @@ def close_half(writer):
 
 
 @pytest.mark.parametrize("leave", [close, reset, close_half])
-def test_a_handler_hears_that_its_client_closed_the_connection(on_loop, leave):
+@pytest.mark.parametrize("version", [b"1.1", b"1.0"])
+def test_a_handler_hears_that_its_client_closed_the_connection(on_loop, leave, version):
     async def test():
         async with waiting_api() as (waiting, api), raw_connection(api.port) as (_, writer):
-            writer.write(REQUEST)
+            writer.write(REQUEST.replace(b"1.1", version))
             await until(lambda: waiting.started == 1)
             assert waiting.gone == 0
 
             leave(writer)
 
             await until(lambda: waiting.gone == 1, TIME_S_MAX)
+
+    on_loop(test)
+
+
+@pytest.mark.parametrize("version", [b"1.1", b"1.0"])
+def test_a_probe_that_closes_its_half_at_once_is_answered(on_loop, version):
+    """As ``printf … | nc`` does."""
+
+    async def test():
+        async with running_api() as api, raw_connection(api.port) as (reader, writer):
+            writer.write(REQUEST.replace(b"1.1", version))
+            writer.write_eof()
+
+            assert (await read_raw(reader)).status == 200
+
+    on_loop(test)
+
+
+def test_a_waiter_whose_body_filled_the_buffer_leaves_the_queue(on_loop):
+    head = b"POST /api/v1/locks/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+    body = b'{"owner":"bert","timeout":9,"wait":60}'.ljust(BUFFER_BYTES_MAX)
+
+    async def test():
+        async with running_api() as api, raw_connection(api.port) as (_, writer):
+            queue = api.node.replica.table.waiters.queue
+            await api.ask("POST", "/api/v1/locks/a", json={"owner": "anna", "timeout": 60})
+            writer.write(head)
+            await until(lambda: api.server.requests == 2)
+            writer.write(b"%x\r\n%b\r\n0\r\n\r\n" % (len(body), body))
+            await until(lambda: queue("a"))
+
+            writer.close()
+
+            await until(lambda: not queue("a"), TIME_S_MAX)
 
     on_loop(test)
 

@@ -8,6 +8,8 @@ import pytest
 import uvloop
 
 from gorilla.api.app import Api
+from gorilla.api.http.answers import Answer
+from gorilla.api.http.channel import PIECE_BYTES
 from gorilla.api.http.limits import HttpLimits
 from gorilla.api.http.server import ListenError
 from tests.support.api.secured import Secured
@@ -94,6 +96,13 @@ async def test_an_idle_connection_is_kept_for_its_time_and_then_closed() -> None
             assert (answer.status, answer.closed) == (200, False)
         async with asyncio.timeout(5):
             assert await reader.read() == b""
+
+
+async def test_headers_that_have_arrived_are_never_too_late() -> None:
+    limits = HttpLimits(head_s_max=1e-9, sweep_s=60)
+    async with running_api(limits=limits) as api, raw_connection(api.port) as (reader, writer):
+        writer.write(b"GET /_health HTTP/1.0\r\n\r\n")
+        assert (await read_raw(reader)).status == 200
 
 
 async def test_a_body_that_does_not_come_is_cut_off() -> None:
@@ -260,3 +269,22 @@ async def test_an_answer_is_sent_as_fast_as_it_is_read(tmp_path, has_tls):
         writer.close()
 
     assert answer.endswith(b"\r\n\r\n" + whole.content)
+
+
+async def test_a_reader_that_leaves_the_end_of_its_last_answer_unread_is_cut_off():
+    limits = HttpLimits(reader_s_max=0.05, sweep_s=0.01)
+    api = Api(dependencies(Node(), limits=limits))
+
+    async def answer(_request):
+        return Answer(200, b" " * PIECE_BYTES)  # too much for the system, too little to wait for
+
+    server = api.server(answer)
+    await server.listen("127.0.0.1", 0)
+    try:
+        server._listener._sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2_048)
+        with reluctant(server.port) as connected:
+            connected.send(b"GET / HTTP/1.0\r\n\r\n")
+            await until(lambda: server.requests == 1)
+            await until(lambda: server.connections == 0)
+    finally:
+        await server.close(1.0)

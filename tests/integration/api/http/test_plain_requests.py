@@ -78,6 +78,11 @@ async def test_plain_requests_are_known(name) -> None:
     assert head.request_id == ("mine" if b"mine" in PLAIN[name] else None)
 
 
+@pytest.mark.parametrize("path", [b"/_health", b"/_ready", b"/api/v1/cluster"])
+def test_what_monitors_poll_is_plain(path) -> None:
+    assert read_plain_head(b"GET %b HTTP/1.1\r\nHost: x\r\n\r\n" % path) is not None
+
+
 @pytest.mark.parametrize("name", NOT_PLAIN)
 async def test_all_others_are_left_to_aiohttp(name) -> None:
     assert read_plain_head(NOT_PLAIN[name]) is None
