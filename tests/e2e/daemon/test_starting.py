@@ -3,7 +3,6 @@
 import re
 import time
 from collections.abc import Iterator
-from urllib.error import URLError
 
 import pytest
 
@@ -30,8 +29,9 @@ def until_it_listens(nodes: Nodes) -> Reply:
         assert nodes.is_running("n1"), nodes.log("n1")
         try:
             return call(nodes.url("n1"), "GET", "/_ready")
-        except URLError as error:
-            if not isinstance(error.reason, ConnectionRefusedError):
+        except OSError as error:
+            # The check for a free port listens for a moment, and resets who came meanwhile.
+            if not isinstance(getattr(error, "reason", error), ConnectionError):
                 raise
             time.sleep(0.01)
     raise AssertionError("it takes no connection")
