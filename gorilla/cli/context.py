@@ -282,12 +282,14 @@ def _changed(text: str, old: ConfigFile, new: ConfigFile) -> str:
     for name, one in old.contexts.items():
         if new.contexts.get(name) != one:
             _remove(document["contexts"], name)
+    # Appended as text, because tomlkit misplaces a new table among dotted keys.
+    parts = [tomlkit.dumps(document).strip("\n")]
     for name, one in new.contexts.items():
         if old.contexts.get(name) != one:
             fields = msgspec.structs.asdict(one).items()
-            tables = document.setdefault("contexts", tomlkit.table(is_super_table=True))
-            tables[name] = {field: value for field, value in fields if value not in {None, ()}}
-    return tomlkit.dumps(document).lstrip("\n")
+            table = {field: value for field, value in fields if value not in {None, ()}}
+            parts.append(tomlkit.dumps({"contexts": {name: table}}).strip("\n"))
+    return "\n".join(f"{part}\n" for part in parts if part)
 
 
 def _remove(tables: Any, name: str) -> None:

@@ -413,6 +413,13 @@ def test_the_comment_above_a_context_stays_when_the_one_before_it_is_removed(hom
     assert "prod" not in text
 
 
+def test_comments_stay_in_a_file_of_dotted_keys():
+    text = '# ours\ncontexts.a.token = "x"  # until May\ncontexts.a.deadline = 60\n'
+    wanted = ConfigFile(None, {"a": Context(token="x", deadline=60), "b": Context(token="y")})
+
+    assert edited(text, wanted, Path("config.toml")) == f'{text}\n[contexts.b]\ntoken = "y"\n'
+
+
 @pytest.mark.parametrize(
     "text",
     [
