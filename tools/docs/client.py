@@ -49,8 +49,8 @@ from gorilla.client import Client, ClusterBody, HeldLock, Lock
 These names, and their members on this page, keep working in later releases. `import *` leaves out
 `Lock` and `Session`, which other libraries have too. The modules below `gorilla.client` and
 `gorilla.wire` are internal. An import path of an earlier release, such as
-`gorilla.wire.bodies.ClusterBody`, still gives the same object, or the internal part that replaced it. A
-type checker knows only the present path.
+`gorilla.wire.bodies.ClusterBody`, still gives the same object, or the internal part that replaced
+it. A type checker knows only the present path.
 """
 
 ASYNC_TEXT: Final = """\
