@@ -102,7 +102,7 @@ def _reason(error: OSError, host: str, port: int) -> str:
     where = f"the HTTP address {host}:{port}"
     if error.errno == errno.EADDRINUSE:
         return f"{where} is in use: stop what listens there, or set another port"
-    if error.errno == errno.EADDRNOTAVAIL:
+    if error.errno in {errno.EADDRNOTAVAIL, None}:  # Python 3.13 gives it no number
         return f"{where} is not an address of this machine: set one that is, or 0.0.0.0"
     if error.errno in {errno.EACCES, errno.EPERM}:
         return f"this user may not use {where}: ports below 1024 need more privileges"
