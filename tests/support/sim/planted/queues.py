@@ -71,7 +71,7 @@ def session_end_forgets_waits() -> AbstractContextManager[None]:
     """End what a session holds, and let what it waits for stand."""
 
     def end_session(self: Any, *args: Any, **more: Any) -> int:
-        with replaced(Waiters, of_party=lambda _self, _party: []):
+        with replaced(Waiters, of_session=lambda _self, _session: []):
             return original(self, *args, **more)
 
     original = WorkingState.end_session
