@@ -66,7 +66,7 @@ SHARED: Final = (
 """How coroutines begin that both faces share: the blocking one runs them to their end."""
 
 RUN: Final = "run_now"
-RUN_IMPORT: Final = f"from gorilla.client.core.runner import {RUN}\n"
+RUN_IMPORT: Final = f"from gorilla.client.core.ports import {RUN}\n"
 
 SORTED: Final = (
     "check", "--fix-only", "--select=I", "--config=lint.isort.split-on-trailing-comma=false",

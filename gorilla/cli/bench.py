@@ -30,9 +30,8 @@ from gorilla.cli.invocation import Cli
 from gorilla.cli.options import YES, Seconds, Verb, option
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, counted
 from gorilla.client.calls import Call, locks, sessions
-from gorilla.client.core.ports import Io
+from gorilla.client.core.ports import Io, run_now
 from gorilla.client.core.retry import Endpoints, Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.errors import GorillaError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo

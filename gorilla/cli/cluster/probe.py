@@ -22,9 +22,8 @@ from gorilla.cli.cluster.evidence import Address, Sample, Survey
 from gorilla.cli.invocation import Cli
 from gorilla.client.calls import Call, cluster
 from gorilla.client.core.clock import now_s, steady_s
-from gorilla.client.core.ports import AttemptFailed, HttpAnswer, Io, NotSent
+from gorilla.client.core.ports import AttemptFailed, HttpAnswer, Io, NotSent, run_now
 from gorilla.client.core.refusals import raised, refusal_of, stranger
-from gorilla.client.core.runner import run_now
 from gorilla.client.errors import GorillaError, RequestRefused
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo

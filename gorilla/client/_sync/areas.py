@@ -10,8 +10,8 @@ from typing_extensions import Unpack
 
 from gorilla.client.calls import Call, access, cluster, policies, sessions
 from gorilla.client.calls.options import ChangeOptions, Grant, Rules
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.core.runtime import Runtimes
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody

@@ -14,8 +14,8 @@ from gorilla.client.calls.options import AcquireOptions, HistoryQuery, Moment, f
 from gorilla.client.core.events import EventWatch
 from gorilla.client.core.grant_warnings import warn_if_repeated
 from gorilla.client.core.pages import Cursor, each_now
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.core.wait import acquire_in_slices
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.cluster import HealthBody, ReadyBody

@@ -10,7 +10,7 @@ from gorilla.client._sync.factory import Holds
 from gorilla.client._sync.keeper import ThreadKeeper
 from gorilla.client.core.cleanup import Cleanup
 from gorilla.client.core.owners import Owners
-from gorilla.client.core.runner import run_now
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.runtime import ClientBase, Runtime, Watch
 from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings, settings_of

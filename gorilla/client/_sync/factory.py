@@ -17,8 +17,8 @@ from gorilla.client.core.lock import (
     lock_of_election,
     parse_options,
 )
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
 from gorilla.wire.bodies import HeldLockBody

@@ -18,8 +18,8 @@ from typing_extensions import override
 from gorilla.client.core.cleanup import Work
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.keeper import Job, Keeper
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.transports.latches import Latch
 
 log: Final = logging.getLogger("gorilla.client")

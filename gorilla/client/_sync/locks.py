@@ -15,7 +15,7 @@ from gorilla.client.core.blocks import Block, Via, entered_block, exit_per_block
 from gorilla.client.core.hold import GroupView, HoldBase, LockView
 from gorilla.client.core.holder import Binding, HolderBase
 from gorilla.client.core.lock import LockBase, raise_nothing_held
-from gorilla.client.core.runner import run_now
+from gorilla.client.core.ports import run_now
 from gorilla.client.errors import LockLost
 from gorilla.wire.bodies import LockBody
 

@@ -13,9 +13,8 @@ from typing import Any, Final, TypeVar
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
-from gorilla.client.core.ports import OtherLoop
+from gorilla.client.core.ports import OtherLoop, run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.errors import (
     ClosedError,
     GorillaError,

@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Generic, Protocol, TypeVar
 
 from gorilla.client.calls import Call
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
-from gorilla.client.core.runner import run_now
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)

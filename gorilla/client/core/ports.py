@@ -1,10 +1,10 @@
 """The port of the client's logic to the outside: a clock, pauses, and requests to one node.
 
 All logic is coroutines over :class:`Io`. The blocking client has one that never suspends, so a
-coroutine over it runs to its end at once (``gorilla.client.core.runner``).
+coroutine over it runs to its end at once (:func:`run_now`).
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
@@ -117,3 +117,14 @@ class Opened(msgspec.Struct, frozen=True):
 
     answer: HttpAnswer
     stream: Stream | None
+
+
+def run_now(coroutine: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine that never suspends, and return what it returns."""
+    try:
+        coroutine.send(None)
+    except StopIteration as stop:
+        value: T = stop.value
+        return value
+    coroutine.close()
+    raise AssertionError("a coroutine of the blocking client must not suspend")

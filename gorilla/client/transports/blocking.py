@@ -21,8 +21,8 @@ from gorilla.client.core.ports import (
     Opened,
     Stream,
     Wakeup,
+    run_now,
 )
-from gorilla.client.core.runner import run_now
 from gorilla.client.errors import ClosedError, ForkedError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import (

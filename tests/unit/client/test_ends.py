@@ -11,8 +11,8 @@ from gorilla.client._async.keeper import JOIN_S
 from gorilla.client.core.cleanup import CLEANUP_S, UncertainReleases
 from gorilla.client.core.extension import RELEASE_S, Extension, OneLock
 from gorilla.client.core.lease import Hold
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Endpoints, Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.errors import ClosedError, LockLost
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.problems import ProblemCode

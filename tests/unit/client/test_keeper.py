@@ -18,9 +18,8 @@ from gorilla.client.core.cleanup import CLEANUP_S
 from gorilla.client.core.extension import RELEASE_S
 from gorilla.client.core.hold import HoldBase
 from gorilla.client.core.keeper import BATCHES_MAX, SINGLE_CALLS_MAX
-from gorilla.client.core.ports import HttpAnswer
+from gorilla.client.core.ports import HttpAnswer, run_now
 from gorilla.client.core.retry import Endpoints, Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.errors import (
     InvalidRequest,
     LockLost,

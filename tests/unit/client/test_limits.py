@@ -9,8 +9,8 @@ from gorilla.client import ClientSettings
 from gorilla.client.calls import Call, locks
 from gorilla.client.calls.call import nothing
 from gorilla.client.core.limits import WAITS_MAX, Limit, Limits, Permit
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Endpoints, ask
-from gorilla.client.core.runner import run_now
 from tests.support.client.scripted import ScriptedIo, ok
 
 NEVER_S = float("inf")

@@ -8,8 +8,8 @@ import pytest
 
 from gorilla.client import errors
 from gorilla.client.calls import Call, cluster, groups, locks, sessions
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import FAULTS_MAX, Answered, Endpoints, ask
-from gorilla.client.core.runner import run_now
 from gorilla.client.errors import OutcomeUnknown, Unavailable
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody

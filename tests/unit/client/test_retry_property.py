@@ -15,9 +15,8 @@ from hypothesis import given, settings, strategies as st
 
 from gorilla.client.calls import Call, cluster, locks
 from gorilla.client.calls.call import decoder
-from gorilla.client.core.ports import HttpAnswer, NotSent
+from gorilla.client.core.ports import HttpAnswer, NotSent, run_now
 from gorilla.client.core.retry import KEPT, Answered, Endpoints, ask
-from gorilla.client.core.runner import run_now
 from gorilla.client.errors import GorillaError, OutcomeUnknown, RequestRefused, Unavailable
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import AcquireBody

@@ -14,8 +14,8 @@ from gorilla.client.core.acquire import Acquisition, LockAcquirer
 from gorilla.client.core.cleanup import Cleanup
 from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import Owners, Registry
+from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import PLACES_SPARED_S, Endpoints, Requester
-from gorilla.client.core.runner import run_now
 from gorilla.client.core.wait import WAITED_S, acquire_in_slices
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.bodies import LockBody
