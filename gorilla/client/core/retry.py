@@ -32,7 +32,7 @@ from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core import limits
 from gorilla.client.core.limits import Limit, Limits, Permit
-from gorilla.client.core.ports import AnswerLost, HttpAnswer, Io, NotSent
+from gorilla.client.core.ports import AnswerLost, AttemptFailed, HttpAnswer, Io, NotSent
 from gorilla.client.core.refusals import UNEXPECTED, raised, refusal_of, stranger, words_of
 from gorilla.client.errors import (
     Conflict,
@@ -460,16 +460,23 @@ class _Attempts(Generic[T]):
         try:
             answer = await self._send(endpoint, self._call, timeout_s)
         except NotSent as error:
-            self._failed(endpoint, str(error))
+            self._failed(endpoint, self._cause(endpoint, error))
             return None
         except AnswerLost as error:
             self._last = None
-            self._lost(endpoint, str(error))
+            self._lost(endpoint, self._cause(endpoint, error))
             return None
         took_s = self._io.now_s() - now_s
         if answer.status == 503 and took_s <= self._attempt_s:  # noqa: PLR2004  not out of a queue
             self._times.note(endpoint, took_s)
         return self._judge(endpoint, answer, now_s)
+
+    def _cause(self, endpoint: str, error: AttemptFailed) -> str:
+        """Say why an attempt failed; one that the deadline cut short must not hide the cause."""
+        why = str(error)
+        earlier = self._troubles.get(endpoint, why)
+        is_cut_short = self.until_s - self._io.now_s() < self._last_s / 2
+        return f"{earlier}, then {why}" if is_cut_short and why not in earlier else why
 
     def _least_s(self, endpoints: list[str]) -> float:
         """Return how much time must be left for one more attempt at one of these endpoints."""

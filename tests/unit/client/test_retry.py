@@ -8,7 +8,7 @@ import pytest
 
 from gorilla.client import errors
 from gorilla.client.calls import Call, cluster, groups, locks, sessions
-from gorilla.client.core.ports import run_now
+from gorilla.client.core.ports import NotSent, run_now
 from gorilla.client.core.retry import FAULTS_MAX, Answered, Endpoints, ask
 from gorilla.client.errors import OutcomeUnknown, Unavailable
 from gorilla.wire.bodies import LockBody
@@ -602,3 +602,10 @@ def test_a_wait_that_somebody_else_took_over_is_told_of():
     # One attempt was given up, so only one of these may be its doing.
     with pytest.raises(OutcomeUnknown):
         waited(ScriptedIo([lost(), replaced, replaced]), 10.0)
+
+
+def test_a_last_attempt_that_runs_out_of_time_does_not_hide_the_cause():
+    io = ScriptedIo([NotSent("its certificate was rejected"), Step(ok(), took_s=5.0)])
+
+    with pytest.raises(Unavailable, match="its certificate was rejected, then no answer in time"):
+        asked(io, read(), (A,), deadline_s=1.0)
