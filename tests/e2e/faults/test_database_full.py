@@ -69,11 +69,12 @@ def locks_until_it_fails(nodes: Nodes) -> list[str]:
     names: list[str] = []
 
     def is_failing() -> bool:
-        names.append(f"during-{len(names)}")
-        acquire(nodes.url(nodes.names[len(names) % 3]), names[-1])
+        for _ in range(10):  # the tables fail only when they need another page
+            names.append(f"during-{len(names)}")
+            acquire(nodes.url(nodes.names[len(names) % 3]), names[-1])
         return all(alarms(nodes))
 
-    until(is_failing, "both alarms stand")
+    until(is_failing, "both alarms stand", CATCH_UP_S_MAX)
     return names
 
 

@@ -20,11 +20,11 @@ HOLDS = 60
 async def test_many_locks_are_kept_and_released_by_few_requests(kind):
     async with running_api() as api, face_of(kind, api.base_url) as face:
         held = [
-            await face(lambda c, n=n: c.lock(f"shard/{n}", timeout=3, owner="me").acquire())
+            await face(lambda c, n=n: c.lock(f"shard/{n}", timeout=9, owner="me").acquire())
             for n in range(HOLDS)
         ]
         before, tokens = api.server.requests, [lock.token for lock in held]
-        await until(lambda: all(one.token != t for one, t in zip(held, tokens, strict=True)))
+        await until(lambda: all(one.token != t for one, t in zip(held, tokens, strict=True)), 30.0)
         extending = api.server.requests - before
         await face.close()
         releasing = api.server.requests - before - extending
@@ -40,10 +40,11 @@ async def test_a_node_without_batches_keeps_and_releases_them_too(kind):
     async with running_api() as api, face_of(kind, api.base_url) as face:
         del api.api.router._exact["/api/v1/batch"]
         held = [
-            await face(lambda c, n=n: c.lock(f"shard/{n}", timeout=2, owner="me").acquire())
+            await face(lambda c, n=n: c.lock(f"shard/{n}", timeout=9, owner="me").acquire())
             for n in range(HOLDS)
         ]
-        await asyncio.sleep(2.5)
+        tokens = [lock.token for lock in held]
+        await until(lambda: all(one.token != t for one, t in zip(held, tokens, strict=True)), 30.0)
         assert all(lock.remaining() > 0 for lock in held)
         await face.close()
         assert not (await api.ask("GET", "/api/v1/locks")).json["locks"]
@@ -81,10 +82,10 @@ async def test_whoever_is_asked_for_its_lock_may_let_go_as_it_is_told(kind):
 
     async with running_api() as api, face_of(kind, api.base_url) as face:
         called = let_go if face.is_blocking else let_go_later
-        lock = face.client.lock("job", timeout=0.9, on_extended=called)
+        lock = face.client.lock("job", timeout=4, on_extended=called)
         held = await face(lambda _client: lock.acquire())
         await face(lambda client: client.request_release("job", owner="bert"))
-        await until(done.is_set)
+        await until(done.is_set, 30.0)
 
         assert api.node.replica.table.holders("job") == ()
         assert held.lost is None

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import re
 
 import pytest
 
@@ -56,7 +57,9 @@ async def test_a_first_start_without_trouble_speaks_of_no_lost_link(caplog):
             await machine.handler.until(
                 lambda up=machine.handler.up: identities[0].node_id not in up()
             )
-            assert "link with n1 lost: closed by the other side" in lost_links(caplog)
+        # A socket that is closed with a ping unread is reset.
+        ended = "link with n1 lost: (closed by the other side|.*Connection reset by peer)"
+        assert sum(bool(re.match(ended, line)) for line in lost_links(caplog)) == 2
 
 
 @on_both_loops

@@ -10,6 +10,7 @@ import pytest
 
 from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
+from gorilla.consensus.peers import link
 from gorilla.consensus.peers.link import encode_frame
 from gorilla.consensus.peers.network import STRANGERS_MAX, PeerNetwork
 from gorilla.service.ports import Member
@@ -126,11 +127,14 @@ async def test_a_removed_member_is_no_newcomer_though_its_link_is_still_there():
 
 
 @on_both_loops
-async def test_what_was_sent_to_a_removed_member_before_it_is_cut_off_arrives():
+async def test_what_was_sent_to_a_removed_member_before_it_is_cut_off_arrives(monkeypatch):
     async with cluster_of("n1", "n2") as cluster:
         await until_all_linked(cluster)
         network, handler = cluster.networks["n1"], cluster.handlers["n2"]
 
+        # A ping that meets the closed socket would reset it, with what is still unread.
+        monkeypatch.setattr(link, "_PING_FRAME", b"")
+        monkeypatch.setattr(link, "CLOSE_S_MAX", DEADLINE_S)
         network.send("id-n2", {"type": "removed", "filler": bytes(1_000_000)})
         network.flush()
         network.follow_roster(lambda: (), {"id-n2"}.__contains__)
