@@ -69,9 +69,17 @@ class AsyncHolder(HolderBase[H]):
         # The statement drops its ``__aexit__`` now; from here on, the block ends with the
         # coroutine.
         held.extend_no_more()
-        ending = self._exit_block(block, held, error)
-        block.watch(ending)
-        return ending
+        ending = None
+        try:
+            ending = self._exit_block(block, held, error)
+            block.watch(ending)
+            return ending  # noqa: TRY300 - a signal may come here, too
+        except BaseException:
+            # The traceback may keep the coroutine alive, and nobody will await it.
+            if ending is not None:
+                ending.close()
+            block.leave()
+            raise
 
     __aexit__ = exit_per_block(_exit)
 

@@ -219,6 +219,23 @@ async def test_nothing_stays_held_wherever_a_task_is_interrupted(
         await every_line(api, raises if how == "raises" else cancels, first)
 
 
+async def test_nothing_stays_held_at_whichever_line_the_end_of_a_block_is_interrupted():
+    async with running_api() as api, AsyncClient(api.base_url) as client:
+        kept: list[BaseException] = []
+
+        async def use(number: int) -> None:
+            async with client.lock("db", timeout=600):
+                Alarms(number, asyncio.current_task()).__enter__()
+
+        for number in range(1, 20):
+            task = asyncio.ensure_future(use(number))
+            await asyncio.wait([task])
+            sys.settrace(None)
+            kept.append(task.exception())
+            assert isinstance(kept[-1], Alarm)
+            await until(lambda: is_free(api), 5.0)
+
+
 async def test_a_wait_that_was_interrupted_as_it_ended_does_not_keep_a_client_from_closing():
     class Interrupted(set):
         def discard(self, _wait):
