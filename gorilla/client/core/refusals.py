@@ -144,9 +144,9 @@ class _ProblemFields(msgspec.Struct, rename="camel"):
 
 
 def _retry_after_s(answer: HttpAnswer, problem: ProblemBody | None) -> float | None:
-    told = None if problem is None else problem.retry_after
-    if isinstance(told, int | float):
-        return float(told)
+    seconds = None if problem is None else problem.retry_after
+    if isinstance(seconds, int | float):
+        return float(seconds)
     text = answer.headers.get("retry-after", "")
     # Proxies may send a date; it does not count, because it is by another clock.
     is_number = text.isascii() and text.isdigit()
