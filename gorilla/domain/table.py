@@ -176,10 +176,6 @@ class TableReader:
         """Return the leases of ``lock`` in order of their grants."""
         return self._state.records.holders(lock)
 
-    def most_holders(self, lock: str) -> int:
-        """Return the most holders that ``lock`` may have, whatever they ask for."""
-        return self._state.holders_max(lock)
-
     def ends_ms(self, lease: Lease) -> int:
         """Return the cluster time at which a lease ends, by itself or with its session."""
         return self._state.ends_ms(lease)

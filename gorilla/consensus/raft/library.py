@@ -99,8 +99,6 @@ AUDITED_SHA256: Final = {
     "transport.py": "0c9d89f9c4781ec9772df8011d7975a1a4a1a5f541357e12eae85a813e92b50b",
 }
 APPEND_BYTES_MAX: Final = 4 * 1024 * 1024
-ENTRY_BYTES_MAX: Final = 512 * 1024
-"""Largest log command; far below the library's batch size, so it never splits one (H40)."""
 
 
 class LibraryMismatchError(Exception):
