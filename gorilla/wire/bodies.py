@@ -205,6 +205,13 @@ class WaiterBody(WireBody, frozen=True, kw_only=True):
         ]
         | UnsetType
     ) = UNSET
+    any_of: (
+        Annotated[
+            tuple[Resource, ...],
+            Meta(description="The locks of which it takes the first that is free, if several."),
+        ]
+        | UnsetType
+    ) = UNSET
     ready: (
         Annotated[bool, Meta(description="true: its turn has come, and the lock is kept for it.")]
         | UnsetType

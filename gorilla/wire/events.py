@@ -171,7 +171,7 @@ class QueuedEventBody(_OfLock, frozen=True, kw_only=True, tag_field="type", tag=
 
 
 class LeftEventBody(_OfLock, frozen=True, kw_only=True, tag_field="type", tag="left"):
-    """Somebody stopped waiting and did not get the lock."""
+    """Somebody stopped waiting and did not get the lock; ``got_another``: but another one."""
 
     ticket: Annotated[int, Meta(ge=1)]
     waited: Seconds
@@ -183,6 +183,7 @@ class LeftEventBody(_OfLock, frozen=True, kw_only=True, tag_field="type", tag="l
         "replaced",
         "session_ended",
         "refused",
+        "got_another",
     ]
 
 
@@ -196,7 +197,7 @@ class ReleaseRequestedEventBody(
 
 
 class GapLiftedEventBody(_OfLock, frozen=True, kw_only=True, tag_field="type", tag="gap_lifted"):
-    """Somebody (``owner``) freed a lock from the ``minGap`` of its policy until its next grant."""
+    """Somebody (``owner``) ended the ``minGap`` or the ``lockDelay`` of a lock early."""
 
     reason: Reason
 

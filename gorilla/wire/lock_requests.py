@@ -157,6 +157,11 @@ SessionId = Annotated[
     ReadBy(session_of),
 ]
 _AskedLimit = Annotated[Limit, ReadBy(limit_of)]
+_Resources = Annotated[
+    tuple[Resource, ...],
+    Meta(min_length=1, max_length=RESOURCES_MAX, extra_json_schema={"uniqueItems": True}),
+    ReadBy(resources_of),
+]
 
 ONE_OF_TIMEOUT_AND_SESSION: Final[dict[str, object]] = {
     "if": {"required": ["session"]},
@@ -209,15 +214,15 @@ class AcquireBody(_LockRequest, frozen=True, kw_only=True):
 class AcquireAllBody(_LockRequest, frozen=True):
     """Asks for several locks at once: all of them, or none."""
 
+    resources: Annotated[_Resources, Meta(description="The names of the locks, each only once.")]
+
+
+class AcquireAnyBody(_LockRequest, frozen=True):
+    """Asks for any one of several locks."""
+
     resources: Annotated[
-        tuple[Resource, ...],
-        Meta(
-            min_length=1,
-            max_length=RESOURCES_MAX,
-            extra_json_schema={"uniqueItems": True},
-            description="The names of the locks, each only once.",
-        ),
-        ReadBy(resources_of),
+        _Resources,
+        Meta(description="The names of the locks, each only once; the first free one is granted."),
     ]
 
 
@@ -252,7 +257,7 @@ class AskReleaseBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class LiftGapBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Frees a lock from the ``minGap`` of its policy until its next grant."""
+    """Ends the ``minGap`` or the ``lockDelay`` that delays the next grant of a lock."""
 
     owner: Annotated[Owner, Meta(description="Who does it, for the record.")]
     reason: Annotated[Reason, Meta(description="The reason, for the record.")]

@@ -50,6 +50,13 @@ class ExplainedHolderBody(WireBody, frozen=True, kw_only=True):
     ]
 
 
+class LockDelayBody(WireBody, frozen=True, kw_only=True):
+    """A pause after a hold that was lost: its holder may still be at work."""
+
+    owner: Annotated[Owner, Meta(description="Who lost the lock.")]
+    remaining: Annotated[Seconds, Meta(description="How long the lock is still not granted.")]
+
+
 class ExplanationBody(WireBody, frozen=True, kw_only=True):
     """Why a lock is not available, and when it may be."""
 
@@ -86,6 +93,7 @@ class ExplanationBody(WireBody, frozen=True, kw_only=True):
         Annotated[Seconds, Meta(description="How long a policy still delays the next grant.")]
         | UnsetType
     ) = UNSET
+    lock_delay: LockDelayBody | UnsetType = UNSET
     estimate: Annotated[
         Seconds | None,
         Meta(
@@ -109,6 +117,10 @@ class ForcedBody(WireBody, frozen=True, kw_only=True):
 
     resource: Resource
     released: tuple[ReleasedHoldBody, ...]
+    lock_delay: (
+        Annotated[Seconds, Meta(description="How long its policy now keeps the lock free.")]
+        | UnsetType
+    ) = UNSET
 
 
 class FencingBody(WireBody, frozen=True, kw_only=True):

@@ -11,11 +11,29 @@ from gorilla.wire.bodies import (
     Seconds,
     WireBody,
 )
-from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, ReadBy, bool_of, each_of, name_of
+from gorilla.wire.fields import (
+    NAME_CHARS_MAX,
+    FieldRuleError,
+    ReadBy,
+    bool_of,
+    each_of,
+    name_of,
+    timeout_ms_of,
+)
 from gorilla.wire.lock_requests import AskedSeconds, limit_of
 
 OWNERS_MAX: Final = 64
 """Most owners that one policy may list."""
+
+LOCK_DELAY_S_MAX: Final = 3_600
+
+
+def lock_delay_ms_of(raw: bytes) -> int:
+    """Read a lock delay. One that is too long is not lowered: that would protect less."""
+    delay_ms = timeout_ms_of(raw)
+    if delay_ms > LOCK_DELAY_S_MAX * 1_000:
+        raise FieldRuleError(f"must be at most {LOCK_DELAY_S_MAX} seconds")
+    return delay_ms
 
 
 def owners_of(raw: bytes) -> tuple[str, ...]:
@@ -126,6 +144,19 @@ class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=T
         ]
         | UnsetType
     ) = UNSET
+    lock_delay: (
+        Annotated[
+            Annotated[int, Meta(ge=1, le=LOCK_DELAY_S_MAX)]
+            | Annotated[float, Meta(gt=0, le=LOCK_DELAY_S_MAX)]
+            | Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,2}(\.[0-9]{1,3})?$")],
+            Meta(
+                description="How long a lock is not granted after a hold has expired or was forced "
+                "to end (seconds). Never after a release. Needs cluster version 3."
+            ),
+            ReadBy(lock_delay_ms_of),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class PolicyBody(WireBody, frozen=True, kw_only=True):
@@ -146,6 +177,7 @@ class PolicyBody(WireBody, frozen=True, kw_only=True):
         Annotated[bool, Meta(description="false: no owner gets its hold again. Absent: it does.")]
         | UnsetType
     ) = UNSET
+    lock_delay: Seconds | UnsetType = UNSET
 
 
 class PolicyListBody(WireBody, frozen=True, kw_only=True):

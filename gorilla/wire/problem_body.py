@@ -16,7 +16,7 @@ from gorilla.wire.bodies import (
     WireBody,
 )
 from gorilla.wire.cluster import CheckBody
-from gorilla.wire.lock_views import ExplanationBody, LinkBody
+from gorilla.wire.lock_views import ExplanationBody, LinkBody, LockDelayBody
 from gorilla.wire.problems import FieldError, ProblemCode
 
 
@@ -119,6 +119,10 @@ class ProblemBody(WireBody, frozen=True, kw_only=True):
             tuple[LinkBody, ...],
             Meta(description="With deadlock: who waits for whom, back to the caller."),
         ]
+        | UnsetType
+    ) = UNSET
+    lock_delay: (
+        Annotated[LockDelayBody, Meta(description="With cooling_down, after a lost hold.")]
         | UnsetType
     ) = UNSET
     conflict: ConflictBody | UnsetType = UNSET

@@ -61,6 +61,10 @@ class SessionWaitBody(WireBody, frozen=True, kw_only=True):
     """What a session waits for."""
 
     resources: tuple[Resource, ...]
+    any_one: (
+        Annotated[bool, Meta(description="true: it waits for any one of them, not for all.")]
+        | UnsetType
+    ) = UNSET
     position: Annotated[
         int, Meta(ge=1, description="The place in the queue; with several locks, the largest.")
     ]

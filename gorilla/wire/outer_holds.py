@@ -1,0 +1,58 @@
+"""The header in which a waiting request names the holds around its program.
+
+These end only after the program has. So their holders wait for the request too, and the search for
+deadlocks must know that.
+"""
+
+import re
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Final
+from urllib.parse import quote, unquote
+
+from gorilla.wire.fields import FieldRuleError, name_of
+from gorilla.wire.times import milliseconds_of
+
+HEADER: Final = "Gorilla-Outer-Holds"
+
+HOLDS_MAX: Final = 64
+CHARS_MAX: Final = 3_072
+"""Longest value; load balancers commonly allow 8 KiB for all headers together."""
+
+NamedHold = tuple[str, int, str]
+"""The ``resource``, ``fencingToken`` and ``createdAt`` of a hold. The time tells it from a hold
+with the same number in another cluster."""
+
+_HOLD: Final = re.compile(r"([!-:<-~]+);([1-9]\d{0,15});(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)", re.ASCII)
+
+_FORM: Final = (
+    "must be a list of RESOURCE;FENCING_TOKEN;CREATED_AT, separated by commas, with each resource "
+    "percent-encoded, such as accounts%2F7;41;2025-05-04T10:11:12"
+)
+
+
+def header_of(holds: Sequence[NamedHold]) -> str:
+    """Return the value for ``holds``, the outermost first; those that don't fit are the first."""
+    items = [f"{quote(lock, safe='')};{token};{at}" for lock, token, at in holds[-HOLDS_MAX:]]
+    while len(",".join(items)) > CHARS_MAX:
+        del items[0]
+    return ",".join(items)
+
+
+def outer_holds_of(text: str) -> tuple[tuple[str, int, int], ...]:
+    """Read the header: each hold's lock, fencing token, and second of its grant since 1970."""
+    items = [item.strip() for item in text.split(",") if item.strip()]
+    if len(text) > CHARS_MAX or len(items) > HOLDS_MAX:
+        raise FieldRuleError(f"must name at most {HOLDS_MAX} holds in {CHARS_MAX} characters")
+    return tuple(map(_hold_of, items))
+
+
+def _hold_of(item: str) -> tuple[str, int, int]:
+    found = _HOLD.fullmatch(item)
+    if found is None:
+        raise FieldRuleError(_FORM)
+    try:
+        lock, at = unquote(found[1], errors="strict"), datetime.fromisoformat(f"{found[3]}Z")
+    except ValueError as error:
+        raise FieldRuleError(_FORM) from error
+    return name_of(lock), int(found[2]), milliseconds_of(at) // 1_000
