@@ -84,6 +84,18 @@ Repeated = Annotated[
         "Idempotency-Key names an instance: it began the hold, or an attempt under its key did."
     ),
 ]
+Label = Annotated[
+    Name, Meta(description="What the work is done once for, such as a date or a version.")
+]
+Checkpoint = Annotated[
+    msgspec.Raw,
+    Meta(extra_json_schema={"description": "The JSON value that a holder of the lock saved last."}),
+]
+WorkOutcome = Annotated[
+    Literal["succeeded", "failed"], Meta(description="How the work ended, as its holder said.")
+]
+ExitCode = Annotated[int, Meta(ge=0, description="The exit code of the work.")]
+Signal = Annotated[str, Meta(description="The signal that ended the work.")]
 
 
 class WireBody(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -97,6 +109,36 @@ class ReleaseRequestBody(WireBody, frozen=True, kw_only=True):
     reason: Reason | UnsetType = UNSET
     at: Timestamp
     at_ms: Milliseconds | UnsetType = UNSET
+
+
+class CheckpointBody(WireBody, frozen=True, kw_only=True):
+    """A value that stays with a lock from one hold to the next."""
+
+    resource: Resource
+    checkpoint: Checkpoint
+    saved_by: Owner
+    saved_at: Timestamp
+    saved_at_ms: Milliseconds
+    fencing_token: FencingToken
+
+
+class RunBody(WireBody, frozen=True, kw_only=True):
+    """A hold that was granted for a label, and how it ended."""
+
+    label: Label
+    owner: Owner
+    fencing_token: FencingToken
+    at: Annotated[Timestamp, Meta(description="When it ended.")]
+    at_ms: Milliseconds
+    outcome: Annotated[
+        Literal["succeeded", "failed", "lost", "unknown"],
+        Meta(
+            description="lost: it expired, or was forced. unknown: it was released without an "
+            "outcome. Only succeeded makes the label done."
+        ),
+    ]
+    exit_code: ExitCode | UnsetType = UNSET
+    signal: Signal | UnsetType = UNSET
 
 
 class LockBody(WireBody, frozen=True, kw_only=True):
@@ -134,6 +176,10 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     reason: Reason | UnsetType = UNSET
     release_requested: ReleaseRequestBody | UnsetType = UNSET
     repeated: Repeated | UnsetType = UNSET
+    checkpoint: Checkpoint | UnsetType = UNSET
+    checkpoint_saved_by: Owner | UnsetType = UNSET
+    checkpoint_saved_at: Timestamp | UnsetType = UNSET
+    checkpoint_saved_at_ms: Milliseconds | UnsetType = UNSET
 
 
 class HeldLockBody(WireBody, frozen=True, kw_only=True):
@@ -237,6 +283,11 @@ class LockStateBody(WireBody, frozen=True, kw_only=True):
         FencingToken | None,
         Meta(description="The largest ever granted for the lock; null if none is remembered."),
     ]
+    checkpoint: CheckpointBody | UnsetType = UNSET
+    last_run: (
+        Annotated[RunBody, Meta(description="The last hold for a label (onceFor) that ended.")]
+        | UnsetType
+    ) = UNSET
 
 
 class HolderBody(WireBody, frozen=True, kw_only=True):

@@ -7,13 +7,17 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from gorilla.wire.bodies import (
+    ExitCode,
     FencingToken,
+    Label,
     Milliseconds,
     Owner,
     Resource,
     Seconds,
+    Signal,
     Timestamp,
     WireBody,
+    WorkOutcome,
 )
 from gorilla.wire.fields import FieldRuleError, bounded_int
 from gorilla.wire.lock_views import LinkBody
@@ -80,6 +84,7 @@ class AcquiredEventBody(_OfHold, frozen=True, kw_only=True, tag_field="type", ta
         | UnsetType
     ) = UNSET
     reason: Reason | UnsetType = UNSET
+    once_for: Label | UnsetType = UNSET
 
 
 class ExtendedEventBody(_OfHold, frozen=True, kw_only=True, tag_field="type", tag="extended"):
@@ -98,6 +103,10 @@ class ReleasedEventBody(_OfHold, frozen=True, kw_only=True, tag_field="type", ta
         Annotated[int, Meta(ge=1, description="The session that was ended, if one was.")]
         | UnsetType
     ) = UNSET
+    outcome: WorkOutcome | UnsetType = UNSET
+    exit_code: ExitCode | UnsetType = UNSET
+    signal: Signal | UnsetType = UNSET
+    once_for: Annotated[Label, Meta(description="Only beside outcome.")] | UnsetType = UNSET
 
 
 class ExpiredEventBody(_OfHold, frozen=True, kw_only=True, tag_field="type", tag="expired"):
@@ -202,6 +211,35 @@ class GapLiftedEventBody(_OfLock, frozen=True, kw_only=True, tag_field="type", t
     reason: Reason
 
 
+class CheckpointSavedEventBody(
+    _OfHold, frozen=True, kw_only=True, tag_field="type", tag="checkpoint_saved"
+):
+    """The holder saved the checkpoint of its lock, or removed it."""
+
+    size: Annotated[int, Meta(ge=0, description="Bytes of the value; 0: it was removed.")]
+
+
+class _Deletion(_OfLock, frozen=True, kw_only=True):
+    """The fields of an event that says that something was deleted."""
+
+    by: Annotated[str, Meta(description="Who did it; absent if not given.")] | UnsetType = UNSET
+    reason: Reason | UnsetType = UNSET
+
+
+class CheckpointDeletedEventBody(
+    _Deletion, frozen=True, kw_only=True, tag_field="type", tag="checkpoint_deleted"
+):
+    """An operator deleted the checkpoint that ``owner`` had saved."""
+
+
+class LabelForgottenEventBody(
+    _Deletion, frozen=True, kw_only=True, tag_field="type", tag="label_forgotten"
+):
+    """An operator, or age, made a lock forget what was done; ``owner`` had the last run of it."""
+
+    once_for: Annotated[Label, Meta(description="Absent: all labels.")] | UnsetType = UNSET
+
+
 class MemberEventBody(_Dated, frozen=True, kw_only=True, tag_field="type", tag="member"):
     """The cluster has other members."""
 
@@ -241,6 +279,9 @@ EventBody = (
     | LeftEventBody
     | ReleaseRequestedEventBody
     | GapLiftedEventBody
+    | CheckpointSavedEventBody
+    | CheckpointDeletedEventBody
+    | LabelForgottenEventBody
     | MemberEventBody
 )
 """The data of an event that happened."""
@@ -258,6 +299,9 @@ EVENT_BODIES: Final[Mapping[str, type[msgspec.Struct]]] = {
     "left": LeftEventBody,
     "release_requested": ReleaseRequestedEventBody,
     "gap_lifted": GapLiftedEventBody,
+    "checkpoint_saved": CheckpointSavedEventBody,
+    "checkpoint_deleted": CheckpointDeletedEventBody,
+    "label_forgotten": LabelForgottenEventBody,
     "member": MemberEventBody,
 }
 """The body of each type of event that a query may name."""

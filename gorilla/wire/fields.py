@@ -20,7 +20,7 @@ NAME_CHARS_MAX: Final = 255
 """Longest ``resource`` and ``owner``, in Unicode code points."""
 
 METADATA_BYTES_MAX: Final = 4 * 1024
-"""Largest ``metadata``, as a JSON list without spaces."""
+"""Largest ``metadata`` and ``checkpoint``, as JSON without spaces."""
 
 METADATA_DEPTH_MAX: Final = 32
 """Most lists and objects within each other in ``metadata``. Some readers stop at 64 in all."""
@@ -173,6 +173,12 @@ def optional_owner_of(raw: bytes) -> str | None:
 
 def metadata_of(raw: bytes) -> bytes:
     """Read any JSON value as an encoded JSON list: a list stays, anything else is its one item."""
+    compact = json_of(raw)
+    return compact if compact.startswith(b"[") else b"[" + compact + b"]"
+
+
+def json_of(raw: bytes) -> bytes:
+    """Read any JSON value of bounded size and depth, and return it without spaces."""
     try:
         # Decoded only to check that every reader can decode it. The text itself is kept, so that
         # numbers come back as they were written.
@@ -187,7 +193,7 @@ def metadata_of(raw: bytes) -> bytes:
             f"must have at most {METADATA_DEPTH_MAX} levels of lists and objects; send deeper data"
             " as a string"
         )
-    return compact if compact.startswith(b"[") else b"[" + compact + b"]"
+    return compact
 
 
 def is_deeper(json: bytes, levels: int) -> bool:

@@ -8,8 +8,10 @@ import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
 from gorilla.wire.bodies import (
+    ExitCode,
     FencingToken,
     HolderIdentity,
+    Label,
     Limit,
     Milliseconds,
     Mode,
@@ -18,8 +20,10 @@ from gorilla.wire.bodies import (
     Resource,
     Seconds,
     SessionNumber,
+    Signal,
     Timestamp,
     WireBody,
+    WorkOutcome,
 )
 from gorilla.wire.fields import FieldRuleError
 
@@ -107,6 +111,15 @@ class HoldEntryBody(WireBody, frozen=True, kw_only=True, tag_field="kind", tag="
     forced_by: (
         Annotated[str, Meta(description="Who forced it; absent if not given.")] | UnsetType
     ) = UNSET
+    outcome: WorkOutcome | UnsetType = UNSET
+    exit_code: ExitCode | UnsetType = UNSET
+    signal: Signal | UnsetType = UNSET
+    once_for: Label | UnsetType = UNSET
+    checkpoint_saved_at: (
+        Annotated[Timestamp, Meta(description="When it last saved a checkpoint, if it did.")]
+        | UnsetType
+    ) = UNSET
+    checkpoint_saved_at_ms: Milliseconds | UnsetType = UNSET
     held: (
         Annotated[Seconds, Meta(description="How long it was held, by the cluster's own time.")]
         | UnsetType

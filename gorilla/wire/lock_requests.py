@@ -8,6 +8,7 @@ from msgspec import UNSET, Meta, UnsetType
 from gorilla.wire.bodies import (
     HOLDERS_MAX,
     NO_CONTROL_CHARACTERS,
+    Label,
     Limit,
     LockBody,
     Mode,
@@ -75,6 +76,11 @@ def session_of(raw: bytes) -> str:
     return text
 
 
+def label_of(text: str) -> str:
+    """Check a label, and return it in NFC: labels that look the same are the same."""
+    return name_of(composed(text))
+
+
 def resources_of(raw: bytes) -> tuple[str, ...]:
     """Read the names of several locks."""
     try:
@@ -138,6 +144,16 @@ Reuse = Annotated[
         "succeeds. Default: true, unless a policy says otherwise. Needs cluster version 3.",
     ),
     ReadBy(bool_of),
+]
+OnceFor = Annotated[
+    Label,
+    Meta(
+        description="A label, such as a date: the request is refused with already_done if a hold "
+        "for it was released with outcome succeeded. Only for exclusive locks; reuse is false by "
+        "default. Needs cluster version 3.",
+        examples=["2025-05-04"],
+    ),
+    ReadBy(lambda raw: label_of(string_of(raw))),
 ]
 AnyMetadata = Annotated[
     Any,
@@ -208,6 +224,7 @@ class AcquireBody(_LockRequest, frozen=True, kw_only=True):
         ]
         | UnsetType
     ) = UNSET
+    once_for: OnceFor | UnsetType = UNSET
 
 
 # Without kw_only, msgspec puts its own field before those that it inherits.
@@ -215,6 +232,7 @@ class AcquireAllBody(_LockRequest, frozen=True):
     """Asks for several locks at once: all of them, or none."""
 
     resources: Annotated[_Resources, Meta(description="The names of the locks, each only once.")]
+    once_for: OnceFor | UnsetType = UNSET
 
 
 class AcquireAnyBody(_LockRequest, frozen=True):

@@ -11,6 +11,7 @@ from gorilla.wire.bodies import (
     Mode,
     Owner,
     Resource,
+    RunBody,
     Seconds,
     Timestamp,
     WireBody,
@@ -24,7 +25,7 @@ class ConflictBody(WireBody, frozen=True, kw_only=True):
     """How the request conflicts with the state of a lock."""
 
     resource: Resource
-    why: Literal["slots", "upgrade", "downgrade", "partly_held", "held_apart"]
+    why: Literal["slots", "upgrade", "downgrade", "partly_held", "held_apart", "label"]
     mode: Annotated[Mode, Meta(description="The mode in which the lock is held or queued for.")]
     limit: (
         Annotated[Limit, Meta(description="With mode exclusive: how many may hold it.")] | UnsetType
@@ -124,6 +125,9 @@ class ProblemBody(WireBody, frozen=True, kw_only=True):
     lock_delay: (
         Annotated[LockDelayBody, Meta(description="With cooling_down, after a lost hold.")]
         | UnsetType
+    ) = UNSET
+    done: (
+        Annotated[RunBody, Meta(description="With already_done: who did it, and when.")] | UnsetType
     ) = UNSET
     conflict: ConflictBody | UnsetType = UNSET
     policy: BrokenRuleBody | UnsetType = UNSET

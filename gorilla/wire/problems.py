@@ -19,6 +19,7 @@ class ProblemCode(StrEnum):
     FORBIDDEN = "forbidden"
     LOCK_NOT_FOUND = "lock_not_found"
     SESSION_NOT_FOUND = "session_not_found"
+    CHECKPOINT_NOT_FOUND = "checkpoint_not_found"
     MEMBER_NOT_FOUND = "member_not_found"
     NOT_FOUND = "not_found"
     METHOD_NOT_ALLOWED = "method_not_allowed"
@@ -31,6 +32,8 @@ class ProblemCode(StrEnum):
     MODE_CONFLICT = "mode_conflict"
     WAIT_REPLACED = "wait_replaced"
     COOLING_DOWN = "cooling_down"
+    ALREADY_DONE = "already_done"
+    CHECKPOINT_OUTDATED = "checkpoint_outdated"
     POLICY_REFUSED = "policy_refused"
     CHANGE_REFUSED = "change_refused"
     HOLDER_CHANGED = "holder_changed"
@@ -80,6 +83,9 @@ PROBLEMS: Final[dict[ProblemCode, ProblemKind]] = {
         "There is no live session with that id: it was ended, it expired, or it never existed. All "
         "of its locks are released; begin a new session.",
     ),
+    ProblemCode.CHECKPOINT_NOT_FOUND: ProblemKind(
+        404, "Checkpoint not found", "The lock has no checkpoint."
+    ),
     ProblemCode.MEMBER_NOT_FOUND: ProblemKind(
         404, "Member not found", "The cluster has no member with that id or name."
     ),
@@ -120,6 +126,14 @@ PROBLEMS: Final[dict[ProblemCode, ProblemKind]] = {
     ),
     ProblemCode.COOLING_DOWN: ProblemKind(
         409, "Cooling down", "The lock's policy does not allow the next grant yet."
+    ),
+    ProblemCode.ALREADY_DONE: ProblemKind(
+        409, "Already done", "A hold for this label was released with outcome succeeded."
+    ),
+    ProblemCode.CHECKPOINT_OUTDATED: ProblemKind(
+        409,
+        "Checkpoint outdated",
+        "This hold has already saved a checkpoint with a larger sequence; nothing was done.",
     ),
     ProblemCode.POLICY_REFUSED: ProblemKind(
         409, "Policy refused", "The lock's policy does not allow the request."

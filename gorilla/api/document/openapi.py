@@ -325,6 +325,17 @@ _EXAMPLE_MEMBERS: Final[dict[ProblemCode, dict[str, object]]] = {
     ProblemCode.TIMEOUT_TOO_SHORT: {"remaining": 21.25},
     ProblemCode.CHANGE_REFUSED: {"reason": "no_quorum"},
     ProblemCode.WAIT_TIMEOUT: {"waited": 10},
+    ProblemCode.ALREADY_DONE: {
+        "resource": "cron/backup",
+        "done": {
+            "label": "2025-05-04",
+            "owner": "worker-3",
+            "fencingToken": 42,
+            "at": "2025-05-04T10:12:12",
+            "atMs": 1_746_353_532_000,
+            "outcome": "succeeded",
+        },
+    },
     ProblemCode.COOLING_DOWN: {"retryAfter": 2.5},
     ProblemCode.QUOTA_EXCEEDED: {"bound": "waiters_per_lock_max"},
     ProblemCode.MODE_CONFLICT: {

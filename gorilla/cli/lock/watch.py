@@ -49,6 +49,9 @@ _STYLES: Final = {
     "left": "warn",
     "release_requested": "warn",
     "gap_lifted": "warn",
+    "checkpoint_saved": "dim",
+    "checkpoint_deleted": "warn",
+    "label_forgotten": "warn",
     "member": "strong",
     "gap": "bad",
 }

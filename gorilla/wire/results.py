@@ -1,0 +1,104 @@
+"""The bodies of calls on what holds leave behind: checkpoints, and the runs for labels."""
+
+import re
+from typing import Annotated, Any, Final
+
+from msgspec import UNSET, Meta, UnsetType
+
+from gorilla.wire.bodies import CheckpointBody, Milliseconds, Resource, RunBody, Timestamp, WireBody
+from gorilla.wire.fields import FieldRuleError, ReadBy, bool_of, bounded_int, int_of, json_of
+
+SUCCEEDED: Final = "succeeded"
+FAILED: Final = "failed"
+
+EXIT_CODE_MAX: Final = (1 << 32) - 1
+SIGNAL_PATTERN: Final = r"^[A-Za-z0-9+-]{1,32}$"
+SEQUENCE_MAX: Final = (1 << 53) - 1
+
+exit_code_of: Final = bounded_int(0, EXIT_CODE_MAX)
+
+
+def signal_of(text: str) -> str:
+    """Check the name of a signal."""
+    if not re.fullmatch(SIGNAL_PATTERN, text):
+        raise FieldRuleError("must be the name of a signal, such as SIGTERM")
+    return text
+
+
+class SaveCheckpointBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Saves the checkpoint of a lock."""
+
+    checkpoint: Annotated[
+        Any,
+        Meta(
+            description="Any JSON value of at most 4 KiB and 32 levels; null removes the "
+            "checkpoint.",
+            examples=[{"lastId": 4711}],
+        ),
+        ReadBy(json_of),
+    ]
+    sequence: (
+        Annotated[
+            int,
+            Meta(
+                ge=1,
+                le=SEQUENCE_MAX,
+                description="A number that grows with each save of one hold. A save with a "
+                "smaller one than an earlier save is refused, so a request that was delayed "
+                "can't undo a newer one.",
+            ),
+            ReadBy(int_of(1, SEQUENCE_MAX)),
+        ]
+        | UnsetType
+    ) = UNSET
+    release: (
+        Annotated[
+            bool, Meta(description="true: release the lock in the same step."), ReadBy(bool_of)
+        ]
+        | UnsetType
+    ) = UNSET
+
+
+_Cursor = Annotated[
+    str | None, Meta(description="The cursor for the next page; null on the last page.")
+]
+
+
+class CheckpointListBody(WireBody, frozen=True, kw_only=True):
+    """Checkpoints in the order of their locks."""
+
+    checkpoints: tuple[CheckpointBody, ...]
+    cursor: _Cursor
+
+
+class RunsBody(WireBody, frozen=True, kw_only=True):
+    """What a lock remembers of the holds that were granted for labels (onceFor)."""
+
+    resource: Resource
+    last: (
+        Annotated[RunBody, Meta(description="The one that ended last; absent if none has.")]
+        | UnsetType
+    ) = UNSET
+    running: (
+        Annotated[str, Meta(description="The label of the present hold, if it has one.")]
+        | UnsetType
+    ) = UNSET
+    done: (
+        Annotated[
+            tuple[RunBody, ...],
+            Meta(description="The labels that are done, the latest first; absent in lists."),
+        ]
+        | UnsetType
+    ) = UNSET
+    kept_until: Annotated[
+        Timestamp,
+        Meta(description="When all of it is forgotten, unless a label is asked for until then."),
+    ]
+    kept_until_ms: Milliseconds
+
+
+class RunsListBody(WireBody, frozen=True, kw_only=True):
+    """Locks that were granted for labels, in the order of their names."""
+
+    locks: tuple[RunsBody, ...]
+    cursor: _Cursor
