@@ -155,6 +155,7 @@ MOVED: Final = {
     "gorilla.client.keeping_blocking:STOPPED_S": "gorilla.client._sync.keeper:JOIN_S",
     "gorilla.client.kinds": "gorilla.client.core.extension",
     "gorilla.client.kinds:Life": "gorilla.client.core.extension:SessionKind",
+    "gorilla.client.lengths": "gorilla.values.lengths",
     "gorilla.client.locks_async": "gorilla.client._async.locks",
     "gorilla.client.locks_blocking": "gorilla.client._sync.locks",
     "gorilla.client.making": "gorilla.client.core.runtime",

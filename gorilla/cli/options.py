@@ -16,8 +16,8 @@ from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli
 from gorilla.cli.settings import FORMATS, GlobalOptions, config_path, read_config
 from gorilla.cli.terminal.output import terminal_width
-from gorilla.client.lengths import seconds_of
 from gorilla.text import trimmed
+from gorilla.values.lengths import seconds_of
 from gorilla.wire.bodies import HOLDERS_MAX
 from gorilla.wire.fields import TOKEN_CHARS_MAX
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED

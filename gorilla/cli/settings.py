@@ -20,10 +20,10 @@ from typing import Final, NamedTuple, TypeVar
 import msgspec
 
 from gorilla.cli.failures import CommandError
-from gorilla.client.lengths import seconds_of
 from gorilla.client.settings import DEADLINE_S, ENDPOINT_DEFAULT, endpoints_of, root_of
 from gorilla.shell import quoted
 from gorilla.text import NOT_A_NAME, TextError, bytes_in, decoded, is_content, text_in, trimmed
+from gorilla.values.lengths import seconds_of
 
 FORMATS: Final = ("table", "json", "yaml")
 """Formats of data; the first one is for people."""

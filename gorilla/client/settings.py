@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 
 from typing_extensions import override
 
-from gorilla.client.lengths import seconds_of
 from gorilla.text import NOT_A_NAME, is_content, trimmed
+from gorilla.values.lengths import seconds_of
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:4000"

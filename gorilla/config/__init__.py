@@ -1,10 +1,10 @@
 """The configuration of a node: typed, frozen, checked as a whole."""
 
-from gorilla.config.addresses import Address
 from gorilla.config.dotenv import read_env_file
 from gorilla.config.loader import load_config
 from gorilla.config.sections import ClusterConfig, MemberConfig
 from gorilla.config.values import ConfigError, Problem, Secret
+from gorilla.values.addresses import Address
 
 __all__ = [
     "Address",

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import unquote
 
-from gorilla.config.addresses import PORT_MAX
+from gorilla.values.addresses import PORT_MAX
 
 EXAMPLE: Final = "postgresql://user:password@host:5432/gorilla"
 

@@ -5,7 +5,6 @@ from types import MappingProxyType
 from typing import Final
 from urllib.parse import urlsplit
 
-from gorilla.config.addresses import Address, check_written
 from gorilla.config.database_url import read_database_url
 from gorilla.config.sections import (
     OF_CERTIFICATES,
@@ -15,6 +14,7 @@ from gorilla.config.sections import (
     MemberConfig,
 )
 from gorilla.config.values import Problem
+from gorilla.values.addresses import Address, check_written
 
 MEMBERS_MAX: Final = 9
 SECRET_CHARS_MIN: Final = 16

@@ -10,8 +10,8 @@ from typing import Annotated, Final, Literal
 import msgspec
 from msgspec import Meta
 
-from gorilla.config.addresses import Address, parse_address
 from gorilla.config.values import Secret
+from gorilla.values.addresses import Address, parse_address
 
 RightName = Literal["look", "lock", "break", "operate"]
 

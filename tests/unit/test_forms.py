@@ -20,11 +20,11 @@ from gorilla.cli.options import json_or_text
 from gorilla.cli.settings import read_config
 from gorilla.cli.terminal.instants import moment_of
 from gorilla.cli.terminal.times import wire_time
-from gorilla.client.lengths import seconds_of
 from gorilla.client.settings import endpoint_of, endpoints_of
 from gorilla.config import ConfigError, load_config, read_env_file
 from gorilla.config.database_url import read_database_url
 from gorilla.service.locks.names import fault_of
+from gorilla.values.lengths import seconds_of
 from gorilla.wire.fields import Body, Errors, FieldRuleError, owner_of, timeout_ms_of
 from gorilla.wire.names import composed
 from gorilla.wire.problems import ProblemError

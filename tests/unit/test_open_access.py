@@ -9,11 +9,11 @@ from gorilla.cli.cluster.checks import check_access
 from gorilla.cli.cluster.doctor import _code, _summary
 from gorilla.cli.cluster.status import status_of
 from gorilla.cli.failures import Exit
-from gorilla.config.addresses import parse_address
 from gorilla.daemon.node.access import READY_CHECK_S, warn_about_access
 from gorilla.diagnosis.findings import Check, diagnosis
 from gorilla.diagnosis.troubles import alarms
 from gorilla.service.access.authentication import AccessMode
+from gorilla.values.addresses import parse_address
 from gorilla.wire.exposure import AccessHealthBody
 from tests.support.api.access import first_version, guarded_api
 from tests.support.cli.cluster_views import view

@@ -5,7 +5,6 @@ from typing import Annotated, Final
 from gorilla.api.calls import Call
 from gorilla.api.declaration import OPERATE, WRITE, Reader, Routes, route
 from gorilla.api.parameters import Parameter, flag_parameter
-from gorilla.config.addresses import check_written
 from gorilla.service.membership import MembershipService
 from gorilla.service.ports import (
     AddMember,
@@ -15,6 +14,7 @@ from gorilla.service.ports import (
     RemoveMember,
     TransferLeadership,
 )
+from gorilla.values.addresses import check_written
 from gorilla.wire.fields import FieldRuleError, string_of
 from gorilla.wire.membership import (
     CHANGE_S_DEFAULT,

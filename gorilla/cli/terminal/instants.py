@@ -8,7 +8,7 @@ import click
 from typing_extensions import override
 
 from gorilla.cli.terminal.times import wall_now
-from gorilla.client.lengths import doubt_in, plain, seconds_of
+from gorilla.values.lengths import doubt_in, plain, seconds_of
 
 EXAMPLES: Final = "use 2025-05-04T03:12:00, 03:12, or 2h for two hours ago"
 

@@ -13,8 +13,8 @@ import socket
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
-from gorilla.config.addresses import Address
 from gorilla.consensus.peers.link import Link
+from gorilla.values.addresses import Address
 
 
 @dataclass(frozen=True)

@@ -33,10 +33,10 @@ import msgspec
 from msgspec import Meta
 from typing_extensions import override
 
-from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FIRST_LEVEL
+from gorilla.values.addresses import Address
 
 PROTOCOL_MIN: Final = 1
 PROTOCOL_MAX: Final = 1

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, Protocol
 
-from gorilla.config.addresses import Address, parse_address
 from gorilla.config.values import Secret
 from gorilla.consensus.peers.admission import decide
 from gorilla.consensus.peers.dialer import Dialer, Pace, failure_text
@@ -32,6 +31,7 @@ from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.background import Recurring, keep_running
 from gorilla.service.ports import Member
+from gorilla.values.addresses import Address, parse_address
 
 logger = logging.getLogger("gorilla.consensus.peers.registry")
 

@@ -21,7 +21,7 @@ def count(text: str) -> int:
 
 
 def seconds(text: str) -> float:
-    from gorilla.client.lengths import seconds_of  # noqa: PLC0415 - loads the client
+    from gorilla.values.lengths import seconds_of  # noqa: PLC0415 - loads the client
 
     try:
         return seconds_of(text)

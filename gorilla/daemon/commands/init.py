@@ -18,7 +18,6 @@ from typing import Final
 import msgspec
 
 from gorilla.config import ConfigError, load_config
-from gorilla.config.addresses import check_written
 from gorilla.daemon.commands.arguments import count
 from gorilla.daemon.commands.examples import EXAMPLES, file_of
 from gorilla.daemon.failures import CommandError, Exit
@@ -28,6 +27,7 @@ from gorilla.shell import command, quoted
 from gorilla.text import bytes_in
 from gorilla.tls.authority import Authority, request, roots
 from gorilla.tls.strict import warnings_of_authorities
+from gorilla.values.addresses import check_written
 
 INSTALLED: Final = "/etc/gorilla"
 """The directory on a machine that the files are for."""

@@ -5,10 +5,10 @@ import socket
 
 import pytest
 
-from gorilla.config.addresses import Address
 from gorilla.consensus.peers.dialer import Pace
 from gorilla.consensus.peers.network import PeerNetwork, PortInUseError
 from gorilla.service.ports import Member
+from gorilla.values.addresses import Address
 from tests.support.consensus.peers import (
     DEADLINE_S,
     SECRET,

@@ -8,12 +8,12 @@ import socket
 
 import pytest
 
-from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.peers import link
 from gorilla.consensus.peers.link import encode_frame
 from gorilla.consensus.peers.network import STRANGERS_MAX, PeerNetwork
 from gorilla.service.ports import Member
+from gorilla.values.addresses import Address
 from tests.support.consensus.peers import (
     DEADLINE_S,
     SECRET,

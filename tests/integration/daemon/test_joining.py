@@ -2,12 +2,12 @@
 
 import asyncio
 
-from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.formation.node import form
 from gorilla.consensus.identity import DirectoryIdentity
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
+from gorilla.values.addresses import Address
 from tests.support.cluster.nodes import Nodes
 from tests.support.consensus.disks import MemoryDisk
 from tests.support.consensus.peers import DEADLINE_S, LOOPBACK, Recorder, options

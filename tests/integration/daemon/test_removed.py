@@ -2,13 +2,13 @@
 
 import asyncio
 
-from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.consensus.identity import DirectoryIdentity, save
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
+from gorilla.values.addresses import Address
 from tests.support.cluster.nodes import Nodes
 from tests.support.consensus.peers import DEADLINE_S, LOOPBACK, Recorder, options
 

@@ -9,13 +9,13 @@ import msgspec
 import pytest
 import uvloop
 
-from gorilla.config.addresses import Address
 from gorilla.config.values import Secret
 from gorilla.consensus.peers.dialer import Pace
 from gorilla.consensus.peers.handshake import DialerHandshake, Established, NodeDescription
 from gorilla.consensus.peers.link import FRAME_BYTES_MAX, FrameDecoder, encode_frame
 from gorilla.consensus.peers.network import PeerNetwork, PeerOptions
 from gorilla.service.ports import Member
+from gorilla.values.addresses import Address
 from tests.support.cluster.local_cluster import free_ports
 
 SECRET = Secret("correct horse battery staple")

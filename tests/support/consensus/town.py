@@ -3,12 +3,12 @@
 import asyncio
 from contextlib import asynccontextmanager
 
-from gorilla.config.addresses import Address
 from gorilla.consensus.disk import write_atomically
 from gorilla.consensus.formation.node import FormationOptions, form
 from gorilla.consensus.identity import GENESIS_FILE, load, load_or_create
 from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
+from gorilla.values.addresses import Address
 from tests.support.consensus.disks import MemoryDisk
 from tests.support.consensus.peers import DEADLINE_S, LOOPBACK, SECRET, Recorder, options
 

@@ -8,7 +8,7 @@ from hypothesis import given, strategies as st
 
 from gorilla.cli.terminal.instants import format_instant, moment_of
 from gorilla.cli.terminal.times import between, duration, wire_time
-from gorilla.client.lengths import seconds_of
+from gorilla.values.lengths import seconds_of
 from gorilla.wire.history import instant_of as wire_instant_of
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from gorilla.api.routes.membership import address_of
-from gorilla.config.addresses import parse_address
 from gorilla.config.sections import NAME_PATTERN
+from gorilla.values.addresses import parse_address
 from gorilla.wire.fields import FieldRuleError
 from gorilla.wire.membership import (
     MEMBER_NAME_PATTERN,
