@@ -54,13 +54,13 @@ $(STAMP): $(INSTALLED_FROM)
 
 .PHONY: ci
 ci: programs ## Everything that CI runs: lint and the tests, with the programs that they need
-	@$(MAKE) check
+	@$(MAKE) check lint-scripts
 	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e tests/integration
 
 .PHONY: ci-long
 ci-long: LONG := 1
 ci-long: programs ## The same with the tests marked `long`, then the long hunts; takes hours
-	@$(MAKE) lint
+	@$(MAKE) lint lint-scripts
 	$(PYTEST) --long $(FAST_TESTS)
 	$(PYTEST) --long -n 2 --dist loadfile tests/e2e tests/integration
 	@$(MAKE) -j1 --keep-going test-lowest sim-long sim-mutants fuzz test-chaos test-kill-all \
@@ -80,6 +80,10 @@ lint: deps ## Format, lint, types and the import rules
 	$(BIN)/ruff check --quiet .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+
+.PHONY: lint-scripts
+lint-scripts: programs ## Format, lint and types of the JavaScript; WRITE=1 mends what it can
+	$(BIN)/python -m tools.javascript$(if $(WRITE), --write)
 
 .PHONY: programs
 programs: deps ## Install the programs for tests that this machine lacks, in .venv; LONG=1: for ci-long too

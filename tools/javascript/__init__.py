@@ -1,0 +1,1 @@
+"""Checks the scripts of this tree: ``make lint-scripts``."""

@@ -1,0 +1,84 @@
+"""Checks format and lint with Biome, and types with TypeScript; ``--write`` mends what it can.
+
+npm installs both into the environment. Each ``*.tsconfig.json`` here names one set of scripts.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Final
+
+from tools.install import say
+from tools.javascript.bodies import declarations
+from tools.programs import search_path
+
+HERE: Final = Path(__file__).parent
+ROOT: Final = HERE.parents[1]
+TOOLS: Final = ROOT / ".venv" / "javascript"
+
+FOLDERS: Final = ("gorilla/dashboard", "clients/javascript")
+SUFFIXES: Final = {".js", ".mjs", ".ts", ".mts"}
+_OLD: Final = "acts caller cluster live lock locks node page parts past rights start"
+UNCHECKED: Final = {f"gorilla/dashboard/{name}.js" for name in _OLD.split()}
+"""Scripts that are older than the checks. One that is written anew leaves this list."""
+
+MARK: Final = "// @ts-check"
+"""TypeScript reports the errors of a script only if it has this line."""
+
+INSTALL: Final = ("npm", "ci", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund")
+
+
+def main(*, write: bool) -> int:
+    """Return the exit code."""
+    os.environ["PATH"] = search_path()
+    if not _install():
+        say("the scripts are not checked: this needs npm (make programs) and its registry")
+        return 1 if os.environ.get("GORILLA_TEST_STRICT") else 0
+    scripts = _scripts()
+    unmarked = [one for one in scripts if one.endswith("js") and MARK not in _text(ROOT / one)]
+    for script in unmarked:
+        say(f"{script} lacks the line {MARK}")
+    (TOOLS / "bodies.d.ts").write_text(declarations())
+    programs = TOOLS / "node_modules" / ".bin"
+    biome = [programs / "biome", "check", "--error-on-warnings", f"--config-path={HERE}"]
+    commands = [
+        [programs / "tsc", "--project", one] for one in sorted(HERE.glob("*.tsconfig.json"))
+    ]
+    if scripts:
+        commands.insert(0, [*biome, *(["--write"] if write else []), *scripts])
+    passed = [_run(command, ROOT) for command in commands]
+    return 0 if all(passed) and not unmarked else 1
+
+
+def _scripts() -> list[str]:
+    paths = (path for folder in FOLDERS for path in (ROOT / folder).rglob("*"))
+    found = (path for path in paths if path.suffix in SUFFIXES and "node_modules" not in path.parts)
+    return sorted({path.relative_to(ROOT).as_posix() for path in found} - UNCHECKED)
+
+
+def _install() -> bool:
+    """Install what the lock file names, unless it is there; return whether it is now."""
+    lock, installed = HERE / "package-lock.json", TOOLS / "installed.json"
+    if installed.exists() and _text(installed) == _text(lock):
+        return True
+    TOOLS.mkdir(parents=True, exist_ok=True)
+    for file in (HERE / "package.json", lock):
+        shutil.copy(file, TOOLS)
+    if not (shutil.which("npm") and _run([*INSTALL, "--loglevel=error"], TOOLS)):
+        return False
+    shutil.copy(lock, installed)
+    return True
+
+
+def _text(path: Path) -> str:
+    return path.read_text("utf-8")
+
+
+def _run(command: list[str | Path], directory: Path) -> bool:
+    return not subprocess.run(command, cwd=directory, check=False).returncode  # noqa: S603
+
+
+if __name__ == "__main__":
+    sys.exit(main(write=sys.argv[1:] == ["--write"]))

@@ -1,0 +1,60 @@
+"""The bodies of the API as TypeScript's types, so that a script can't read a field that is gone."""
+
+import importlib
+import json
+import pkgutil
+from collections.abc import Iterator
+
+from msgspec import Struct, inspect
+
+import gorilla.wire
+
+_SCALARS = {
+    inspect.BoolType: "boolean",
+    inspect.FloatType: "number",
+    inspect.IntType: "number",
+    inspect.NoneType: "null",
+    inspect.StrType: "string",
+}
+
+
+def declarations() -> str:
+    """Return an interface for each body, with the name of its class."""
+    for module in pkgutil.walk_packages(gorilla.wire.__path__, "gorilla.wire."):
+        importlib.import_module(module.name)
+    bodies = inspect.multi_type_info(dict.fromkeys(filter(_is_body, _below(Struct))))
+    return "".join(_interface(body) for body in bodies if isinstance(body, inspect.StructType))
+
+
+def _is_body(kind: type) -> bool:
+    return kind.__module__.startswith("gorilla.wire.") and kind.__name__.endswith("Body")
+
+
+def _below(kind: type) -> Iterator[type]:
+    for subclass in kind.__subclasses__():
+        yield subclass
+        yield from _below(subclass)
+
+
+def _interface(body: inspect.StructType) -> str:
+    fields = [f"{body.tag_field}: {json.dumps(body.tag)}"] if body.tag_field else []
+    fields += [
+        f"{one.encode_name}{'' if one.required else '?'}: {_type(one.type)}" for one in body.fields
+    ]
+    return f"interface {body.cls.__name__} {{ {'; '.join(fields)} }}\n"
+
+
+def _type(kind: inspect.Type) -> str:
+    match kind:
+        case inspect.Metadata():
+            return _type(kind.type)
+        case inspect.UnionType():
+            return " | ".join(dict.fromkeys(map(_type, kind.types)))
+        case inspect.LiteralType():
+            return " | ".join(map(json.dumps, kind.values))
+        case inspect.VarTupleType() | inspect.ListType():
+            return f"({_type(kind.item_type)})[]"
+        case inspect.StructType() if _is_body(kind.cls):
+            return kind.cls.__name__
+        case _:
+            return _SCALARS.get(type(kind), "unknown")
