@@ -1,5 +1,6 @@
 """The entry point of ``gorilla``, the command line for people and scripts."""
 
+import gc
 import os
 import sys
 
@@ -14,10 +15,14 @@ FAILED = 70
 """The exit code of an internal failure, ``Exit.SOFTWARE``. The interpreter's 1 would mean that a
 lock is held."""
 
+OBJECTS_PER_COLLECTION = 100_000
+"""More than a start allocates. Next to none of that is garbage, so collections only slow it."""
+
 
 def main() -> "NoReturn":
     """Run ``gorilla``, or say which package to install first."""
     try:
+        gc.set_threshold(OBJECTS_PER_COLLECTION)
         own_modules_first()
         _run()
     except (SystemExit, KeyboardInterrupt):

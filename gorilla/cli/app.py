@@ -162,13 +162,12 @@ def _prepare_streams() -> None:
 
 
 def main() -> NoReturn:
-    code: int = Exit.INTERRUPTED
     try:
         INTERRUPTS.install()
         code = _run()
     except KeyboardInterrupt:
         # Ctrl-C came while the end of the command was reported, for which nobody waits.
-        INTERRUPTS.is_interrupted = True
+        code = Exit.INTERRUPTED
     INTERRUPTS.exit(code)
 
 

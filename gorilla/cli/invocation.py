@@ -2,7 +2,6 @@
 
 import getpass
 import os
-import secrets
 import socket
 import sys
 from collections.abc import Callable
@@ -97,7 +96,7 @@ class Cli:
     @staticmethod
     def owner() -> str:
         """Return a unique owner name for this run, readable by people and never used again."""
-        return f"{person()}:{os.getpid()}-{secrets.token_hex(3)}"
+        return f"{person()}:{os.getpid()}-{os.urandom(3).hex()}"
 
     def confirm(self, question: str | Callable[[], str], *, yes: bool) -> None:
         """Continue if a person at the terminal agrees, or if ``--yes`` was given.

@@ -15,10 +15,10 @@ import signal
 import socket
 import sys
 import threading
-import traceback
-from dataclasses import dataclass
 from math import inf
 from typing import Final, NoReturn
+
+import msgspec
 
 from gorilla.cli.run.kernel import Watch, adopt_orphans, hurry, name_process
 from gorilla.cli.run.plan import ENDS, Leftovers, Plan, Step, Why
@@ -63,8 +63,7 @@ _IGNORED: Final = (
 )  # fmt: skip
 
 
-@dataclass(frozen=True)
-class Guard:
+class Guard(msgspec.Struct, frozen=True):
     """The wrapper's view of the guard."""
 
     pid: int
@@ -101,6 +100,8 @@ def _be_guard(command: Command, ours: socket.socket, theirs: socket.socket) -> N
         _GuardLoop(command, Link(theirs, ToGuard)).run()
         code = 0
     except BaseException:  # the kernel and the wrapper now end the command
+        import traceback  # noqa: PLC0415 - only after a bug
+
         _write_stderr(traceback.format_exc())
     finally:
         os._exit(code)

@@ -1,23 +1,24 @@
 """The common part of ``gorilla run`` and ``gorilla elect``: a command, its guard and its lock."""
 
-import atexit
 import errno
 import logging
 import os
-import shutil
 import signal
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Self
+
+import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.invocation import PROGRAM, Cli
 from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.lock import AcquiredLock, Acquirer, JobOptions
 from gorilla.cli.run.plan import Why, deadly_signal, signal_name, timing_of
-from gorilla.cli.run.processes import Command, named
+from gorilla.cli.run.processes import Command, first_line, located, named
 from gorilla.cli.run.protocol import Ended, NotStarted
 from gorilla.cli.run.watchers import FIRST_S, TIMEOUT_S_MIN, RevocationWatcher, TokenWatcher
 from gorilla.cli.run.wrapper import WaitAborted, Wrapper, belongs_to_terminal
+from gorilla.cli.terminal.signals import INTERRUPTS
+from gorilla.cli.terminal.times import duration
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
 
@@ -39,8 +40,7 @@ _UNREPORTED: Final = (signal.SIGINT, signal.SIGPIPE)
 _NOT_FOUND: Final = frozenset({errno.ENOENT, errno.ENOTDIR})
 
 
-@dataclass(frozen=True)
-class Outcome:
+class Outcome(msgspec.Struct, frozen=True):
     """The end of a command that ran under the lock.
 
     Attributes:
@@ -113,7 +113,7 @@ class Job:
             if not acquirer.give_up(lambda: self._cli.client(deadline_s=GIVE_UP_S)):
                 self.say(
                     f"{self._options.resource} may have been granted just then; if so, it stays "
-                    f"held for up to {self._options.timeout:g} s"
+                    f"held for up to {duration(self._options.timeout)}"
                 )
             raise
         self._was_granted = True
@@ -155,9 +155,8 @@ class Job:
         if self._watch_client is None:
             # A separate client: what it learns about nodes must not influence extensions.
             self._watch_client = self._cli.client(deadline_s=self._cli.settings.deadline_s)
-        watcher = RevocationWatcher(
-            self._watch_client, self._options.resource, self._options.owner, lock.fencing_token
-        )
+        holds = {self._options.resource: lock.fencing_token}
+        watcher = RevocationWatcher(self._watch_client, self._options.owner, holds)
         if lock.timeout_s >= TIMEOUT_S_MIN:
             watcher.follow(self.wrapper.lost)
         return watcher
@@ -173,7 +172,7 @@ class Job:
             if left_s > 0:
                 self.say(
                     f"the release of {self._options.resource} is not confirmed, so it may stay "
-                    f"held for {left_s:.0f} s: {explained(trouble).sentence.rstrip('.')}"
+                    f"held for {duration(left_s)}: {explained(trouble).sentence.rstrip('.')}"
                 )
         return None
 
@@ -219,19 +218,13 @@ class Job:
         asked = self.wrapper.asked_to_end
         by_key = asked is not None and asked.number == signal.SIGINT and asked.from_terminal
         if self._has_terminal and by_key and code == Exit.INTERRUPTED:
-            atexit.register(_end_by_interrupt)
-
-
-def _end_by_interrupt() -> None:
-    signal.signal(signal.SIGINT, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
-    os.kill(os.getpid(), signal.SIGINT)
+            INTERRUPTS.ends_by_interrupt = True
 
 
 def _check_command(words: tuple[str, ...]) -> None:
     """Refuse a command that does not exist before waiting for a lock."""
     program = words[0]
-    if shutil.which(program) is not None:
+    if located(program) is not None:
         return
     if os.sep in program and os.path.exists(program):  # noqa: PTH110 - a name as it was typed
         raise _not_executed(program, errno.EACCES)
@@ -240,4 +233,12 @@ def _check_command(words: tuple[str, ...]) -> None:
 
 def _not_executed(program: str, number: int) -> CommandError:
     code = Exit.NOT_COMMAND if number in _NOT_FOUND else Exit.NOT_EXECUTABLE
+    path = located(program) if number in _NOT_FOUND else None
+    if path is not None and (line := first_line(path)).startswith(b"#!"):
+        remedy = "save it with Unix line endings" if line.endswith(b"\r\n") else "correct that line"
+        named_there = os.fsdecode(line[2:].strip(b" \t\n").partition(b" ")[0])
+        message = (
+            f"{program}: its first line names {named_there!r}, which does not exist; {remedy}."
+        )
+        return CommandError(message, code)
     return CommandError(f"{program}: {os.strerror(number)}.", code)

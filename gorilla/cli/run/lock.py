@@ -3,8 +3,9 @@
 import contextlib
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.run.plan import Timing, timing_of
@@ -38,8 +39,7 @@ LONG_S: Final = 10 * 365 * 24 * 3_600.0
 """A wait without limit, which still ends if the cluster can't be reached (seconds)."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobOptions:
+class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     """What ``gorilla run`` or ``gorilla elect`` was asked for, by the names of their options."""
 
     resource: str
@@ -61,8 +61,7 @@ class JobOptions:
     quiet: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class AcquiredLock:
+class AcquiredLock(msgspec.Struct, frozen=True):
     """A lock that is held, with its session if it has one."""
 
     held: HeldLock
@@ -158,7 +157,7 @@ class Acquirer:
             if isinstance(error, OutcomeUnknown) and not options.session:
                 self._out.say(
                     f"If {options.resource!r} was granted to this run after all, nobody else can "
-                    f"get it for up to {options.timeout:g} s."
+                    f"get it for up to {duration(options.timeout)}."
                 )
             raise
 
@@ -239,7 +238,7 @@ class Acquirer:
                 return self._request(0)
             except (LockHeld, CoolingDown) as error:
                 refuse_endless_wait(self._client, around, options.mode)
-                until = "" if options.wait is None else f" up to {options.wait:g} s"
+                until = "" if options.wait is None else f" up to {duration(options.wait)}"
                 if not options.quiet:
                     self._out.remark(f"Waiting{until}. {explained(error).sentence}")
                 break

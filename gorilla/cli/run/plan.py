@@ -6,9 +6,10 @@ A lease ends at ``deadline_s`` at the earliest, counted from when the request wa
 
 import enum
 import signal
-from dataclasses import dataclass
 from math import inf
 from typing import Final
+
+import msgspec
 
 from gorilla.client.core.lease import EXTEND_AFTER
 
@@ -29,8 +30,7 @@ EXTENDING_S_MIN: Final = 0.5
 """Minimum time for an extension, from its start until the command would be ended (seconds)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Timing:
+class Timing(msgspec.Struct, frozen=True):
     """The times before the end of a lease at which its command is ended.
 
     Attributes:

@@ -5,11 +5,10 @@ import errno
 import os
 import signal
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
 from itertools import islice
 from math import inf
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -25,6 +24,9 @@ _NAME_A_PROCESS: Final = ("LISTEN_PID", "WATCHDOG_PID")
 """Variables in which systemd names the process that its sockets, or its watchdog, are for."""
 _NAMES_IT_TOO: Final = "LISTEN_PIDFDID"
 
+_SHELL: Final = "/bin/sh"
+_FIRST_LINE_BYTES_MAX: Final = 256
+
 
 class CommandNotStarted(Exception):  # noqa: N818 - the command's fault, and reported as an exit code
     """The command can't be executed; ``number`` is the errno."""
@@ -34,14 +36,13 @@ class CommandNotStarted(Exception):  # noqa: N818 - the command's fault, and rep
         self.number = number
 
 
-@dataclass(frozen=True)
-class Inherited:
+class Inherited(msgspec.Struct, frozen=True):
     """The state that this process inherited from its caller, and that the command must get too."""
 
     ignored: frozenset[int]
     blocked: frozenset[int]
     niceness: int
-    pid: int = field(default_factory=os.getpid)
+    pid: int = msgspec.field(default_factory=os.getpid)
 
     @classmethod
     def now(cls) -> "Inherited":
@@ -78,8 +79,7 @@ class Inherited:
         signal.pthread_sigmask(signal.SIG_SETMASK, self.blocked)
 
 
-@dataclass(frozen=True)
-class Command:
+class Command(msgspec.Struct, frozen=True):
     """A command and the conditions of its start.
 
     Attributes:
@@ -90,7 +90,7 @@ class Command:
 
     words: tuple[str, ...]
     group: int = 0
-    inherited: Inherited = field(default_factory=Inherited.now)
+    inherited: Inherited = msgspec.field(default_factory=Inherited.now)
 
 
 def start(command: Command, environment: Mapping[str, str], *, until_s: float = inf) -> int:
@@ -142,13 +142,40 @@ def _exec(command: Command, environment: Mapping[str, str], parent: int, write_e
         os.setpgid(0, command.group)
         command.inherited.restore()
         found = command.inherited.environment(environment)
-        os.execvpe(command.words[0], command.words, found)  # noqa: S606 - what it is for
+        _execute(command.words, found)
     except OSError as error:
         os.write(write_end, str(error.errno or errno.EIO).encode())
     except BaseException:  # a copy of the caller must not continue
         os.write(write_end, str(errno.EINVAL).encode())
     finally:
         os._exit(127)
+
+
+def _execute(words: tuple[str, ...], environment: Mapping[str, str]) -> None:
+    """Do as ``execvp`` of C, which gives a script without ``#!`` to the shell; Python's doesn't."""
+    path = located(words[0]) or words[0]
+    try:
+        os.execvpe(path, words, environment)  # noqa: S606 - what it is for
+    except OSError as error:
+        if error.errno != errno.ENOEXEC or b"\0" in first_line(path):
+            raise
+    os.execve(_SHELL, [_SHELL, "--", path, *words[1:]], environment)  # noqa: S606
+
+
+def located(program: str) -> str | None:
+    """Return the executable file that a shell would run for this word; None if there is none."""
+    directories = [""] if os.sep in program else [one or os.curdir for one in os.get_exec_path()]
+    paths = (os.path.join(directory, program) for directory in directories)  # noqa: PTH118 - as typed
+    return next((one for one in paths if os.access(one, os.X_OK) and not Path(one).is_dir()), None)
+
+
+def first_line(path: str) -> bytes:
+    """Return the line by which the kernel decides how to run a file; nothing if unreadable."""
+    try:
+        with Path(path).open("rb") as file:
+            return file.readline(_FIRST_LINE_BYTES_MAX)
+    except OSError:
+        return b""
 
 
 # -- the tree of processes
@@ -188,7 +215,7 @@ def _named(one: Process) -> str:
     return f"{one.name} ({one.pid}{', stopped' if one.state == STOPPED else ''})"
 
 
-class _Stat(NamedTuple):
+class _Stat(msgspec.Struct, frozen=True):
     name: str
     state: str
     parent: int

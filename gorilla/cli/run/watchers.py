@@ -4,19 +4,27 @@ No promise of ``gorilla run`` depends on either. If a stream breaks, or if no no
 or says when the token ends, the hold continues.
 """
 
+import contextlib
+import os
 import threading
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
 
 from gorilla.cli.terminal.times import duration, shown
-from gorilla.client import Client, Events
+from gorilla.client import Client
 from gorilla.client.errors import GorillaError, Unauthenticated, Unavailable
 from gorilla.client.settings import ClientSettings
-from gorilla.wire.access import NOTICE_S, CallerBody
-from gorilla.wire.events import ForcedEventBody, ReleasedEventBody, StreamBody
 from gorilla.wire.problems import ProblemCode
+
+if TYPE_CHECKING:
+    from gorilla.client import Events
+    from gorilla.wire.access import CallerBody
+    from gorilla.wire.events import StreamBody
+
+BEGIN_S: Final = 0.1
+"""Time before the watch begins (seconds). A command that has ended by then costs no stream."""
 
 TIMEOUT_S_MIN: Final = 6.0
 """Length of the shortest leases for which this is used (seconds). Shorter ones are extended so
@@ -37,10 +45,14 @@ class RevocationWatcher:
 
     """
 
-    def __init__(self, client: Client, resource: str, owner: str, fencing_token: int) -> None:
-        """``client`` must not be used for extensions, so that neither delays the other."""
+    def __init__(self, client: Client, owner: str, holds: Mapping[str, int]) -> None:
+        """Watch ``holds``, the fencing tokens by lock.
+
+        ``client`` must not be used for extensions, so that neither delays the other.
+        """
         self._client = client
-        self._what = (resource, owner, fencing_token)
+        self._owner = owner
+        self._holds = holds
         self._guard = threading.Lock()
         self._over = threading.Event()
         self._stream: Events | None = None
@@ -61,16 +73,21 @@ class RevocationWatcher:
             stream.close()
 
     def _follow(self, on_lost: Callable[[], object]) -> None:
-        resource, owner, _ = self._what
+        if self._over.wait(BEGIN_S):
+            return
+        if self._has_ended():
+            self._report(None, on_lost)
+            return
+        prefix = os.path.commonprefix(list(self._holds))  # noqa: RUF071 - names are no paths
         with self._guard:
             if self._over.is_set():
                 return
-            stream = self._stream = self._client.events(resource, owner, _TYPES)
+            stream = self._stream = self._client.events(prefix or None, self._owner, _TYPES)
         while not self._over.is_set():
             try:
                 for event in stream:
                     if self._is_end(event):
-                        self._report(event, on_lost)
+                        self._report(_revocation(event), on_lost)
                         return
             except Unavailable as error:
                 if error.code == ProblemCode.OVERLOADED:
@@ -79,23 +96,34 @@ class RevocationWatcher:
             except GorillaError:
                 return  # the request was refused, or the client was closed
 
-    def _is_end(self, event: StreamBody) -> bool:
-        resource, _, fencing_token = self._what
-        return (
-            isinstance(event, ForcedEventBody | ReleasedEventBody)
-            and event.resource == resource
-            and event.fencing_token == fencing_token
-        )
+    def _has_ended(self) -> bool:
+        """Return whether a hold is known to have ended before the watch began."""
+        with contextlib.suppress(GorillaError):
+            return any(
+                all(one.fencing_token != token for one in self._client.show(resource).holders)
+                for resource, token in self._holds.items()
+            )
+        return False
 
-    def _report(self, event: StreamBody, on_lost: Callable[[], object]) -> None:
+    def _is_end(self, event: "StreamBody") -> bool:
+        hold = getattr(event, "resource", None), getattr(event, "fencing_token", None)
+        return event.__struct_config__.tag in _TYPES and hold in self._holds.items()
+
+    def _report(self, message: str | None, on_lost: Callable[[], object]) -> None:
         with self._guard:
-            if self._over.is_set():
-                return
-            if isinstance(event, ForcedEventBody):
-                by = f" by {event.by}" if isinstance(event.by, str) else ""
-                reason = event.reason.rstrip(".")
-                self.message = f"{event.resource!r} was force-released{by}: {reason}"
-            on_lost()
+            if not self._over.is_set():
+                self.message = message
+                on_lost()
+
+
+def _revocation(event: "StreamBody") -> str | None:
+    """Return who has forced a release, and why; None for another event."""
+    from gorilla.wire.events import ForcedEventBody  # noqa: PLC0415 - not for short commands
+
+    if not isinstance(event, ForcedEventBody):
+        return None
+    by = f" by {event.by}" if isinstance(event.by, str) else ""
+    return f"{event.resource!r} was force-released{by}: {event.reason.rstrip('.')}"
 
 
 EVERY_S: Final = 300.0
@@ -153,7 +181,9 @@ class TokenWatcher:
         self._announce(caller)
         return True
 
-    def _announce(self, caller: CallerBody) -> None:
+    def _announce(self, caller: "CallerBody") -> None:
+        from gorilla.wire.access import NOTICE_S  # noqa: PLC0415 - only with a token
+
         left_s, ends_ms, grace = caller.expires_in, caller.expire_at_ms, caller.grace_until
         if (
             left_s is UNSET

@@ -4,7 +4,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from math import inf
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from msgspec import UnsetType
 from typing_extensions import override
@@ -17,7 +17,9 @@ from gorilla.client.core.clock import now_s
 from gorilla.client.errors import ClosedError, GorillaError
 from gorilla.client.outer_holds import OuterHold, refuse_endless
 from gorilla.wire.bodies import LockBody
-from gorilla.wire.lock_views import ExplanationBody
+
+if TYPE_CHECKING:
+    from gorilla.wire.lock_views import ExplanationBody
 
 # -- waiting for a node
 
@@ -138,11 +140,11 @@ def refuse_endless_wait(client: Client, around: Sequence[OuterHold], mode: str) 
         refuse_endless(around, client.show(name), mode)
 
 
-def _is_in_the_way(one: ExplanationBody) -> bool:
+def _is_in_the_way(one: "ExplanationBody") -> bool:
     return bool(one.holders or one.ahead or one.cooling)
 
 
-def _why(one: ExplanationBody) -> str:
+def _why(one: "ExplanationBody") -> str:
     since = f"Held since {shown(one.holders[0].since)} UTC: " if one.holders else ""
     return f"{since}{one.sentence}"
 

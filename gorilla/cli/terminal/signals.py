@@ -28,13 +28,13 @@ class Interrupts:
 
     Attributes:
         is_over: Whether the command has ended, so that there is nothing to clean up.
-        is_interrupted: Whether Ctrl-C was pressed before that.
+        ends_by_interrupt: Whether to end by SIGINT, so that a shell ends its script too.
 
     """
 
     def __init__(self) -> None:
         self.is_over = False
-        self.is_interrupted = False
+        self.ends_by_interrupt = False
         self._is_swallowed = False
 
     def install(self) -> None:
@@ -47,19 +47,23 @@ class Interrupts:
             sys.unraisablehook = self._swallowed
 
     def exit(self, code: int) -> NoReturn:
-        """End the process.
+        """End the process, without the clean-up of the interpreter.
 
-        After Ctrl-C, the interpreter does not clean up, because it could wait for a lock for ever.
+        The command has closed what it opened. The clean-up would take a tenth of a short command's
+        time, and after Ctrl-C it could wait for a lock for ever.
         """
         self.is_over = True
-        if not self.is_interrupted:
-            sys.exit(code)
         for stream in (sys.stdout, sys.stderr):
             try:
                 if stream is not None:
                     stream.flush()
             except (OSError, ValueError):
-                code = code or Exit.IO
+                if stream is sys.stdout:
+                    code = code or Exit.IO
+        if self.ends_by_interrupt:
+            signal.signal(signal.SIGINT, signal.SIG_DFL)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
+            _die(signal.SIGINT)
         os._exit(code)
 
     def _terminate(self, number: int, _frame: "FrameType | None") -> NoReturn:
@@ -71,7 +75,6 @@ class Interrupts:
         if self.is_over:
             _die(number)
         signal.signal(number, signal.SIG_DFL)
-        self.is_interrupted = True
         self._set_alarm(CLEANUP_S_MAX)
         raise KeyboardInterrupt
 

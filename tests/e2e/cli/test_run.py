@@ -223,7 +223,7 @@ def test_a_release_that_nobody_confirms_is_told_with_the_time_that_is_left(nodes
     tunnels.close()
 
     assert done.returncode == 3
-    told = re.search(r"the release of unsure is not confirmed.* held for (\d+) s", done.stderr)
+    told = re.search(r"the release of unsure is not confirmed.* held for (\d+)s", done.stderr)
     assert told is not None, done.stderr
     assert 15 <= int(told[1]) <= 30
 

@@ -63,6 +63,8 @@ def test_an_option_before_the_command_that_there_is_not_is_refused(args):
         (["./backup.sh", "--no-wait"], "--no-wait is passed to ./backup.sh"),
         (["x", "a", "--timeout", "30s", "--no-wait"], "--timeout, --no-wait are passed to x"),
         (["x", "--owner=a", "--pass-token", "--", "-v"], "--owner, --pass-token are passed to x"),
+        (["./job", "--max-runtime", "1s"], "--max-runtime is passed to ./job"),
+        (["./job", "-v", "--max-runtime=1s"], "--max-runtime is passed to ./job"),
         # These no script had that ran, or they may be the command's as well as ours.
         (["az", "vm", "create", "--name", "a", "--no-wait"], None),
         (["az", "-h", "--no-wait"], None),
@@ -79,6 +81,31 @@ def test_who_surely_means_an_option_of_ours_behind_the_command_is_told(words, na
     assert "too short to extend the lock" in err
     assert ("warning" in err) is (named is not None)
     assert named is None or named in " ".join(err.split())
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "told"),
+    [
+        ("-- ./backup.sh", 2, "name before -- is missing; write: gorilla run NAME -- ./backup.sh"),
+        ("--no-wait -- ./x", 2, "write: gorilla run NAME -- ./x"),
+        ("-- python no-such.py", 127, "write: gorilla run NAME -- python no-such.py"),
+        ("x --wait -- true", 2, "--wait needs a value before --"),
+        ("x \u2014no-wait -- true", 127, "\u2014no-wait has a long dash; write: --no-wait"),
+        ("\u2013no-wait no-such -- true", 127, "write: --no-wait"),
+        ("x \u2014 true", 127, "\u2014 has a long dash; write: --"),
+    ],
+)
+def test_a_mistaken_line_is_told_what_to_write(line, code, told):
+    ran = gorilla("run", *line.split())
+
+    assert ran.code == code
+    assert told in ran.err
+
+
+def test_a_command_that_is_merely_missing_gets_no_advice():
+    ran = gorilla("run", "a", "--", "no-such", "--", "\u2014")
+
+    assert ran.sentence == "no-such: No such file or directory."
 
 
 def test_options_of_the_command_are_not_completed_as_ours():

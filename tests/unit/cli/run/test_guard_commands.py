@@ -50,6 +50,18 @@ def test_a_command_that_can_not_be_executed_is_told_with_the_systems_reason(
         assert f"NotStarted(number={number})" in run.told()
 
 
+@pytest.mark.parametrize(
+    ("content", "code"), [(b'exit "$1"\n', 7), (b"\x7fELF\x02\0\0\0\nexit 7\n", NOT_STARTED)]
+)
+def test_a_script_without_an_interpreter_goes_to_the_shell_and_a_foreign_binary_does_not(
+    content, code, tmp_path
+):
+    (tmp_path / "job").write_bytes(content)
+    (tmp_path / "job").chmod(0o755)
+    with running(tmp_path, "./job", "7") as run:
+        assert run.wait() == code
+
+
 @pytest.mark.parametrize("shares_group", [False, True])
 def test_each_signal_reaches_the_command_once(shares_group, tmp_path):
     path = tmp_path / "got"

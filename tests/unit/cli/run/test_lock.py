@@ -41,4 +41,4 @@ def test_for_how_long_a_lock_may_be_kept_that_nobody_uses_is_told(error, is_told
     with pytest.raises(type(error)):
         acquirer.acquire()
 
-    assert ("for up to 60 s" in stderr.getvalue()) is is_told
+    assert ("for up to 1m 00s" in stderr.getvalue()) is is_told

@@ -1,0 +1,187 @@
+"""Where the command begins in a line of ``gorilla run``, and what a mistaken line has meant."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
+
+import click
+import msgspec
+from typing_extensions import override
+
+from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.invocation import PROGRAM, Cli
+from gorilla.cli.options import Verb
+from gorilla.shell import command
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+END: Final = "--"
+OURS_ALONE: Final = frozenset({"--no-wait", "--pass-token", "--wait-all"})
+"""Options that only ``gorilla`` has. If a command gets one of these and no option unknown to us,
+the options are meant for us."""
+
+PROTECTING: Final = frozenset({"--max-runtime", "--once-for", "--once-per"})
+"""Options that only ``gorilla`` has, and whose absence nobody notices until the harm is done."""
+
+_FREE_TEXT: Final = frozenset({"--reason", "--owner"})
+"""Options whose value may be ``--``."""
+
+_LONG_DASHES: Final = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
+"""What chats and word processors make of ``--``."""
+
+_PASSED_ON: Final = f"{__name__}.passed_on"
+_TYPED: Final = f"{__name__}.typed"
+
+
+class _Word(msgspec.Struct, frozen=True):
+    """A word of a command line, read as if options could be anywhere.
+
+    Attributes:
+        at: Its index.
+        name: The name of the option as it is written; empty if the word is no option.
+        option: The option with this name; None if there is none.
+        value: The value of the option; None if it has none.
+
+    """
+
+    at: int
+    name: str = ""
+    option: click.Option | None = None
+    value: str | None = None
+
+
+def _read(args: Sequence[str], options: Mapping[str, click.Option]) -> Iterator[_Word]:
+    """Yield the words up to ``--``, each option together with its value."""
+    at = 0
+    while at < len(args) and args[at] != END:
+        word, begins = args[at], at
+        at += 1
+        if not word.startswith("-") or word == "-":
+            yield _Word(begins)
+            continue
+        name, equals, value = word.partition("=")
+        if name not in options and not name.startswith("--"):
+            name, equals, value = word[:2], word[2:], word[2:]
+        option = options.get(name)
+        if option is None or option.is_flag:
+            yield _Word(begins, name, option)
+        elif equals:
+            yield _Word(begins, name, option, value)
+        else:
+            yield _Word(begins, name, option, args[at] if at < len(args) else None)
+            at += 1
+
+
+class CommandVerb(Verb):
+    """A verb with one argument of its own, and then a command: all further words belong to that.
+
+    ``flock``, ``timeout``, ``nice`` and ``sudo`` do the same. Release 0.1.0 also took its own
+    options from behind the command, unless ``--`` preceded it. A user who certainly expects that
+    gets a warning.
+    """
+
+    def command_at(self, ctx: click.Context, args: Sequence[str]) -> int | None:
+        """Return the index of the command's first word; None after ``--``, or if it is missing."""
+        places = [word.at for word in _read(args, self._named(ctx)) if not word.name]
+        return places[1] if len(places) > 1 else None
+
+    def _named(self, ctx: click.Context) -> dict[str, click.Option]:
+        options = [one for one in self.get_params(ctx) if isinstance(one, click.Option)]
+        return {name: one for one in options for name in one.opts}
+
+    @override
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        options, at = self._named(ctx), self.command_at(ctx, args)
+        ctx.meta[_TYPED] = tuple(args)
+        if not ctx.resilient_parsing:
+            _refuse_gaps(args[:at], options, ctx)
+        if at is not None:
+            ctx.meta[_PASSED_ON] = _meant_for_us(args[at:], options, ctx)
+            args = [*args[:at], END, *args[at:]]
+        return super().parse_args(ctx, args)
+
+    @override
+    def invoke(self, ctx: click.Context) -> object:
+        if names := ctx.meta.get(_PASSED_ON):
+            program = ctx.params["command"][0]
+            verb = "is" if len(names) == 1 else "are"
+            ctx.ensure_object(Cli).out.warn(
+                f"{', '.join(names)} {verb} passed to {program}, like everything after it. Options "
+                f"of {PROGRAM} go before it. If this is intended, write: {END} {program}"
+            )
+        try:
+            return super().invoke(ctx)
+        except CommandError as error:
+            if error.code is not Exit.NOT_COMMAND:
+                raise
+            advice = self._advice(ctx, ctx.meta[_TYPED])
+            raise CommandError(f"{error} {advice}".rstrip(), error.code) from error
+
+    def _advice(self, ctx: click.Context, typed: Sequence[str]) -> str:
+        """Return what a line may have meant, if its command does not exist."""
+        options, words = self._named(ctx), ctx.params["command"]
+        before = typed[: len(typed) - len(words) + 1]
+        if dashed := [word for word in before if word.startswith(_LONG_DASHES)]:
+            meant = END + dashed[0].lstrip("".join(_LONG_DASHES) + "-")
+            return f"{dashed[0]} has a long dash; write: {meant}"
+        names = [typed[word.at] for word in _read(typed, options) if not word.name]
+        if not names:
+            return f"If the name before {END} is missing, write: {_with_name(ctx, typed)}"
+        if len(names) > 1 and END in words and "--and" in options:
+            joined = " --and ".join(command(name) for name in names)
+            return f"To hold several locks, write: {ctx.command_path} {joined} {END} COMMAND"
+        return ""
+
+    @override
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
+        # The options of the command are unknown here.
+        return [] if ctx.params.get("command") else super().shell_complete(ctx, incomplete)
+
+
+def _refuse_gaps(
+    args: Sequence[str], options: Mapping[str, click.Option], ctx: click.Context
+) -> None:
+    """Refuse a line in which a value or the name is missing, as if a variable was not set."""
+    words = list(_read(args, options))
+    for word in words:
+        if word.value == END and word.name not in _FREE_TEXT:
+            raise click.UsageError(f"{word.name} needs a value before {END}", ctx)
+    has_no_name = all(word.option and "--help" not in word.option.opts for word in words)
+    if has_no_name and args[-2:-1] == [END] and not any(word.value == END for word in words):
+        message = f"The name before {END} is missing; write: {_with_name(ctx, args)}"
+        raise click.UsageError(message, ctx)
+
+
+def _with_name(ctx: click.Context, typed: Sequence[str]) -> str:
+    return f"{ctx.command_path} NAME {command(*typed[typed.index(END) :])}"
+
+
+def _meant_for_us(
+    words: Sequence[str], options: Mapping[str, click.Option], ctx: click.Context
+) -> tuple[str, ...]:
+    """Return the options behind a command that are certainly ours."""
+    names = (word.name for word in _read(words[1:], options) if word.option is not None)
+    protecting = tuple(dict.fromkeys(name for name in names if name in PROTECTING))
+    return tuple(dict.fromkeys(_accepted_before(words, options, ctx) + protecting))
+
+
+def _accepted_before(
+    words: Sequence[str], options: Mapping[str, click.Option], ctx: click.Context
+) -> tuple[str, ...]:
+    """Return options behind a command that release 0.1.0 took, if they are certainly ours.
+
+    Return nothing if that release refused the whole line or showed its help: no script contains it.
+    """
+    names: list[str] = []
+    for word in _read(words[1:], options):
+        if not word.name:
+            continue
+        if word.option is None or "--help" in word.option.opts:
+            return ()
+        if not word.option.is_flag:
+            try:
+                word.option.type.convert(word.value or "", word.option, ctx)
+            except click.BadParameter:
+                return ()
+        names.append(word.name)
+    return tuple(dict.fromkeys(names)) if OURS_ALONE.intersection(names) else ()
