@@ -1,6 +1,7 @@
 """The lock table: it applies committed entries, one after another, the same on every node."""
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 from hashlib import blake2b
 from itertools import islice
 from typing import Final, assert_never
@@ -458,36 +459,42 @@ class LockTable(TableReader):
 
     def _apply_batch(self, batch: Batch, outcomes: list[tuple[str, int, Outcome]]) -> None:
         """Apply each command that was not applied before, and append the outcomes of all."""
-        name, origin = batch.origin, self._origins.enter(batch, self._state.now_ms)
+        name, state = batch.origin, self._state
+        origin = self._origins.enter(batch, state.now_ms)
         if origin is None:
-            outcomes.extend((name, number, FORGOTTEN) for number, _ in batch.commands)
+            outcomes += [(name, number, FORGOTTEN) for number, _ in batch.commands]
             return
         remembered, confirmed = origin.outcomes, origin.confirmed
+        room = self.bounds.outcomes_per_origin - len(remembered)
         for number, command in batch.commands:
             if number <= confirmed:
                 continue
-            outcome = remembered.get(number)
-            if outcome is None:
-                if len(remembered) >= self.bounds.outcomes_per_origin:
-                    outcomes.append((name, number, FORGOTTEN))
-                    continue
-                if self._state.overdue is not None:
-                    self._state.overdue.end_before(command)
+            outcome: Outcome
+            if number in remembered:
+                outcome = remembered[number]
+            elif room <= 0:
+                outcome = FORGOTTEN
+            else:
+                room -= 1
+                if state.overdue is not None:
+                    state.overdue.end_before(command)
                 outcome = remembered[number] = self._execute(command, name)
-                self._state.wake()
+                if state.touched:
+                    state.wake()
             outcomes.append((name, number, outcome))
 
     def _execute(self, command: Command, origin: str) -> Outcome:
-        if isinstance(command, Acquire):
+        # Almost every command is one of these two.
+        if type(command) is Acquire:
             return acquire.acquire(self._state, command, origin)
+        if type(command) is Release:
+            return held_locks.release(self._state, command)
         if isinstance(command, Once):
-            return idempotency.once(
-                self._state, command, lambda plain, retry: self._rule(plain, origin, retry)
-            )
-        return self._rule(command, origin, NO_RETRY)
+            return idempotency.once(self._state, command, partial(self._rule, origin))
+        return self._rule(origin, command, NO_RETRY)
 
     def _rule(  # noqa: C901  one case a command
-        self, command: Plain, origin: str, retry: Retry
+        self, origin: str, command: Plain, retry: Retry
     ) -> Fresh:
         if isinstance(command, Acquire):
             return acquire.acquire(self._state, command, origin, retry)

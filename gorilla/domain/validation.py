@@ -2,7 +2,10 @@
 
 from collections.abc import Iterable, Mapping
 from types import MappingProxyType
-from typing import Final, assert_never
+from typing import Annotated, Any, Final, assert_never
+
+import msgspec
+from msgspec import Meta
 
 from gorilla.domain import limits
 from gorilla.domain.access import (
@@ -18,6 +21,7 @@ from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
     AskRelease,
+    Batch,
     Claim,
     Command,
     DropPolicy,
@@ -40,6 +44,7 @@ from gorilla.domain.commands import (
     TakeBack,
 )
 from gorilla.domain.holders import INSTANCE_CHARS
+from gorilla.domain.structs import Record
 
 _TEXTS: Final[Mapping[str, tuple[int, int]]] = MappingProxyType(
     {
@@ -58,8 +63,73 @@ _TEXTS: Final[Mapping[str, tuple[int, int]]] = MappingProxyType(
 """Least and most characters of each text, by its field name in the commands."""
 
 
-def fault_of(command: Command) -> str | None:  # noqa: C901  one case a command
+def _text(name: str, least: int | None = None) -> Any:  # noqa: ANN401  an annotation
+    usual, most = _TEXTS[name]
+    return Annotated[str, Meta(min_length=usual if least is None else least, max_length=most)]
+
+
+def _limited(kind: type[msgspec.Struct], **types: object) -> Any:  # noqa: ANN401  a type
+    """Return a struct with the bytes of ``kind``, which decodes only if it is within the limits."""
+    fields = [(name, types.get(name) or _text(name)) for name in kind.__struct_fields__]
+    tag = kind.__struct_config__.tag
+    return msgspec.defstruct(kind.__name__, fields, bases=(Record,), tag=tag, frozen=True)  # type: ignore[arg-type]
+
+
+_TTL: Final = Annotated[int, Meta(ge=1, le=limits.TTL_MS_MAX)]
+_PLAIN: Final = (
+    _limited(
+        Acquire,
+        ttl_ms=_TTL,
+        metadata=Annotated[bytes, Meta(max_length=limits.METADATA_BYTES_MAX)],
+        slots=Annotated[int, Meta(ge=0, le=limits.SLOTS_MAX)],
+        wait_ms=Annotated[int, Meta(ge=0, le=limits.WAIT_MS_MAX)],
+        session=_text("session", 0),
+    )
+    | _limited(Release)
+    | _limited(Renew, ttl_ms=_TTL, holder=_text("holder") | None)
+    | _limited(Claim, ticket=int)
+)
+_FINGERPRINT: Final = Annotated[bytes, Meta(min_length=1, max_length=limits.FINGERPRINT_BYTES_MAX)]
+_COMMAND: Final = _PLAIN | _limited(Once, fingerprint=_FINGERPRINT, command=_PLAIN)
+_BATCH: Final = _limited(
+    Batch,
+    origin=Annotated[str, Meta(min_length=1, max_length=limits.ORIGIN_CHARS_MAX)],
+    confirmed=Annotated[int, Meta(ge=0)],
+    opens=bool,
+    commands=Annotated[
+        list[tuple[Annotated[int, Meta(ge=1)], _COMMAND]],  # type: ignore[valid-type]
+        Meta(max_length=limits.COMMANDS_PER_BATCH_MAX),
+    ],
+)
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+_decode_plain: Final = msgspec.msgpack.Decoder(_COMMAND).decode
+_decode_plain_batch: Final = msgspec.msgpack.Decoder(_BATCH).decode
+
+
+def is_plain_batch(data: bytes) -> bool:
+    """Return whether an encoded batch has only plain commands, and keeps all limits.
+
+    *Plain* are the commands of almost every request, which every cluster version has. The decoder
+    checks them many times faster than :func:`fault_of` finds a fault.
+    """
+    try:
+        _decode_plain_batch(data)
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+def fault_of(command: Command) -> str | None:
     """Return the limit that ``command`` breaks, as a sentence, or None when it may be proposed."""
+    try:
+        _decode_plain(_encode(command))
+    except (ValueError, OverflowError):
+        return _fault_of(command)
+    return None
+
+
+def _fault_of(command: Command) -> str | None:  # noqa: C901  one case a command
     if isinstance(command, Once):
         fault = _texts(key=command.key)
         if not 1 <= len(command.fingerprint) <= limits.FINGERPRINT_BYTES_MAX:

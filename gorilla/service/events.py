@@ -7,7 +7,7 @@ from the events that the state itself remembers (``limits.EVENTS_REMEMBERED_MAX`
 import asyncio
 import logging
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final, cast
 
 import msgspec
@@ -58,6 +58,7 @@ class EventLog:
         # An event stands at its number modulo the length: the numbers have no holes.
         self._ring: list[Event | None] = [None] * events_max
         self._sizes = array("L", bytes(events_max * array("L").itemsize))
+        self._length = events_max
         self._bytes = 0
         self._first = 1
         self._last = 0
@@ -93,59 +94,52 @@ class EventLog:
             self._waiting = asyncio.get_running_loop().create_future()
         return self._waiting
 
-    def _applied(self, _index: int, events: Sequence[Event]) -> None:
-        self._take(events)
-
     def _reload(self) -> None:
         """Add the events that a new state remembers; older ones stay if no number is missing."""
         table = self._replica.table
-        self._take(table.recent_events)
+        self._applied(0, [event for event in table.recent_events if event.number > self._last])
         if table.event_counter != self._last:
             self._begin_at(table.event_counter + 1)
             self._wake()
 
-    def _take(self, events: Iterable[Event]) -> None:
-        before = self._last
+    def _applied(self, _index: int, events: Sequence[Event]) -> None:
+        """Add the events that follow the last one, or a hole after it."""
+        if not events:
+            return
+        if events[0].number != self._last + 1:
+            self._begin_at(events[0].number)
+        # Encoding them together is far cheaper than asking each field for its size.
+        size = _FIXED_BYTES + len(_encode(events)) // len(events)
+        ring, sizes, length = self._ring, self._sizes, self._length
         for event in events:
-            if event.number > self._last:
-                self._append(event)
-        if self._last > before:
-            self._wake()
+            slot = event.number % length
+            if ring[slot] is not None:
+                self._bytes -= sizes[slot]
+                self._first += 1
+            ring[slot], sizes[slot] = event, size
+            self._bytes += size
+        self._last = events[-1].number
+        if self._bytes > self._bytes_max:
+            self._drop_before(self._last, self._bytes_max)
+        self._wake()
 
-    def _append(self, event: Event) -> None:
-        if event.number != self._last + 1:
-            self._begin_at(event.number)
-        slot = event.number % len(self._ring)
-        if self._ring[slot] is not None:
-            self._drop_first()
-        size = self._sizes[slot] = _size_of(event)
-        self._ring[slot] = event
-        self._bytes += size
-        self._last = event.number
-        while self._bytes > self._bytes_max and self._first < self._last:
-            self._drop_first()
-
-    def _drop_first(self) -> None:
-        slot = self._first % len(self._ring)
-        self._ring[slot] = None
-        self._bytes -= self._sizes[slot]
-        self._first += 1
+    def _drop_before(self, number: int, bytes_left: int = 0) -> None:
+        """Drop the events before ``number``, until no more than ``bytes_left`` are kept."""
+        while self._first < number and self._bytes > bytes_left:
+            slot = self._first % self._length
+            self._ring[slot] = None
+            self._bytes -= self._sizes[slot]
+            self._first += 1
 
     def _begin_at(self, number: int) -> None:
         """Drop all events; the next one is ``number``."""
-        while self._first <= self._last:
-            self._drop_first()
+        self._drop_before(self._last + 1)
         self._first = number
         self._last = number - 1
 
     def _wake(self) -> None:
         if self._waiting is not None and not self._waiting.done():
             self._waiting.set_result(None)
-
-
-def _size_of(event: Event) -> int:
-    # Encoding is far cheaper than asking each field for its size.
-    return _FIXED_BYTES + len(_encode(event))
 
 
 class StreamStart(msgspec.Struct, frozen=True):

@@ -51,8 +51,8 @@ _BLOCKERS_SHOWN: Final = 10
 def acquire(state: WorkingState, command: Acquire, origin: str, retry: Retry = NO_RETRY) -> Fresh:
     """Grant a lock, queue for it, or return the refusal."""
     lock = command.lock
-    plain = not (command.session or state.policies or state.gaps.current.due_ms)
-    if plain and state.records.get(lock) is None and not state.waiters.queue(lock):
+    plain = not (command.session or state.policies.by_prefix or state.gaps.current.due_ms)
+    if plain and lock not in state.waiters.queues and state.records.get(lock) is None:
         return state.refusal() or grant_plain(state, command)
     return _ask(state, command, (lock,), origin, retry)
 
@@ -430,7 +430,9 @@ def no_room(state: WorkingState, asked: Waiter) -> Recovering | Full | None:
 def grant_plain(state: WorkingState, command: Acquire) -> Granted:
     """Grant a free lock that no policy or session concerns: the path of almost every request."""
     state.fencing_counter += 1
-    ttl_ms, now_ms, wall_ms = clamped_ttl(command.ttl_ms), state.now_ms, state.wall_ms
+    ttl_ms, now_ms, wall_ms = command.ttl_ms, state.now_ms, state.wall_ms
+    if not 1 <= ttl_ms <= limits.TTL_MS_MAX:
+        ttl_ms = clamped_ttl(ttl_ms)
     lease = Lease(
         command.lock,
         command.holder,
@@ -451,9 +453,21 @@ def grant_plain(state: WorkingState, command: Acquire) -> Granted:
         command.reason,
     )
     state.begin(lease)
-    fields = state.number(command.lock, command.holder)
+    state.event_counter += 1
     state.record(
-        Acquired(*fields, lease.fencing_token, ttl_ms, command.slots, 0, 0, command.reason)
+        Acquired(
+            state.event_counter,
+            now_ms,
+            wall_ms,
+            lease.lock,
+            lease.holder,
+            lease.fencing_token,
+            ttl_ms,
+            lease.slots,
+            0,
+            0,
+            lease.reason,
+        )
     )
     return Granted(lease, ttl_ms, is_new=True)
 

@@ -63,10 +63,10 @@ def next_due_ms(state: WorkingState) -> int:
 
 
 def _end_next_lease(state: WorkingState) -> bool:
-    lease = state.expiry.pop_due(state.now_ms)
+    lease = state.expiry.first_due(state.now_ms)
     if lease is None:
         return False
-    state.forget(lease)
+    state.end(lease)
     state.record_end(lease, expired=True)
     return True
 

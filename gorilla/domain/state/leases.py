@@ -213,12 +213,11 @@ class LockRecords:
         self._fencing_tokens = OrderedDict(fencing_tokens)
         self.held = 0
         for record in records:
-            self._part(record.lock)[record.lock] = record
+            self._own(hash(record.lock) & _MASK)[record.lock] = record
             self.held += len(record.holders)
 
-    def _part(self, lock: str) -> _Part:
-        """Return the part of ``lock`` to change: a copy if the part is frozen."""
-        at = hash(lock) & _MASK
+    def _own(self, at: int) -> _Part:
+        """Return a part to change: a copy if the part is frozen."""
         if not self._is_own[at]:
             self._is_own[at] = True
             self._parts[at] = self._parts[at].copy()
@@ -238,34 +237,34 @@ class LockRecords:
         return self.held >= self._bounds.locks
 
     def grant(self, lease: Lease) -> None:
-        lock, part = lease.lock, self._part(lease.lock)
-        record = part.get(lock)
-        if record is None:
+        lock, at = lease.lock, hash(lease.lock) & _MASK
+        part = self._parts[at] if self._is_own[at] else self._own(at)
+        if lock in part:
+            holders = (*part[lock].holders, lease)
+        else:
+            holders = (lease,)
             self._fencing_tokens.pop(lock, None)
             self._names.add(lock)
-            holders: tuple[Lease, ...] = (lease,)
-        else:
-            holders = (*record.holders, lease)
         part[lock] = LockRecord(lock, lease.fencing_token, holders)
         self.held += 1
 
     def replace(self, lease: Lease) -> None:
         """Replace the lease that has the same fencing token."""
-        part = self._part(lease.lock)
+        part = self._own(hash(lease.lock) & _MASK)
         record = part[lease.lock]
         token = lease.fencing_token
-        holders = tuple(lease if old.fencing_token == token else old for old in record.holders)
+        holders = tuple([lease if old.fencing_token == token else old for old in record.holders])
         part[lease.lock] = LockRecord(lease.lock, record.largest_fencing_token, holders)
 
     def end(self, lease: Lease) -> None:
         """Remove ``lease``; the largest token of a free lock is remembered within a bound."""
-        lock, part = lease.lock, self._part(lease.lock)
+        lock, at = lease.lock, hash(lease.lock) & _MASK
+        part = self._parts[at] if self._is_own[at] else self._own(at)
         record = part[lock]
         self.held -= 1
-        if len(record.holders) > 1:
-            rest = tuple(
-                each for each in record.holders if each.fencing_token != lease.fencing_token
-            )
+        if record.holders[1:]:
+            token = lease.fencing_token
+            rest = tuple([each for each in record.holders if each.fencing_token != token])
             part[lock] = LockRecord(lock, record.largest_fencing_token, rest)
             return
         del part[lock]
@@ -327,11 +326,10 @@ class _Bucket:
         """(deadline, fencing token); stale entries are dropped when they surface. None: not sorted
         yet."""
 
-    def add(self, lease: Lease) -> None:
-        self.leases[lease.fencing_token] = lease
+    def keep_order(self, lease: Lease) -> None:
+        """Give a new lease its place in a bucket that is sorted, or so large that it must be."""
         if self.heap is None:
-            if len(self.leases) == _UNORDERED_MAX:
-                self.heap = self._ordered()
+            self.heap = self._ordered()
             return
         heappush(self.heap, (lease.expires_at_ms, lease.fencing_token))
         if len(self.heap) > 2 * len(self.leases) + _SLACK:
@@ -374,13 +372,15 @@ class ExpiryIndex:
     def add(self, lease: Lease) -> None:
         """Add a lease that is not in the index."""
         number = lease.expires_at_ms >> _BUCKET_BITS
-        bucket = self._buckets.get(number)
-        if bucket is None:
-            bucket = self._buckets[number] = _Bucket()
+        if number not in self._buckets:
+            self._buckets[number] = _Bucket()
             heappush(self._order, number)
             if len(self._order) > 2 * len(self._buckets) + _SLACK:
                 self._order = sorted(self._buckets)
-        bucket.add(lease)
+        bucket = self._buckets[number]
+        bucket.leases[lease.fencing_token] = lease
+        if bucket.heap is not None or len(bucket.leases) == _UNORDERED_MAX:
+            bucket.keep_order(lease)
 
     def remove(self, lease: Lease) -> None:
         """Remove a lease, given exactly as it was added."""
@@ -395,15 +395,12 @@ class ExpiryIndex:
         first = self._first()
         return None if first is None else first.expires_at_ms
 
-    def pop_due(self, now_ms: int) -> Lease | None:
-        """Remove and return the first lease whose deadline has come, or None."""
+    def first_due(self, now_ms: int) -> Lease | None:
+        """Return the first lease whose deadline has come, or None."""
         if not self._order or self._order[0] << _BUCKET_BITS > now_ms:
             return None
         first = self._first()
-        if first is None or first.expires_at_ms > now_ms:
-            return None
-        self.remove(first)
-        return first
+        return None if first is None or first.expires_at_ms > now_ms else first
 
     def _first(self) -> Lease | None:
         while self._order:

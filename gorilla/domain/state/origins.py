@@ -28,7 +28,7 @@ class Origin(msgspec.Struct):
         if confirmed <= before:
             return
         self.confirmed = confirmed
-        if confirmed - before <= len(outcomes):
+        if 2 * (confirmed - before) <= len(outcomes):
             for number in range(before + 1, confirmed + 1):
                 outcomes.pop(number, None)
         elif outcomes:

@@ -14,7 +14,8 @@ class Policies:
 
     def __init__(self, policies: Iterable[Policy] = ()) -> None:
         """Take policies of different prefixes."""
-        self._policies = {policy.prefix: policy for policy in policies}
+        self.by_prefix = {policy.prefix: policy for policy in policies}
+        """For reading only."""
         self._lengths: list[int] = []
         self.count_holders = False
         """Whether any policy limits the number of holders."""
@@ -23,37 +24,37 @@ class Policies:
         self._measure()
 
     def __len__(self) -> int:
-        return len(self._policies)
+        return len(self.by_prefix)
 
     def __iter__(self) -> Iterator[Policy]:
         """Yield the policies in order of their prefixes."""
-        return (self._policies[prefix] for prefix in sorted(self._policies))
+        return (self.by_prefix[prefix] for prefix in sorted(self.by_prefix))
 
     def get(self, prefix: str) -> Policy | None:
         """Return the policy of exactly this prefix, or None."""
-        return self._policies.get(prefix)
+        return self.by_prefix.get(prefix)
 
     def of(self, lock: str) -> Policy:
         """Return the policy that applies to ``lock``."""
         for length in self._lengths:
-            policy = self._policies.get(lock[:length])
+            policy = self.by_prefix.get(lock[:length])
             if policy is not None:
                 return policy
         return NO_POLICY
 
     def set(self, policy: Policy) -> None:
-        self._policies[policy.prefix] = policy
+        self.by_prefix[policy.prefix] = policy
         self._measure()
 
     def drop(self, prefix: str) -> None:
         """Remove the policy of ``prefix``, which must exist."""
-        del self._policies[prefix]
+        del self.by_prefix[prefix]
         self._measure()
 
     def _measure(self) -> None:
-        self._lengths = sorted({len(prefix) for prefix in self._policies}, reverse=True)
-        self.count_holders = any(policy.holders_max for policy in self._policies.values())
-        self.forbid_reuse = not all(policy.reuse for policy in self._policies.values())
+        self._lengths = sorted({len(prefix) for prefix in self.by_prefix}, reverse=True)
+        self.count_holders = any(policy.holders_max for policy in self.by_prefix.values())
+        self.forbid_reuse = not all(policy.reuse for policy in self.by_prefix.values())
 
 
 def matches(owners: tuple[str, ...], owner: str) -> bool:

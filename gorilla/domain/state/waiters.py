@@ -113,7 +113,8 @@ class Waiters:
     def __init__(self, waiters: Iterable[Waiter] = ()) -> None:
         """Take waiters in order of their tickets."""
         self._waiters: dict[int, Waiter] = {}
-        self._queues: dict[str, dict[int, Waiter]] = {}
+        self.queues: dict[str, dict[int, Waiter]] = {}
+        """The locks that have waiters, each with its queue; for reading only."""
         self._of_party: dict[Party, dict[int, None]] = {}
         self._of_session: dict[int, dict[int, None]] = {}
         self._of_origin: dict[str, dict[int, None]] = {}
@@ -132,11 +133,11 @@ class Waiters:
 
     def queue(self, lock: str) -> Mapping[int, Waiter]:
         """Return the waiters of ``lock`` by ticket, the first one first."""
-        return self._queues.get(lock, _NO_QUEUE)
+        return self.queues.get(lock, _NO_QUEUE)
 
     def queued_locks(self, prefix: str = "") -> list[str]:
         """Return the locks with waiters whose names start with ``prefix``, in order."""
-        return sorted(lock for lock in self._queues if lock.startswith(prefix))
+        return sorted(lock for lock in self.queues if lock.startswith(prefix))
 
     def of_party(self, party: Party) -> list[Waiter]:
         """Return the waits of ``party``, in order of tickets."""
@@ -182,7 +183,7 @@ class Waiters:
         ticket = waiter.ticket
         self._waiters[ticket] = waiter
         for lock in waiter.locks:
-            queue = self._queues.setdefault(lock, {})
+            queue = self.queues.setdefault(lock, {})
             if queue:
                 self._count_ahead(self.last(lock), 1)
             queue[ticket] = waiter
@@ -199,7 +200,7 @@ class Waiters:
         old = self._waiters[ticket]
         self._waiters[ticket] = waiter
         for lock in waiter.locks:
-            self._queues[lock][ticket] = waiter
+            self.queues[lock][ticket] = waiter
         if waiter.origin != old.origin:
             _take_out(self._of_origin, old.origin, ticket)
             self._of_origin.setdefault(waiter.origin, {})[ticket] = None
@@ -210,14 +211,14 @@ class Waiters:
         del self._waiters[ticket]
         for lock in waiter.locks:
             was_last = self.last(lock).ticket == ticket
-            _take_out(self._queues, lock, ticket)
+            _take_out(self.queues, lock, ticket)
             if lock in self._places:
                 self._places[lock].remove(ticket, waiter.holder)
-                if lock not in self._queues:
+                if lock not in self.queues:
                     del self._places[lock]
             if not was_last:
                 self._count_ahead(waiter, -1)
-            elif lock in self._queues:
+            elif lock in self.queues:
                 self._count_ahead(self.last(lock), -1)
         _take_out(self._of_party, waiter.party, ticket)
         if waiter.session:
@@ -230,7 +231,7 @@ class Waiters:
 
     def last(self, lock: str) -> Waiter:
         """Return the last waiter of ``lock``, which must have one."""
-        queue = self._queues[lock]
+        queue = self.queues[lock]
         return queue[next(reversed(queue))]
 
     def _count_ahead(self, waiter: Waiter, by: int) -> None:
@@ -259,7 +260,7 @@ class Waiters:
     def _places_in(self, lock: str) -> QueuePlaces:
         places = self._places.get(lock)
         if places is None:
-            queue = self._queues[lock].items()
+            queue = self.queues[lock].items()
             places = QueuePlaces((ticket, waiter.holder) for ticket, waiter in queue)
             self._places[lock] = places
         return places

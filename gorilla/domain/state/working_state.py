@@ -7,7 +7,8 @@ indexes up to date and record every event.
 from collections import deque
 from collections.abc import Callable, Iterable
 from enum import StrEnum
-from typing import Protocol
+from functools import partial
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
@@ -96,7 +97,9 @@ class WorkingState:
         self.timers = Timers[tuple[int, int]]()
         self.groups: dict[str, dict[int, str]] = {}
         """For each group's secret: its locks by fencing token."""
-        self.events: list[Event] = []
+        self.events: Final[list[Event]] = []
+        self.record = self.events.append
+        """Records an event that has its number."""
         self.recent_events: deque[Event] = deque(frozen.events, maxlen=bounds.events)
         self.turns: list[Turn] = []
         self.overdue: Overdue | None = None
@@ -104,7 +107,8 @@ class WorkingState:
         self._wait_for: WaitForGraph | None = None
         self._contended: dict[Party, int] = {}
         """For each party: the number of its locks that have waiters."""
-        self._touched: dict[str, None] = {}
+        self.touched: dict[str, None] = {}
+        """The locks for whose next waiters :meth:`wake` has to look."""
         self._take_over(frozen.records, frozen.waiters)
 
     def _take_over(self, records: Iterable[LockRecord], waiters: Iterable[Waiter]) -> None:
@@ -157,12 +161,15 @@ class WorkingState:
         """Return why ``grants`` more leases can't be granted for any lock, or None."""
         if self.now_ms < self.hold_until_ms:
             return Recovering(self.hold_until_ms - self.now_ms)
-        records, most = self.records, self.bounds.locks - grants
-        if records.held > most and self.is_full(lambda: records.held > most):
+        most = self.bounds.locks - grants
+        if self.records.held > most and self.is_full(partial(self._holds_more, most)):
             return Full("locks_max")
         if self.fencing_counter + grants > self.bounds.fencing_token:
             return Full("fencing_token_max")
         return None
+
+    def _holds_more(self, most: int) -> bool:
+        return self.records.held > most
 
     def is_full(self, is_reached: Callable[[], bool]) -> bool:
         """Return whether a bound is reached, not counting what is overdue."""
@@ -176,7 +183,7 @@ class WorkingState:
         """Add a new lease."""
         self.records.grant(lease)
         self._index(lease)
-        if self.waiters and self.waiters.queue(lease.lock):
+        if lease.lock in self.waiters.queues:
             self._contend(lease, 1)
             if self._wait_for is not None:
                 self._wait_for.granted(lease)
@@ -196,10 +203,6 @@ class WorkingState:
         """End ``lease``; :meth:`wake` then finds the next waiters of its lock."""
         if lease.expires_at_ms != limits.NEVER_MS:
             self.expiry.remove(lease)
-        self.forget(lease)
-
-    def forget(self, lease: Lease) -> None:
-        """Do as :meth:`end` for a lease that is no longer in the expiry index."""
         self.records.end(lease)
         if SEPARATOR in lease.holder:
             self.usage.count(Used.LOCKS, lease.holder, -1)
@@ -207,9 +210,9 @@ class WorkingState:
             self.sessions.detach(lease)
         if lease.group:
             self._leave_group(lease)
-        if self.waiters and self.waiters.queue(lease.lock):
+        if lease.lock in self.waiters.queues:
             self._contend(lease, -1)
-            self._touched[lease.lock] = None
+            self.touched[lease.lock] = None
 
     def grouped(self, secret: str) -> list[Lease]:
         """Return the leases of the group with this secret, in order of their tokens."""
@@ -286,7 +289,7 @@ class WorkingState:
         self.timers.discard((timers.WAIT, waiter.ticket))
         for lock in waiter.locks:
             if self.waiters.queue(lock):
-                self._touched[lock] = None
+                self.touched[lock] = None
             else:
                 for lease in self.records.holders(lock):
                     self._contend(lease, -1)
@@ -310,12 +313,12 @@ class WorkingState:
     def touch(self, lock: str) -> None:
         """Have :meth:`wake` look for the next waiters of ``lock``."""
         if self.waiters.queue(lock):
-            self._touched[lock] = None
+            self.touched[lock] = None
 
     def wake(self) -> None:
         """Give their turns to the waiters that are next."""
-        while self._touched:
-            locks, self._touched = self._touched, {}
+        while self.touched:
+            locks, self.touched = self.touched, {}
             for lock in locks:
                 if not self.is_cooling(lock):
                     self._wake(lock)
@@ -395,15 +398,21 @@ class WorkingState:
         self.event_counter += 1
         return (self.event_counter, self.now_ms, self.wall_ms, lock, holder)
 
-    def record(self, event: Event) -> None:
-        self.events.append(event)
-
     def record_end(self, lease: Lease, *, expired: bool, session: int = 0) -> None:
         """Record the end of ``lease``: it expired, or was released."""
-        fields = (*self.number(lease.lock, lease.holder), lease.fencing_token)
-        held_ms = self.now_ms - lease.granted_ms
-        kind = Expired if expired else ReleasedEvent
-        self.record(kind(*fields, held_ms, session))
+        self.event_counter += 1
+        self.record(
+            (Expired if expired else ReleasedEvent)(
+                self.event_counter,
+                self.now_ms,
+                self.wall_ms,
+                lease.lock,
+                lease.holder,
+                lease.fencing_token,
+                self.now_ms - lease.granted_ms,
+                session,
+            )
+        )
 
     def record_forced(self, lease: Lease, reason: str, by: str) -> None:
         fields = (*self.number(lease.lock, lease.holder), lease.fencing_token)
@@ -412,8 +421,8 @@ class WorkingState:
     def take_events(self) -> list[Event]:
         """Return the events of an entry at its end, and drop what was kept for that entry only."""
         self._wait_for = self.overdue = None
-        events, self.events = self.events, []
-        self.recent_events.extend(events)
+        events, self.events[:] = self.events[:], ()
+        self.recent_events += events
         return events
 
     def take_turns(self) -> list[Turn]:

@@ -1,6 +1,6 @@
 """Reads of locks from the node's own state, which the leader confirms unless it may be stale."""
 
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Sequence
 from statistics import median
 from typing import Final
@@ -22,8 +22,6 @@ from gorilla.wire.names import spellings
 LOCKS_REMEMBERED: Final = 10_000
 HOLDS_REMEMBERED: Final = 16
 """Latest holds remembered for each lock."""
-
-_ENDS: Final = (ReleasedEvent, Expired, Forced)
 
 PAGE_MAX: Final = 1_000
 """Most leases on one page of a list."""
@@ -287,17 +285,17 @@ class HoldTimes:
     """
 
     def __init__(self) -> None:
-        self._held_ms: OrderedDict[str, deque[int]] = OrderedDict()
+        self._held_ms: OrderedDict[str, tuple[int, ...]] = OrderedDict()
 
     def on_events(self, _index: int, events: Sequence[Event]) -> None:
+        held_ms = self._held_ms
         for event in events:
-            if not isinstance(event, _ENDS):
-                continue
-            known = self._held_ms.pop(event.lock, None)
-            self._held_ms[event.lock] = known = known or deque(maxlen=HOLDS_REMEMBERED)
-            known.append(event.held_ms)
-            if len(self._held_ms) > LOCKS_REMEMBERED:
-                self._held_ms.popitem(last=False)
+            match event:
+                case ReleasedEvent() | Expired() | Forced():
+                    known = held_ms.pop(event.lock, ())
+                    held_ms[event.lock] = (*known[1 - HOLDS_REMEMBERED :], event.held_ms)
+        while len(held_ms) > LOCKS_REMEMBERED:
+            held_ms.popitem(last=False)
 
     def estimate_ms(self, found: Explanation) -> int | None:
         """Return the estimated time until the lock is granted; None when there is no estimate.

@@ -1,6 +1,6 @@
 """Losses to plant, from here and never in the product: counting must find each."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
@@ -37,13 +37,14 @@ def second_acknowledgement() -> AbstractContextManager[None]:
 
 def unwatched_event() -> AbstractContextManager[None]:
     """Encode every event, though nobody watches."""
-    original, frames = EventLog._append, Frames()
+    original, frames = EventLog._applied, Frames()
 
-    def append(self: EventLog, event: Event) -> None:
-        original(self, event)
-        frames.of(event)
+    def applied(self: EventLog, index: int, events: Sequence[Event]) -> None:
+        original(self, index, events)
+        for event in events:
+            frames.of(event)
 
-    return replaced(EventLog, _append=append)
+    return replaced(EventLog, _applied=applied)
 
 
 LOSSES: dict[Callable[[], AbstractContextManager[None]], tuple[str, str]] = {

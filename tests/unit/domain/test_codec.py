@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
+from msgspec.structs import replace
 
 from gorilla.domain import codec, limits
 from gorilla.domain.codec import MalformedEntryError, UnknownVersionError
@@ -10,13 +11,17 @@ from gorilla.domain.commands import (
     ENTRY_VERSION,
     Acquire,
     Batch,
+    Claim,
     Command,
     Entry,
+    Once,
     Release,
+    ReleaseFailed,
     Renew,
     Stamp,
 )
 from gorilla.domain.table import LockTable
+from gorilla.domain.validation import is_plain_batch
 from tests.support.domain.builders import acquire, batch, over_the_wire, release, reloaded, renew
 from tests.support.selection import examples
 
@@ -182,6 +187,7 @@ def test_an_entry_of_another_version_says_so_whatever_its_shape(fields: list):
 )
 def test_commands_within_the_limits_are_valid(command: Command):
     assert codec.validate_batch(batch((1, command), origin="n" * 128)) is None
+    assert is_plain_batch(codec.encode_batch(batch((1, command), origin="n" * 128)))
 
 
 @pytest.mark.parametrize(
@@ -201,6 +207,17 @@ def test_commands_within_the_limits_are_valid(command: Command):
             acquire(ttl_ms=limits.TTL_MS_MAX + 1),
             f"ttl_ms must be between 1 and {limits.TTL_MS_MAX}",
         ),
+        (replace(acquire(), slots=-1), f"slots must be between 0 and {limits.SLOTS_MAX}"),
+        (
+            replace(acquire(), wait_ms=limits.WAIT_MS_MAX + 1),
+            f"wait_ms must be between 0 and {limits.WAIT_MS_MAX}",
+        ),
+        (replace(acquire(), session="x" * 65), "session must have 1 to 64 characters"),
+        (replace(acquire(), reason="x" * 256), "reason must have 0 to 255 characters"),
+        (Claim(1, ""), "secret must have 1 to 64 characters"),
+        (Once("", b"f", release()), "key must have 1 to 255 characters"),
+        (Once("k", b"", release()), "fingerprint must have 1 to 32 bytes"),
+        (Once("k", b"f", release(lock="")), "lock must have 1 to 255 characters"),
         (release(lock=""), "lock must have 1 to 255 characters"),
         (release(secret="x" * 65), "secret must have 1 to 64 characters"),
         (renew(new_secret=""), "new_secret must have 1 to 64 characters"),
@@ -212,6 +229,7 @@ def test_a_command_beyond_a_limit_is_named_with_it(command: Command, fault: str)
     asked = batch((1, release()), (2, command))
 
     assert codec.validate_batch(asked) == f"command 2: {fault}"
+    assert not is_plain_batch(codec.encode_batch(asked))
 
 
 @pytest.mark.parametrize(
@@ -228,3 +246,12 @@ def test_a_command_beyond_a_limit_is_named_with_it(command: Command, fault: str)
 )
 def test_a_batch_beyond_a_limit_says_which(asked: Batch, fault: str):
     assert codec.validate_batch(asked) == fault
+    assert not is_plain_batch(codec.encode_batch(asked))
+
+
+def test_only_commands_of_the_first_cluster_version_are_plain():
+    later = ReleaseFailed("db", "s1")
+
+    assert not is_plain_batch(codec.encode_batch(batch((1, later))))
+    assert not is_plain_batch(codec.encode_batch(batch((1, Once("k", b"f", later)))))
+    assert not is_plain_batch(codec.encode_batch(batch((1, release()))) + b"\0")

@@ -17,7 +17,8 @@ def lease(token: int, expires_at_ms: int) -> Lease:
 
 def drained(index: ExpiryIndex, now_ms: int) -> list[Lease]:
     due = []
-    while (first := index.pop_due(now_ms)) is not None:
+    while (first := index.first_due(now_ms)) is not None:
+        index.remove(first)
         due.append(first)
     return due
 

@@ -64,7 +64,7 @@ def test_places_are_those_that_counting_gives(
 
 def test_a_long_queue_is_walked_once_for_all_who_ask_and_leave() -> None:
     waiters = Waiters(waiter(ticket, f"o{ticket}") for ticket in range(LONG))
-    queue = waiters._queues["db"] = Counted(waiters.queue("db"))
+    queue = waiters.queues["db"] = Counted(waiters.queue("db"))
 
     for number in range(ASKED):
         assert waiters.first_of("db", "newcomer") is None

@@ -17,14 +17,18 @@ from tests.support.sim.planted.queues import frozen_without
 def extension_not_told() -> AbstractContextManager[None]:
     """Say nothing of a lease that is extended."""
 
-    def record(self: Any, event: Event) -> None:
-        if isinstance(event, Extended):
-            self.event_counter -= 1
-        else:
-            original(self, event)
+    def begin(self: Any, *given: Any) -> None:
+        def record(event: Event) -> None:
+            if isinstance(event, Extended):
+                self.event_counter -= 1
+            else:
+                self.events.append(event)
 
-    original = WorkingState.record
-    return replaced(WorkingState, record=record)
+        original(self, *given)
+        self.record = record
+
+    original = WorkingState.__init__
+    return replaced(WorkingState, __init__=begin)
 
 
 def end_in_a_session_told_twice() -> AbstractContextManager[None]:
@@ -67,12 +71,14 @@ def state_not_taken_over() -> AbstractContextManager[None]:
 def events_numbered_by_node() -> AbstractContextManager[None]:
     """Count events from the start of each process on."""
 
-    def applied(self: Any, _index: int, events: Sequence[Event]) -> None:
-        self._take(replace(event, number=self._last + n) for n, event in enumerate(events, 1))
+    def applied(self: Any, index: int, events: Sequence[Event]) -> None:
+        numbered = enumerate(events, self._last + 1)
+        original(self, index, [replace(event, number=number) for number, event in numbered])
 
     def reload(_self: Any) -> None:
         pass
 
+    original = EventLog._applied
     return replaced(EventLog, _applied=applied, _reload=reload)
 
 
