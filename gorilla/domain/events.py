@@ -45,7 +45,7 @@ class WaitEndReason(StrEnum):
     SESSION_ENDED = "session_ended"
     """The session that it waited in was ended, or ran out."""
     REFUSED = "refused"
-    """Its turn came, and a policy or a bound refused the grant."""
+    """Its turn came, and a policy or a bound refused the grant; or its label was done."""
 
 
 class Acquired(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
@@ -207,6 +207,60 @@ class GapLifted(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):
     reason: str
 
 
+class AcquiredOnce(Acquired, frozen=True, tag=40, gc=False):
+    """A new lease for a label. A field of :class:`Acquired` would change the bytes of every one."""
+
+    label: str = ""
+
+
+class Finished(ReleasedEvent, frozen=True, tag=41, gc=False):
+    """A holder released a lease, and said how its work ended."""
+
+    succeeded: bool = False
+    exit_code: int | None = None
+    signal: str = ""
+    label: str = ""
+
+
+class CheckpointSaved(msgspec.Struct, frozen=True, array_like=True, tag=42, gc=False):
+    """A holder saved the checkpoint of its lock."""
+
+    number: int
+    now_ms: int
+    wall_ms: int
+    lock: str
+    holder: str
+    fencing_token: int
+    size: int
+    """Bytes of the value; 0: it was removed."""
+
+
+class CheckpointDeleted(msgspec.Struct, frozen=True, array_like=True, tag=43, gc=False):
+    """An operator deleted the checkpoint that ``holder`` had saved."""
+
+    number: int
+    now_ms: int
+    wall_ms: int
+    lock: str
+    holder: str
+    by: str
+    reason: str
+
+
+class LabelForgotten(msgspec.Struct, frozen=True, array_like=True, tag=44, gc=False):
+    """A lock forgot its runs for a label, the last of which was that of ``holder``."""
+
+    number: int
+    now_ms: int
+    wall_ms: int
+    lock: str
+    holder: str
+    label: str
+    """Empty: for all labels."""
+    by: str
+    reason: str
+
+
 LockEvent = (
     Acquired
     | Extended
@@ -217,6 +271,11 @@ LockEvent = (
     | LeftEvent
     | ReleaseAsked
     | GapLifted
+    | AcquiredOnce
+    | Finished
+    | CheckpointSaved
+    | CheckpointDeleted
+    | LabelForgotten
 )
 """An event of one lock and one owner (``lock``, ``holder``)."""
 

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 import msgspec
-from sqlalchemy import TextClause, func, insert, select, text, update
+from sqlalchemy import TextClause, case, func, insert, select, text, update
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
@@ -42,7 +42,8 @@ ends it."""
 
 _CALL_TIMEOUT_S: Final = 30.0
 _ENCODING: Final = "gorilla_encoding"
-_HAS_IDENTITY: Final = "gorilla_has_identity"
+_REVISION: Final = "gorilla_revision"
+_AUDIT_REVISION: Final = 3
 
 
 _GRANTED: Final = (
@@ -79,11 +80,16 @@ class _HoldStatements:
 
     """
 
-    def __init__(self, *, has_identity: bool) -> None:
-        sent = SentRows(history_search.hold_columns(has_identity=has_identity))
+    def __init__(self, revision: int) -> None:
+        sent = SentRows(history_search.hold_columns(revision))
+        # Not every event or lease tells these, so what is known of them stays.
+        added = [name for name in sent.names if name in history_search.ADDED_IN]
         counted, uncounted = sent.select(), sent.select(extensions="NULL")
         replace = "ON CONFLICT (cluster_id, fencing_token) DO UPDATE SET " + ", ".join(
-            f"{name} = EXCLUDED.{name}" for name in sent.names
+            f"{name} = COALESCE(EXCLUDED.{name}, history_holds.{name})"
+            if name in added
+            else f"{name} = EXCLUDED.{name}"
+            for name in sent.names
         )
         count_new = (
             "RETURNING (xmax = 0) AS is_new) SELECT count(*) FILTER (WHERE is_new) FROM added"
@@ -96,7 +102,7 @@ class _HoldStatements:
             f"WITH added AS (INSERT INTO history_holds {uncounted} FROM {sent.source}"
             f" {replace} WHERE history_holds.ended_at IS NULL {count_new}"
         )
-        kept = " identity = COALESCE(h.identity, r.identity)," if has_identity else ""
+        kept = "".join(f" {name} = COALESCE({sent.values[name]}, h.{name})," for name in added)
         self.change = text(
             f"WITH sent AS MATERIALIZED (SELECT * FROM {sent.source}),"  # noqa: S608
             " changed AS (UPDATE history_holds AS h SET"
@@ -119,8 +125,8 @@ class _HoldStatements:
         )
 
 
-_HOLD_STATEMENTS: Final = {has: _HoldStatements(has_identity=has) for has in (False, True)}
-"""By whether the tables have the identities of holders: those of 0.1.0 do not."""
+_HOLD_STATEMENTS: Final = {revision: _HoldStatements(revision) for revision in (2, 3, 4)}
+"""By the revision of the tables."""
 
 
 class PostgresHistory(Database):
@@ -228,7 +234,7 @@ class PostgresHistory(Database):
             state = await _lock_cursor(connection, writer)
             if state.number != after or state.term > writer.term or state.unsettled_ms is None:
                 return state
-            statements = _HOLD_STATEMENTS[connection.info[_HAS_IDENTITY]]
+            statements = _HOLD_STATEMENTS[connection.info[_REVISION]]
             added = await _send(connection, statements.seen, writer, seen)
             if lost:
                 values = {
@@ -260,16 +266,14 @@ class PostgresHistory(Database):
             )
             left = rows_max - holds - waits
             left -= await history_pruning.prune_others(connection, writer.cluster_id, keep, left)
-            if left and connection.info[_HAS_IDENTITY]:
+            if left and connection.info[_REVISION] >= _AUDIT_REVISION:
                 left -= await history_pruning.prune_audit(connection, writer.cluster_id, keep, left)
             return rows_max - left
 
     async def find(self, cluster_id: str, query: HistoryQuery) -> HistoryPage:
         async with self.transaction(FIND_TIMEOUT_MS) as connection:
-            encoding, has_identity = encoding_of(connection), connection.info[_HAS_IDENTITY]
-            return await history_search.find(
-                connection, cluster_id, query, encoding, has_identity=has_identity
-            )
+            encoding, revision = encoding_of(connection), connection.info[_REVISION]
+            return await history_search.find(connection, cluster_id, query, encoding, revision)
 
     @asynccontextmanager
     async def transaction(self, statement_ms: int) -> AsyncIterator[AsyncConnection]:
@@ -284,11 +288,15 @@ class PostgresHistory(Database):
                 idle_in_transaction_session_timeout=IDLE_TIMEOUT_MS,
                 jit="off",  # compiling a condition on many prefixes takes longer than the query
             )
-            # Created together with the column for identities.
-            is_there = func.to_regclass("history_audit").is_not(None).label("has_identity")
-            begun = (await connection.execute(limits.add_columns(is_there))).one()
+            # Each revision that added columns also created a table.
+            revision = case(
+                (func.to_regclass("clusters").is_not(None), 4),
+                (func.to_regclass("history_audit").is_not(None), _AUDIT_REVISION),
+                else_=2,
+            )
+            begun = (await connection.execute(limits.add_columns(revision.label("revision")))).one()
             connection.info[_ENCODING] = begun.encoding
-            connection.info[_HAS_IDENTITY] = begun.has_identity
+            connection.info[_REVISION] = begun.revision
             yield connection
 
 
@@ -324,7 +332,7 @@ async def _apply_holds(
     """Write the changes of holds; return the number of new rows."""
     granted = [hold for hold in holds if hold.is_grant_known]
     others = [hold for hold in holds if not hold.is_grant_known]
-    statements = _HOLD_STATEMENTS[connection.info[_HAS_IDENTITY]]
+    statements = _HOLD_STATEMENTS[connection.info[_REVISION]]
     added = await _send(connection, statements.add, writer, granted)
     is_settled = state.unsettled_ms is None
     return added + await _send(connection, statements.change, writer, others, settled=is_settled)

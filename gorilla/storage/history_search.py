@@ -56,6 +56,12 @@ ANCESTORS_MAX: Final = 8
 FEW: Final = 5_000
 """Rows under all prefixes together from which on they are not found one by one."""
 
+ADDED_IN: Final = {
+    "identity": 3,
+    **dict.fromkeys(("outcome", "exit_code", "signal", "once_for", "checkpoint_at"), 4),
+}
+"""The revisions that added columns of holds. Until the migration, a node writes the others."""
+
 _SURROGATES: Final = range(0xD800, 0xE000)
 
 
@@ -66,9 +72,9 @@ class _Part(msgspec.Struct, frozen=True):
     """The time when the cluster restored from it began; 0 for the first part."""
 
 
-def hold_columns(*, has_identity: bool) -> "list[Column[Any]]":
-    """Return the columns of holds; the table of 0.1.0 has none for the identity."""
-    return [one for one in holds.c if has_identity or one.name != "identity"]
+def hold_columns(revision: int) -> "list[Column[Any]]":
+    """Return the columns that holds have at a revision of the tables."""
+    return [one for one in holds.c if ADDED_IN.get(one.name, 0) <= revision]
 
 
 async def read_state(
@@ -87,19 +93,20 @@ async def find(
     cluster_id: str,
     query: HistoryQuery,
     encoding: str,
-    *,
-    has_identity: bool,
+    revision: int,
 ) -> HistoryPage:
-    """Answer a query; ``has_identity`` is as in :func:`hold_columns`."""
+    """Answer a query; ``revision`` is as in :func:`hold_columns`."""
     lineage = await _lineage(connection, cluster_id)
     if not lineage:
         return HistoryPage(state=None, entries=(), has_more=False, gaps=(), began_ms=None)
     entries: tuple[Hold, ...] | tuple[EndedWait, ...]
-    if query.kind is EntryKind.WAIT:
+    if query.outcome and (query.kind is EntryKind.WAIT or revision < ADDED_IN["outcome"]):
+        rows, entries = [], ()
+    elif query.kind is EntryKind.WAIT:
         rows = await _rows(connection, waits, lineage, query, encoding, waits.c)
         entries = tuple(as_record(EndedWait, row, encoding) for row in rows[: query.limit])
     else:
-        columns = hold_columns(has_identity=has_identity)
+        columns = hold_columns(revision)
         rows = await _rows(connection, holds, lineage, query, encoding, columns)
         parts = {part.cluster_id: part for part in lineage}
         found = (as_record(Hold, row, encoding) for row in rows[: query.limit])
@@ -253,6 +260,8 @@ def _matching(table: Table, query: HistoryQuery, encoding: str) -> "list[ColumnE
         conditions.append(table.c.owner == writable(query.owner, encoding))
     if query.ended_by is not None and table is holds:
         conditions.append(holds.c.ended_by == query.ended_by.value)
+    if query.outcome is not None:
+        conditions.append(holds.c.outcome == query.outcome)
     return conditions
 
 

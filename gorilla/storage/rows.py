@@ -47,26 +47,27 @@ class SentRows:
 
     Attributes:
         names: The columns to write, after ``cluster_id``.
+        values: The SQL for the value of each.
         source: The sent rows as a table ``r``, with the fields of their records.
 
     """
 
     def __init__(self, columns: "Iterable[Column[Any]]") -> None:
-        self._values: dict[str, str] = {}
+        self.values: dict[str, str] = {}
         fields = []
         for column in columns:
             if column.name == "cluster_id":
                 continue
             field, is_time = f'"{_field_of(column.name)}"', isinstance(column.type, DateTime)
             value = f"to_timestamp(r.{field} / 1000.0)" if is_time else f"r.{field}"
-            self._values[column.name] = value
+            self.values[column.name] = value
             fields.append(f"{field} {'BIGINT' if is_time else column.type}")
-        self.names = tuple(self._values)
+        self.names = tuple(self.values)
         self.source = f"jsonb_to_recordset(CAST(:rows AS jsonb)) AS r({', '.join(fields)})"
 
     def select(self, **instead: str) -> str:
         """Return what follows ``INSERT INTO table``, up to ``FROM``; a column may get other SQL."""
-        values = ", ".join((self._values | instead).values())
+        values = ", ".join((self.values | instead).values())
         return f"(cluster_id, {', '.join(self.names)}) SELECT :cluster, {values}"
 
 

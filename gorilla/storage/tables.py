@@ -144,6 +144,11 @@ history_holds = Table(
     Column("held_ms", BigInteger),
     Column("last_seen_at", DateTime(timezone=True)),
     Column("identity", Text),
+    Column("outcome", Text),
+    Column("exit_code", BigInteger),
+    Column("signal", Text),
+    Column("once_for", Text),
+    Column("checkpoint_at", DateTime(timezone=True)),
     CheckConstraint("(ended_at IS NULL) = (ended_by IS NULL)", name="ended"),
     # No index contains the end of a hold, so writing it changes only the row itself.
     Index(None, "cluster_id", "resource", "granted_at", "fencing_token", postgresql_ops=_BYTEWISE),

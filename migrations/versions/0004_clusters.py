@@ -1,7 +1,7 @@
-"""The names of clusters, and indexes that find a prefix under every collation.
+"""The names of clusters, how the work of holds ended, and indexes that find every prefix.
 
-Revision: 0004, after 0003. Adds a table, and replaces two indexes by ones that serve the same
-queries, so the previous release runs on it as before.
+Revision: 0004, after 0003. Adds a table and columns that may be null, and replaces two indexes by
+ones that serve the same queries, so the previous release runs on it as before.
 """
 
 import sqlalchemy as sa
@@ -17,6 +17,14 @@ _INDEXES = {
     "history_waits": ["cluster_id", "resource", "began_at", "number"],
 }
 
+_HOLD_COLUMNS = {
+    "outcome": sa.Text(),
+    "exit_code": sa.BigInteger(),
+    "signal": sa.Text(),
+    "once_for": sa.Text(),
+    "checkpoint_at": sa.DateTime(timezone=True),
+}
+
 
 def upgrade() -> None:
     op.create_table(
@@ -26,10 +34,14 @@ def upgrade() -> None:
         sa.PrimaryKeyConstraint("cluster_id", name="clusters_pkey"),
     )
     _replace_indexes({"resource": "text_pattern_ops"})
+    for name, kind in _HOLD_COLUMNS.items():
+        op.add_column("history_holds", sa.Column(name, kind))
 
 
 def downgrade() -> None:
     _replace_indexes({})
+    for name in _HOLD_COLUMNS:
+        op.drop_column("history_holds", name)
     op.drop_table("clusters")
 
 

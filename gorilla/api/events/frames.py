@@ -11,12 +11,17 @@ from gorilla.api.presentation import link_body, requester
 from gorilla.api.visibility import visible
 from gorilla.domain.events import (
     Acquired,
+    AcquiredOnce,
+    CheckpointDeleted,
+    CheckpointSaved,
     Event,
     Expired,
     Extended,
+    Finished,
     Forced,
     GapLifted,
     HoldRecord,
+    LabelForgotten,
     LeftEvent,
     LockEvent,
     MembersChanged,
@@ -27,6 +32,8 @@ from gorilla.domain.events import (
 from gorilla.domain.holders import owner_of
 from gorilla.wire.events import (
     AcquiredEventBody,
+    CheckpointDeletedEventBody,
+    CheckpointSavedEventBody,
     EventBody,
     ExpiredEventBody,
     ExtendedEventBody,
@@ -34,6 +41,7 @@ from gorilla.wire.events import (
     GapEventBody,
     GapLiftedEventBody,
     HeldBody,
+    LabelForgottenEventBody,
     LeftEventBody,
     MemberEventBody,
     PositionEventBody,
@@ -58,6 +66,11 @@ TYPES: Final[dict[type[msgspec.Struct], str]] = {
     LeftEvent: "left",
     ReleaseAsked: "release_requested",
     GapLifted: "gap_lifted",
+    AcquiredOnce: "acquired",
+    Finished: "released",
+    CheckpointSaved: "checkpoint_saved",
+    CheckpointDeleted: "checkpoint_deleted",
+    LabelForgotten: "label_forgotten",
     MembersChanged: "member",
 }
 """Names of the lock table's events in the stream."""
@@ -178,7 +191,20 @@ def event_body(event: Event) -> EventBody:
     if isinstance(event, GapLifted):
         common = {**_common(event), "owner": requester(event.holder)}
         return GapLiftedEventBody(**common, reason=event.reason)
+    if isinstance(event, CheckpointSaved | CheckpointDeleted | LabelForgotten):
+        return _result_body(event)
     return _hold_body(event)
+
+
+def _result_body(event: CheckpointSaved | CheckpointDeleted | LabelForgotten) -> EventBody:
+    common = _common(event)
+    if isinstance(event, CheckpointSaved):
+        token = event.fencing_token
+        return CheckpointSavedEventBody(**common, fencing_token=token, size=event.size)
+    common |= {"by": event.by or UNSET, "reason": event.reason or UNSET}
+    if isinstance(event, CheckpointDeleted):
+        return CheckpointDeletedEventBody(**common)
+    return LabelForgottenEventBody(**common, once_for=event.label or UNSET)
 
 
 def _wait_body(event: QueuedEvent | LeftEvent) -> EventBody:
@@ -228,10 +254,20 @@ def _hold_body(
                 session=event.session or UNSET,
                 waited=seconds(event.waited_ms),
                 ticket=event.ticket or UNSET,
+                once_for=event.label if isinstance(event, AcquiredOnce) else UNSET,
                 reason=event.reason or UNSET,
             )
         case Extended():
             return ExtendedEventBody(**common, **_until(event))
+        case Finished():
+            return ReleasedEventBody(
+                **common,
+                held=seconds(event.held_ms),
+                outcome="succeeded" if event.succeeded else "failed",
+                exit_code=UNSET if event.exit_code is None else event.exit_code,
+                signal=event.signal or UNSET,
+                once_for=event.label or UNSET,
+            )
         case ReleasedEvent() | Expired():
             shape = ReleasedEventBody if isinstance(event, ReleasedEvent) else ExpiredEventBody
             return shape(**common, held=seconds(event.held_ms), session=event.session or UNSET)

@@ -35,6 +35,7 @@ from gorilla.wire.history import (
     cursor_of,
 )
 from gorilla.wire.problems import ProblemCode as Code
+from gorilla.wire.results import FAILED, SUCCEEDED
 from gorilla.wire.times import seconds, timestamp
 
 _NO: Final = "no"
@@ -56,6 +57,7 @@ async def _query_of(call: Call) -> HistoryQuery:
         at_ms=call.parameter("at"),
         is_ended=None if ended is None else ended != _NO,
         ended_by=None if ended in {None, _NO, _YES} else EndedBy(ended),
+        outcome=call.parameter("outcome"),
         limit=call.parameter("limit"),
         before=call.parameter("cursor"),
     )
@@ -89,6 +91,9 @@ class HistoryRoutes(Routes):
                 "no: what has not ended. yes: what has ended. Any other value: what ended in this "
                 "way.",
                 _ENDED,
+            ),
+            choice_parameter(
+                "outcome", "Only holds that were released with this outcome.", (SUCCEEDED, FAILED)
             ),
             choice_parameter(
                 "kind",
@@ -166,6 +171,12 @@ def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
         ended_by=None if hold.ended_by is None else hold.ended_by.value,
         end_reason=hold.end_reason or UNSET,
         forced_by=hold.forced_by or UNSET,
+        outcome=hold.outcome or UNSET,
+        exit_code=UNSET if hold.exit_code is None else hold.exit_code,
+        signal=hold.signal or UNSET,
+        once_for=hold.once_for or UNSET,
+        checkpoint_saved_at=_optional(hold.checkpoint_ms) or UNSET,
+        checkpoint_saved_at_ms=hold.checkpoint_ms or UNSET,
         held=UNSET if hold.held_ms is None else seconds(hold.held_ms),
         last_seen_at=UNSET if seen_ms is None else timestamp(seen_ms),
         last_seen_at_ms=UNSET if seen_ms is None else seen_ms,

@@ -7,17 +7,22 @@ history needs only its *cursor* to go on: the number of the last event that is i
 
 from collections.abc import Sequence
 from enum import StrEnum
-from typing import Final, Protocol
+from typing import Final, Literal, Protocol
 
 import msgspec
 
 from gorilla.domain.events import (
     Acquired,
+    AcquiredOnce,
+    CheckpointDeleted,
+    CheckpointSaved,
     Event,
     Expired,
     Extended,
+    Finished,
     Forced,
     GapLifted,
+    LabelForgotten,
     LeftEvent,
     MembersChanged,
     QueuedEvent,
@@ -37,6 +42,9 @@ SESSION_RAN_OUT: Final = "its session ran out"
 GAP_LIFTED: Final = "lifted the gap of its policy"
 
 _End = ReleasedEvent | Expired | Forced
+
+
+WorkOutcome = Literal["succeeded", "failed"]
 
 
 class EndedBy(StrEnum):
@@ -81,6 +89,13 @@ class Hold(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The time for which it was held, in cluster time."""
     last_seen_ms: int | None = None
     """If the end is unknown: the latest time at which it is known to have been held."""
+    outcome: WorkOutcome | None = None
+    """How its holder said that the work ended, as are the next two."""
+    exit_code: int | None = None
+    signal: str | None = None
+    once_for: str | None = None
+    checkpoint_ms: int | None = None
+    """When it last saved a checkpoint."""
 
     def place(self) -> tuple[int, int]:
         """Return its sort key in the history; the newest record has the largest."""
@@ -197,6 +212,7 @@ class HistoryQuery(msgspec.Struct, frozen=True, kw_only=True):
     """Only records in progress at that instant: begun, and not ended."""
     is_ended: bool | None = None
     ended_by: EndedBy | None = None
+    outcome: WorkOutcome | None = None
     limit: int = 100
     before: tuple[int, int] | None = None
     """Only records after this place: :meth:`Hold.place` or :meth:`EndedWait.place`."""
@@ -315,7 +331,15 @@ def fold(events: Sequence[Event]) -> HistoryChanges:
                 waits.append(_wait_end(event))
             case GapLifted():
                 holds[event.fencing_token] = _lifted(event)
-            case QueuedEvent() | ReleaseAsked() | MembersChanged():
+            case CheckpointSaved():
+                _earlier_hold(holds, event, event.wall_ms).checkpoint_ms = event.wall_ms
+            case (
+                QueuedEvent()
+                | ReleaseAsked()
+                | MembersChanged()
+                | CheckpointDeleted()
+                | LabelForgotten()
+            ):
                 continue
     return HistoryChanges(
         last_number=events[-1].number,
@@ -363,6 +387,7 @@ def _grant(event: Acquired) -> Hold:
         reason=_storable(event.reason),
         until_ms=_until_ms(event),
         extensions=0,
+        once_for=_storable(event.label) if type(event) is AcquiredOnce else None,
     )
 
 
@@ -397,6 +422,10 @@ def _end(hold: Hold, event: _End) -> None:
     # Two leaders' wall clocks may differ; nothing ends before it began.
     hold.ended_ms = max(event.wall_ms, hold.granted_ms)
     hold.held_ms = event.held_ms
+    if type(event) is Finished:
+        hold.outcome = "succeeded" if event.succeeded else "failed"
+        hold.exit_code, hold.signal = event.exit_code, _storable(event.signal) or None
+        hold.once_for = _storable(event.label) or None
     if isinstance(event, Forced):
         hold.ended_by = EndedBy.FORCED
         hold.end_reason, hold.forced_by = _storable(event.reason), _storable(event.by)
@@ -409,7 +438,9 @@ def _end(hold: Hold, event: _End) -> None:
         hold.ended_by = EndedBy.RELEASED if is_release else EndedBy.EXPIRED
 
 
-def _earlier_hold(holds: dict[int, Hold], event: Extended | _End, granted_ms: int) -> Hold:
+def _earlier_hold(
+    holds: dict[int, Hold], event: Extended | CheckpointSaved | _End, granted_ms: int
+) -> Hold:
     """Return the hold of an event; its grant may be in an earlier run of events."""
     hold = holds.get(event.fencing_token)
     if hold is None:

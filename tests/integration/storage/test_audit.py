@@ -146,6 +146,18 @@ async def test_a_database_of_the_last_release_goes_on_until_it_is_migrated(empty
     assert len(after) == 2
 
 
+async def test_tables_without_outcomes_are_written_and_have_no_hold_that_failed(empty_database):
+    migrating.upgrade(empty_database, "0003")
+    history = PostgresHistory(empty_database)
+    try:
+        holds = await written(history)
+        failed = await history.find("c1", HistoryQuery(outcome="failed"))
+    finally:
+        await history.close()
+
+    assert (len(holds), failed.entries) == (2, ())
+
+
 async def test_the_last_release_writes_into_the_migrated_database(database):
     # The statements of 0.1.0 name their columns.
     execute(

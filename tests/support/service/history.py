@@ -119,6 +119,7 @@ class MemoryHistory:
             known = self.holds.get(key)
             if known is None or known.ended_ms is None:
                 self.holds[key] = _held(claim.cluster_id, change, None)
+                self._replace(self.holds[key], **_results(known))
         for token in lost:
             hold = self.holds[claim.cluster_id, token]
             if hold.ended_ms is None:
@@ -209,6 +210,7 @@ class MemoryHistory:
             self.holds[cluster_id, change.fencing_token] = made
             return
         fields: dict[str, Any] = {} if is_settled else {"extensions": None}
+        fields |= _results(change)
         if not old.is_grant_known:
             fields["granted_ms"] = min(old.granted_ms, change.granted_ms)
         if change.extensions:
@@ -231,6 +233,12 @@ def _held(cluster_id: str, change: Hold, extensions: int | None) -> Hold:
     return msgspec.structs.replace(change, cluster_id=cluster_id, extensions=extensions)
 
 
+def _results(hold: Hold | None) -> dict[str, Any]:
+    """Return what is known of the work of a hold; nothing later makes it unknown."""
+    names = ("outcome", "exit_code", "signal", "once_for", "checkpoint_ms")
+    return {name: value for name in names if (value := getattr(hold, name, None)) is not None}
+
+
 def _fits(row: Hold | EndedWait, question: HistoryQuery) -> bool:
     began_ms, ended_ms = row.place()[0], row.ended_ms
     at_ms = question.at_ms
@@ -246,5 +254,6 @@ def _fits(row: Hold | EndedWait, question: HistoryQuery) -> bool:
         and (at_ms is None or (began_ms <= at_ms and (ended_ms is None or ended_ms > at_ms)))
         and question.is_ended in {None, ended_ms is not None}
         and question.ended_by in {None, by}
+        and question.outcome in {None, getattr(row, "outcome", None)}
         and (question.before is None or row.place() < question.before)
     )

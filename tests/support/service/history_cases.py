@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from gorilla.domain.events import Event, WaitEndReason
+from gorilla.domain.events import AcquiredOnce, CheckpointSaved, Event, Finished, WaitEndReason
 from gorilla.service.history.records import (
     EndedBy,
     EntryKind,
@@ -82,6 +82,35 @@ async def a_hold_is_one_row_from_its_grant_to_its_end(history: History) -> None:
     assert (hold.slots, hold.session, hold.waited_ms, hold.reason) == (3, 4, 250, "backup")
     assert (hold.until_ms, hold.extensions) == (at(3) + 90_000, 2)
     assert (hold.ended_by, hold.end_reason, hold.forced_by) == (EndedBy.RELEASED, None, None)
+
+
+@case
+async def a_hold_has_its_label_its_last_checkpoint_and_its_outcome(history: History) -> None:
+    def head(number: int, token: int) -> tuple[int, int, int, str, str, int]:
+        return (number, number * 10, at(number), "db", "anna", token)
+
+    await begun(history)
+    for event in (
+        AcquiredOnce(*head(1, 1), 30_000, label="monday"),
+        CheckpointSaved(*head(2, 1), 7),
+        CheckpointSaved(*head(3, 1), 7),
+        Finished(*head(4, 1), 30, exit_code=2**32 - 1, signal="SIGTERM", label="monday"),
+        AcquiredOnce(*head(5, 2), 30_000, label="monday"),
+        Finished(*head(6, 2), 10, succeeded=True, exit_code=0, label="monday"),
+        AcquiredOnce(*head(7, 3), 30_000, label="tuesday"),
+    ):
+        await history.append(ONE, event.number - 1, fold([event]))
+
+    assert [
+        (one.once_for, one.outcome, one.exit_code, one.signal, one.checkpoint_ms)
+        for one in await holds(history)
+    ] == [
+        ("tuesday", None, None, None, None),
+        ("monday", "succeeded", 0, None, None),
+        ("monday", "failed", 2**32 - 1, "SIGTERM", at(3)),
+    ]
+    assert [one.fencing_token for one in await holds(history, outcome="failed")] == [1]
+    assert (await found(history, kind=EntryKind.WAIT, outcome="failed")).entries == ()
 
 
 @case

@@ -304,7 +304,7 @@ HOLD = (7, 5_000, 1_700_000_000_123, "db", "ann")
 
 def test_every_event_of_the_table_has_a_name_a_shape_and_can_be_filtered_by_it():
     assert set(TYPES) == set(domain.Event.__args__)
-    assert list(TYPES.values()) == list(EVENT_BODIES)
+    assert set(TYPES.values()) == set(EVENT_BODIES)
     for name, body in STREAM_BODIES.items():
         assert body.__struct_config__.tag == name
 
