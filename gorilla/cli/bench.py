@@ -268,7 +268,7 @@ async def _value(requester: Requester, call: Call[T]) -> T:
     A cluster keeps these for eleven minutes, and those of a load would leave no room for the keys
     of other clients.
     """
-    return await requester.value(replace(call, key=None))
+    return await requester.value(msgspec.structs.replace(call, key=None))
 
 
 # -- the load: the same coroutines run with asyncio if aiohttp is installed, else in threads

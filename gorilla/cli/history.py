@@ -19,7 +19,8 @@ from gorilla.cli.options import (
 )
 from gorilla.cli.terminal.instants import INSTANT, Moment, format_instant
 from gorilla.cli.terminal.tables import Cell, Column, Styled, joined
-from gorilla.cli.terminal.times import duration, shown, wire_time
+from gorilla.cli.terminal.times import shown, wire_time
+from gorilla.durations import duration
 from gorilla.wire.history import HistoryBody, HistoryGapBody, HoldEntryBody, WaitEntryBody
 from gorilla.wire.incidents import IncidentBody, IncidentsBody
 from gorilla.wire.lock_requests import SHARED

@@ -20,8 +20,9 @@ from gorilla.cli.options import (
 )
 from gorilla.cli.terminal.notices import is_lowered
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
-from gorilla.cli.terminal.times import duration, shown
+from gorilla.cli.terminal.times import shown
 from gorilla.client.errors import SessionNotFound, Unavailable
+from gorilla.durations import duration
 from gorilla.wire.sessions import SessionBody, SessionStateBody
 
 SESSION_VARIABLE: Final = "GORILLA_SESSION"

@@ -1,7 +1,8 @@
 """The Python client: locks, sessions, elections and everything else that the API serves.
 
 ``Client`` blocks, ``AsyncClient`` is for asyncio; they are two faces of one logic.
-``AsyncClient`` needs aiohttp (the extra ``async``); it and its types are loaded on first use.
+``AsyncClient`` needs aiohttp (the extra ``async``). Every name is loaded on first use, so that a
+program starts as fast as it can.
 
 What can be imported from here is public, with every type that a client returns. The modules below
 this package are not.
@@ -11,127 +12,13 @@ import importlib
 from typing import TYPE_CHECKING
 
 from gorilla import keep_old_names
-from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots, Tokens
-from gorilla.client._sync.calls import Events
-from gorilla.client._sync.client import Client
-from gorilla.client._sync.factory import HeldSession, Session as Session
-from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock as Lock
-from gorilla.client.calls.options import AcquireOptions, ChangeOptions, Grant, HistoryQuery, Rules
-from gorilla.client.core.lock import AsyncLockOptions, LockOptions
-from gorilla.client.errors import (
-    AlreadyHeld,
-    ChangeRefused,
-    ClosedError,
-    Conflict,
-    CoolingDown,
-    Deadlock,
-    Forbidden,
-    ForkedError,
-    GorillaError,
-    IdempotencyConflict,
-    InvalidRequest,
-    LockHeld,
-    LockLost,
-    LockNotFound,
-    LossReason,
-    MemberNotFound,
-    ModeConflict,
-    NotFound,
-    NotOwner,
-    OutcomeUnknown,
-    PolicyRefused,
-    QuotaExceeded,
-    RateLimited,
-    Refusal,
-    RequestRefused,
-    ServerError,
-    SessionLost,
-    SessionNotFound,
-    TimeoutTooShort,
-    Unauthenticated,
-    Unavailable,
-    UnexpectedAnswer,
-    WaitReplaced,
-    WaitTimeout,
-)
-from gorilla.client.fencing import Admission, FencingGuard, OlderHolderActing, StaleFencingToken
-from gorilla.client.settings import ClientSettings
-from gorilla.wire.access import CallerBody, ConfiguredRuleBody, GrantBody, TokenBody, TokenListBody
-from gorilla.wire.bodies import (
-    HeldLockBody,
-    HolderBody,
-    LockBody,
-    LockStateBody,
-    ReleaseRequestBody,
-    WaiterBody,
-)
-from gorilla.wire.cluster import (
-    CertificateHealthBody,
-    CheckBody,
-    ClusterBody,
-    HealthBody,
-    HistoryHealthBody,
-    LeaderBody,
-    MemberBody,
-    ReadyBody,
-    SnapshotBody,
-    SnapshotHealthBody,
-    SnapshotListBody,
-)
-from gorilla.wire.events import (
-    AcquiredEventBody,
-    EventBody,
-    ExpiredEventBody,
-    ExtendedEventBody,
-    ForcedEventBody,
-    GapEventBody,
-    GapLiftedEventBody,
-    HeldBody,
-    LeftEventBody,
-    MemberEventBody,
-    PositionEventBody,
-    QueuedEventBody,
-    ReleasedEventBody,
-    ReleaseRequestedEventBody,
-    StreamBody,
-)
-from gorilla.wire.exposure import AccessHealthBody
-from gorilla.wire.findings import FindingBody, FindingsBody
-from gorilla.wire.history import (
-    CompleteUpToBody,
-    EntryBody,
-    HistoryBody,
-    HistoryGapBody,
-    HoldEntryBody,
-    WaitEntryBody,
-)
-from gorilla.wire.incidents import IncidentBody, IncidentsBody
-from gorilla.wire.lock_requests import AskedHoldersBody, GroupBody
-from gorilla.wire.lock_views import (
-    ExplainedHolderBody,
-    ExplanationBody,
-    FencingBody,
-    ForcedBody,
-    LinkBody,
-    ReleasedHoldBody,
-)
-from gorilla.wire.membership import ChangeReportBody, RosterMemberBody
-from gorilla.wire.overviews import OverviewBody, PrefixCountBody, SearchBody
-from gorilla.wire.policies import PolicyBody, PolicyListBody
-from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody, ProblemBody
-from gorilla.wire.problems import FieldError, ProblemCode
-from gorilla.wire.sessions import (
-    ListedSessionBody,
-    SessionBody,
-    SessionListBody,
-    SessionStateBody,
-    SessionWaitBody,
-)
 
 if TYPE_CHECKING:
     from gorilla.client._async.areas import (
+        AsyncCheckpoints,
         AsyncCluster,
         AsyncPolicies,
+        AsyncRuns,
         AsyncSessions,
         AsyncSnapshots,
         AsyncTokens,
@@ -140,6 +27,151 @@ if TYPE_CHECKING:
     from gorilla.client._async.client import AsyncClient
     from gorilla.client._async.factory import AsyncHeldSession, AsyncSession
     from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncLock
+    from gorilla.client._sync.areas import (
+        Checkpoints,
+        Cluster,
+        Policies,
+        Runs,
+        Sessions,
+        Snapshots,
+        Tokens,
+    )
+    from gorilla.client._sync.calls import Events
+    from gorilla.client._sync.client import Client
+    from gorilla.client._sync.factory import HeldSession, Session as Session
+    from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock as Lock
+    from gorilla.client.calls.options import (
+        AcquireOptions,
+        ChangeOptions,
+        Grant,
+        HistoryQuery,
+        ReleaseOptions,
+        Rules,
+    )
+    from gorilla.client.core.lock import AsyncLockOptions, LockOptions
+    from gorilla.client.errors import (
+        AlreadyDone,
+        AlreadyHeld,
+        ChangeRefused,
+        ClosedError,
+        Conflict,
+        CoolingDown,
+        Deadlock,
+        Forbidden,
+        ForkedError,
+        GorillaError,
+        IdempotencyConflict,
+        InvalidRequest,
+        LockHeld,
+        LockLost,
+        LockNotFound,
+        LossReason,
+        MemberNotFound,
+        ModeConflict,
+        NotFound,
+        NotOwner,
+        OutcomeUnknown,
+        PolicyRefused,
+        QuotaExceeded,
+        RateLimited,
+        Refusal,
+        RequestRefused,
+        ServerError,
+        SessionLost,
+        SessionNotFound,
+        TimeoutTooShort,
+        Unauthenticated,
+        Unavailable,
+        UnexpectedAnswer,
+        WaitReplaced,
+        WaitTimeout,
+    )
+    from gorilla.client.fencing import Admission, FencingGuard, OlderHolderActing, StaleFencingToken
+    from gorilla.client.settings import ClientSettings
+    from gorilla.wire.access import (
+        CallerBody,
+        ConfiguredRuleBody,
+        GrantBody,
+        TokenBody,
+        TokenListBody,
+    )
+    from gorilla.wire.bodies import (
+        CheckpointBody,
+        HeldLockBody,
+        HolderBody,
+        LockBody,
+        LockStateBody,
+        ReleaseRequestBody,
+        RunBody,
+        WaiterBody,
+    )
+    from gorilla.wire.cluster import (
+        CertificateHealthBody,
+        CheckBody,
+        ClusterBody,
+        HealthBody,
+        HistoryHealthBody,
+        LeaderBody,
+        MemberBody,
+        ReadyBody,
+        SnapshotBody,
+        SnapshotHealthBody,
+        SnapshotListBody,
+    )
+    from gorilla.wire.events import (
+        AcquiredEventBody,
+        CheckpointDeletedEventBody,
+        CheckpointSavedEventBody,
+        EventBody,
+        ExpiredEventBody,
+        ExtendedEventBody,
+        ForcedEventBody,
+        GapEventBody,
+        GapLiftedEventBody,
+        HeldBody,
+        LabelForgottenEventBody,
+        LeftEventBody,
+        MemberEventBody,
+        PositionEventBody,
+        QueuedEventBody,
+        ReleasedEventBody,
+        ReleaseRequestedEventBody,
+        StreamBody,
+    )
+    from gorilla.wire.exposure import AccessHealthBody
+    from gorilla.wire.findings import FindingBody, FindingsBody
+    from gorilla.wire.history import (
+        CompleteUpToBody,
+        EntryBody,
+        HistoryBody,
+        HistoryGapBody,
+        HoldEntryBody,
+        WaitEntryBody,
+    )
+    from gorilla.wire.incidents import IncidentBody, IncidentsBody
+    from gorilla.wire.lock_requests import AskedHoldersBody, GroupBody
+    from gorilla.wire.lock_views import (
+        ExplainedHolderBody,
+        ExplanationBody,
+        FencingBody,
+        ForcedBody,
+        LinkBody,
+        LockDelayBody,
+        ReleasedHoldBody,
+    )
+    from gorilla.wire.membership import ChangeReportBody, RosterMemberBody
+    from gorilla.wire.overviews import OverviewBody, PrefixCountBody, SearchBody
+    from gorilla.wire.policies import PolicyBody, PolicyListBody
+    from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody, ProblemBody
+    from gorilla.wire.problems import FieldError, ProblemCode
+    from gorilla.wire.results import RunsBody
+    from gorilla.wire.sessions import (
+        ListedSessionBody,
+        SessionBody,
+        SessionListBody,
+        SessionStateBody,
+        SessionWaitBody,
+    )
 
 # `Lock` and `Session` are public too, but `import *` must not replace those of threading or
 # SQLAlchemy in a program.
@@ -148,8 +180,10 @@ __all__ = [
     "AcquireOptions",
     "AcquiredEventBody",
     "Admission",
+    "AlreadyDone",
     "AlreadyHeld",
     "AskedHoldersBody",
+    "AsyncCheckpoints",
     "AsyncClient",
     "AsyncCluster",
     "AsyncEvents",
@@ -159,6 +193,7 @@ __all__ = [
     "AsyncLock",
     "AsyncLockOptions",
     "AsyncPolicies",
+    "AsyncRuns",
     "AsyncSession",
     "AsyncSessions",
     "AsyncSnapshots",
@@ -170,6 +205,10 @@ __all__ = [
     "ChangeRefused",
     "ChangeReportBody",
     "CheckBody",
+    "CheckpointBody",
+    "CheckpointDeletedEventBody",
+    "CheckpointSavedEventBody",
+    "Checkpoints",
     "Client",
     "ClientSettings",
     "ClosedError",
@@ -219,11 +258,13 @@ __all__ = [
     "IncidentBody",
     "IncidentsBody",
     "InvalidRequest",
+    "LabelForgottenEventBody",
     "LeaderBody",
     "LeftEventBody",
     "LinkBody",
     "ListedSessionBody",
     "LockBody",
+    "LockDelayBody",
     "LockHeld",
     "LockLost",
     "LockNotFound",
@@ -253,6 +294,7 @@ __all__ = [
     "RateLimited",
     "ReadyBody",
     "Refusal",
+    "ReleaseOptions",
     "ReleaseRequestBody",
     "ReleaseRequestedEventBody",
     "ReleasedEventBody",
@@ -260,6 +302,9 @@ __all__ = [
     "RequestRefused",
     "RosterMemberBody",
     "Rules",
+    "RunBody",
+    "Runs",
+    "RunsBody",
     "SearchBody",
     "ServerError",
     "SessionBody",
@@ -286,30 +331,86 @@ __all__ = [
     "WaitReplaced",
     "WaitTimeout",
     "WaiterBody",
+    "install_command",
 ]
 
-_ASYNC_MODULES = {
-    "AsyncClient": "client",
-    "AsyncCluster": "areas",
-    "AsyncEvents": "calls",
-    "AsyncHeldGroup": "locks",
-    "AsyncHeldLock": "locks",
-    "AsyncHeldSession": "factory",
-    "AsyncLock": "locks",
-    "AsyncPolicies": "areas",
-    "AsyncSession": "factory",
-    "AsyncSessions": "areas",
-    "AsyncSnapshots": "areas",
-    "AsyncTokens": "areas",
+_NAMES_BY_MODULE = {
+    "client._async.areas": (
+        "AsyncCheckpoints AsyncCluster AsyncPolicies AsyncRuns AsyncSessions AsyncSnapshots "
+        "AsyncTokens"
+    ),
+    "client._async.calls": "AsyncEvents",
+    "client._async.client": "AsyncClient",
+    "client._async.factory": "AsyncHeldSession AsyncSession",
+    "client._async.locks": "AsyncHeldGroup AsyncHeldLock AsyncLock",
+    "client._sync.areas": "Checkpoints Cluster Policies Runs Sessions Snapshots Tokens",
+    "client._sync.calls": "Events",
+    "client._sync.client": "Client",
+    "client._sync.factory": "HeldSession Session",
+    "client._sync.locks": "HeldGroup HeldLock Lock",
+    "client.calls.options": "AcquireOptions ChangeOptions Grant HistoryQuery ReleaseOptions Rules",
+    "client.core.lock": "AsyncLockOptions LockOptions",
+    "client.errors": (
+        "AlreadyDone AlreadyHeld ChangeRefused ClosedError Conflict CoolingDown Deadlock "
+        "Forbidden ForkedError GorillaError IdempotencyConflict InvalidRequest LockHeld LockLost "
+        "LockNotFound LossReason MemberNotFound ModeConflict NotFound NotOwner OutcomeUnknown "
+        "PolicyRefused QuotaExceeded RateLimited Refusal RequestRefused ServerError SessionLost "
+        "SessionNotFound TimeoutTooShort Unauthenticated Unavailable UnexpectedAnswer "
+        "WaitReplaced WaitTimeout"
+    ),
+    "client.fencing": "Admission FencingGuard OlderHolderActing StaleFencingToken",
+    "client.settings": "ClientSettings",
+    "extras": "install_command",
+    "wire.access": "CallerBody ConfiguredRuleBody GrantBody TokenBody TokenListBody",
+    "wire.bodies": (
+        "CheckpointBody HeldLockBody HolderBody LockBody LockStateBody ReleaseRequestBody RunBody "
+        "WaiterBody"
+    ),
+    "wire.cluster": (
+        "CertificateHealthBody CheckBody ClusterBody HealthBody HistoryHealthBody LeaderBody "
+        "MemberBody ReadyBody SnapshotBody SnapshotHealthBody SnapshotListBody"
+    ),
+    "wire.events": (
+        "AcquiredEventBody CheckpointDeletedEventBody CheckpointSavedEventBody EventBody "
+        "ExpiredEventBody ExtendedEventBody ForcedEventBody GapEventBody GapLiftedEventBody "
+        "HeldBody LabelForgottenEventBody LeftEventBody MemberEventBody PositionEventBody "
+        "QueuedEventBody ReleaseRequestedEventBody ReleasedEventBody StreamBody"
+    ),
+    "wire.exposure": "AccessHealthBody",
+    "wire.findings": "FindingBody FindingsBody",
+    "wire.history": (
+        "CompleteUpToBody EntryBody HistoryBody HistoryGapBody HoldEntryBody WaitEntryBody"
+    ),
+    "wire.incidents": "IncidentBody IncidentsBody",
+    "wire.lock_requests": "AskedHoldersBody GroupBody",
+    "wire.lock_views": (
+        "ExplainedHolderBody ExplanationBody FencingBody ForcedBody LinkBody LockDelayBody "
+        "ReleasedHoldBody"
+    ),
+    "wire.membership": "ChangeReportBody RosterMemberBody",
+    "wire.overviews": "OverviewBody PrefixCountBody SearchBody",
+    "wire.policies": "PolicyBody PolicyListBody",
+    "wire.problem_body": "BrokenRuleBody ConflictBody PlaceBody ProblemBody",
+    "wire.problems": "FieldError ProblemCode",
+    "wire.results": "RunsBody",
+    "wire.sessions": (
+        "ListedSessionBody SessionBody SessionListBody SessionStateBody SessionWaitBody"
+    ),
 }
+_MODULES = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names.split()}
+
+
+def __dir__() -> list[str]:
+    """List the names that are not loaded yet too, but none that needs an extra."""
+    return sorted({*globals(), *(name for name in _MODULES if "._async" not in _MODULES[name])})
 
 
 def __getattr__(name: str) -> object:
-    """Load ``AsyncClient`` or one of its types, whose packages not every program has."""
-    if name not in _ASYNC_MODULES:
+    """Load a name when it is first used."""
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     try:
-        module = importlib.import_module(f"{__name__}._async.{_ASYNC_MODULES[name]}")
+        module = importlib.import_module(f"gorilla.{_MODULES[name]}")
     except ModuleNotFoundError as error:
         if error.name not in {"aiohttp", "yarl"}:
             raise
@@ -319,7 +420,8 @@ def __getattr__(name: str) -> object:
             f"AsyncClient needs {error.name}: {install_command('async')}",
             name=error.name,
         ) from error
-    return getattr(module, name)
+    found = globals()[name] = getattr(module, name)
+    return found
 
 
 keep_old_names(__name__)

@@ -14,7 +14,8 @@ from typing import TypeVar
 import msgspec
 from typing_extensions import override
 
-from gorilla.wire.bodies import HolderBody
+from gorilla.durations import duration
+from gorilla.wire.bodies import HolderBody, RunBody
 from gorilla.wire.cluster import CheckBody
 from gorilla.wire.lock_views import ExplanationBody, LinkBody
 from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody, ProblemBody
@@ -138,6 +139,27 @@ class Conflict(RequestRefused):
 class _Contended(Conflict):
     """Another owner is in the way."""
 
+    @override
+    def __str__(self) -> str:
+        found = self.explain
+        if found is None or not found.holders:
+            return self.detail
+        first, more = found.holders[0], len(found.holders) - 1
+        who = repr(first.owner) + (f" ({first.reason})" if first.reason else "")
+        held = (
+            f"{found.resource!r} is held by {who} since {_shown(first.since)}, for at most "
+            f"{duration(first.remaining)} more unless it is extended."
+        )
+        others = " There are more holders." if more else ""
+        is_said = self.detail.startswith("Another owner holds")
+        return f"{held}{others}" if is_said else f"{self.detail} {held}{others}"
+
+    @property
+    @override
+    def resource(self) -> str | None:
+        """The lock that is in the way, if that is known."""
+        return super().resource or (self.explain.resource if self.explain else None)
+
     @property
     def holder(self) -> HolderBody | None:
         """The holder of the lock."""
@@ -222,6 +244,15 @@ class PolicyRefused(Conflict):
     def policy(self) -> BrokenRuleBody | None:
         """The rule and the policy that refused."""
         return _or_none(self.problem.policy) if self.problem else None
+
+
+class AlreadyDone(Conflict):
+    """The work for this label (``once_for``, ``once_per``) has already succeeded."""
+
+    @property
+    def done(self) -> RunBody | None:
+        """The run that succeeded: its label, its owner, and when it ended."""
+        return _or_none(self.problem.done) if self.problem else None
 
 
 class ChangeRefused(Conflict):
@@ -388,6 +419,15 @@ class ClosedError(GorillaError):
     @override
     def __str__(self) -> str:
         return "the client is closed: create a new one"
+
+
+def wrong_type(argument: str, wanted: str, value: object) -> TypeError:
+    """Return the error for an argument of a wrong type; its value may be a secret."""
+    return TypeError(f"{argument}: must be {wanted}, not {type(value).__name__}")
+
+
+def _shown(timestamp: str) -> str:
+    return f"{timestamp.replace('T', ' ')} UTC"
 
 
 def _or_none(value: msgspec.UnsetType | T | None) -> T | None:

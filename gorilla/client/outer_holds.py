@@ -49,6 +49,16 @@ def outer_holds(environment: Mapping[str, str] = os.environ) -> tuple[OuterHold,
         return ()  # the value is not one that gorilla run has set
 
 
+def outer_headers() -> dict[str, str]:
+    """Return the header by which a wait names the holds around this program, if there are any."""
+    if not os.environ.get(VARIABLE):
+        return {}
+    from gorilla.wire.outer_holds import HEADER, header_of  # noqa: PLC0415  most have none
+
+    value = header_of([(one.resource, one.fencing_token, one.granted_at) for one in outer_holds()])
+    return {HEADER: value} if value else {}
+
+
 def holds_of(resources: Iterable[str], holds: Iterable[OuterHold]) -> list[OuterHold]:
     """Return those of ``holds`` that hold one of these locks."""
     wanted = set(map(composed, resources))

@@ -4,7 +4,7 @@ The API document is generated from them, and clients encode requests with them. 
 field of a request by the rule in its type (``ReadBy``), and names every bad field at once.
 """
 
-from typing import Annotated, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
@@ -120,6 +120,11 @@ class CheckpointBody(WireBody, frozen=True, kw_only=True):
     saved_at: Timestamp
     saved_at_ms: Milliseconds
     fencing_token: FencingToken
+
+    @property
+    def value(self) -> Any:  # noqa: ANN401  whatever was saved
+        """The checkpoint, decoded."""
+        return msgspec.json.decode(self.checkpoint)
 
 
 class RunBody(WireBody, frozen=True, kw_only=True):

@@ -9,12 +9,27 @@ import msgspec
 
 import gorilla.client
 from gorilla.client import errors, settings
-from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots, Tokens
+from gorilla.client._sync.areas import (
+    Checkpoints,
+    Cluster,
+    Policies,
+    Runs,
+    Sessions,
+    Snapshots,
+    Tokens,
+)
 from gorilla.client._sync.calls import Events, PlainCalls
 from gorilla.client._sync.client import Client
 from gorilla.client._sync.factory import HeldSession, Holds, MakesLocks, Session
 from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock
-from gorilla.client.calls.options import AcquireOptions, ChangeOptions, Grant, HistoryQuery, Rules
+from gorilla.client.calls.options import (
+    AcquireOptions,
+    ChangeOptions,
+    Grant,
+    HistoryQuery,
+    ReleaseOptions,
+    Rules,
+)
 from gorilla.client.core import refusals
 from gorilla.client.core.hold import GroupView, HeldView, LockView
 from gorilla.client.core.lock import AsyncLockOptions, LockBase, LockOptions
@@ -93,14 +108,18 @@ SECTIONS: Final = (
     Section(
         "Lock",
         "lock.",
-        (Part(Lock, ("acquire", "release", "extend", "__call__")), Part(LockBase, ("locked",))),
+        (
+            Part(Lock, ("acquire", "release", "extend", "__call__", "unless_done")),
+            Part(LockBase, ("locked",)),
+        ),
     ),
     Section(
         "HeldLock",
         "held.",
         (Part(HeldView), Part(LockView), Part(HeldLock)),
-        note="`held.owner` is its owner. Every attribute but `owner`, `lost` and `resource`\n"
-        "raises `LockLost` once it is lost, and `ForkedError` in another process.",
+        (ReleaseOptions,),
+        note="`held.owner` is its owner. Its tokens and `remaining()` raise `LockLost` once it is\n"
+        "lost, and `ForkedError` in another process.",
     ),
     Section(
         "HeldGroup",
@@ -117,12 +136,14 @@ SECTIONS: Final = (
             Part(SessionBase, ("id", "number")),
             Part(HeldView, ("lost", "check", "remaining")),
         ),
-        note="`lock`, `semaphore` and `locks` work as on a client, for locks in this session.",
+        note="`lock`, `semaphore`, `locks` and `lock_any` work as on a client, in this session.",
     ),
     Section(
         "Calls of the API", "client.", (Part(PlainCalls),), (AcquireOptions, HistoryQuery)
     ),
     Section("client.sessions", "client.sessions.", (Part(Sessions),)),
+    Section("client.checkpoints", "client.checkpoints.", (Part(Checkpoints),)),
+    Section("client.runs", "client.runs.", (Part(Runs),)),
     Section("client.policies", "client.policies.", (Part(Policies),), (Rules,)),
     Section("client.cluster", "client.cluster.", (Part(Cluster),), (ChangeOptions,)),
     Section("client.snapshots", "client.snapshots.", (Part(Snapshots),)),
@@ -223,7 +244,7 @@ def _errors() -> Iterator[str]:
 
 def exported_errors() -> list[type[errors.GorillaError]]:
     """Return every error that a program may see, in the order of where it is defined."""
-    found = vars(gorilla.client).values()
+    found = [one for _, one in inspect.getmembers(gorilla.client)]
     kinds = [one for one in found if inspect.isclass(one) and issubclass(one, errors.GorillaError)]
     return sorted(kinds, key=lambda kind: (kind.__module__, inspect.getsourcelines(kind)[1]))
 
@@ -250,7 +271,7 @@ def _attributes(kind: type) -> Iterator[str]:
 def _answers() -> Iterator[str]:
     rows = (
         (f"`{name}`", ", ".join(_field(one) for one in msgspec.structs.fields(kind)))
-        for name, kind in sorted(vars(gorilla.client).items())
+        for name, kind in inspect.getmembers(gorilla.client)
         if inspect.isclass(kind) and issubclass(kind, msgspec.Struct)
     )
     yield "## Answers"

@@ -11,7 +11,6 @@ from msgspec import UNSET
 
 from gorilla.cli.cluster.evidence import Address, Certificate, Evidence, RoundTrips, Sample
 from gorilla.cli.failures import OTHER_NODES
-from gorilla.cli.terminal.times import duration
 from gorilla.diagnosis.checks import (
     UNTIL_STARTED,
     check_access as check_node_access,
@@ -26,6 +25,7 @@ from gorilla.diagnosis.checks import (
 )
 from gorilla.diagnosis.findings import Check, Diagnosis, Finding, bad, diagnosis, note, ok, warning
 from gorilla.diagnosis.troubles import access_of, is_up, starting
+from gorilla.durations import duration
 from gorilla.shell import command, quoted
 from gorilla.wire.access import NOTICE_S, is_expiring
 from gorilla.wire.cluster import ClusterBody

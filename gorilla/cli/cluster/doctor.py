@@ -6,7 +6,6 @@ import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
@@ -345,7 +344,7 @@ class Examination:
 
     def _nodes(self, url: str) -> tuple[str, ...]:
         """Return the nodes that answer a series of requests, each on its own connection."""
-        call = replace(ready(), headers=_CLOSE)
+        call = msgspec.structs.replace(ready(), headers=_CLOSE)
         found = []
         for _ in range(REQUESTS_OF_BALANCER):
             with suppress(AttemptFailed):

@@ -32,9 +32,10 @@ from gorilla.cli.terminal.tables import (
     laid_out,
     painted,
 )
-from gorilla.cli.terminal.times import duration, read_stamp, wall_now, wire_time
+from gorilla.cli.terminal.times import read_stamp, wall_now, wire_time
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused, Unavailable
+from gorilla.durations import duration
 from gorilla.wire.bodies import HeldLockBody, LockStateBody, WireBody
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.events import (

@@ -7,7 +7,8 @@ import msgspec
 from msgspec import UnsetType
 
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, joined
-from gorilla.cli.terminal.times import between, duration, shown
+from gorilla.cli.terminal.times import between, shown
+from gorilla.durations import duration
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody, WaiterBody
 from gorilla.wire.history import HoldEntryBody
 from gorilla.wire.lock_requests import SHARED, GroupBody

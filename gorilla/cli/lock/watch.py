@@ -17,9 +17,9 @@ from gorilla.cli.options import (
 )
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import GAP, Styled, joined, row_lines, shown_safely
-from gorilla.cli.terminal.times import duration
 from gorilla.client import Events
 from gorilla.client.errors import Unavailable
+from gorilla.durations import duration
 from gorilla.wire.events import (
     EVENT_BODIES,
     EVENT_NUMBER_MAX,

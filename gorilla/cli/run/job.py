@@ -18,9 +18,9 @@ from gorilla.cli.run.protocol import Ended, NotStarted
 from gorilla.cli.run.watchers import FIRST_S, TIMEOUT_S_MIN, RevocationWatcher, TokenWatcher
 from gorilla.cli.run.wrapper import WaitAborted, Wrapper, belongs_to_terminal
 from gorilla.cli.terminal.signals import INTERRUPTS
-from gorilla.cli.terminal.times import duration
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
+from gorilla.durations import duration
 
 if TYPE_CHECKING:
     from gorilla.client import Client

@@ -11,7 +11,6 @@ from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.run.plan import Timing, timing_of
 from gorilla.cli.terminal.notices import WaitLog, is_lowered, refuse_endless_wait, rule_of
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.times import duration
 from gorilla.client import Client, HeldLock, HeldSession, LockOptions
 from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import instance_of
@@ -25,6 +24,7 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.client.outer_holds import VARIABLE, OuterHold, holds_of, outer_holds, with_inner
+from gorilla.durations import duration
 from gorilla.wire.lock_requests import EXCLUSIVE
 
 FRESH_SHARE: Final = 0.9

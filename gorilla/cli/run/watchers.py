@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
 
-from gorilla.cli.terminal.times import duration, shown
+from gorilla.cli.terminal.times import shown
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, Unauthenticated, Unavailable
 from gorilla.client.settings import ClientSettings
+from gorilla.durations import duration
 from gorilla.wire.problems import ProblemCode
 
 if TYPE_CHECKING:

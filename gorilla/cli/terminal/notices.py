@@ -11,11 +11,12 @@ from typing_extensions import override
 
 from gorilla.cli.failures import explained
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.times import between, duration, shown
+from gorilla.cli.terminal.times import between, shown
 from gorilla.client import Client
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import ClosedError, GorillaError
 from gorilla.client.outer_holds import OuterHold, refuse_endless
+from gorilla.durations import duration
 from gorilla.wire.bodies import LockBody
 
 if TYPE_CHECKING:

@@ -1,13 +1,8 @@
 """Formats lengths of time and timestamps for people, and for the API."""
 
 from datetime import UTC, datetime
-from typing import Final
 
-_MINUTE_S: Final = 60
-_HOUR_S: Final = 3_600
-_DAY_S: Final = 86_400
-_SHORT_S: Final = 9.95
-"""Below this length, tenths of seconds are shown (seconds)."""
+from gorilla.durations import DAY_S, HOUR_S, MINUTE_S
 
 
 def wire_time(moment: datetime) -> str:
@@ -22,24 +17,10 @@ def wall_now() -> datetime:
 
 def exact_duration(seconds: float) -> str:
     """Format a length of time so that it can be entered again: ``90s``, ``15m``, ``1h``."""
-    for size, unit in ((_DAY_S, "d"), (_HOUR_S, "h"), (_MINUTE_S, "m")):
+    for size, unit in ((DAY_S, "d"), (HOUR_S, "h"), (MINUTE_S, "m")):
         if seconds and seconds % size == 0:
             return f"{seconds / size:g}{unit}"
     return f"{seconds:g}s"
-
-
-def duration(seconds: float) -> str:
-    """Format a length of time in up to two units: ``4.2s``, ``3m 05s``, ``2h 14m``, ``3d 04h``."""
-    if seconds < _SHORT_S:
-        return f"{max(seconds, 0):.1f}s".replace(".0s", "s")
-    days, rest = divmod(round(seconds), _DAY_S)
-    hours, rest = divmod(rest, _HOUR_S)
-    minutes, rest = divmod(rest, _MINUTE_S)
-    if days:
-        return f"{days}d {hours:02}h"
-    if hours:
-        return f"{hours}h {minutes:02}m"
-    return f"{minutes}m {rest:02}s" if minutes else f"{rest}s"
 
 
 def read_stamp(stamp: str) -> datetime:

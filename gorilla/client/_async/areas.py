@@ -1,21 +1,25 @@
-"""The calls under ``client.sessions``, ``.policies``, ``.cluster``, ``.snapshots``, ``.tokens``."""
+"""The calls under ``client.sessions``, ``client.policies`` and the other areas of a client."""
 
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
 from typing_extensions import Unpack
 
-from gorilla.client.calls import Call, access, cluster, policies, sessions
-from gorilla.client.calls.options import ChangeOptions, Grant, Rules
+from gorilla.client.calls import Call, access, cluster, policies, results, sessions
+from gorilla.client.calls.options import ChangeOptions, Grant, ReleaseOptions, Rules, outcome_of
+from gorilla.client.core.pages import Cursor, each
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
+from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
 from gorilla.wire.membership import ChangeReportBody
 from gorilla.wire.policies import PolicyBody, PolicyListBody
+from gorilla.wire.results import RunsBody
 from gorilla.wire.sessions import SessionBody, SessionListBody, SessionStateBody
 
 T = TypeVar("T")
@@ -61,6 +65,98 @@ class AsyncSessions(_Area):
     async def end(self, session: str, *, idempotency_key: str | None = None) -> None:
         """End a session, and release everything that is held in it."""
         await self._value(sessions.end(session, idempotency_key))
+
+
+class AsyncCheckpoints(_Area):
+    """The checkpoints of locks. A holder has its own: see ``held.checkpoint``."""
+
+    async def get(self, resource: str) -> CheckpointBody:
+        """Return the checkpoint of a lock; ``value`` is what was saved.
+
+        Raises:
+            NotFound: The lock has none.
+
+        """
+        return await self._value(results.checkpoint(resource))
+
+    def list(
+        self, prefix: str | None = None, *, page: int | None = None
+    ) -> AsyncIterator[CheckpointBody]:
+        """Yield the checkpoints in the order of their locks, asking for ``page`` at a time."""
+        pages = partial(results.checkpoints, prefix, page)
+        return each(Cursor(self._requester, pages, lambda body: (body.checkpoints, body.cursor)))
+
+    async def save(
+        self,
+        resource: str,
+        token: str,
+        value: object,
+        *,
+        sequence: int | None = None,
+        release: bool = False,
+        idempotency_key: str | None = None,
+        **options: Unpack[ReleaseOptions],
+    ) -> CheckpointBody:
+        """Save the checkpoint of the lock that ``token`` proves; None removes it.
+
+        Args:
+            sequence: A number that grows with each save of the hold, so that a save that was
+                delayed can't undo a later one.
+            release: Whether to release the lock in the same step.
+            options: With ``release``, how the work ended.
+
+        """
+        raw, key = results.checkpoint_of(value), idempotency_key
+        if release:
+            call = results.save_and_release(resource, token, raw, outcome_of(options), key)
+        elif options:
+            raise ValueError(f"{', '.join(options)}: is of no use without release=True")
+        else:
+            call = results.save(resource, token, raw, sequence, key)
+        return await self._value(call)
+
+    async def delete(
+        self,
+        resource: str,
+        *,
+        by: str | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Delete the checkpoint of a lock; ``by`` and ``reason`` stay on record."""
+        await self._value(results.delete_checkpoint(resource, by, reason, idempotency_key))
+
+
+class AsyncRuns(_Area):
+    """What locks remember of the holds for labels (``once_for``, ``once_per``)."""
+
+    async def show(self, resource: str) -> RunsBody:
+        """Return the labels that are done, and how the last run ended.
+
+        Raises:
+            NotFound: The lock remembers no label.
+
+        """
+        return await self._value(results.runs(resource))
+
+    def list(
+        self, prefix: str | None = None, *, failed: bool = False, page: int | None = None
+    ) -> AsyncIterator[RunsBody]:
+        """Yield the last run of each lock; with ``failed``, only where it did not succeed."""
+        pages = partial(results.all_runs, prefix, page, failed=failed)
+        return each(Cursor(self._requester, pages, lambda body: (body.locks, body.cursor)))
+
+    async def forget(
+        self,
+        resource: str,
+        label: str | None,
+        *,
+        by: str | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Let a label run again (None: all of them); ``by`` and ``reason`` stay on record."""
+        await self._value(results.forget_runs(resource, label, by, reason, idempotency_key))
 
 
 class AsyncPolicies(_Area):

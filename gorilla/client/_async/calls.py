@@ -13,7 +13,10 @@ from gorilla.client.calls.options import (
     AcquireOptions,
     HistoryQuery,
     Moment,
+    ReleaseOptions,
     fields_of,
+    names_of,
+    outcome_of,
 )
 from gorilla.client.core.events import EventWatch
 from gorilla.client.core.grant_warnings import warn_if_repeated
@@ -25,7 +28,13 @@ from gorilla.wire.cluster import HealthBody, ReadyBody
 from gorilla.wire.events import StreamBody
 from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
 from gorilla.wire.incidents import IncidentsBody
-from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody, AskedHoldersBody, GroupBody
+from gorilla.wire.lock_requests import (
+    AcquireAllBody,
+    AcquireAnyBody,
+    AcquireBody,
+    AskedHoldersBody,
+    GroupBody,
+)
 from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
 from gorilla.wire.overviews import OverviewBody, SearchBody
 
@@ -121,14 +130,12 @@ class AsyncPlainCalls:
         resource: str,
         token: str,
         *,
-        failed: bool = False,
         idempotency_key: str | None = None,
+        **options: Unpack[ReleaseOptions],
     ) -> None:
-        """Release the lock that ``token`` proves.
-
-        ``failed`` says that the work under it failed; under some policies, it does not count then.
-        """
-        await self._value(locks.release(resource, token, idempotency_key, failed=failed))
+        """Release the lock that ``token`` proves; ``options`` say how the work under it ended."""
+        outcome = outcome_of(options)
+        await self._value(locks.release(resource, token, idempotency_key, outcome=outcome))
 
     async def extend(
         self,
@@ -154,12 +161,29 @@ class AsyncPlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> GroupBody:
         """Acquire several locks at once: all of them, or none."""
-        body = AcquireAllBody(resources=tuple(resources), **fields_of(options))
+        body = AcquireAllBody(resources=names_of(resources), **fields_of(options))
         make = partial(groups.acquire, instance=new_instance())
         group = await acquire_in_slices(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:
             warn_if_repeated(group)
         return group
+
+    async def acquire_any(
+        self,
+        resources: Sequence[str],
+        *,
+        idempotency_key: str | None = None,
+        **options: Unpack[AcquireOptions],
+    ) -> LockBody:
+        """Acquire the first free one of several locks; ``resource`` of the answer says which."""
+        if options.get("once_for") is not None:
+            raise ValueError("once_for: needs one lock or a group, not any one of several")
+        body = AcquireAnyBody(resources=names_of(resources), **fields_of(options))
+        make = partial(locks.acquire_any, instance=new_instance())
+        lock = await acquire_in_slices(self._requester, make, body, idempotency_key)
+        if options.get("reuse") is None:
+            warn_if_repeated(lock)
+        return lock
 
     async def extend_group(
         self,
@@ -173,10 +197,10 @@ class AsyncPlainCalls:
         return await self._value(groups.extend(group, timeout, owner, idempotency_key))
 
     async def release_group(
-        self, group: str, *, failed: bool = False, idempotency_key: str | None = None
+        self, group: str, *, idempotency_key: str | None = None, **options: Unpack[ReleaseOptions]
     ) -> None:
-        """Release what is left of a group; ``failed`` is as in :meth:`release`."""
-        await self._value(groups.release(group, idempotency_key, failed=failed))
+        """Release what is left of a group; ``options`` say how the work under it ended."""
+        await self._value(groups.release(group, idempotency_key, outcome=outcome_of(options)))
 
     def list_locks(
         self,

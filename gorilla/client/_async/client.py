@@ -1,43 +1,36 @@
 """The client for asyncio: one object for one event loop at a time."""
 
-from types import TracebackType
-from typing import Self
+# ruff: noqa: PLC0415  what a lock does not need is loaded when it is used
 
-from gorilla.client._async.areas import (
-    AsyncCluster,
-    AsyncPolicies,
-    AsyncSessions,
-    AsyncSnapshots,
-    AsyncTokens,
-)
+from collections.abc import Sequence
+from functools import cached_property
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
 from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client._async.factory import AsyncHolds
 from gorilla.client._async.keeper import TaskKeeper
 from gorilla.client._async.tasks import TaskCleanup, TaskOwners
+from gorilla.client.calls.options import urls_of
 from gorilla.client.core.runtime import ClientBase, Runtime, Watch
 from gorilla.client.core.shutdown import release_all
 from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.aiohttp import AsyncIo
 from gorilla.client.transports.tokens import with_tokens
 
+if TYPE_CHECKING:
+    from gorilla.client._async import areas
+
 
 class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
     """A client of a cluster, for one event loop at a time.
 
     After a fork, and once its event loop is closed, it begins anew.
-
-    Attributes:
-        sessions: Calls on sessions.
-        policies: Calls on policies.
-        cluster: Calls on the cluster's members.
-        snapshots: Calls on snapshots.
-        tokens: Calls on access tokens.
-
     """
 
     def __init__(
         self,
-        *endpoints: str,
+        *endpoints: str | Sequence[str],
         token: str | None = None,
         token_file: str | None = None,
         token_audience: str | None = None,
@@ -56,7 +49,7 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
         :meth:`~gorilla.client.settings.ClientSettings.from_environment`.
 
         Args:
-            endpoints: URLs of nodes, or of a proxy or load balancer in front of them.
+            endpoints: URLs of nodes, or of a proxy or load balancer in front of them; or a list.
             token: Bearer token, where one is required.
             token_file: File that holds the token, and is read again.
             token_audience: Audience of the tokens that the client gets from a CI system.
@@ -75,7 +68,7 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
 
         """
         settings = settings or settings_of(
-            endpoints,
+            urls_of(endpoints),
             token=token,
             token_file=token_file,
             token_audience=token_audience,
@@ -88,11 +81,55 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
             wait_slice_s=wait_slice_s,
         )
         super().__init__(settings, _runtime)
-        self.sessions = AsyncSessions(self._runtimes)
-        self.policies = AsyncPolicies(self._runtimes)
-        self.cluster = AsyncCluster(self._runtimes)
-        self.snapshots = AsyncSnapshots(self._runtimes)
-        self.tokens = AsyncTokens(self._runtimes)
+
+    @cached_property
+    def sessions(self) -> "areas.AsyncSessions":
+        """Calls on sessions."""
+        from gorilla.client._async import areas
+
+        return areas.AsyncSessions(self._runtimes)
+
+    @cached_property
+    def checkpoints(self) -> "areas.AsyncCheckpoints":
+        """Calls on checkpoints."""
+        from gorilla.client._async import areas
+
+        return areas.AsyncCheckpoints(self._runtimes)
+
+    @cached_property
+    def runs(self) -> "areas.AsyncRuns":
+        """Calls on the labels that locks remember."""
+        from gorilla.client._async import areas
+
+        return areas.AsyncRuns(self._runtimes)
+
+    @cached_property
+    def policies(self) -> "areas.AsyncPolicies":
+        """Calls on policies."""
+        from gorilla.client._async import areas
+
+        return areas.AsyncPolicies(self._runtimes)
+
+    @cached_property
+    def cluster(self) -> "areas.AsyncCluster":
+        """Calls on the cluster's members."""
+        from gorilla.client._async import areas
+
+        return areas.AsyncCluster(self._runtimes)
+
+    @cached_property
+    def snapshots(self) -> "areas.AsyncSnapshots":
+        """Calls on snapshots."""
+        from gorilla.client._async import areas
+
+        return areas.AsyncSnapshots(self._runtimes)
+
+    @cached_property
+    def tokens(self) -> "areas.AsyncTokens":
+        """Calls on access tokens."""
+        from gorilla.client._async import areas
+
+        return areas.AsyncTokens(self._runtimes)
 
     async def close(self) -> None:
         """Release what is still held, and close all connections.

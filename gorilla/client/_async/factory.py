@@ -8,6 +8,7 @@ from typing_extensions import Unpack, override
 
 from gorilla.client._async.locks import AsyncHeldGroup, AsyncHeldLock, AsyncHolder, AsyncLock
 from gorilla.client.calls import locks
+from gorilla.client.calls.options import names_of
 from gorilla.client.core.hold import HoldRegistry, OnLost
 from gorilla.client.core.lock import (
     ELECTION_S,
@@ -19,6 +20,7 @@ from gorilla.client.core.lock import (
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
+from gorilla.client.errors import wrong_type
 from gorilla.wire.bodies import HeldLockBody
 
 
@@ -39,7 +41,9 @@ class MakesAsyncLocks:
             ValueError: A value is invalid; the message names it.
 
         """
-        return self._lock((resource,), options, is_group=False)
+        if not isinstance(resource, str):
+            raise wrong_type("resource", "a string", resource)
+        return self._lock((resource,), options)
 
     def semaphore(
         self, resource: str, **options: Unpack[AsyncLockOptions]
@@ -58,15 +62,27 @@ class MakesAsyncLocks:
         self, resources: Sequence[str], **options: Unpack[AsyncLockOptions]
     ) -> AsyncLock[AsyncHeldGroup]:
         """Return several locks, acquired in one step, all or none; otherwise as :meth:`lock`."""
-        if isinstance(resources, str):
-            raise TypeError("resources: must be a list of names, not one name")
-        return self._lock(tuple(resources), options, is_group=True)
+        return self._lock(names_of(resources), options, is_group=True)
+
+    def lock_any(
+        self, resources: Sequence[str], **options: Unpack[AsyncLockOptions]
+    ) -> AsyncLock[AsyncHeldLock]:
+        """Return the first free one of several locks; otherwise as :meth:`lock`.
+
+        ``resource`` of the hold says which. Those that this task already holds are left out.
+        """
+        return self._lock(names_of(resources), options, is_any=True)
 
     def _lock(
-        self, resources: tuple[str, ...], options: AsyncLockOptions, *, is_group: bool
+        self,
+        resources: tuple[str, ...],
+        options: AsyncLockOptions,
+        *,
+        is_group: bool = False,
+        is_any: bool = False,
     ) -> AsyncLock[Any]:
         session, runtimes = self._scope()
-        parsed = parse_options(resources, options, session, is_group=is_group)
+        parsed = parse_options(resources, options, session, is_group=is_group, is_any=is_any)
         registry = self._registry
         return AsyncLock(self._requester, registry.owners, registry, *parsed, runtimes)
 

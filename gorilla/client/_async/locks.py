@@ -8,14 +8,16 @@ from functools import partial
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, cast
 
-from typing_extensions import override
+from msgspec import UNSET
+from typing_extensions import Unpack, override
 
+from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import Acquisition
 from gorilla.client.core.blocks import Block, HoldTable, Via, entered_block, exit_per_block
-from gorilla.client.core.hold import GroupView, HoldBase, LockView
+from gorilla.client.core.hold import GroupView, HoldBase, LockView, log
 from gorilla.client.core.holder import Binding, HolderBase
 from gorilla.client.core.lock import LockBase, raise_nothing_held
-from gorilla.client.errors import LockLost
+from gorilla.client.errors import AlreadyDone, LockLost
 from gorilla.wire.bodies import LockBody
 
 H = TypeVar("H", bound=HoldBase)
@@ -124,20 +126,42 @@ class AsyncHeldLock(HoldBase, LockView):
         """
         await self.lengthen(timeout)
 
-    async def release(self, *, failed: bool = False) -> None:
-        """Release it; a second call does nothing.
+    async def save_checkpoint(self, value: object, *, resource: str | None = None) -> None:
+        """Save a value that stays with the lock, for this holder and the next ones.
 
         Args:
-            failed: Whether the work under it failed; under some policies, it does not count then. A
-                block that ends with an exception reports that by itself.
+            value: Any JSON value of at most 4 KiB; None removes the checkpoint.
+            resource: Of several locks, the one whose checkpoint it is; by default the first.
+
+        Raises:
+            LockLost: It is no longer held, and nothing was saved.
+            OutcomeUnknown: It may have been saved, or may be yet, but never over a later save.
+            GorillaError: It was not saved.
+
+        """
+        await self.save(value, resource)
+
+    async def release(
+        self, *, checkpoint: object = UNSET, **options: Unpack[ReleaseOptions]
+    ) -> None:
+        """Release it; a second call does nothing.
+
+        A block that ends with an exception reports ``failed`` by itself, and one with a label that
+        ends without one reports ``succeeded``.
+
+        Args:
+            checkpoint: A value to save in the same step. If the cluster refuses to save it, the
+                lock is released all the same, but not as ``succeeded``.
+            options: How the work ended; see :class:`ReleaseOptions`.
 
         Raises:
             LockLost: It was lost before.
             GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
 
         """
+        self.conclude(options, checkpoint)
         try:
-            await self.let_go(failed=failed)
+            await self.let_go()
         except BaseException as error:
             self.interrupted(error)
             raise
@@ -206,6 +230,7 @@ class AsyncLock(LockBase[L], AsyncHolder[L]):
             LockHeld: Another owner holds it.
             WaitTimeout: It did not become free in time.
             Deadlock: The wait would never end.
+            AlreadyDone: The work for its label has succeeded.
             AlreadyHeld: This task already holds it, and does not wait.
             Unavailable: No node could serve; nothing was done.
             OutcomeUnknown: It may have been acquired; asking again is safe.
@@ -275,15 +300,14 @@ class AsyncLock(LockBase[L], AsyncHolder[L]):
     def _held_type(self) -> type[L]:
         return cast("type[L]", AsyncHeldGroup if self._spec.is_group else AsyncHeldLock)
 
-    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R]]:
         """Return a coroutine function that holds the lock during each call of ``function``.
 
         Raises:
             TypeError: ``function`` is no coroutine function: that takes a lock of a ``Client``.
 
         """
-        if not inspect.iscoroutinefunction(function):
-            raise TypeError(f"{function!r} is not a coroutine function: use a lock of a Client")
+        _check_decorated(function)
 
         @functools.wraps(function)
         async def holding(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -291,3 +315,32 @@ class AsyncLock(LockBase[L], AsyncHolder[L]):
                 return await function(*args, **kwargs)
 
         return holding
+
+    def unless_done(
+        self, function: Callable[P, Awaitable[R]]
+    ) -> Callable[P, Coroutine[Any, Any, R | None]]:
+        """Decorate ``function`` as the lock itself does, but let a call return None if it is done.
+
+        This is for a lock with ``once_for`` or ``once_per``, and raises no :class:`AlreadyDone`.
+        """
+        _check_decorated(function)
+
+        @functools.wraps(function)
+        async def holding(*args: P.args, **kwargs: P.kwargs) -> R | None:
+            is_granted = False
+            try:
+                async with self:
+                    is_granted = True
+                    return await function(*args, **kwargs)
+            except AlreadyDone as done:
+                if is_granted:  # it is about another lock
+                    raise
+                log.info("%s", done)
+                return None
+
+        return holding
+
+
+def _check_decorated(function: object) -> None:
+    if not inspect.iscoroutinefunction(function):
+        raise TypeError(f"{function!r} is not a coroutine function: use a lock of a Client")

@@ -10,7 +10,15 @@ from typing_extensions import Unpack, override
 
 from gorilla.client.calls import Call, cluster, groups, history, incidents, locks, overviews
 from gorilla.client.calls.call import new_instance
-from gorilla.client.calls.options import AcquireOptions, HistoryQuery, Moment, fields_of
+from gorilla.client.calls.options import (
+    AcquireOptions,
+    HistoryQuery,
+    Moment,
+    ReleaseOptions,
+    fields_of,
+    names_of,
+    outcome_of,
+)
 from gorilla.client.core.events import EventWatch
 from gorilla.client.core.grant_warnings import warn_if_repeated
 from gorilla.client.core.pages import Cursor, each_now
@@ -22,7 +30,13 @@ from gorilla.wire.cluster import HealthBody, ReadyBody
 from gorilla.wire.events import StreamBody
 from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
 from gorilla.wire.incidents import IncidentsBody
-from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody, AskedHoldersBody, GroupBody
+from gorilla.wire.lock_requests import (
+    AcquireAllBody,
+    AcquireAnyBody,
+    AcquireBody,
+    AskedHoldersBody,
+    GroupBody,
+)
 from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
 from gorilla.wire.overviews import OverviewBody, SearchBody
 
@@ -118,14 +132,12 @@ class PlainCalls:
         resource: str,
         token: str,
         *,
-        failed: bool = False,
         idempotency_key: str | None = None,
+        **options: Unpack[ReleaseOptions],
     ) -> None:
-        """Release the lock that ``token`` proves.
-
-        ``failed`` says that the work under it failed; under some policies, it does not count then.
-        """
-        self._value(locks.release(resource, token, idempotency_key, failed=failed))
+        """Release the lock that ``token`` proves; ``options`` say how the work under it ended."""
+        outcome = outcome_of(options)
+        self._value(locks.release(resource, token, idempotency_key, outcome=outcome))
 
     def extend(
         self,
@@ -151,12 +163,29 @@ class PlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> GroupBody:
         """Acquire several locks at once: all of them, or none."""
-        body = AcquireAllBody(resources=tuple(resources), **fields_of(options))
+        body = AcquireAllBody(resources=names_of(resources), **fields_of(options))
         make = partial(groups.acquire, instance=new_instance())
         group = run_now(acquire_in_slices(self._requester, make, body, idempotency_key))
         if options.get("reuse") is None:
             warn_if_repeated(group)
         return group
+
+    def acquire_any(
+        self,
+        resources: Sequence[str],
+        *,
+        idempotency_key: str | None = None,
+        **options: Unpack[AcquireOptions],
+    ) -> LockBody:
+        """Acquire the first free one of several locks; ``resource`` of the answer says which."""
+        if options.get("once_for") is not None:
+            raise ValueError("once_for: needs one lock or a group, not any one of several")
+        body = AcquireAnyBody(resources=names_of(resources), **fields_of(options))
+        make = partial(locks.acquire_any, instance=new_instance())
+        lock = run_now(acquire_in_slices(self._requester, make, body, idempotency_key))
+        if options.get("reuse") is None:
+            warn_if_repeated(lock)
+        return lock
 
     def extend_group(
         self,
@@ -170,10 +199,10 @@ class PlainCalls:
         return self._value(groups.extend(group, timeout, owner, idempotency_key))
 
     def release_group(
-        self, group: str, *, failed: bool = False, idempotency_key: str | None = None
+        self, group: str, *, idempotency_key: str | None = None, **options: Unpack[ReleaseOptions]
     ) -> None:
-        """Release what is left of a group; ``failed`` is as in :meth:`release`."""
-        self._value(groups.release(group, idempotency_key, failed=failed))
+        """Release what is left of a group; ``options`` say how the work under it ended."""
+        self._value(groups.release(group, idempotency_key, outcome=outcome_of(options)))
 
     def list_locks(
         self,

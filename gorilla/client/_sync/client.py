@@ -1,13 +1,17 @@
 # Written by `make generate` from gorilla/client/_async/client.py: change it there.
 """The client that blocks: one object for a whole program, whatever its threads."""
 
-from types import TracebackType
-from typing import Self
+# ruff: noqa: PLC0415  what a lock does not need is loaded when it is used
 
-from gorilla.client._sync.areas import Cluster, Policies, Sessions, Snapshots, Tokens
+from collections.abc import Sequence
+from functools import cached_property
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
 from gorilla.client._sync.calls import PlainCalls
 from gorilla.client._sync.factory import Holds
 from gorilla.client._sync.keeper import ThreadKeeper
+from gorilla.client.calls.options import urls_of
 from gorilla.client.core.cleanup import Cleanup
 from gorilla.client.core.owners import Owners
 from gorilla.client.core.ports import run_now
@@ -17,24 +21,19 @@ from gorilla.client.settings import ClientSettings, settings_of
 from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import with_tokens
 
+if TYPE_CHECKING:
+    from gorilla.client._sync import areas
+
 
 class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
     """A client of a cluster; any number of threads may use one.
 
     After a fork, it begins anew.
-
-    Attributes:
-        sessions: Calls on sessions.
-        policies: Calls on policies.
-        cluster: Calls on the cluster's members.
-        snapshots: Calls on snapshots.
-        tokens: Calls on access tokens.
-
     """
 
     def __init__(
         self,
-        *endpoints: str,
+        *endpoints: str | Sequence[str],
         token: str | None = None,
         token_file: str | None = None,
         token_audience: str | None = None,
@@ -53,7 +52,7 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
         :meth:`~gorilla.client.settings.ClientSettings.from_environment`.
 
         Args:
-            endpoints: URLs of nodes, or of a proxy or load balancer in front of them.
+            endpoints: URLs of nodes, or of a proxy or load balancer in front of them; or a list.
             token: Bearer token, where one is required.
             token_file: File that holds the token, and is read again.
             token_audience: Audience of the tokens that the client gets from a CI system.
@@ -72,7 +71,7 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
 
         """
         settings = settings or settings_of(
-            endpoints,
+            urls_of(endpoints),
             token=token,
             token_file=token_file,
             token_audience=token_audience,
@@ -85,11 +84,55 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
             wait_slice_s=wait_slice_s,
         )
         super().__init__(settings, _runtime)
-        self.sessions = Sessions(self._runtimes)
-        self.policies = Policies(self._runtimes)
-        self.cluster = Cluster(self._runtimes)
-        self.snapshots = Snapshots(self._runtimes)
-        self.tokens = Tokens(self._runtimes)
+
+    @cached_property
+    def sessions(self) -> "areas.Sessions":
+        """Calls on sessions."""
+        from gorilla.client._sync import areas
+
+        return areas.Sessions(self._runtimes)
+
+    @cached_property
+    def checkpoints(self) -> "areas.Checkpoints":
+        """Calls on checkpoints."""
+        from gorilla.client._sync import areas
+
+        return areas.Checkpoints(self._runtimes)
+
+    @cached_property
+    def runs(self) -> "areas.Runs":
+        """Calls on the labels that locks remember."""
+        from gorilla.client._sync import areas
+
+        return areas.Runs(self._runtimes)
+
+    @cached_property
+    def policies(self) -> "areas.Policies":
+        """Calls on policies."""
+        from gorilla.client._sync import areas
+
+        return areas.Policies(self._runtimes)
+
+    @cached_property
+    def cluster(self) -> "areas.Cluster":
+        """Calls on the cluster's members."""
+        from gorilla.client._sync import areas
+
+        return areas.Cluster(self._runtimes)
+
+    @cached_property
+    def snapshots(self) -> "areas.Snapshots":
+        """Calls on snapshots."""
+        from gorilla.client._sync import areas
+
+        return areas.Snapshots(self._runtimes)
+
+    @cached_property
+    def tokens(self) -> "areas.Tokens":
+        """Calls on access tokens."""
+        from gorilla.client._sync import areas
+
+        return areas.Tokens(self._runtimes)
 
     def close(self) -> None:
         """Release what is still held, and close all connections.

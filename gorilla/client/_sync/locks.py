@@ -8,15 +8,17 @@ from functools import partial
 from types import TracebackType
 from typing import ParamSpec, TypeVar, cast
 
-from typing_extensions import override
+from msgspec import UNSET
+from typing_extensions import Unpack, override
 
+from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import Acquisition
 from gorilla.client.core.blocks import Block, Via, entered_block, exit_per_block
-from gorilla.client.core.hold import GroupView, HoldBase, LockView
+from gorilla.client.core.hold import GroupView, HoldBase, LockView, log
 from gorilla.client.core.holder import Binding, HolderBase
 from gorilla.client.core.lock import LockBase, raise_nothing_held
 from gorilla.client.core.ports import run_now
-from gorilla.client.errors import LockLost
+from gorilla.client.errors import AlreadyDone, LockLost
 from gorilla.wire.bodies import LockBody
 
 H = TypeVar("H", bound=HoldBase)
@@ -108,20 +110,40 @@ class HeldLock(HoldBase, LockView):
         """
         run_now(self.lengthen(timeout))
 
-    def release(self, *, failed: bool = False) -> None:
-        """Release it; a second call does nothing.
+    def save_checkpoint(self, value: object, *, resource: str | None = None) -> None:
+        """Save a value that stays with the lock, for this holder and the next ones.
 
         Args:
-            failed: Whether the work under it failed; under some policies, it does not count then. A
-                block that ends with an exception reports that by itself.
+            value: Any JSON value of at most 4 KiB; None removes the checkpoint.
+            resource: Of several locks, the one whose checkpoint it is; by default the first.
+
+        Raises:
+            LockLost: It is no longer held, and nothing was saved.
+            OutcomeUnknown: It may have been saved, or may be yet, but never over a later save.
+            GorillaError: It was not saved.
+
+        """
+        run_now(self.save(value, resource))
+
+    def release(self, *, checkpoint: object = UNSET, **options: Unpack[ReleaseOptions]) -> None:
+        """Release it; a second call does nothing.
+
+        A block that ends with an exception reports ``failed`` by itself, and one with a label that
+        ends without one reports ``succeeded``.
+
+        Args:
+            checkpoint: A value to save in the same step. If the cluster refuses to save it, the
+                lock is released all the same, but not as ``succeeded``.
+            options: How the work ended; see :class:`ReleaseOptions`.
 
         Raises:
             LockLost: It was lost before.
             GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
 
         """
+        self.conclude(options, checkpoint)
         try:
-            run_now(self.let_go(failed=failed))
+            run_now(self.let_go())
         except BaseException as error:
             self.interrupted(error)
             raise
@@ -161,6 +183,7 @@ class Lock(LockBase[L], Holder[L]):
             LockHeld: Another owner holds it.
             WaitTimeout: It did not become free in time.
             Deadlock: The wait would never end.
+            AlreadyDone: The work for its label has succeeded.
             AlreadyHeld: This thread already holds it, and does not wait.
             Unavailable: No node could serve; nothing was done.
             OutcomeUnknown: It may have been acquired; asking again is safe.
@@ -210,13 +233,7 @@ class Lock(LockBase[L], Holder[L]):
                 ``AsyncClient``. Or it is a generator function: it would run after the release.
 
         """
-        if inspect.iscoroutinefunction(function):
-            raise TypeError(f"{function!r} is a coroutine function: use a lock of an AsyncClient")
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(
-                f"{function!r} is a generator function, which runs after its call: hold the lock "
-                "in its body"
-            )
+        _check_decorated(function)
 
         @functools.wraps(function)
         def holding(*args: P.args, **kwargs: P.kwargs) -> R:
@@ -224,3 +241,35 @@ class Lock(LockBase[L], Holder[L]):
                 return function(*args, **kwargs)
 
         return holding
+
+    def unless_done(self, function: Callable[P, R]) -> Callable[P, R | None]:
+        """Decorate ``function`` as the lock itself does, but let a call return None if it is done.
+
+        This is for a lock with ``once_for`` or ``once_per``, and raises no :class:`AlreadyDone`.
+        """
+        _check_decorated(function)
+
+        @functools.wraps(function)
+        def holding(*args: P.args, **kwargs: P.kwargs) -> R | None:
+            is_granted = False
+            try:
+                with self:
+                    is_granted = True
+                    return function(*args, **kwargs)
+            except AlreadyDone as done:
+                if is_granted:  # it is about another lock
+                    raise
+                log.info("%s", done)
+                return None
+
+        return holding
+
+
+def _check_decorated(function: object) -> None:
+    if inspect.iscoroutinefunction(function):
+        raise TypeError(f"{function!r} is a coroutine function: use a lock of an AsyncClient")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(
+            f"{function!r} is a generator function, which runs after its call: hold the lock in "
+            "its body"
+        )

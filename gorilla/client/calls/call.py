@@ -6,13 +6,14 @@ still works with a newer cluster.
 
 import secrets
 from collections.abc import Callable, Hashable, Mapping
-from dataclasses import dataclass, replace
 from functools import cache
 from typing import Final, Generic, TypeVar
 from urllib.parse import quote, urlencode
 
 import msgspec
+from msgspec.structs import replace
 
+from gorilla.client.errors import wrong_type
 from gorilla.wire.idempotency import key_in
 
 T = TypeVar("T")
@@ -28,11 +29,10 @@ JSON: Final = "application/json"
 
 Query = Mapping[str, str | int | float | bool | None]
 
-_encode: Final = msgspec.json.Encoder().encode
+_encode_json: Final = msgspec.json.Encoder().encode
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Call(Generic[T]):
+class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     """One operation; every attempt of it sends the same bytes.
 
     Attributes:
@@ -53,6 +53,7 @@ class Call(Generic[T]):
         waiter: Who waits for which locks: the same in calls that can take over each other's place.
         accept: Media type of the answer.
         headers: Further headers.
+        feature: What it uses that nodes of earlier releases lack, in words; None: nothing.
 
     """
 
@@ -70,6 +71,7 @@ class Call(Generic[T]):
     waiter: Hashable = None
     accept: str = JSON
     headers: Mapping[str, str] | None = None
+    feature: str | None = None
 
     def shortened(self, left_s: float) -> "Call[T]":
         """Return the same call, with no more than ``left_s`` left of its wait.
@@ -142,6 +144,11 @@ def never_twice(call: "Call[T]") -> "Call[T]":
     return replace(call, bare=None if call.bare is None else False)
 
 
+def needing(feature: str | None, call: "Call[T]") -> "Call[T]":
+    """Return the same call, which names ``feature`` if a node is too old for it."""
+    return call if feature is None else replace(call, feature=feature)
+
+
 def change(
     method: str,
     path: str,
@@ -207,19 +214,36 @@ def nothing(body: bytes) -> None:
         raise ValueError("the answer should have no body, but it has one")
 
 
-def segment(text: str) -> str:
+def segment(text: str, argument: str = "name") -> str:
     """Return a name as one segment of a path; ``.`` and ``..`` are encoded: they would move up."""
+    if not isinstance(text, str | bytes):
+        raise wrong_type(argument, "a string", text)
     quoted = quote(text, safe="")
     return quoted.replace(".", "%2E") if quoted in {".", ".."} else quoted
 
 
 def target(path: str, query: Query | None = None) -> str:
     """Return a path with the parameters that have a value."""
-    given = [
-        (name, _parameter(value)) for name, value in (query or {}).items() if value is not None
-    ]
+    if not query:
+        return path
+    given = [(name, _parameter(value)) for name, value in query.items() if value is not None]
     return f"{path}?{urlencode(given, quote_via=quote, safe='')}" if given else path
 
 
 def _parameter(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
+
+
+def _encode(body: msgspec.Struct) -> bytes:
+    """Return a body as JSON; an error names the argument that has no such form."""
+    try:
+        return _encode_json(body)
+    except (TypeError, UnicodeError):
+        for name in body.__struct_fields__:
+            value = getattr(body, name)
+            try:
+                _encode_json(None if value is msgspec.UNSET else value)
+            except (TypeError, UnicodeError) as error:
+                kind = TypeError if isinstance(error, TypeError) else ValueError
+                raise kind(f"{name}: must be a JSON value ({error})") from None
+        raise

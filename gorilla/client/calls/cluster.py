@@ -4,11 +4,11 @@ Changes take no idempotency key. A change that must not be made twice is not rep
 attempt with an unknown outcome; the cluster's status then shows whether it was made.
 """
 
-from dataclasses import replace
 from typing import Final
 
 import msgspec
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from gorilla.client.calls.call import Call, change, read, segment, target
 from gorilla.client.calls.options import ChangeOptions

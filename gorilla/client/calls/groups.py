@@ -3,10 +3,9 @@
 from typing import Final
 
 from msgspec import UNSET
-from msgspec.structs import replace
 
-from gorilla.client.calls.call import Call, decoder, nothing, of_instance, segment, waiting, write
-from gorilla.client.calls.locks import LOCKS, wait_of
+from gorilla.client.calls.call import Call, Query, decoder, nothing, segment, write
+from gorilla.client.calls.locks import LOCKS, acquiring
 from gorilla.wire.lock_requests import AcquireAllBody, ExtendBody, GroupBody
 
 _GROUPS: Final = "/api/v1/groups"
@@ -14,14 +13,7 @@ _GROUPS: Final = "/api/v1/groups"
 
 def acquire(body: AcquireAllBody, key: str | None = None, *, instance: str = "") -> Call[GroupBody]:
     """Acquire several locks, all or none, and queue for them as long as the body says."""
-
-    def make(wait_s: float) -> Call[GroupBody]:
-        keep_place = body.keep_place if wait_s else UNSET
-        asked = replace(body, wait=wait_s or UNSET, keep_place=keep_place)
-        return of_instance(write("POST", LOCKS, decoder(GroupBody), asked, key=key), instance)
-
-    waiter = (frozenset(body.resources), body.owner)
-    return waiting(make, wait_of(body), fixed=key is not None, waiter=waiter)
+    return acquiring(LOCKS, decoder(GroupBody), body, frozenset(body.resources), key, instance)
 
 
 def extend(
@@ -29,10 +21,13 @@ def extend(
 ) -> Call[GroupBody]:
     """Extend what is left of a group to ``timeout_s`` from now on; this replaces all secrets."""
     body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
-    return write("PUT", f"{_GROUPS}/{segment(group)}", decoder(GroupBody), body, key=key)
+    return write("PUT", _group(group), decoder(GroupBody), body, key=key)
 
 
-def release(group: str, key: str | None = None, *, failed: bool = False) -> Call[None]:
+def release(group: str, key: str | None = None, *, outcome: Query | None = None) -> Call[None]:
     """Release what is left of a group."""
-    query = {"failed": failed or None}
-    return write("DELETE", f"{_GROUPS}/{segment(group)}", nothing, key=key, query=query)
+    return write("DELETE", _group(group), nothing, key=key, query=outcome)
+
+
+def _group(group: str) -> str:
+    return f"{_GROUPS}/{segment(group, 'group')}"

@@ -1,15 +1,17 @@
 """Calls on single locks."""
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Hashable
+from typing import Final, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from gorilla.client.calls.call import (
     Call,
+    Query,
     ask,
     decoder,
+    needing,
     never_twice,
     nothing,
     of_instance,
@@ -18,9 +20,11 @@ from gorilla.client.calls.call import (
     waiting,
     write,
 )
+from gorilla.client.calls.options import tidy_reason
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockListBody, LockStateBody
 from gorilla.wire.lock_requests import (
     AcquireAllBody,
+    AcquireAnyBody,
     AcquireBody,
     AskedHoldersBody,
     AskReleaseBody,
@@ -29,6 +33,10 @@ from gorilla.wire.lock_requests import (
     LiftGapBody,
 )
 from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
+
+T = TypeVar("T")
+
+Acquire = AcquireBody | AcquireAllBody | AcquireAnyBody
 
 LOCKS: Final = "/api/v1/locks"
 STALE: Final = "stale"
@@ -39,7 +47,7 @@ def consistency(*, stale: bool) -> str | None:
     return STALE if stale else None
 
 
-def wait_of(body: AcquireBody | AcquireAllBody) -> float:
+def wait_of(body: Acquire) -> float:
     """Return the wait that a request asks for (seconds)."""
     return 0.0 if body.wait is UNSET else float(body.wait)
 
@@ -48,22 +56,45 @@ def acquire(
     resource: str, body: AcquireBody, key: str | None = None, *, instance: str = ""
 ) -> Call[LockBody]:
     """Acquire a lock, and queue for it as long as the body says."""
+    return acquiring(_lock(resource), decoder(LockBody), body, resource, key, instance)
 
-    def make(wait_s: float) -> Call[LockBody]:
+
+def acquire_any(
+    body: AcquireAnyBody, key: str | None = None, *, instance: str = ""
+) -> Call[LockBody]:
+    """Acquire the first free one of several locks, and queue for them as long as the body says."""
+    wanted = ("any", frozenset(body.resources))
+    return acquiring("/api/v1/any-lock", decoder(LockBody), body, wanted, key, instance)
+
+
+def acquiring(
+    path: str,
+    decode: Callable[[bytes], T],
+    body: Acquire,
+    wanted: Hashable,
+    key: str | None,
+    instance: str,
+) -> Call[T]:
+    """Return the call of any kind of acquire; ``wanted`` stands for its locks."""
+    feature = None
+    if isinstance(body, AcquireAnyBody):
+        feature = "requests for any one of several locks"
+    elif body.once_for is not UNSET:
+        feature = "labels (once for, once per)"
+
+    def make(wait_s: float) -> Call[T]:
         keep_place = body.keep_place if wait_s else UNSET
         asked = replace(body, wait=wait_s or UNSET, keep_place=keep_place)
-        call = write("POST", _lock(resource), decoder(LockBody), asked, key=key)
-        return of_instance(call, instance)
+        return needing(feature, of_instance(write("POST", path, decode, asked, key=key), instance))
 
-    return waiting(make, wait_of(body), fixed=key is not None, waiter=(resource, body.owner))
+    return waiting(make, wait_of(body), fixed=key is not None, waiter=(wanted, body.owner))
 
 
 def release(
-    resource: str, token: str, key: str | None = None, *, failed: bool = False
+    resource: str, token: str, key: str | None = None, *, outcome: Query | None = None
 ) -> Call[None]:
-    """Release the hold that ``token`` proves; ``failed`` says that the work under it failed."""
-    query = {"failed": failed or None}
-    return write("DELETE", _lease(resource, token), nothing, key=key, query=query)
+    """Release the hold that ``token`` proves; ``outcome`` says how the work under it ended."""
+    return write("DELETE", lease_path(resource, token), nothing, key=key, query=outcome)
 
 
 def extend(
@@ -75,12 +106,12 @@ def extend(
 ) -> Call[LockBody]:
     """Extend a hold to ``timeout_s`` from now on; this replaces its token."""
     body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
-    return write("PUT", _lease(resource, token), decoder(LockBody), body, key=key)
+    return write("PUT", lease_path(resource, token), decoder(LockBody), body, key=key)
 
 
 def status(resource: str, token: str) -> Call[LockBody]:
     """Ask how long a hold still lasts."""
-    return read(_lease(resource, token), LockBody)
+    return read(lease_path(resource, token), LockBody)
 
 
 def show(resource: str, *, stale: bool = False) -> Call[LockStateBody]:
@@ -136,7 +167,7 @@ def force(
     fencing_token: int | None = None,
 ) -> Call[ForcedBody]:
     """End all holds of a lock by force, or only the one with this fencing token."""
-    query = {"reason": reason, "by": by, "fencingToken": fencing_token}
+    query = {"reason": tidy_reason(reason), "by": by, "fencingToken": fencing_token}
     # A second time, it might end the hold of the next owner.
     forced = decoder(ForcedBody)
     return never_twice(write("DELETE", _lock(resource), forced, key=key, query=query))
@@ -144,7 +175,7 @@ def force(
 
 def lift_gap(resource: str, owner: str, reason: str, key: str | None = None) -> Call[None]:
     """Let a lock be granted again before the ``min_gap`` of its policy is over."""
-    body = LiftGapBody(owner=owner, reason=reason)
+    body = LiftGapBody(owner=owner, reason=tidy_reason(reason) or "")
     # A second time, it might lift the gap after the next owner's grant.
     return never_twice(write("POST", f"{_lock(resource)}/lift-gap", nothing, body, key=key))
 
@@ -153,7 +184,7 @@ def request_release(
     resource: str, owner: str, reason: str | None = None, key: str | None = None
 ) -> Call[AskedHoldersBody]:
     """Ask the holders of a lock to release it."""
-    body = AskReleaseBody(owner=owner, reason=UNSET if reason is None else reason)
+    body = AskReleaseBody(owner=owner, reason=tidy_reason(reason) or UNSET)
     path = f"{_lock(resource)}/request-release"
     return write("POST", path, decoder(AskedHoldersBody), body, key=key)
 
@@ -161,7 +192,7 @@ def request_release(
 def check_fencing(resource: str, fencing_token: int, *, stale: bool = False) -> Call[FencingBody]:
     """Ask whether a fencing token belongs to a present holder; changes nothing."""
     return ask(
-        f"/api/v1/fencing/{segment(resource)}",
+        f"/api/v1/fencing/{segment(resource, 'resource')}",
         decoder(FencingBody),
         CheckFencingBody(fencing_token=fencing_token),
         {"consistency": consistency(stale=stale)},
@@ -169,8 +200,8 @@ def check_fencing(resource: str, fencing_token: int, *, stale: bool = False) -> 
 
 
 def _lock(resource: str) -> str:
-    return f"{LOCKS}/{segment(resource)}"
+    return f"{LOCKS}/{segment(resource, 'resource')}"
 
 
-def _lease(resource: str, token: str) -> str:
-    return f"{_lock(resource)}/{segment(token)}"
+def lease_path(resource: str, token: str) -> str:
+    return f"{_lock(resource)}/{segment(token, 'token')}"

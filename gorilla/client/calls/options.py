@@ -1,11 +1,19 @@
 """The keyword arguments that several methods of a client take, or that programs fill in."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from math import isfinite
-from typing import Any, Required, TypedDict
+from typing import Any, Final, Literal, Required, TypedDict
+
+from gorilla.client.errors import wrong_type
+from gorilla.wire.fields import NAME_CHARS_MAX
 
 Moment = str | datetime
+
+SUCCEEDED: Final = "succeeded"
+FAILED: Final = "failed"
+
+_UNSENDABLE: Final = dict.fromkeys([*range(0x20), *range(0x7F, 0xA0)], " ")
 
 
 class AcquireOptions(TypedDict, total=False):
@@ -31,6 +39,9 @@ class AcquireOptions(TypedDict, total=False):
     """Data that others can read: any JSON value of at most 4 KiB."""
     reason: str | None
     """What it is held for, in words."""
+    once_for: str | None
+    """A label, such as a date: it is refused with ``AlreadyDone`` if a hold for this label was
+    released with the outcome ``succeeded``."""
     reuse: bool | None
     """False: a hold of the same owner counts as somebody else's. True: get that hold again. By
     default it is returned too, with a warning in the log."""
@@ -43,14 +54,135 @@ def fields_of(options: AcquireOptions) -> dict[str, Any]:
         ValueError: A time is not a number of seconds, 0 or more.
 
     """
-    fields = {name: value for name, value in options.items() if value is not None}
-    if fields.get("reuse") is True:
+    given = {**options, "reason": tidy_reason(options.get("reason"))}
+    fields = {name: value for name, value in given.items() if value is not None}
+    if fields.get("reuse") is True and "once_for" not in fields:
         del fields["reuse"]  # the default, which nodes of earlier releases would refuse
     for name in ("timeout", "wait", "keep_place"):
         value = fields.get(name, 0.0)
         if not (isinstance(value, int | float) and isfinite(value) and value >= 0):
             raise ValueError(f"{name}: must be 0 or more seconds")
     return fields
+
+
+def urls_of(endpoints: Iterable[str | Iterable[str]]) -> list[str]:
+    """Return the endpoints that a client was given, one by one or as a list.
+
+    Raises:
+        TypeError: One is no string.
+        ValueError: The list is empty; the default would be another cluster than was meant.
+
+    """
+    urls: list[str] = []
+    for one in endpoints:
+        several = [one] if isinstance(one, str | bytes) or not isinstance(one, Iterable) else [*one]
+        if not several:
+            raise ValueError("endpoints: the list is empty")
+        for url in several:
+            if not isinstance(url, str):
+                raise wrong_type("endpoints", "URLs as strings", url)
+            urls.append(url)
+    return urls
+
+
+def names_of(resources: Iterable[str]) -> tuple[str, ...]:
+    """Return the argument that names several locks.
+
+    Raises:
+        TypeError: It is no list of strings.
+
+    """
+    if isinstance(resources, str):
+        raise TypeError("resources: must be a list of names, not one name")
+    if not isinstance(resources, Iterable):
+        raise wrong_type("resources", "a list of names", resources)
+    names = tuple(resources)
+    for name in names:
+        if not isinstance(name, str):
+            raise wrong_type("resources", "strings", name)
+    return names
+
+
+def tidy_reason(reason: object) -> str | None:
+    """Return a reason in the form that a cluster takes: one line, cut to length; None: it is empty.
+
+    A reason is only a note for people, so nothing in it may stop a job.
+    """
+    if reason is None:
+        return None
+    text = reason.decode(errors="replace") if isinstance(reason, bytes) else str(reason)
+    if not text.isprintable():
+        # Arguments and variables in another encoding have surrogates, which JSON can't carry.
+        whole = text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+        text = " ".join(whole.translate(_UNSENDABLE).split())
+    text = text.strip()
+    if len(text) > NAME_CHARS_MAX:
+        return f"{text[: NAME_CHARS_MAX - 1].rstrip()}…"
+    return text or None
+
+
+class ReleaseOptions(TypedDict, total=False):
+    """How the work under a lock ended. The history keeps it, from cluster version 3 on."""
+
+    failed: bool
+    """True: the same as ``outcome="failed"``."""
+    outcome: Literal["succeeded", "failed"] | None
+    """Only ``succeeded`` records a label (``once_for``) as done. Under some policies, a hold that
+    ``failed`` does not count."""
+    exit_code: int | None
+    """The exit code of the work; a negative one names a signal, as in ``subprocess``. Without an
+    ``outcome``, 0 means ``succeeded``, and any other ``failed``."""
+    signal: str | int | None
+    """The signal that ended the work, such as ``"SIGTERM"``; without an ``outcome``, it means
+    ``failed``."""
+
+
+def outcome_of(options: ReleaseOptions) -> dict[str, str | int | bool | None]:
+    """Return the query of a release; nodes of earlier releases read only ``failed`` of it.
+
+    Raises:
+        TypeError: There is no such option, or its value has a wrong type.
+        ValueError: A value is invalid; the message names it.
+
+    """
+    if unknown := options.keys() - ReleaseOptions.__optional_keys__:
+        raise TypeError(f"unknown options of a release: {', '.join(sorted(unknown))}")
+    outcome, code, signal = options.get("outcome"), options.get("exit_code"), options.get("signal")
+    if outcome not in (None, SUCCEEDED, FAILED):
+        raise ValueError(f"outcome: must be {SUCCEEDED!r} or {FAILED!r}")
+    if options.get("failed"):
+        if outcome == SUCCEEDED:
+            raise ValueError(f"outcome: can't be {SUCCEEDED!r} with failed=True")
+        outcome = FAILED
+    if code is None and signal is None:
+        return {"failed": True} if outcome == FAILED else {"outcome": outcome}
+    code, signal = _exit_of(code, signal)
+    outcome = outcome or (FAILED if code or signal else SUCCEEDED)
+    failed = outcome == FAILED or None
+    return {"failed": failed, "outcome": outcome, "exitCode": code, "signal": signal}
+
+
+def _exit_of(code: int | None, signal: str | int | None) -> tuple[int | None, str | None]:
+    """Check them here: a release that the cluster refuses would leave the lock held."""
+    from signal import Signals  # noqa: PLC0415  only few releases need these
+
+    from gorilla.wire.results import EXIT_CODE_MAX, signal_of  # noqa: PLC0415
+
+    if isinstance(code, bool) or not isinstance(code, int | None):
+        raise wrong_type("exit_code", "an integer", code)
+    if not isinstance(signal, str | int | None):
+        raise wrong_type("signal", "a name or a number", signal)
+    if code is not None and code < 0:
+        signal = signal or -code
+        code = None
+    if code is not None and code > EXIT_CODE_MAX:
+        raise ValueError(f"exit_code: must be at most {EXIT_CODE_MAX}")
+    if isinstance(signal, int):
+        signal = {one.value: one.name for one in Signals}.get(signal, f"SIG{signal}")
+    try:
+        return code and int(code), None if signal is None else signal_of(signal)
+    except ValueError as error:
+        raise ValueError(f"signal: {error}") from None
 
 
 class HistoryQuery(TypedDict, total=False):

@@ -52,4 +52,4 @@ def end(session: str, key: str | None = None) -> Call[None]:
 
 
 def _session(session: str) -> str:
-    return f"{_SESSIONS}/{segment(session)}"
+    return f"{_SESSIONS}/{segment(session, 'session')}"

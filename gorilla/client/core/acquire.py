@@ -6,12 +6,13 @@ acquisition knows at any moment how to undo what it has asked for so far.
 """
 
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from datetime import tzinfo
 from functools import partial
 from math import inf, isfinite
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from msgspec import UNSET, structs
+from msgspec import UNSET, Struct
+from msgspec.structs import asdict, replace
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call, groups, locks
@@ -42,6 +43,7 @@ from gorilla.wire.lock_requests import (
     RESOURCES_MAX,
     SHARED,
     AcquireAllBody,
+    AcquireAnyBody,
     AcquireBody,
     GroupBody,
 )
@@ -69,14 +71,15 @@ PROBE_TIMEOUT_S: Final = 5.0
 """Longest timeout of the requests that look for what an interrupted call was granted (seconds)."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LockSpec:
+class LockSpec(Struct, frozen=True, kw_only=True):
     """A request for one or several locks, and how to hold them.
 
     Attributes:
         body: What the cluster is asked, but for the wait. Without an owner, that of the thread, the
             task or the session asks.
         is_group: Whether they are acquired as a group, even if there is only one.
+        is_any: Whether any one of them is acquired.
+        period: The period whose label is asked for (seconds), and its time zone.
         wait_s: How long to queue (seconds); None: as long as it takes.
         extends: Whether to extend it in the background.
         max_lifetime_s: How long it is extended at most (seconds).
@@ -87,6 +90,8 @@ class LockSpec:
     resources: tuple[str, ...]
     body: AcquireBody
     is_group: bool = False
+    is_any: bool = False
+    period: tuple[int, tzinfo | None] | None = None
     wait_s: float | None = 0.0
     session: Hold | None = None
     extends: bool = True
@@ -112,6 +117,10 @@ class LockSpec:
         return None if self.body.timeout is UNSET else cast("float", self.body.timeout)
 
     @property
+    def label(self) -> str | None:
+        return None if self.body.once_for is UNSET else self.body.once_for
+
+    @property
     def mode(self) -> str:
         return SHARED if self.body.mode == SHARED else EXCLUSIVE
 
@@ -125,10 +134,14 @@ class LockSpec:
     ) -> Call[Any]:
         """Return the call that acquires it; ``instance`` names the thread or task that asks."""
         timeout = UNSET if self.timeout_s is None else min(self.timeout_s, timeout_s_max)
-        body = sliced(structs.replace(self.body, owner=owner, timeout=timeout), one)
+        body = sliced(replace(self.body, owner=owner, timeout=timeout), one)
         if self.is_group:
-            several = AcquireAllBody(resources=self.resources, **structs.asdict(body))
+            several = AcquireAllBody(resources=self.resources, **asdict(body))
             return groups.acquire(several, instance=instance)
+        if self.is_any:
+            fields = {name: value for name, value in asdict(body).items() if value is not UNSET}
+            any_one = AcquireAnyBody(resources=self.resources, **fields)
+            return locks.acquire_any(any_one, instance=instance)
         return locks.acquire(self.resources[0], body, instance=instance)
 
 
@@ -256,8 +269,9 @@ class LockAcquirer:
         conflict = error.conflict
         assert conflict is not None
         mode = UNSET if conflict.mode == EXCLUSIVE else conflict.mode
-        body = structs.replace(self._spec.body, mode=mode, limit=conflict.limit)
-        left = replace(self._spec, resources=(conflict.resource,), is_group=False, body=body)
+        body = replace(self._spec.body, mode=mode, limit=conflict.limit, once_for=UNSET)
+        left = replace(self._spec, resources=(conflict.resource,), body=body)
+        left = replace(left, is_group=False, is_any=False)
         with suppress(RequestRefused):
             await undo(self._requester, [self._probe(left)], self._release_unwanted)
 
@@ -303,8 +317,8 @@ class LockAcquirer:
         extension = Extension(self._requester, hold, kind)
         self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_S)
         if timeout_s is not None:
-            name = ", ".join(spec.resources)
-            self._acquisition.registry.short_grants.check(name, timeout_s, kind.left_s, kind.locks)
+            short_grants = self._acquisition.registry.short_grants
+            short_grants.check(hold.resource, timeout_s, kind.left_s, kind.locks)
             if now_s() - hold.sent_s > WAITED_SHARE * kind.left_s:
                 await self._count_from_now(hold, kind)
         if spec.max_lifetime_s is not None:

@@ -5,13 +5,16 @@ an answer is repeated before anything else.
 """
 
 import logging
-from dataclasses import replace
+from contextlib import suppress
 from math import inf
-from typing import Any, Final, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, TypeVar
 
+from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla.client.calls import Call, groups, locks, sessions
+from gorilla.client.calls.call import Query
+from gorilla.client.calls.options import FAILED, SUCCEEDED
 from gorilla.client.core.cleanup import UncertainReleases
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import LAST_S, Answered, Requester, ask
@@ -19,6 +22,7 @@ from gorilla.client.errors import (
     Forbidden,
     GorillaError,
     LockLost,
+    LockNotFound,
     LossReason,
     NotFound,
     OutcomeUnknown,
@@ -30,6 +34,9 @@ from gorilla.client.errors import (
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
 from gorilla.wire.sessions import SessionBody, SessionStateBody
+
+if TYPE_CHECKING:
+    import msgspec
 
 T = TypeVar("T")
 
@@ -45,6 +52,9 @@ RELEASE_S: Final = 5.0
 
 ANSWER_S: Final = 1.0
 """How long a release waits for an extension that is under way, before it repeats it (seconds)."""
+
+SAVE_SHARE: Final = 0.75
+"""The share of what is left of a lease that the save of a checkpoint may take."""
 
 POLL_S: Final = 0.005
 
@@ -72,7 +82,7 @@ class Kind(Protocol[T]):
 
     def extend(self, timeout_s: float) -> Call[T]: ...
 
-    def release(self, *, failed: bool = False) -> Call[None]: ...
+    def release(self, outcome: Query | None = None) -> Call[None]: ...
 
     def status(self) -> Call[Any]:
         """Return a read whose answer says how long it lasts."""
@@ -102,8 +112,8 @@ class OneLock(Kind[LockBody]):
         return locks.extend(self.body.resource, self.body.token, timeout_s)
 
     @override
-    def release(self, *, failed: bool = False) -> Call[None]:
-        return locks.release(self.body.resource, self.body.token, failed=failed)
+    def release(self, outcome: Query | None = None) -> Call[None]:
+        return locks.release(self.body.resource, self.body.token, outcome=outcome)
 
     @override
     def status(self) -> Call[LockBody]:
@@ -136,8 +146,8 @@ class Group(Kind[GroupBody]):
         return groups.extend(self.body.group, timeout_s)
 
     @override
-    def release(self, *, failed: bool = False) -> Call[None]:
-        return groups.release(self.body.group, failed=failed)
+    def release(self, outcome: Query | None = None) -> Call[None]:
+        return groups.release(self.body.group, outcome=outcome)
 
     @override
     def status(self) -> Call[LockBody]:
@@ -169,7 +179,7 @@ class SessionKind(Kind[SessionBody]):
         return sessions.keep(self.body.id)
 
     @override
-    def release(self, *, failed: bool = False) -> Call[None]:
+    def release(self, outcome: Query | None = None) -> Call[None]:
         return sessions.end(self.body.id)
 
     @override
@@ -186,7 +196,8 @@ class Extension:
 
     Attributes:
         unanswered: The extension that is under way, or got no answer.
-        is_failed: Whether the work under it failed; its release tells the cluster.
+        outcome: How the work under it ended; its release tells the cluster.
+        checkpoint: What its release saves; None: nothing.
 
     """
 
@@ -195,7 +206,8 @@ class Extension:
         self.hold = hold
         self.kind = kind
         self.unanswered: Call[Any] | None = None
-        self.is_failed = False
+        self.outcome: Query | None = None
+        self.checkpoint: msgspec.Raw | None = None
         self._first_sent_s = 0.0
         # At most one item. Unlike a lock, it tells whose turn it is, so a call that was interrupted
         # at any point can give it back; and it serves threads and tasks alike.
@@ -312,6 +324,37 @@ class Extension:
         except NotFound as error:
             self._raise_lost(error)
 
+    async def save(self, call: Call[T]) -> T:
+        """Send a change that needs the hold; like an extension, it has the time that is left.
+
+        Raises:
+            LockLost: It is no longer held.
+
+        """
+        requester = self.requester
+        left_s = max(DEADLINE_S_MIN, self.hold.remaining_s(requester.now_s()))
+        # Extensions wait meanwhile, and must have time left.
+        deadline_s = min(requester.settings.deadline_s, left_s * SAVE_SHARE)
+        try:
+            answered = await requester.ask(
+                call, deadline_s=deadline_s, attempt_s=self.attempt_s(deadline_s)
+            )
+        except LockNotFound as error:
+            self._raise_lost(error)
+        return answered.value
+
+    @property
+    def has_succeeded(self) -> bool:
+        return self.outcome is not None and self.outcome.get("outcome") == SUCCEEDED
+
+    def release_call(self) -> Call[Any]:
+        if self.checkpoint is None:
+            return self.kind.release(self.outcome)
+        from gorilla.client.calls import results  # noqa: PLC0415  few programs use checkpoints
+
+        [lock] = self.kind.locks
+        return results.save_and_release(lock.resource, lock.token, self.checkpoint, self.outcome)
+
     async def release(self, uncertain: UncertainReleases, deadline_s: float = RELEASE_S) -> None:
         """Release the hold, whatever is left of it; afterwards it counts as released.
 
@@ -328,11 +371,25 @@ class Extension:
                 if self.unanswered is not None:
                     await self.wait_for_turn(now_s() + min(ANSWER_S, deadline_s / ATTEMPTS))
                     await self.resolve(until_s - now_s())
-                call = replace(self.kind.release(failed=self.is_failed), insists=True)
-                await self.requester.ask(call, deadline_s=max(LAST_S, until_s - now_s()))
+                await self._send_release(until_s)
         except NotFound as error:
             lost = LockLost(hold.resource, hold.fencing_token, LossReason.NOT_FOUND)
             raise (hold.error or lost) from error
+
+    async def _send_release(self, until_s: float) -> None:
+        call = replace(self.release_call(), insists=True)
+        try:
+            await self.requester.ask(call, deadline_s=max(LAST_S, until_s - self.requester.now_s()))
+        except RequestRefused as error:
+            if self.checkpoint is None or isinstance(error, NotFound):
+                raise
+            # Without its checkpoint the work is not complete, but the lock must not stay held.
+            self.checkpoint = None
+            if self.has_succeeded:
+                self.outcome = {"outcome": FAILED, "failed": True}
+            with suppress(GorillaError):  # the refusal is what the program must learn
+                await self._send_release(until_s)
+            raise
 
     def _raise_lost(self, error: NotFound) -> NoReturn:
         self.hold.trouble = error

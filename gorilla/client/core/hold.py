@@ -4,26 +4,29 @@ import enum
 import inspect
 import logging
 import os
+import time
 import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from math import inf
 from typing import Any, Final, NoReturn, Protocol, TypeVar
 from weakref import finalize, ref
 
-from msgspec import UNSET
+from msgspec import UNSET, Raw, Struct, UnsetType, json
 from typing_extensions import override
 
 from gorilla import keep_old_names
+from gorilla.client.calls.options import SUCCEEDED, ReleaseOptions, outcome_of
 from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work
-from gorilla.client.core.extension import Extension, Kind
+from gorilla.client.core.extension import RELEASE_S, Extension, Kind
 from gorilla.client.core.keeper import Keeper, KeptHold
 from gorilla.client.core.lease import Hold, LeaseState
 from gorilla.client.core.owners import Registry
 from gorilla.client.core.ports import OtherLoop
 from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, Unavailable
+from gorilla.durations import duration
 from gorilla.wire.bodies import LockBody, ReleaseRequestBody
+from gorilla.wire.names import composed
 from gorilla.wire.sessions import SessionStateBody
 
 T = TypeVar("T")
@@ -43,8 +46,7 @@ OnExtended = Callable[[Any], object]
 HoldRegistry = Registry["HoldBase"]
 
 
-@dataclass(frozen=True, slots=True)
-class Callbacks:
+class Callbacks(Struct, frozen=True):
     on_lost: OnLost | None = None
     on_extended: OnExtended | None = None
     cancel_on_lost: bool = False
@@ -56,6 +58,27 @@ class HoldSpec(Protocol):
     @property
     def extends(self) -> bool:
         """Whether it is extended in the background."""
+
+    @property
+    def label(self) -> str | None:
+        """What it is acquired once for."""
+
+
+class Checkpoint(Struct, frozen=True):
+    """The checkpoint of a lock, as its holder knows it; all is None if there is none."""
+
+    json: str | None = None
+    value: Any = None
+    saved_by: str | None = None
+    saved_at: str | None = None
+
+
+def _checkpoint_of(
+    raw: Raw | UnsetType, saved_by: str | UnsetType, saved_at: str | UnsetType
+) -> Checkpoint:
+    if raw is UNSET or (value := json.decode(raw)) is None:
+        return Checkpoint()
+    return Checkpoint(bytes(raw).decode(), value, saved_by or None, saved_at or None)
 
 
 class End(enum.Enum):
@@ -75,9 +98,8 @@ class End(enum.Enum):
 class HeldView:
     """A hold, as its holder sees it.
 
-    All that can be read of it, except for ``lost``, ``trouble``, ``resource`` and ``owner``, raises
-    :class:`LockLost` once it is lost, and :class:`ForkedError` in another process than the one that
-    acquired it.
+    Its tokens and the time that it has left raise :class:`LockLost` once it is lost, and
+    :class:`ForkedError` in another process than the one that acquired it.
     """
 
     def __init__(self, extension: Extension, owner: str) -> None:
@@ -86,6 +108,10 @@ class HeldView:
         self._hold: Hold = extension.hold
         self._requester = extension.requester
         self._pid = os.getpid()
+        self._label: str | None = None
+        self._granted = extension.kind.locks
+        """Only the grant has the checkpoints."""
+        self._checkpoints: dict[str, Checkpoint] = {}
         self.owner = owner
         """The owner under which it is held."""
         self.pinned_in: ref[set[object]] | None = None
@@ -129,6 +155,15 @@ class HeldView:
             raise ForkedError
         self._hold.check(self._requester.now_s())
 
+    def _checkpoint(self, lock: LockBody) -> Checkpoint:
+        known = self._checkpoints.get(lock.resource)
+        if known is None:
+            read = _checkpoint_of(
+                lock.checkpoint, lock.checkpoint_saved_by, lock.checkpoint_saved_at
+            )
+            known = self._checkpoints.setdefault(lock.resource, read)
+        return known
+
     def remaining(self) -> float:
         """Return for how many more seconds the lock is surely held, on the client's own clock.
 
@@ -145,7 +180,7 @@ class HeldView:
     def __repr__(self) -> str:
         """Show its name, owner and state, without its secret."""
         standing = self._hold.standing
-        left = f", {self._hold.remaining_s(self._requester.now_s()):.3g} s left"
+        left = f", {duration(self._hold.remaining_s(self._requester.now_s()))} left"
         end = left if standing is LeaseState.HELD and self.lost is None else ""
         return f"<{type(self).__name__} {self.resource!r} of {self.owner!r}: {standing.value}{end}>"
 
@@ -194,6 +229,31 @@ class LockView(HeldView):
         requests = (lock.release_requested for lock in self._kind.locks)
         return next((request for request in requests if request is not UNSET), None)
 
+    @property
+    def once_for(self) -> str | None:
+        """The label that it was acquired for, also if ``once_per`` made it; None: there is none."""
+        return self._label
+
+    @property
+    def checkpoint(self) -> Any:  # noqa: ANN401  whatever the program saved
+        """What was saved last, by this holder or an earlier one; None: there is no checkpoint."""
+        return self._checkpoint(self._granted[0]).value
+
+    @property
+    def checkpoint_json(self) -> str | None:
+        """The checkpoint as JSON, with its numbers as they were written."""
+        return self._checkpoint(self._granted[0]).json
+
+    @property
+    def checkpoint_saved_by(self) -> str | None:
+        """The owner that saved the checkpoint."""
+        return self._checkpoint(self._granted[0]).saved_by
+
+    @property
+    def checkpoint_saved_at(self) -> str | None:
+        """When the checkpoint was saved, on the cluster's clock (UTC)."""
+        return self._checkpoint(self._granted[0]).saved_at
+
 
 class GroupView(LockView):
     """Several locks that were granted at once, as their holder sees them."""
@@ -218,6 +278,11 @@ class GroupView(LockView):
 
         """
         return {lock.resource: lock.fencing_token for lock in self.locks}
+
+    @property
+    def checkpoints(self) -> dict[str, Any]:
+        """The checkpoint of each lock, or None, by its name; ``checkpoint`` is the first one's."""
+        return {lock.resource: self._checkpoint(lock).value for lock in self._granted}
 
 
 class HoldBase(HeldView):
@@ -244,6 +309,8 @@ class HoldBase(HeldView):
         self._registry = registered
         self._callbacks = wishes
         self._keys = keys
+        self._label = wanted.label
+        self._sequence = 0
         self.frame = 0
         self._first_loss: dict[None, object] = {}
         self._finalizer: finalize[..., HoldBase] | None = None
@@ -314,6 +381,40 @@ class HoldBase(HeldView):
             call = extension.next_call(timeout_s)
             is_extended = await extension.send(call, deadline_s)
         if is_extended and self._hold.is_held:
+            await self.after_extension()
+
+    async def save(self, value: object, resource: str | None) -> None:
+        """Save the checkpoint of a lock; None: of the first."""
+        from gorilla.client.calls import results  # noqa: PLC0415  few programs use checkpoints
+
+        raw, names = results.checkpoint_of(value), [lock.resource for lock in self._granted]
+        wanted = composed(names[0] if resource is None else str(resource))
+        if wanted not in map(composed, names):
+            raise ValueError(f"resource: must be one of {', '.join(map(repr, names))}")
+        extension, hold, now_s = self._extension, self._hold, self._requester.now_s
+        if self._kept.extends and self._kept.is_timed and hold.next_extension_s() <= now_s():
+            # Saves in a row would leave the keeper no turn.
+            await self._extend_for_keeper()
+        async with self._turn():
+            await extension.resolve(self._requester.settings.deadline_s)
+            self._check()
+            lock = next(one for one in self._kind.locks if composed(one.resource) == wanted)
+            # By the clock, so that it also grows if another program has had this very hold.
+            self._sequence = max(self._sequence + 1, time.time_ns() // 1_000)
+            saved = await extension.save(
+                results.save(lock.resource, lock.token, raw, self._sequence)
+            )
+            self._checkpoints[lock.resource] = _checkpoint_of(raw, saved.saved_by, saved.saved_at)
+
+    async def _extend_for_keeper(self) -> None:
+        extension, hold = self._extension, self._hold
+        async with self._turn():
+            now_s = self._requester.now_s()
+            if hold.next_extension_s() > now_s:
+                return
+            call = extension.next_call(hold.extension_timeout_s(now_s))
+            is_extended = await extension.send(call, self._requester.settings.deadline_s)
+        if is_extended and hold.is_held:
             await self.after_extension()
 
     async def look_up(self) -> LockBody | SessionStateBody:
@@ -410,6 +511,24 @@ class HoldBase(HeldView):
     def _release_briefly(self) -> Work:
         return self._extension.release(self._registry.cleanup.uncertain, CLEANUP_S)
 
+    def conclude(self, options: ReleaseOptions, checkpoint: object = UNSET) -> None:
+        """Note what its release is to tell the cluster; nothing is noted once it is over.
+
+        Raises:
+            TypeError: An argument has a wrong type; it is still held.
+            ValueError: An argument is invalid; likewise.
+
+        """
+        outcome, raw = outcome_of(options), None
+        if checkpoint is not UNSET:
+            from gorilla.client.calls import results  # noqa: PLC0415  few programs use checkpoints
+
+            if not self._kind.fits_batch:
+                raise ValueError("checkpoint: for several locks, call save_checkpoint() first")
+            raw = results.checkpoint_of(checkpoint)
+        if not self.is_over:
+            self._extension.outcome, self._extension.checkpoint = outcome, raw
+
     async def let_go(self, *, failed: bool = False, joins: bool = False) -> None:  # noqa: ARG002
         """Release the hold; ``failed`` says that the work under it failed. ``joins`` is ignored.
 
@@ -420,17 +539,26 @@ class HoldBase(HeldView):
         """
         if os.getpid() != self._pid:
             raise ForkedError
-        self._extension.is_failed |= failed
+        if failed:
+            self.conclude({"failed": True})
         lost = self.lost
-        was_held = self._hold.is_held
+        was_held, deadline_s = self._hold.is_held, self._release_s()
         try:
             extension = self.end_as(End.RELEASED)
             if was_held:
-                await extension.release(self._registry.cleanup.uncertain)
+                await extension.release(self._registry.cleanup.uncertain, deadline_s)
         finally:
             await self._keeper.join_callbacks(self._kept)
         if lost is not None:
             raise lost
+
+    def _release_s(self) -> float:
+        """Return how long its release may take; longer if work would be repeated without it."""
+        extension = self._extension
+        if extension.checkpoint is None and not (self._label and extension.has_succeeded):
+            return RELEASE_S
+        left_s = self._hold.remaining_s(self._requester.now_s())
+        return max(RELEASE_S, min(self._requester.settings.deadline_s, left_s))
 
     async def end_block(self, error: BaseException | None) -> None:
         """End the block that it was held for; ``error`` is the exception that ended it, if any.
@@ -450,6 +578,8 @@ class HoldBase(HeldView):
                 await self._release_briefly()
             except GorillaError as trouble:
                 log.debug("%s may be held for a moment longer: %s", self.resource, trouble)
+        if error is None and self._label is not None:
+            self.conclude({"outcome": SUCCEEDED})
         try:
             await self.let_go(failed=error is not None)
         except LockLost as found:
@@ -460,10 +590,11 @@ class HoldBase(HeldView):
         except GorillaError as trouble:
             left_s = max(0.0, self._hold.until_s - self._requester.now_s())
             log.warning(
-                "%s could not be released (%s); it expires in about %.1f s",
+                "%s could not be released (%s); it expires in about %s%s",
                 self.resource,
                 trouble,
-                left_s,
+                duration(left_s) if left_s < inf else "the time of its session",
+                f", and {self._label!r} may run again" if self._extension.has_succeeded else "",
             )
 
     def interrupted(self, error: BaseException) -> None:

@@ -1,14 +1,18 @@
 """The common part of a lock on both faces: its options, and the owner that asks for it."""
 
 from abc import abstractmethod
-from dataclasses import replace
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta, tzinfo
 from math import inf
 from typing import Any, Final, NoReturn, TypedDict, TypeVar
 
+from msgspec import to_builtins
+from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla import keep_old_names
 from gorilla.client.calls import locks
+from gorilla.client.calls.options import tidy_reason
 from gorilla.client.core.acquire import Acquisition, LockAcquirer, LockSpec
 from gorilla.client.core.cleanup import lock_keys
 from gorilla.client.core.extension import Extension
@@ -18,9 +22,11 @@ from gorilla.client.core.owners import Owners, instance_of
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase
-from gorilla.client.errors import AlreadyHeld, CoolingDown, ForkedError, LockHeld
-from gorilla.client.outer_holds import holds_of, refuse_endless
+from gorilla.client.errors import AlreadyHeld, CoolingDown, ForkedError, LockHeld, wrong_type
+from gorilla.client.outer_holds import HeldOutside, holds_of, refuse_endless
+from gorilla.client.periods import label_of, period_of, zone_of
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
+from gorilla.wire.names import composed
 
 H = TypeVar("H", bound=HoldBase)
 
@@ -35,8 +41,8 @@ class LockOptions(TypedDict, total=False):
     """How long the lock outlives its last extension (seconds). In a session it may be left out: the
     lock then lasts as long as the session."""
     wait: float | None
-    """How long to queue for it (seconds), first come, first served; 0, the default: not at all;
-    None: as long as it takes."""
+    """How long to queue for it (seconds), first come, first served; 0: not at all; None: as long as
+    it takes. By default 0, but None with ``once_for`` or ``once_per``."""
     mode: str
     """``exclusive``, the default, or ``shared``."""
     limit: int | None
@@ -53,7 +59,16 @@ class LockOptions(TypedDict, total=False):
     metadata: Any
     """Data that others can read: any JSON value of at most 4 KiB."""
     reason: str | None
-    """What it is held for, in words; those who wait see it."""
+    """What it is held for, in words; those who wait see it. It is made one line, and cut to 255
+    characters."""
+    once_for: str | None
+    """A label, such as a date. A block that ends without an exception records it as done; from
+    then on, a request for it raises :class:`AlreadyDone`. It makes ``reuse`` false by default."""
+    once_per: str | float | timedelta | None
+    """A period, such as ``"1d"`` or ``"15m"``: the label is that of the period in which the lock
+    is asked for. It must divide a day, or be whole days."""
+    time_zone: str | tzinfo | None
+    """The time zone of ``once_per``, such as ``"Europe/Berlin"``; by default this machine's."""
     session: SessionBase | None
     """The session in which it is held."""
     extend: bool
@@ -91,9 +106,64 @@ def lock_of_election(name: str) -> str:
         ValueError: It begins with white space, so it would look like the election without it.
 
     """
+    if not isinstance(name, str):
+        raise wrong_type("name", "a string", name)
     if name[:1].isspace():
         raise ValueError("name: must not begin with white space")
     return ELECTIONS + name
+
+
+_SECONDS: Final = ((int, float), "a number of seconds")
+_FUNCTION: Final = (Callable, "a function")
+_TYPES: Final[dict[str, tuple[Any, str]]] = {
+    "timeout": _SECONDS,
+    "wait": _SECONDS,
+    "max_lifetime": _SECONDS,
+    "mode": (str, "a string"),
+    "limit": ((int, float), "a number"),
+    "owner": (str, "a string"),
+    "reuse": (bool, "True, False or None"),
+    "once_for": (str, "a string"),
+    "once_per": ((str, int, float, timedelta), "a length of time, like '1d'"),
+    "time_zone": ((str, tzinfo), "a name or a tzinfo"),
+    "session": (SessionBase, "an open session"),
+    "on_lost": _FUNCTION,
+    "on_extended": _FUNCTION,
+}
+"""The types of options other than None, and the words for them."""
+
+
+def _checked(options: LockOptions | AsyncLockOptions) -> dict[str, Any]:
+    """Return the options, once their names and types are right."""
+    if unknown := options.keys() - AsyncLockOptions.__optional_keys__:
+        known = ", ".join(sorted(LockOptions.__optional_keys__))
+        raise TypeError(f"unknown options of a lock: {', '.join(sorted(unknown))} (valid: {known})")
+    given: dict[str, Any] = dict(options)
+    for name, value in options.items():
+        kinds, words = _TYPES.get(name, (object, ""))
+        if value is not None and not isinstance(value, kinds):
+            # JSON has a text for a UUID or a date, and names are often made of those.
+            given[name] = to_builtins(value, enc_hook=bool) if kinds is str else None
+            if not isinstance(given[name], str) or isinstance(value, bytes):
+                raise wrong_type(name, words, value)
+    return given
+
+
+def _period_of(given: dict[str, Any]) -> tuple[int, tzinfo | None] | None:
+    """Take the period and its time zone out of the options."""
+    period, zone = given.pop("once_per", None), given.pop("time_zone", None)
+    if period is None:
+        if zone is not None:
+            raise ValueError("time_zone: is of no use without once_per")
+        return None
+    if given.get("once_for") is not None:
+        raise ValueError("once_per: makes the label, so leave out once_for")
+    name = "once_per"
+    try:
+        period_s, name = period_of(period), "time_zone"
+        return period_s, None if zone is None else zone_of(zone)
+    except ValueError as error:
+        raise ValueError(f"{name}: {error}") from None
 
 
 def parse_options(
@@ -102,47 +172,52 @@ def parse_options(
     within: SessionBase | None = None,
     *,
     is_group: bool = False,
+    is_any: bool = False,
 ) -> tuple[LockSpec, Callbacks, SessionBase | None]:
     """Return the request that ``options`` describe, the program's callbacks, and the session.
 
     Raises:
-        TypeError: There is no such option.
+        TypeError: There is no such option, or a value has a wrong type.
         ValueError: A value is invalid; the message names it.
 
     """
-    if unknown := options.keys() - AsyncLockOptions.__optional_keys__:
-        known = ", ".join(sorted(LockOptions.__optional_keys__))
-        raise TypeError(f"unknown options of a lock: {', '.join(sorted(unknown))} (valid: {known})")
-    given: dict[str, Any] = dict(options)
+    given = _checked(options)
+    period = _period_of(given)
+    is_once = period is not None or given.get("once_for") is not None
     callbacks = Callbacks(
         given.pop("on_lost", None),
         given.pop("on_extended", None),
         bool(given.pop("cancel_on_lost", False)),
     )
     session: SessionBase | None = given.pop("session", None) or within
-    wait_s, extends = given.pop("wait", 0.0), given.pop("extend", True)
+    # Whoever waits takes over if the first one fails.
+    wait_s, extends = given.pop("wait", None if is_once else 0.0), given.pop("extend", True)
     max_lifetime_s = given.pop("max_lifetime", None)
     reuse, mode = given.pop("reuse", None), given.pop("mode", EXCLUSIVE)
-    if not isinstance(reuse, bool | None):
-        raise TypeError("reuse: must be True, False or None")
     if mode not in {EXCLUSIVE, SHARED}:
         raise ValueError(f"mode: must be {EXCLUSIVE!r} or {SHARED!r}")
     # All other options are fields of the request. Defaults are not sent: earlier releases would
     # refuse a field that they don't know.
     given["owner"] = given.get("owner") or ""
     given["mode"] = SHARED if mode == SHARED else None
-    given["reuse"] = False if reuse is False else None
+    given["reuse"] = bool(reuse) if is_once or reuse is False else None
+    given["reason"] = tidy_reason(given.get("reason"))
     given["session"] = None if session is None else session.hold.secret
     spec = LockSpec(
         resources=resources,
         body=AcquireBody(**{name: value for name, value in given.items() if value is not None}),
         is_group=is_group,
+        is_any=is_any,
+        period=period,
         wait_s=wait_s,
         session=None if session is None else session.hold,
         extends=extends,
         max_lifetime_s=max_lifetime_s,
         accepts_reuse=reuse is True,
     )
+    if is_once and (is_any or not spec.is_exclusive):
+        name = "once_for" if period is None else "once_per"
+        raise ValueError(f"{name}: needs an exclusive lock, without a limit and not of lock_any")
     return spec, callbacks, session
 
 
@@ -188,6 +263,9 @@ class LockBase(HolderBase[H]):
     @override
     async def _begin(self, acquisition: Acquisition) -> H:
         spec, session, registry = self._spec, self._session, acquisition.registry
+        if spec.period is not None:
+            label = label_of(spec.period[0], datetime.now(UTC), spec.period[1])  # noqa: TID251
+            spec = replace(spec, body=replace(spec.body, once_for=label))
         actor = registry.owners.current()
         # A session has one owner, whoever acquires in it.
         named = spec.body.owner or (None if session is None else session.owner)
@@ -200,14 +278,17 @@ class LockBase(HolderBase[H]):
         try:
             await self._reserve(acquisition, holder)
         except AlreadyHeld as error:
-            if registry.is_inside_block(acquisition.keys):
+            if self._is_inside_block(acquisition):
                 # The wait would never end: the block that holds it can't end before this call.
                 raise
             if named is None:
                 owner = await self._reserve_for_another(acquisition, error)
             else:
-                spec = await self._reserve_later(acquisition, holder, error)
-        extension = await _acquire(acquisition, spec, owner, instance)
+                spec = replace(spec, wait_s=await self._reserve_later(acquisition, holder, error))
+        if spec.is_any:
+            extension = await _acquire_any(acquisition, spec, owner, instance)
+        else:
+            extension = await _acquire(acquisition, spec, owner, instance)
         held = acquisition.held = self._held_type()(
             extension, spec, owner, registry.keeper, registry, self._callbacks, acquisition.keys
         )
@@ -225,7 +306,16 @@ class LockBase(HolderBase[H]):
         """
         acquisition.keys = lock_keys(self._spec.resources, holder)
         await acquisition.registry.cleanup.wait(acquisition.keys)
-        acquisition.registry.reserve(acquisition.keys, acquisition)
+        is_any = self._spec.is_any
+        acquisition.keys = acquisition.registry.reserve(
+            acquisition.keys, acquisition, is_any=is_any
+        )
+
+    def _is_inside_block(self, acquisition: Acquisition) -> bool:
+        is_inside = acquisition.registry.is_inside_block
+        if self._spec.is_any:
+            return all(is_inside(frozenset({key})) for key in acquisition.keys)
+        return is_inside(acquisition.keys)
 
     async def _reserve_for_another(self, acquisition: Acquisition, error: AlreadyHeld) -> str:
         """Reserve it for another owner, which can wait for the first one of this thread or task.
@@ -241,8 +331,11 @@ class LockBase(HolderBase[H]):
 
     async def _reserve_later(
         self, acquisition: Acquisition, holder: str, error: AlreadyHeld
-    ) -> LockSpec:
-        """Wait until the named owner has released it: the cluster would return the same lock."""
+    ) -> float | None:
+        """Wait until the named owner has released it, and return what is left of the wait.
+
+        Before that, the cluster would return the same lock.
+        """
         spec, now_s = self._spec, acquisition.requester.now_s
         until_s = inf if spec.wait_s is None else now_s() + spec.wait_s
         while now_s() < until_s:
@@ -251,8 +344,7 @@ class LockBase(HolderBase[H]):
                 await self._reserve(acquisition, holder)
             except AlreadyHeld:
                 continue
-            left_s = None if spec.wait_s is None else max(0.0, until_s - now_s())
-            return replace(spec, wait_s=left_s)
+            return None if spec.wait_s is None else max(0.0, until_s - now_s())
         raise error
 
 
@@ -260,16 +352,35 @@ async def _acquire(
     acquisition: Acquisition, spec: LockSpec, owner: str, instance: str
 ) -> Extension:
     """Acquire it, but don't wait for a lock that is held until this program ends."""
-    outer = holds_of(spec.resources, acquisition.registry.outer)
-    if outer and spec.wait_s != 0:
+    around = acquisition.registry.outer
+    if around and spec.wait_s != 0 and (outer := holds_of(spec.resources, around)):
         try:
             at_once = replace(spec, wait_s=0.0)
             return await LockAcquirer(acquisition, at_once, owner, instance).acquire()
         except (LockHeld, CoolingDown):
+            endless: list[HeldOutside] = []
             for name in {one.resource for one in outer}:
-                state = await acquisition.requester.value(locks.show(name))
-                refuse_endless(outer, state, spec.mode)
+                try:
+                    state = await acquisition.requester.value(locks.show(name))
+                    refuse_endless(outer, state, spec.mode)
+                except HeldOutside as error:
+                    endless.append(error)
+            if len(endless) >= (len(spec.resources) if spec.is_any else 1):
+                raise endless[0] from None
     return await LockAcquirer(acquisition, spec, owner, instance).acquire()
+
+
+async def _acquire_any(
+    acquisition: Acquisition, spec: LockSpec, owner: str, instance: str
+) -> Extension:
+    """Acquire one of those that are reserved: one that the owner has would be returned again."""
+    keys = {key[0]: key for key in acquisition.keys}
+    names = tuple(name for name in spec.resources if composed(name) in keys)
+    extension = await _acquire(acquisition, replace(spec, resources=names), owner, instance)
+    granted = frozenset({keys[composed(extension.hold.resource)]})
+    acquisition.registry.unreserve(acquisition.keys - granted, acquisition)
+    acquisition.keys = granted
+    return extension
 
 
 def raise_nothing_held(binding: Binding[Any]) -> NoReturn:

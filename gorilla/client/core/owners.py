@@ -97,11 +97,13 @@ class Registry(Generic[H]):
     def is_acquiring(self) -> bool:
         return bool(self._reserved)
 
-    def reserve(self, keys: LockKeys, acquisition: object) -> None:
-        """Let only ``acquisition`` ask for these locks.
+    def reserve(self, keys: LockKeys, acquisition: object, *, is_any: bool = False) -> LockKeys:
+        """Let only ``acquisition`` ask for these locks, and return them.
+
+        With ``is_any``, those that the owner holds or asks for are left out.
 
         Raises:
-            AlreadyHeld: The owner already holds one of them, or is asking for it.
+            AlreadyHeld: The owner already holds one of them (``is_any``: all), or is asking for it.
             ForkedError: This is another process, where the guard may be locked for ever.
             ClosedError: The client is being closed.
 
@@ -113,8 +115,11 @@ class Registry(Generic[H]):
         with self._guard:
             taken = [key for key in keys if key in self._reserved or self._is_held(key)]
             if taken:
-                raise AlreadyHeld(*min(taken))
+                if not is_any or len(taken) == len(keys):
+                    raise AlreadyHeld(*min(taken))
+                keys = keys.difference(taken)
             self._reserved.update(dict.fromkeys(keys, acquisition))
+        return keys
 
     def _is_held(self, key: tuple[str, str]) -> bool:
         held = self._locks.get(key)

@@ -1,11 +1,12 @@
 """Follows listings from page to page."""
 
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import Generic, Protocol, TypeVar
+from typing import Any, Generic, Protocol, TypeVar
 
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
+from gorilla.client.core.runtime import Runtimes
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
@@ -24,7 +25,7 @@ class Cursor(Generic[B, T]):
 
     def __init__(
         self,
-        requester: Requester,
+        requester: Requester | Runtimes[Any],
         page: Callable[[str | None], Call[B]],
         read: Callable[[B], tuple[tuple[T, ...], str | None]],
     ) -> None:

@@ -14,7 +14,7 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.wire.problem_body import ProblemBody
-from gorilla.wire.problems import ProblemCode
+from gorilla.wire.problems import PROBLEMS, ProblemCode
 
 PROBLEM_JSON: Final = "application/problem+json"
 
@@ -25,6 +25,8 @@ RETRY_AFTER_S_MAX: Final = 3_600.0
 
 _SHOWN_CHARS: Final = 120
 
+_UNKNOWN_FIELD: Final = "onceFor: is not a known field"
+
 KINDS: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.INVALID_REQUEST: errors.InvalidRequest,
     ProblemCode.INVALID_JSON: errors.InvalidRequest,
@@ -33,6 +35,7 @@ KINDS: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.LOCK_NOT_FOUND: errors.LockNotFound,
     ProblemCode.SESSION_NOT_FOUND: errors.SessionNotFound,
     ProblemCode.MEMBER_NOT_FOUND: errors.MemberNotFound,
+    ProblemCode.CHECKPOINT_NOT_FOUND: errors.NotFound,
     ProblemCode.NOT_FOUND: errors.NotFound,
     ProblemCode.METHOD_NOT_ALLOWED: errors.InvalidRequest,
     ProblemCode.LOCK_HELD: errors.LockHeld,
@@ -45,6 +48,8 @@ KINDS: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.WAIT_REPLACED: errors.WaitReplaced,
     ProblemCode.COOLING_DOWN: errors.CoolingDown,
     ProblemCode.POLICY_REFUSED: errors.PolicyRefused,
+    ProblemCode.ALREADY_DONE: errors.AlreadyDone,
+    ProblemCode.CHECKPOINT_OUTDATED: errors.Conflict,
     ProblemCode.CHANGE_REFUSED: errors.ChangeRefused,
     ProblemCode.HOLDER_CHANGED: errors.LockHeld,
     ProblemCode.UPGRADE_UNFINISHED: errors.Conflict,
@@ -113,6 +118,25 @@ def stranger(answer: HttpAnswer) -> Refusal:
         detail=f"the answer does not come from Gorilla: status {answer.status}, {shown!r}",
         request_id=answer.headers.get("x-request-id", ""),
         retry_after_s=_retry_after_s(answer, None),
+    )
+
+
+def for_feature(feature: str, endpoint: str, refusal: Refusal) -> Refusal:
+    """Return the refusal of a call that uses ``feature``; if the node is too old, it says so."""
+    is_unknown = (
+        refusal.code == ProblemCode.METHOD_NOT_ALLOWED
+        or refusal.detail.startswith(PROBLEMS[ProblemCode.NOT_FOUND].detail)
+        or (refusal.code == ProblemCode.INVALID_REQUEST and _UNKNOWN_FIELD in refusal.detail)
+    )
+    if not is_unknown:
+        return refusal
+    code = ProblemCode.UPGRADE_UNFINISHED
+    detail = (
+        f"The node at {endpoint} does not know {feature}; nothing was done. Upgrade all nodes to "
+        "0.3 or later, and finalise the upgrade."
+    )
+    return Refusal(
+        code=code, status=PROBLEMS[code].status, detail=detail, request_id=refusal.request_id
     )
 
 

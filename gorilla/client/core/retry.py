@@ -22,18 +22,25 @@ import random
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core import limits
 from gorilla.client.core.limits import Limit, Limits, Permit
 from gorilla.client.core.ports import AnswerLost, AttemptFailed, HttpAnswer, Io, NotSent
-from gorilla.client.core.refusals import UNEXPECTED, raised, refusal_of, stranger, words_of
+from gorilla.client.core.refusals import (
+    UNEXPECTED,
+    for_feature,
+    raised,
+    refusal_of,
+    stranger,
+    words_of,
+)
 from gorilla.client.errors import (
     Conflict,
     CoolingDown,
@@ -86,6 +93,7 @@ KEPT: Final = frozenset({
     ProblemCode.MODE_CONFLICT,
     ProblemCode.COOLING_DOWN,
     ProblemCode.POLICY_REFUSED,
+    ProblemCode.ALREADY_DONE,
 })  # fmt: skip
 """Refusals by the lock table, which it remembers under the key: no attempt did anything else."""
 
@@ -121,8 +129,7 @@ Send = Callable[[str, Call[Any], float], Awaitable[HttpAnswer]]
 """Makes one attempt, as :meth:`Io.send` does."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Answered(Generic[T]):
+class Answered(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
     """A success.
 
     Attributes:
@@ -523,6 +530,8 @@ class _Attempts(Generic[T]):
             replayed = answer.headers.get(REPLAYED_HEADER.lower()) == "true"
             return Answered(value=value, sent_s=sent_s, endpoint=endpoint, replayed=replayed)
         refusal = refusal_of(answer)
+        if refusal is not None and self._call.feature is not None:
+            refusal = for_feature(self._call.feature, endpoint, refusal)
         self._last = refusal or stranger(answer)
         if self._goes_on_without_key(self._last):
             return None
@@ -617,7 +626,7 @@ class _Attempts(Generic[T]):
         self._troubles[endpoint] = words_of(refusal)
         if self._uncertain and self._call.writes and not self._is_kept(refusal):
             self.give_up()
-        raise raised(msgspec.structs.replace(refusal, lost=self._late))
+        raise raised(replace(refusal, lost=self._late))
 
     def _is_kept(self, refusal: Refusal) -> bool:
         """Return whether the cluster keeps this refusal as the one answer to the key."""

@@ -2,13 +2,12 @@
 
 import threading
 from abc import abstractmethod
-from dataclasses import dataclass
 from functools import partial
 from math import isfinite
 from typing import Any, TypeVar
 from weakref import WeakSet
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 from typing_extensions import override
 
 from gorilla import keep_old_names
@@ -23,20 +22,22 @@ from gorilla.client.core.lease import Hold
 from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
-from gorilla.client.errors import GorillaError, LockLost
+from gorilla.client.errors import GorillaError, LockLost, wrong_type
 from gorilla.wire.sessions import SessionBody
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SessionSpec:
+class SessionSpec(Struct, frozen=True, kw_only=True):
     """A request for a session; without an owner, that of the thread or task asks."""
 
     ttl_s: float
     owner: str | None = None
     metadata: object = None
     extends: bool = True
+    label: None = None
 
     def __post_init__(self) -> None:
+        if not isinstance(self.ttl_s, int | float):
+            raise wrong_type("ttl", "a number of seconds", self.ttl_s)
         if not (isfinite(self.ttl_s) and self.ttl_s > 0):
             raise ValueError("ttl: must be more than 0 seconds")
 
@@ -161,6 +162,8 @@ class SessionHolder(HolderBase[S]):
     ) -> None:
         # The arguments keep the names that they have in the releases.
         super().__init__(asker, owners, registered, runtimes, is_exclusive=False)
+        if on_lost is not None and not callable(on_lost):
+            raise wrong_type("on_lost", "a function", on_lost)
         self._spec = wanted
         self._callbacks = Callbacks(on_lost)
 

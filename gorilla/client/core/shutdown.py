@@ -146,7 +146,7 @@ class _Releases:
     def _release_of(self, extension: Extension) -> "Call[None]":
         call = self._pending[extension]
         if call is None:
-            call = self._pending[extension] = extension.kind.release(failed=extension.is_failed)
+            call = self._pending[extension] = extension.release_call()
             self._registry.cleanup.uncertain.add(extension.kind.secrets)
         return call
 

@@ -7,11 +7,10 @@ request each. All but the last one say ``keepPlace``, and the last one ends with
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from math import inf
 from typing import Any, Final, TypeVar
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from gorilla import keep_old_names
@@ -24,10 +23,10 @@ from gorilla.client.errors import (
     WaitTimeout,
 )
 from gorilla.wire.fields import KEPT_PLACE_S_MAX
-from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
+from gorilla.wire.lock_requests import AcquireAllBody, AcquireAnyBody, AcquireBody
 
 T = TypeVar("T")
-B = TypeVar("B", AcquireBody, AcquireAllBody)
+B = TypeVar("B", AcquireBody, AcquireAllBody, AcquireAnyBody)
 
 WAIT_S: Final = 300.0
 """Longest wait of one request that keeps no place: the default bound of a cluster. It is also how
@@ -42,8 +41,7 @@ SLICE_S_MIN: Final = 1.0
 """Answers that come early shorten the slices, but not below this (seconds)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Slice:
+class Slice(Struct, frozen=True):
     """The part of a wait that one request asks for.
 
     Attributes:

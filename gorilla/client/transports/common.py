@@ -13,6 +13,7 @@ from gorilla import keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.calls.cluster import health
 from gorilla.client.core.ports import BODY_BYTES_MAX, AttemptFailed, Io
+from gorilla.client.outer_holds import outer_headers
 from gorilla.client.settings import ClientSettings
 from gorilla.wire.idempotency import HEADER
 
@@ -70,6 +71,8 @@ def headers_of(settings: ClientSettings, call: Call[Any]) -> dict[str, str]:
         headers["Content-Type"] = "application/json"
     if call.key is not None:
         headers[HEADER] = call.key
+    if call.waiter is not None:
+        headers.update(outer_headers())
     add_trace(headers)
     return headers
 

@@ -7,7 +7,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from gorilla.cli.terminal.instants import format_instant, moment_of
-from gorilla.cli.terminal.times import between, duration, wire_time
+from gorilla.cli.terminal.times import between, wire_time
+from gorilla.durations import duration
 from gorilla.values.lengths import seconds_of
 from gorilla.wire.history import instant_of as wire_instant_of
 

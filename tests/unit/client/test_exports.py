@@ -6,12 +6,13 @@ import subprocess
 import sys
 import typing
 from collections.abc import Iterator
+from functools import cached_property
 from pathlib import Path
 
 import gorilla.client
 from gorilla.client import AsyncClient, Client, GorillaError
 
-INTERNAL = {"hold", "adopt", "end_as"}
+INTERNAL = {"hold", "adopt", "end_as", "conclude"}
 """Members by which sessions, locks, holds and their client work together."""
 
 
@@ -45,7 +46,12 @@ def reached(hint: object, found: set[type]) -> None:
 
 def test_every_type_that_a_client_returns_or_passes_to_a_callback_is_exported():
     clients = [Client("http://127.0.0.1:1"), AsyncClient("http://127.0.0.1:1")]
-    areas = [type(one) for each in clients for name, one in vars(each).items() if name[0] != "_"]
+    areas = [
+        type(getattr(each, name))
+        for each in clients
+        for name, one in vars(type(each)).items()
+        if isinstance(one, cached_property)
+    ]
     clients[0].close()
     found: set[type] = set()
 

@@ -108,7 +108,8 @@ def run(program: str) -> subprocess.CompletedProcess[str]:
 
 def test_importing_the_client_loads_no_package_of_the_server():
     done = run(
-        "import sys, gorilla.client; print(*sorted(m.partition('.')[0] for m in sys.modules))"
+        "import sys; from gorilla.client import Client\n"
+        "print(*sorted(m.partition('.')[0] for m in sys.modules))"
     )
 
     assert done.stderr == ""

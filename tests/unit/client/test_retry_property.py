@@ -8,10 +8,10 @@ attempt, or a pause, takes longer than what is left; a change without a key is a
 """
 
 import random
-from dataclasses import replace
 from typing import Any
 
 from hypothesis import given, settings, strategies as st
+from msgspec.structs import replace
 
 from gorilla.client.calls import Call, cluster, locks
 from gorilla.client.calls.call import decoder

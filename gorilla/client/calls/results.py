@@ -1,0 +1,124 @@
+"""Calls on what holds leave behind: checkpoints, and the runs for labels."""
+
+from typing import Final
+
+import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from gorilla.client.calls.call import (
+    Call,
+    Query,
+    decoder,
+    needing,
+    never_twice,
+    nothing,
+    read,
+    segment,
+    write,
+)
+from gorilla.client.calls.locks import lease_path
+from gorilla.client.calls.options import tidy_reason
+from gorilla.wire.bodies import CheckpointBody
+from gorilla.wire.fields import FieldRuleError, json_of
+from gorilla.wire.results import CheckpointListBody, RunsBody, RunsListBody, SaveCheckpointBody
+
+_CHECKPOINTS: Final = "/api/v1/checkpoints"
+_RUNS: Final = "/api/v1/runs"
+
+
+def checkpoint_of(value: object) -> msgspec.Raw:
+    """Return a checkpoint as it is sent.
+
+    Raises:
+        TypeError: It is no JSON value.
+        ValueError: It is too large or too deep.
+
+    """
+    try:
+        text = json_of(msgspec.json.encode(value))
+    except TypeError as error:
+        raise TypeError(f"checkpoint: must be a JSON value ({error})") from None
+    except (FieldRuleError, UnicodeError, RecursionError) as error:
+        raise ValueError(f"checkpoint: {error}") from None
+    if text == b"null" and isinstance(value, float):  # that would remove the checkpoint
+        raise ValueError(f"checkpoint: JSON has no number {value}")
+    return msgspec.Raw(text)
+
+
+def save(
+    resource: str,
+    token: str,
+    checkpoint: msgspec.Raw,
+    sequence: int | None = None,
+    key: str | None = None,
+) -> Call[CheckpointBody]:
+    """Save the checkpoint of a lock; of one hold's saves, the largest ``sequence`` counts."""
+    body = SaveCheckpointBody(checkpoint=checkpoint, sequence=sequence or UNSET)
+    call = _save(resource, token, body, key, None)
+    # A sequence makes it safe to repeat, and spares the cluster a key for each save.
+    return replace(call, key=None, bare=None) if sequence and key is None else call
+
+
+def save_and_release(
+    resource: str,
+    token: str,
+    checkpoint: msgspec.Raw,
+    outcome: Query | None,
+    key: str | None = None,
+) -> Call[CheckpointBody]:
+    """Save the checkpoint of a lock and release it: both, or neither."""
+    body = SaveCheckpointBody(checkpoint=checkpoint, release=True)
+    return _save(resource, token, body, key, outcome)
+
+
+def _save(
+    resource: str, token: str, body: SaveCheckpointBody, key: str | None, query: Query | None
+) -> Call[CheckpointBody]:
+    path = f"{lease_path(resource, token)}/checkpoint"
+    call = write("PUT", path, decoder(CheckpointBody), body, key=key, query=query)
+    return needing("checkpoints", call)
+
+
+def checkpoint(resource: str) -> Call[CheckpointBody]:
+    return needing("checkpoints", read(_of(_CHECKPOINTS, resource), CheckpointBody))
+
+
+def checkpoints(
+    prefix: str | None, limit: int | None, cursor: str | None
+) -> Call[CheckpointListBody]:
+    query = {"prefix": prefix, "limit": limit, "cursor": cursor}
+    return needing("checkpoints", read(_CHECKPOINTS, CheckpointListBody, query))
+
+
+def delete_checkpoint(
+    resource: str, by: str | None, reason: str | None, key: str | None
+) -> Call[None]:
+    query = {"by": by, "reason": tidy_reason(reason)}
+    call = write("DELETE", _of(_CHECKPOINTS, resource), nothing, key=key, query=query)
+    # A second time, it might delete what was saved since.
+    return needing("checkpoints", never_twice(call))
+
+
+def runs(resource: str) -> Call[RunsBody]:
+    return needing("labels", read(_of(_RUNS, resource), RunsBody))
+
+
+def all_runs(
+    prefix: str | None, limit: int | None, cursor: str | None, *, failed: bool
+) -> Call[RunsListBody]:
+    query = {"prefix": prefix, "failed": failed or None, "limit": limit, "cursor": cursor}
+    return needing("labels", read(_RUNS, RunsListBody, query))
+
+
+def forget_runs(
+    resource: str, label: str | None, by: str | None, reason: str | None, key: str | None
+) -> Call[None]:
+    query = {"label": label, "by": by, "reason": tidy_reason(reason)}
+    call = write("DELETE", _of(_RUNS, resource), nothing, key=key, query=query)
+    # A second time, it might forget the run that it was meant to allow.
+    return needing("labels", never_twice(call))
+
+
+def _of(root: str, resource: str) -> str:
+    return f"{root}/{segment(resource, 'resource')}"

@@ -1,0 +1,24 @@
+"""Writes a length of time for people, the same way in nodes, clients and the command line."""
+
+from typing import Final
+
+MINUTE_S: Final = 60
+HOUR_S: Final = 3_600
+DAY_S: Final = 86_400
+
+_SHORT_S: Final = 9.95
+"""Below this length, tenths of seconds are shown (seconds)."""
+
+
+def duration(seconds: float) -> str:
+    """Format a length of time in up to two units: ``4.2s``, ``3m 05s``, ``2h 14m``, ``3d 04h``."""
+    if seconds < _SHORT_S:
+        return f"{max(seconds, 0):.1f}s".replace(".0s", "s")
+    days, rest = divmod(round(seconds), DAY_S)
+    hours, rest = divmod(rest, HOUR_S)
+    minutes, rest = divmod(rest, MINUTE_S)
+    if days:
+        return f"{days}d {hours:02}h"
+    if hours:
+        return f"{hours}h {minutes:02}m"
+    return f"{minutes}m {rest:02}s" if minutes else f"{rest}s"
