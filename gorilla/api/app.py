@@ -63,7 +63,7 @@ class Api:
                 answer = await answer_and_record(call, self._trail)
             else:
                 answer = await call.answer()
-            if access is not None and access.is_on:
+            if access is not None and access.is_on and not route.writes:
                 access.check_answered(call)
         except Exception as error:
             answer = problem_answer(problem_of(error, request.request_id), request.request_id)

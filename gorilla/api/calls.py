@@ -10,7 +10,7 @@ from gorilla.api.http.answers import Answer, encode_json
 from gorilla.api.http.request import Request
 from gorilla.api.parameters import AGE_HEADER, PATH_PARAMETERS
 from gorilla.api.problems import refusal
-from gorilla.api.router import decode_percent, parse_query
+from gorilla.api.router import Segments, decode_percent, parse_query
 from gorilla.api.visibility import visible
 from gorilla.domain.outcomes import Replayed
 from gorilla.service.access.rights import ANYBODY
@@ -18,11 +18,17 @@ from gorilla.service.replication.submission import Key
 from gorilla.wire.astray import beside_query
 from gorilla.wire.fields import Body, Errors, FieldRuleError, Query
 from gorilla.wire.idempotency import HEADER, REPLAYED_HEADER, fingerprint_of, key_of
-from gorilla.wire.problems import ProblemError
+from gorilla.wire.problems import InvalidFieldsError, ProblemError
 
 T = TypeVar("T")
 
 _REPLAYED: Final = ((REPLAYED_HEADER, "true"),)
+_DONE: Final = Answer(204)
+
+# Looking up a member of an enumeration costs as much as a call.
+_PATH: Final = Source.PATH
+_QUERY: Final = Source.QUERY
+_KEY: Final = Source.KEY
 
 
 class Call:
@@ -33,6 +39,7 @@ class Call:
     Attributes:
         segments: The parameters of the path, still percent-encoded.
         query_text: The query, likewise.
+        headers: Those of the request; an operation of a batch has its own.
         caller: The sender; anybody while access is open.
         content: The body as it arrived, once it was read.
         replayed: Whether the outcome is that of an earlier request with the same key.
@@ -40,13 +47,15 @@ class Call:
     """
 
     __slots__ = (
+        "_answer_headers",
         "_body",
-        "_headers",
+        "_is_escaped",
         "_path",
         "_query",
         "caller",
         "content",
         "errors",
+        "headers",
         "query_text",
         "replayed",
         "request",
@@ -55,11 +64,13 @@ class Call:
     )
 
     def __init__(
-        self, request: Request, route: Route, path: str, segments: tuple[str, ...], query: str
+        self, request: Request, route: Route, path: str, segments: Segments, query: str
     ) -> None:
         self.request = request
         self.route = route
+        self.headers = request.headers
         self._path = path
+        self._is_escaped = "%" in path or not path.isascii()
         self.segments = segments
         self.query_text = query
         self.errors = Errors()
@@ -68,7 +79,7 @@ class Call:
         self.replayed = False
         self._query: Query | None = None
         self._body: Body | None = None
-        self._headers: tuple[tuple[str, str], ...] = ()
+        self._answer_headers: tuple[tuple[str, str], ...] = ()
 
     async def answer(self) -> Answer:
         """Validate the request, run the handler, and filter its answer by what the caller may see.
@@ -86,9 +97,9 @@ class Call:
             if self.replayed:
                 problem.headers += _REPLAYED
             raise
-        headers = _REPLAYED if self.replayed else self._headers
+        headers = _REPLAYED if self.replayed else self._answer_headers
         if result is None:
-            return Answer(204, headers=headers)
+            return Answer(204, headers=headers) if headers else _DONE
         if not isinstance(result, msgspec.Struct):
             return result
         if self.caller is not ANYBODY and (may_see := self.caller.may_see) is not None:
@@ -103,34 +114,34 @@ class Call:
             value: object
             if argument.read is not None:
                 value = await argument.read(self)
-            elif source is Source.PATH:
+            elif source is _PATH:
                 value = self.path_value(name)
-            elif source is Source.QUERY:
+            elif source is _QUERY:
                 value = self.parameter(name)
             else:
                 if self._query is not None:
                     self.end_query()
                 if route.body is not None and self._body is None:
                     await self.body()  # a key needs it, too
-                if source is Source.KEY:
+                if source is _KEY:
                     value = self.key()
                 else:
                     value = self.field(name, argument.default, is_required=argument.is_required)
             values.append(value)
         if self._query is not None:
             self.end_query()
-        if self._body is None:
-            self.errors.raise_if_any()
-        else:
+        if self._body is not None:
             self._body.finish()
+        elif self.errors:
+            raise InvalidFieldsError(self.errors)
         return values
 
     # For readers of arguments
 
     def path_value(self, name: str) -> str:
-        parameter = PATH_PARAMETERS[name]
+        parameter, segment = PATH_PARAMETERS[name], self.segments[self.route.path_places[name]]
         try:
-            return parameter.rule(decode_percent(self.segments[self.route.path_names.index(name)]))
+            return parameter.rule(decode_percent(segment) if self._is_escaped else segment)
         except FieldRuleError as error:
             self.errors.add(parameter.reported_as or name, str(error))
             return ""
@@ -157,7 +168,7 @@ class Call:
             self._query = Query({}, self.errors)
 
     def header(self, name: str, rule: Callable[[str], T], default: T) -> T:
-        given = self.request.headers.getall(name, ())
+        given = self.headers.getall(name, ())
         if not given:
             return default
         if len(given) > 1:
@@ -193,13 +204,14 @@ class Call:
 
     def key(self) -> Key | None:
         """Return the idempotency key with a fingerprint of the request, whose body was read."""
-        key = self.header(HEADER, key_of, None)
+        key = self.header(HEADER, key_of, None) if HEADER in self.headers else None
         if key is None:
             return None
+        segments = self._path.split("/")
         fingerprint = fingerprint_of(
             self.route.method,
-            [decoded_if_valid(segment) for segment in self._path.split("/")],
-            parse_query(self.query_text),
+            list(map(decoded_if_valid, segments)) if self._is_escaped else segments,
+            parse_query(self.query_text) if self.query_text else {},
             b"" if self._body is None else self._body.content,
             self.caller.holder_identity,
         )
@@ -238,7 +250,7 @@ class Call:
 
     def report_age(self, age_ms: int | None, *, stale: bool) -> None:
         if stale:
-            self._headers = ((AGE_HEADER, str(age_ms or 0)),)
+            self._answer_headers = ((AGE_HEADER, str(age_ms or 0)),)
 
 
 def decoded_if_valid(segment: str) -> str:

@@ -156,6 +156,8 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     handler: Handler
     arguments: tuple[Argument, ...]
     path_names: tuple[str, ...]
+    path_places: Mapping[str, int]
+    """The place of each of them among the parameters of the path."""
     query: Mapping[str, Parameter]
     strict_query: bool
     body: type[msgspec.Struct] | None
@@ -295,6 +297,7 @@ def route(
             handler=handler,
             arguments=arguments,
             path_names=path_names,
+            path_places={name: place for place, name in enumerate(path_names)},
             query={parameter.name: parameter for parameter in query},
             strict_query=strict_query,
             body=body,

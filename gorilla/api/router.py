@@ -5,7 +5,8 @@ is a name like any other.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from operator import itemgetter
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
@@ -34,94 +35,98 @@ _NAME: Final = "{resource}"
 _BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 
 
-class _RouteNode(msgspec.Struct):
-    """A path template with its methods."""
+Segments = Sequence[str]
+_Pick = Callable[[Segments], Segments]
 
-    template: str
-    literals: tuple[tuple[int, str], ...]
-    parameters: tuple[int, ...]
-    routes: dict[str, Route]
-    allow: str = ""
+
+class _Shape(msgspec.Struct):
+    """The templates of one length that have their parameters in the same places."""
+
+    pick_literals: _Pick
+    pick_parameters: _Pick
+    templates: dict[Segments, dict[str, Route]]
+    """By their literal segments, each with its routes by method."""
 
 
 class Router:
     def __init__(self, routes: Sequence[Route]) -> None:
         """Take all routes; no two may have the same method and template."""
         self.routes = tuple(routes)
-        nodes: dict[str, _RouteNode] = {}
+        self._templates: dict[str, dict[str, Route]] = {}
         for route in routes:
-            node = nodes.setdefault(route.template, _node_of(route.template))
-            assert route.method not in node.routes
-            node.routes[route.method] = route
+            methods = self._templates.setdefault(route.template, {})
+            assert route.method not in methods
+            methods[route.method] = route
             if route.method == "GET":
                 # The server leaves the body out; everything else of the answer is the same.
-                node.routes["HEAD"] = route
-        self._exact: dict[str, _RouteNode] = {}
+                methods["HEAD"] = route
         self._of_names = {
-            template.removesuffix(_NAME): node
-            for template, node in nodes.items()
+            template.removesuffix(_NAME): methods
+            for template, methods in self._templates.items()
             if template.endswith(_NAME)
         }
-        self._by_length: dict[int, list[_RouteNode]] = {}
-        for node in nodes.values():
-            node.allow = ", ".join(sorted(node.routes))
-            if node.parameters:
-                length = len(node.literals) + len(node.parameters)
-                self._by_length.setdefault(length, []).append(node)
-            else:
-                self._exact[node.template] = node
-        for of_length in self._by_length.values():
-            # A template with a literal segment comes before one with a parameter in its place.
-            of_length.sort(key=lambda node: -len(node.literals))
+        self._shapes = _shapes_of(self._templates)
 
-    def find(self, method: str, path: str) -> tuple[Route, tuple[str, ...]]:
+    def find(self, method: str, path: str) -> tuple[Route, Segments]:
         """Find a route, and its path parameters as they were sent (still percent-encoded).
 
         Raises:
             ProblemError: ``not_found``, or ``method_not_allowed``.
 
         """
-        node = self._exact.get(path)
-        parameters: tuple[str, ...] = ()
-        if node is None:
-            node, parameters = self._match(path)
-        route = node.routes.get(method)
-        if route is None:
-            meant = self._meant(path)
-            hint = SLASH if meant is not None and method in meant.routes else ""
-            detail = f"This path does not serve {method}; it serves {node.allow}. {hint}".rstrip()
-            allow = (("Allow", node.allow),)
-            raise ProblemError(ProblemCode.METHOD_NOT_ALLOWED, detail, headers=allow)
-        return route, parameters
-
-    def _match(self, path: str) -> tuple[_RouteNode, tuple[str, ...]]:
         segments = path.split("/")
-        for node in self._by_length.get(len(segments), ()):
-            for index, literal in node.literals:
-                if segments[index] != literal:
-                    break
-            else:
-                return node, tuple([segments[index] for index in node.parameters])
+        for shape in self._shapes.get(len(segments), ()):
+            literals = shape.pick_literals(segments)
+            if literals in shape.templates:
+                methods = shape.templates[literals]
+                if method not in methods:
+                    raise self._not_allowed(method, path, ", ".join(sorted(methods)))
+                return methods[method], shape.pick_parameters(segments)
+        raise self._not_found(path)
+
+    def _not_allowed(self, method: str, path: str, allow: str) -> ProblemError:
+        hint = SLASH if method in self._meant(path) else ""
+        detail = f"This path does not serve {method}; it serves {allow}. {hint}".rstrip()
+        return ProblemError(ProblemCode.METHOD_NOT_ALLOWED, detail, headers=(("Allow", allow),))
+
+    def _not_found(self, path: str) -> ProblemError:
         detail = PROBLEMS[ProblemCode.NOT_FOUND].detail
-        if self._meant(path) is not None:
+        if self._meant(path):
             detail = f"{detail} {SLASH}"
         elif path.startswith("/api/v1/api/v1/"):
             detail = f"{detail} {_TWICE}"
-        raise ProblemError(ProblemCode.NOT_FOUND, detail)
+        return ProblemError(ProblemCode.NOT_FOUND, detail)
 
-    def _meant(self, path: str) -> _RouteNode | None:
-        """Return the node of a lock's path if ``path`` may be one, with a slash in the name."""
-        for before, node in self._of_names.items():
+    def _meant(self, path: str) -> dict[str, Route]:
+        """Return the routes of a lock's path if ``path`` may be one, with a slash in the name."""
+        for before, methods in self._of_names.items():
             if path.startswith(before) and "/" in path[len(before) :]:
-                return node
-        return None
+                return methods
+        return {}
 
 
-def _node_of(template: str) -> _RouteNode:
-    segments = template.split("/")
-    literals = tuple((i, s) for i, s in enumerate(segments) if not s.startswith("{"))
-    parameters = tuple(i for i, s in enumerate(segments) if s.startswith("{"))
-    return _RouteNode(template, literals, parameters, {})
+def _shapes_of(templates: dict[str, dict[str, Route]]) -> dict[int, list[_Shape]]:
+    """Return the shapes by their number of segments, in the order in which they are tried."""
+    shapes: dict[tuple[bool, ...], _Shape] = {}
+    for template, methods in templates.items():
+        segments = template.split("/")
+        form = tuple(segment.startswith("{") for segment in segments)
+        literals = _pick([at for at, is_parameter in enumerate(form) if not is_parameter])
+        parameters = _pick([at for at, is_parameter in enumerate(form) if is_parameter])
+        shape = shapes.setdefault(form, _Shape(literals, parameters, {}))
+        shape.templates[literals(segments)] = methods
+    by_length: dict[int, list[_Shape]] = {}
+    # A template with a literal segment comes before one with a parameter in its place.
+    for form in sorted(shapes, key=sum):
+        by_length.setdefault(len(form), []).append(shapes[form])
+    return by_length
+
+
+def _pick(places: list[int]) -> _Pick:
+    """Return what takes the segments at these places; a tuple if there are several."""
+    if len(places) > 1:
+        return itemgetter(*places)
+    return itemgetter(slice(places[0], places[0] + 1) if places else slice(0))
 
 
 def split_target(target: str) -> tuple[str, str]:
@@ -135,7 +140,7 @@ def split_target(target: str) -> tuple[str, str]:
         raise ProblemError(
             ProblemCode.INVALID_REQUEST, "A request target must not have a fragment."
         )
-    if not target.startswith("/"):
+    if target[:1] != "/":
         target = _without_authority(target)
     path, _, query = target.partition("?")
     return path, query

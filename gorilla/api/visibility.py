@@ -27,7 +27,7 @@ def visible(body: S, may_see: MaySee) -> S:
     The lock that the body as a whole is about stays: the caller has named it.
     """
     changes: dict[str, object] = {}
-    for field in _fields_with_locks(type(body)):
+    for field in _parts_with_locks(type(body)):
         value = shown = getattr(body, field.name)
         if isinstance(value, msgspec.Struct):
             shown = visible(value, may_see)
@@ -52,6 +52,12 @@ def _is_seen(item: str | msgspec.Struct, may_see: MaySee) -> bool:
 @cache
 def _fields_with_locks(kind: type[msgspec.Struct]) -> tuple[FieldInfo, ...]:
     return tuple(field for field in fields(kind) if _has_locks(field.type))
+
+
+@cache
+def _parts_with_locks(kind: type[msgspec.Struct]) -> tuple[FieldInfo, ...]:
+    """Return those fields that are more than the name of the body's own lock."""
+    return tuple(field for field in _fields_with_locks(kind) if field.type != Resource)
 
 
 def _has_locks(annotation: object) -> bool:

@@ -42,11 +42,12 @@ NUMBER_STRING_CHARS_MAX: Final = 64
 """Longest string that is read as a number."""
 
 _NUMBER_CHARS_MAX: Final = 400
-_PLAIN_CHARS: Final = 10
 _ERRORS_MAX: Final = 32
 _FIELD_NAME_CHARS_MAX: Final = 64
 
 _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_WHOLE_SECONDS: Final = re.compile(rb"[1-9][0-9]{0,7}")
+"""Most times are such numbers, which need no rounding and no lowering."""
 _JSON_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?")
 _NO_BRACKETS: Final = re.compile(rb'"(?:[^"\\]|\\.)*"|[^][{}"]+')
 _MALFORMED = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
@@ -70,18 +71,15 @@ class ReadBy(msgspec.Struct, frozen=True):
     rule: Callable[[bytes], object]
 
 
-class Errors:
-    """Collects the invalid fields of a request, so that one answer can name all of them."""
+class Errors(list[FieldError]):
+    """The invalid fields of a request, so that one answer can name all of them."""
 
-    __slots__ = ("_found",)
-
-    def __init__(self) -> None:
-        self._found: list[FieldError] = []
+    __slots__ = ()
 
     def add(self, field: str, message: str) -> None:
         """Note an invalid field; beyond 32 of them, the rest is left out."""
-        if len(self._found) < _ERRORS_MAX:
-            self._found.append(FieldError(field[:_FIELD_NAME_CHARS_MAX], message))
+        if len(self) < _ERRORS_MAX:
+            self.append(FieldError(field[:_FIELD_NAME_CHARS_MAX], message))
 
     def check(self, field: str, rule: Callable[[str], T], value: str) -> T | None:
         """Apply a rule to text from the path or the query; None when it is broken."""
@@ -93,8 +91,8 @@ class Errors:
 
     def raise_if_any(self) -> None:
         """Raise :class:`InvalidFieldsError` if a field is invalid."""
-        if self._found:
-            raise InvalidFieldsError(self._found)
+        if self:
+            raise InvalidFieldsError(self)
 
 
 def name_of(text: str) -> str:
@@ -145,10 +143,10 @@ def kept_place_ms_of(raw: bytes) -> int:
 
 
 def _milliseconds_of(raw: bytes, *, may_be_0: bool) -> int:
+    if _WHOLE_SECONDS.fullmatch(raw):
+        return int(raw) * 1_000
     quoted = raw.startswith(b'"')
     text = string_of(raw) if quoted else raw.decode()
-    if text.isascii() and text.isdigit() and len(text) < _PLAIN_CHARS and text[0] != "0":
-        return min(int(text) * 1_000, TIMEOUT_MS_MAX)
     if len(text) > (
         NUMBER_STRING_CHARS_MAX if quoted else _NUMBER_CHARS_MAX
     ) or not _JSON_NUMBER.fullmatch(text):
@@ -258,10 +256,9 @@ class Body:
 
     def optional(self, field: str, rule: Callable[[bytes], T], default: T) -> T:
         """Take an optional field; an invalid one is noted, and gives the default."""
-        raw = self._fields.pop(field, None)
-        if raw is None:
+        if field not in self._fields:
             return default
-        value = self._apply(field, rule, raw)
+        value = self._apply(field, rule, self._fields.pop(field))
         return default if value is None else value
 
     def finish(self) -> None:

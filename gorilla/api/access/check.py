@@ -5,7 +5,8 @@ has the right at all; the handler checks the rest.
 """
 
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
+from typing import Final
 
 from gorilla.api.access.slowdown import Slowdown
 from gorilla.api.calls import Call
@@ -24,6 +25,10 @@ from gorilla.service.errors import AccessError, NotServedError
 from gorilla.tls.names import ClientCertificate, read_client
 from gorilla.wire.fields import Errors, FieldRuleError, name_of
 
+# Looking up a member of an enumeration costs as much as a call.
+_LOCK: Final = Scope.LOCK
+_ALL: Final = Scope.ALL
+
 
 class AccessCheck:
     """The check of callers.
@@ -37,6 +42,7 @@ class AccessCheck:
         self._control = control
         self._slowdown = Slowdown()
         self.is_on = control.mode is not AccessMode.OPEN
+        self._is_enforced = control.mode is AccessMode.ENFORCE
 
     async def admit(self, call: Call) -> None:
         """Find the caller of ``call``, and check the right that its route needs.
@@ -52,7 +58,7 @@ class AccessCheck:
             return
         if need.right is None:
             return
-        is_enforced = control.mode is AccessMode.ENFORCE
+        is_enforced = self._is_enforced
         proof = _proof_of(call, call.request.headers.get)
         identity, why = await self._identify(call, proof, is_enforced=is_enforced)
         quotas = control.quotas
@@ -86,14 +92,14 @@ class AccessCheck:
             UnauthenticatedError: Its token has ended.
 
         """
-        if not call.route.writes and not call.route.need.in_grace:
+        if not call.route.need.in_grace:
             call.caller.check_valid()
 
     async def _admit_in_every_mode(self, call: Call) -> None:
         proof = single_proof_of(call)
         if call.route.need.right is None:
             call.errors = Errors()  # a header that is given twice only proves nothing here
-            if proof is None and self._control.mode is not AccessMode.ENFORCE:
+            if proof is None and not self._is_enforced:
                 return
         identity, _ = await self._identify(call, proof, is_enforced=True)
         call.caller = Caller(
@@ -150,8 +156,8 @@ def _require_right(call: Call) -> None:
     need = call.route.need
     if need.right is None:
         return
-    lock = "" if need.scope is Scope.ALL else None
-    if need.scope is Scope.LOCK:
+    lock = "" if need.scope is _ALL else None
+    if need.scope is _LOCK:
         try:
             lock = name_of(decode_percent(call.segments[0]))
         except FieldRuleError:
@@ -188,7 +194,11 @@ def _certificate_of(call: Call, header: Callable[[str], str | None]) -> ClientCe
     return read_client(transport.get_extra_info("ssl_object").getpeercert(binary_form=True))
 
 
+@lru_cache(maxsize=256)
 def bearer_of(given: str) -> str | None:
-    """Return the token of an Authorization header; None if it has another scheme."""
+    """Return the token of an Authorization header; None if it has another scheme.
+
+    The result is cached: a client sends the same header, of up to some kilobytes, each time.
+    """
     scheme, _, token = given.partition(" ")
     return token.strip() if scheme.lower() == "bearer" and token else None

@@ -1,7 +1,7 @@
 """Answers, and their bytes.
 
 HTTP is most of the cost of a lock call. So an answer has no map of headers: the constant header
-lines are prepared bytes, and the others are added after them.
+lines are prepared, and the others are added after them.
 """
 
 import math
@@ -9,7 +9,6 @@ import secrets
 import time
 from email.utils import formatdate
 from http import HTTPStatus
-from itertools import count
 from typing import Final
 
 import msgspec
@@ -19,14 +18,14 @@ from gorilla.wire.problems import PROBLEMS, ProblemCode, ProblemError
 JSON: Final = "application/json"
 PROBLEM_JSON: Final = "application/problem+json"
 
-CLOSE: Final = b"Connection: close\r\n"
-KEEP_ALIVE: Final = b"Connection: keep-alive\r\n"
+CLOSE: Final = "Connection: close\r\n"
+KEEP_ALIVE: Final = "Connection: keep-alive\r\n"
 
 RETRY_AFTER_S_DEFAULT: Final = 1.0
 
 _NO_CONTENT: Final = HTTPStatus.NO_CONTENT.value
 _STATUS_LINES: Final = {
-    status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n".encode() for status in HTTPStatus
+    status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus
 }
 
 encode_json = msgspec.json.Encoder().encode
@@ -71,7 +70,7 @@ class Answer:
         self.more_headers = headers
         self.is_last = close
 
-    def head(self, common: bytes, connection: bytes = b"") -> bytes:
+    def head(self, common: str, connection: str = "") -> bytes:
         """Return all that is sent before the body.
 
         Args:
@@ -84,7 +83,7 @@ class Answer:
             own = f"Content-Type: {self.media_type}\r\nContent-Length: {len(self.content)}\r\n"
         for name, value in self.more_headers:
             own += f"{name}: {value}\r\n"
-        return b"%b%b%b%b\r\n" % (_STATUS_LINES[self.status], common, own.encode(), connection)
+        return f"{_STATUS_LINES[self.status]}{common}{own}{connection}\r\n".encode()
 
 
 def problem_answer(problem: ProblemError, request_id: str) -> Answer:
@@ -112,7 +111,7 @@ def problem_answer(problem: ProblemError, request_id: str) -> Answer:
 class CommonHeaders:
     """The header lines that every answer of a node carries, the request id among them."""
 
-    __slots__ = ("_constant", "_date", "_date_s", "_id_numbers", "_id_prefix")
+    __slots__ = ("_constant", "_date", "_date_ends_s", "_id_number", "_id_prefix")
 
     def __init__(self, node: str) -> None:
         assert node.isascii()
@@ -122,22 +121,23 @@ class CommonHeaders:
             # Answers contain tokens and a state that soon changes, so no cache may keep them.
             "Cache-Control: no-store\r\n"
             "X-Content-Type-Options: nosniff\r\n"
-        ).encode()
-        self._date_s = -1
-        self._date = b""
+        )
+        self._date_ends_s = -math.inf
+        self._date = ""
         self._id_prefix = secrets.token_hex(6)
-        self._id_numbers = count(1)
+        self._id_number = 0
 
     def new_request_id(self) -> str:
         """Return an id for a request that came without one, unique among all nodes."""
-        return f"{self._id_prefix}-{next(self._id_numbers):x}"
+        self._id_number += 1
+        return f"{self._id_prefix}-{self._id_number:x}"
 
-    def lines(self, request_id: str) -> bytes:
-        second = int(time.monotonic())
-        if second != self._date_s:
-            self._date_s = second
-            self._date = f"Date: {formatdate(usegmt=True)}\r\n".encode()
-        return b"%b%bX-Request-Id: %b\r\n" % (self._constant, self._date, request_id.encode())
+    def lines(self, request_id: str) -> str:
+        now_s = time.monotonic()
+        if now_s >= self._date_ends_s:
+            self._date_ends_s = now_s // 1 + 1
+            self._date = formatdate(usegmt=True)
+        return f"{self._constant}Date: {self._date}\r\nX-Request-Id: {request_id}\r\n"
 
     def end_connections(self) -> None:
         """Ask each client, from now on, to close its connection after the answer."""

@@ -177,7 +177,8 @@ class Connection(Channel):
     def expire(self) -> None:
         """End an idle connection, or leave a body that is late to the handler."""
         if self._is_waiting_for_body and not self.is_gone():
-            self._start(read_plain_head(self.buffer))
+            self._is_waiting_for_body = False
+            self._task = self.loop.create_task(self._serve(read_plain_head(self.buffer)))
         elif self._task is None and self.is_closed:
             self.abort()  # the client does not read the rest of its last answer
         elif self._task is None:
@@ -208,12 +209,13 @@ class Connection(Channel):
         elif self._shared.shedding.admission.is_limiting and self._shed():
             return
         head = read_plain_head(buffer)
-        is_incomplete = head is not None and len(buffer) < head.size + (head.body_size or 0)
-        if is_incomplete and not self._is_waiting_for_body:
+        is_whole = head is None or head.size + (head.body_size or 0) <= len(buffer)
+        if is_whole or self._is_waiting_for_body:
+            self._is_waiting_for_body = False
+            self._task = self.loop.create_task(self._serve(head))
+        else:
             self._is_waiting_for_body = True
             self.deadline_s = self.loop.time() + BODY_GAP_S_MAX
-        else:
-            self._start(head)
 
     def _shed(self) -> bool:
         """Refuse an acquire for which there is no room, unparsed; return whether that was done."""
@@ -236,10 +238,6 @@ class Connection(Channel):
             self._is_reserved = False
             self._shared.shedding.release()
 
-    def _start(self, plain: Head | None) -> None:
-        self._is_waiting_for_body = False
-        self._task = self.loop.create_task(self._serve(plain))
-
     async def _serve(self, head: Head | None) -> None:
         """Serve one request, whose head aiohttp has to read if it is not given."""
         shared, buffer, is_reusable = self._shared, self.buffer, False
@@ -250,20 +248,21 @@ class Connection(Channel):
             shared.requests += 1
             if self._is_reserved:
                 self._release_reservation()
-            body: bytes | BodyReader
+            body = reader = None
             end = head.size + (head.body_size or 0)
             if head.body_size == 0 or (self._parser is None and len(buffer) >= end):
                 body = bytes(buffer[head.size : end])
                 del buffer[:end]
             else:
-                body = BodyReader(head, self, self._parser)
+                reader = BodyReader(head, self, self._parser)
                 del buffer[: head.size]
             if self._is_reading_paused:
                 self.resume_reading_if_room()
             request_id = head.request_id or shared.headers.new_request_id()
             if head.fault is None:
+                method, target, shedding = head.method, head.target, shared.shedding
                 answer = await shared.handler(
-                    Request(head, request_id, body, self, shared.shedding)
+                    Request(method, target, head.headers, request_id, body, reader, self, shedding)
                 )
             else:
                 answer = problem_answer(BrokenRequestError(head.fault), request_id)
@@ -274,7 +273,7 @@ class Connection(Channel):
             elif (rest := self._send(answer, head, common)) or self.is_full:
                 await self.drain(rest)
             self._head = None
-            is_read = isinstance(body, bytes) or await body.discard()
+            is_read = reader is None or await reader.discard()
             is_reusable = is_read and head.keep_alive and not answer.is_last
         except BrokenRequestError as error:
             self.write(shared.headers.refusal(error))
@@ -288,14 +287,14 @@ class Connection(Channel):
         self._parser = Parser(self._shared.new_parser(), self)
         return await self._parser.read_head(deadline_s)
 
-    def _send(self, answer: Answer, head: Head, common: bytes) -> bytes:
+    def _send(self, answer: Answer, head: Head, common: str) -> bytes:
         """Send an answer. A long body is returned instead: unread ones would fill the memory."""
         if self._is_last or answer.is_last or not head.keep_alive:
             data = answer.head(common, CLOSE)
         else:
-            data = answer.head(common, KEEP_ALIVE if head.is_http_1_0 else b"")
+            data = answer.head(common, KEEP_ALIVE if head.is_http_1_0 else "")
         content = b"" if head.method == "HEAD" else answer.content
-        if len(content) > PIECE_BYTES:
+        if content and len(content) > PIECE_BYTES:
             self.write(data)
             return content
         self.write(data + content)

@@ -43,8 +43,9 @@ class RequestMetrics(Collector):
 
     def observe(self, route: str, method: str, status: int, took_s: float) -> None:
         """Count one answered request."""
-        series = self._series.get((route, method, status))
-        if series is None:
+        try:
+            series = self._series[route, method, status]
+        except KeyError:
             known = method if method in _METHODS else _OTHER
             series = self._series.setdefault((route, known, status), _Series())
         series.buckets[bisect_left(BUCKETS_S, took_s)] += 1

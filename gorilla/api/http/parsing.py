@@ -59,24 +59,25 @@ class Head(msgspec.Struct, gc=False):
 
 _PLAIN_HEAD: Final = re.compile(
     rb"(GET|POST|PUT|DELETE) "
-    rb"(/(?:api/v1/(?:locks|sessions|batch|cluster)|_health|_ready)[!-~]*) HTTP/1\.1\r\n"
-    rb"((?:[\w!#$%&'*+.^`|~-]+:[\t -~]*\r\n)+)\r\n"
+    rb"(/(?:api/v1/(?:locks|sessions|batch|cluster)|_health|_ready)[!-~]*) HTTP/1\.1"
+    rb"((?:\r\n[^\r]+)+)\r\n\r\n"
 )
-_UNUSUAL: Final = ("Transfer-Encoding", "Content-Encoding", "Expect", "Upgrade", "TE", "Trailer")
+_PLAIN_HEADERS: Final = re.compile(rb"(?:\r\n[\w!#$%&'*+.^`|~-]+:[\t -~]*)+")
+_HEADER: Final = re.compile(r"\r\n([^:]+):[ \t]*((?:[^\r]*[!-~])?)")
+_UNUSUAL: Final = {"transfer-encoding", "content-encoding", "expect", "upgrade", "te", "trailer"}
 _MEDIA_TYPES: Final = {"application/json", "application/json; charset=utf-8"}
+_METHODS: Final = {method.encode(): method for method in ("GET", "POST", "PUT", "DELETE")}
 
 
 def read_plain_head(buffer: bytes | bytearray) -> Head | None:
     """Return the head at the beginning of ``buffer``; None if it must be left to aiohttp."""
     found = _PLAIN_HEAD.match(buffer, 0, PLAIN_BYTES_MAX)
-    if found is None:
-        return None
-    method, target, lines = found.groups()
-    plain = _plain_headers(lines)
-    if plain is None:
+    plain = None if found is None else _plain_headers(found[3])
+    if found is None or plain is None:
         return None
     headers, body_size, request_id = plain
-    return Head(method.decode(), target.decode(), headers, found.end(), body_size, request_id)
+    target = found[2].decode()
+    return Head(_METHODS[found[1]], target, headers, found.end(), body_size, request_id)
 
 
 @lru_cache(maxsize=1_024)
@@ -85,21 +86,20 @@ def _plain_headers(lines: bytes) -> tuple[Headers, int, str | None] | None:
 
     The result is cached, as most requests of a client have the same headers.
     """
-    headers = CIMultiDict[str]()
-    for line in lines.decode("ascii").split("\r\n")[:-1]:
-        name, _, value = line.partition(":")
-        if name in headers:
-            return None
-        headers[name] = value.strip(" \t")
+    if not _PLAIN_HEADERS.fullmatch(lines):
+        return None
+    pairs = _HEADER.findall(lines.decode())
+    headers = CIMultiDict(pairs)
+    names = set(map(str.lower, headers))
     length = headers.get("Content-Length", "0")
     is_plain = (
         length.isdigit()
         and int(length) <= BODY_BYTES_MAX
-        and "Host" in headers
-        and len(headers) <= HEADERS_MAX
+        and "host" in names
+        and len(pairs) == len(names) <= HEADERS_MAX
+        and names.isdisjoint(_UNUSUAL)
         and headers.get("Connection", "keep-alive").lower() == "keep-alive"
         and headers.get("Content-Type", "application/json").lower() in _MEDIA_TYPES
-        and not any(name in headers for name in _UNUSUAL)
     )
     return (CIMultiDictProxy(headers), int(length), request_id_of(headers)) if is_plain else None
 
@@ -310,5 +310,5 @@ def request_id_of(headers: Mapping[str, str]) -> str | None:
     given = headers.get("X-Request-Id")
     if given and len(given) <= _REQUEST_ID_CHARS_MAX and given.isascii() and given.isprintable():
         return given
-    found = _TRACE_PARENT.fullmatch(headers.get("traceparent", ""))
+    found = _TRACE_PARENT.fullmatch(headers["traceparent"]) if "traceparent" in headers else None
     return None if found is None else f"{found[1]}-{found[2]}"

@@ -5,6 +5,8 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+import msgspec
+
 from gorilla.api.http.answers import Answer, BrokenRequestError
 from gorilla.api.http.channel import Channel
 from gorilla.api.http.limits import HEADER_BYTES_MAX, LINE_BYTES_MAX
@@ -18,43 +20,20 @@ _CHUNK_END: Final = re.compile(rb"\r\n")
 _TRAILER: Final = re.compile(rb"([^\r\n]*)\r\n")
 
 
-class Request:
-    """A request whose head has arrived.
+class Request(msgspec.Struct):
+    """A request whose head has arrived."""
 
-    Attributes:
-        target: Path and query, as they were sent.
-        request_id: The client's own, or a new one.
-        body: None as long as it takes :meth:`read` to get it.
-
-    """
-
-    __slots__ = (
-        "_channel",
-        "_shedding",
-        "_source",
-        "body",
-        "headers",
-        "method",
-        "request_id",
-        "target",
-    )
-
-    def __init__(
-        self,
-        head: Head,
-        request_id: str,
-        body: "bytes | BodyReader",
-        channel: Channel,
-        shedding: Shedding,
-    ) -> None:
-        self.method = head.method
-        self.target = head.target
-        self.headers = head.headers
-        self.request_id = request_id
-        self.body = body if isinstance(body, bytes) else None
-        self._source = body
-        self._channel = channel
-        self._shedding = shedding
+    method: str
+    target: str
+    """Path and query, as they were sent."""
+    headers: Headers
+    request_id: str
+    """The client's own, or a new one."""
+    body: bytes | None
+    """None as long as it takes :meth:`read` to get it."""
+    _reader: "BodyReader | None"
+    _channel: Channel
+    _shedding: Shedding
 
     async def read(self) -> bytes:
         """Return the body; without one it is empty.
@@ -64,8 +43,8 @@ class Request:
 
         """
         if self.body is None:
-            assert isinstance(self._source, BodyReader)
-            self.body = await self._source.read()
+            assert self._reader is not None
+            self.body = await self._reader.read()
         return self.body
 
     def admit(self, *, waits: bool) -> None:

@@ -172,7 +172,7 @@ class Shedding:
         self._metrics.observe("/_health", "GET", 200, 0.0)
         return True
 
-    def health(self, connection: bytes = b"") -> bytes:
+    def health(self, connection: str = "") -> bytes:
         """Return the answer to ``GET /_health``: a node must not be restarted for being busy."""
         common = self._headers.lines(self._headers.new_request_id())
         return self._health.head(common, connection) + self._health.content

@@ -86,7 +86,7 @@ class StreamAnswer(Answer):
         if self._ended is not None and not self._ended.done():
             self._ended.set_result(why)
 
-    async def run(self, channel: Channel, request: Head, common: bytes) -> None:
+    async def run(self, channel: Channel, request: Head, common: str) -> None:
         """Send the head with the ``common`` header lines, and wait until the stream has ended.
 
         Raises:
@@ -96,8 +96,8 @@ class StreamAnswer(Answer):
         self._is_chunked = not request.is_http_1_0
         coding = "Transfer-Encoding: chunked\r\n" if self._is_chunked else ""
         more = "".join(f"{name}: {value}\r\n" for name, value in self.more_headers)
-        own = f"Content-Type: {self.media_type}\r\n{coding}{more}".encode()
-        channel.write(b"HTTP/1.1 200 OK\r\n%b%b%b\r\n" % (common, own, CLOSE))
+        own = f"Content-Type: {self.media_type}\r\n{coding}{more}"
+        channel.write(f"HTTP/1.1 200 OK\r\n{common}{own}{CLOSE}\r\n".encode())
         if request.method == "HEAD" or channel.transport is None or channel.is_gone():
             return
         _bound_buffers(channel.transport)

@@ -6,11 +6,12 @@ are in one entry of the log.
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
-from typing import Annotated, Final, TypeVar
+from collections.abc import Sequence
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import UNSET
+from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 
 from gorilla.api.access.check import AccessCheck
@@ -24,8 +25,6 @@ from gorilla.domain.access import Right
 from gorilla.wire.idempotency import HEADER, REPLAYED_HEADER
 from gorilla.wire.operations import BatchBody, Operation, ResultBody, ResultsBody, read_operation
 from gorilla.wire.problems import FieldError, InvalidFieldsError, ProblemCode, ProblemError
-
-T = TypeVar("T")
 
 _NO_WAIT: Final = (
     "is not allowed in a batch, because the other operations would wait too: leave it out, or send "
@@ -43,6 +42,9 @@ class _OperationCall(Call):
         found, segments = router.find(operation.method, path)
         super().__init__(batch.request, found, path, segments, query)
         self.caller = batch.caller
+        self.headers = CIMultiDictProxy(
+            CIMultiDict({} if operation.key is None else {HEADER: operation.key})
+        )
         self._operation = operation
 
     @override
@@ -50,11 +52,6 @@ class _OperationCall(Call):
         if waits:
             raise InvalidFieldsError([FieldError("wait", _NO_WAIT)])
         super().admit(waits=False)
-
-    @override
-    def header(self, name: str, rule: Callable[[str], T], default: T) -> T:
-        key = self._operation.key
-        return rule(key) if name == HEADER and key is not None else default
 
     @override
     async def _read(self) -> bytes:

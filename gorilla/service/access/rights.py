@@ -12,6 +12,7 @@ import msgspec
 
 from gorilla.domain.access import AccessGrant, Right
 from gorilla.domain.holders import (
+    SEPARATOR,
     holder_of,
     identity_of,
     instance_of,
@@ -109,7 +110,7 @@ class _Rule(msgspec.Struct, frozen=True):
 class Permissions:
     """The sum of some grants. Every other right includes the right to look at the same locks."""
 
-    __slots__ = ("_rules", "grants")
+    __slots__ = ("_rules", "grants", "may_see")
 
     def __init__(self, grants: Iterable[AccessGrant]) -> None:
         self.grants = tuple(grants)
@@ -121,6 +122,10 @@ class Permissions:
             )
             for right in Right
         }
+        self.may_see: MaySee | None = None
+        """The test whether it may see a lock; None: it may see all."""
+        if not self.may(Right.LOOK, ""):
+            self.may_see = partial(self.may, Right.LOOK)
 
     def has(self, right: Right) -> bool:
         """Return whether it has ``right`` to any lock."""
@@ -131,7 +136,8 @@ class Permissions:
 
         ``lock`` may also be a prefix: then the answer is for all locks under it.
         """
-        lock = composed(lock)
+        if not lock.isascii():
+            lock = composed(lock)
         for rule in self._rules[right]:
             if lock.startswith(rule.prefixes) and (owner is None or matches(rule.owners, owner)):
                 return True
@@ -271,8 +277,7 @@ class Caller:
     @property
     def may_see(self) -> MaySee | None:
         """The test whether it may see a lock; None: it may see all."""
-        may = self.identity.permissions.may
-        return partial(may, Right.LOOK) if self._is_enforced and not may(Right.LOOK, "") else None
+        return self.identity.permissions.may_see if self._is_enforced else None
 
     @property
     def is_over(self) -> bool:
@@ -464,21 +469,23 @@ def holder_for(
         session: The secret of its session, if it has one.
 
     """
-    owner, instance = owner_of(owner), instance_of(owner)
+    owner, instance = (owner_of(owner), instance_of(owner)) if SEPARATOR in owner else (owner, "")
     if session:
         known = table.session(session)
         if known is not None and is_same(known.holder, owner, identity):
             return with_instance(known.holder, instance)
-    holder, anonymous = holder_of(owner, identity, instance), holder_of(owner, "", instance)
+    holder = holder_of(owner, identity, instance)
     for lock in locks:
         leases = table.holders(lock)
-        if any(lease.holder == holder for lease in leases):
+        if leases and any(lease.holder == holder for lease in leases):
             return holder
         for lease in leases:
             if is_same(lease.holder, owner, identity) and instance_of(lease.holder) == instance:
                 return lease.holder
-        if identity and table.waiters.first_of(lock, anonymous) is not None:
-            return anonymous
+        if identity and lock in table.waiters.queues:
+            anonymous = holder_of(owner, "", instance)
+            if table.waiters.first_of(lock, anonymous) is not None:
+                return anonymous
     return holder
 
 

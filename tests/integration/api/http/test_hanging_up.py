@@ -48,8 +48,8 @@ class Waiting:
 
 
 def serve_health_by(api, handler):
-    place = api.api.router._exact["/_health"]
-    place.routes["GET"] = replace(place.routes["GET"], handler=handler)
+    methods = api.api.router._templates["/_health"]
+    methods["GET"] = replace(methods["GET"], handler=handler)
 
 
 @contextlib.asynccontextmanager
