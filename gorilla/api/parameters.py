@@ -140,12 +140,6 @@ def page_size(what: str) -> Parameter:
 
 PREFIX: Final = prefix_parameter("prefix", "Only locks whose names begin with this.")
 
-FAILED: Final = flag_parameter(
-    "failed",
-    "true: the work under the lock failed. The hold then does not count for the minGap of a policy "
-    "with failedRunsCount false.",
-)
-
 AGE_HEADER: Final = "X-Gorilla-Age-Ms"
 
 _CONSISTENCIES: Final = ("linearizable", "stale")

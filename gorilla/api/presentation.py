@@ -1,5 +1,6 @@
 """The presentation of the services' data as bodies of the contract."""
 
+from collections.abc import Mapping
 from typing import Final, Literal, TypeVar
 
 import msgspec
@@ -13,15 +14,18 @@ from gorilla.domain.events import Link
 from gorilla.domain.explanations import Explanation
 from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
 from gorilla.domain.limits import NEVER_MS
-from gorilla.domain.outcomes import Lease, Session
+from gorilla.domain.outcomes import Lease, Run, Session
+from gorilla.domain.state.results import Checkpoint
 from gorilla.domain.state.waiters import EXCLUSIVE
 from gorilla.service.locks.reads import LeaseView, LockView, WaiterView
 from gorilla.service.locks.sessions import ListedSession, SessionView
 from gorilla.wire.bodies import (
+    CheckpointBody,
     HeldLockBody,
     LockBody,
     LockStateBody,
     ReleaseRequestBody,
+    RunBody,
     WaiterBody,
 )
 from gorilla.wire.fields import NAME_CHARS_MAX, is_deeper
@@ -81,6 +85,44 @@ def lock_body(
         repeated=repeated,
     )
     return _with_more(body, lease)
+
+
+def with_checkpoint(body: LockBody, checkpoints: Mapping[str, Checkpoint]) -> LockBody:
+    """Add the checkpoint of a lock, if it has one, to the answer to its holder."""
+    found = checkpoints.get(body.resource)
+    if found is None:
+        return body
+    return replace(
+        body,
+        checkpoint=msgspec.Raw(found.value),
+        checkpoint_saved_by=owner_of(found.holder),
+        checkpoint_saved_at=timestamp(found.wall_ms),
+        checkpoint_saved_at_ms=found.wall_ms,
+    )
+
+
+def checkpoint_body(checkpoint: Checkpoint) -> CheckpointBody:
+    return CheckpointBody(
+        resource=checkpoint.lock,
+        checkpoint=msgspec.Raw(checkpoint.value),
+        saved_by=owner_of(checkpoint.holder),
+        saved_at=timestamp(checkpoint.wall_ms),
+        saved_at_ms=checkpoint.wall_ms,
+        fencing_token=checkpoint.fencing_token,
+    )
+
+
+def run_body(run: Run) -> RunBody:
+    return RunBody(
+        label=run.label,
+        owner=owner_of(run.holder),
+        fencing_token=run.fencing_token,
+        at=timestamp(run.wall_ms),
+        at_ms=run.wall_ms,
+        outcome=run.end.value,
+        exit_code=UNSET if run.exit_code is None else run.exit_code,
+        signal=run.signal or UNSET,
+    )
 
 
 def group_body(
@@ -184,6 +226,8 @@ def lock_state_body(view: LockView) -> LockStateBody:
         waiters=tuple(map(_waiter_body, view.waiters)),
         more_waiters=view.more_waiters or UNSET,
         fencing_token=view.fencing_token,
+        checkpoint=UNSET if view.checkpoint is None else checkpoint_body(view.checkpoint),
+        last_run=UNSET if view.last_run is None else run_body(view.last_run),
     )
     return readable_state(body)
 

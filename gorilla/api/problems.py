@@ -4,11 +4,12 @@ import logging
 from functools import singledispatch
 from typing import Final
 
-from gorilla.api.presentation import link_body
+from gorilla.api.presentation import link_body, run_body
 from gorilla.api.router import SLASH
 from gorilla.domain.commands import SHARED
 from gorilla.domain.events import Link, WaitEndReason
 from gorilla.domain.outcomes import (
+    AlreadyDone,
     Clash,
     Cooling,
     Deadlock,
@@ -18,6 +19,7 @@ from gorilla.domain.outcomes import (
     Mismatch,
     NotFound,
     NotHolder,
+    Outdated,
     PolicyRefused,
     Recovering,
     Reserved,
@@ -71,7 +73,19 @@ _OVERLOADED: Final = {"locks_max", "fencing_token_max"}
 _OF_ONE: Final = {"waiters_per_lock_max", "session_leases_max", "deadlock_steps_max"}
 """Bounds of one lock, session or request; the others are of the whole cluster."""
 
+_FEWER_CHECKPOINTS: Final = (
+    " Delete checkpoints that are no longer needed (DELETE /api/v1/checkpoints/NAME)."
+)
+_REMEDIES: Final = {
+    "checkpoints_max": _FEWER_CHECKPOINTS,
+    "checkpoints_bytes_max": _FEWER_CHECKPOINTS,
+    "labelled_locks_max": " Use one lock with many labels, or make the cluster forget the labels "
+    "of locks that are no longer used (DELETE /api/v1/runs/NAME).",
+}
+
 _CLASHES: Final = {
+    Clash.LABEL: "The owner already holds {lock}, but not for this label: release it first, then "
+    "acquire it.",
     Clash.UPGRADE: "The owner holds {lock} in mode shared and asks for it exclusively: release it "
     "first, then acquire it.",
     Clash.DOWNGRADE: "The owner holds {lock} exclusively and asks for it in mode shared: release "
@@ -241,7 +255,7 @@ def _full(outcome: Full) -> ProblemError:
         return ProblemError(ProblemCode.OVERLOADED, detail)
     return ProblemError(
         ProblemCode.QUOTA_EXCEEDED,
-        f"{detail} Nothing was done.",
+        f"{detail} Nothing was done.{_REMEDIES.get(outcome.bound, '')}",
         extra={"bound": outcome.bound},
         retry_after_s=FULL_RETRY_AFTER_S,
     )
@@ -316,6 +330,21 @@ def _cooling(outcome: Cooling) -> ProblemError:
         "queue (wait).",
         extra={"resource": outcome.lock, "retryAfter": left},
     )
+
+
+@refusal.register
+def _already_done(outcome: AlreadyDone) -> ProblemError:
+    done = run_body(outcome.run)
+    return ProblemError(
+        ProblemCode.ALREADY_DONE,
+        f"{done.owner!r} has done {outcome.lock!r} for {done.label!r}, at {done.at} UTC.",
+        extra={"resource": outcome.lock, "done": done},
+    )
+
+
+@refusal.register
+def _outdated(_outcome: Outdated) -> ProblemError:
+    return ProblemError(ProblemCode.CHECKPOINT_OUTDATED)
 
 
 @refusal.register

@@ -330,6 +330,12 @@ class AccessSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
     max_sessions: Annotated[
         int, Meta(ge=0, le=200_000, description="Sessions of one identity. 0: no limit.")
     ] = 0
+    max_checkpoints: Annotated[
+        int,
+        Meta(
+            ge=0, le=100_000, description="Checkpoints that one identity saved last. 0: no limit."
+        ),
+    ] = 0
     max_requests_per_s: Annotated[
         int,
         Meta(

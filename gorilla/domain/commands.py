@@ -255,6 +255,57 @@ class LiftGap(Record, frozen=True, tag=21):
     reason: str
 
 
+class Ending(Record, frozen=True):
+    """How the work under a lock ended, as its holder says."""
+
+    succeeded: bool
+    exit_code: int | None = None
+    signal: str = ""
+
+
+class Finish(Record, frozen=True, tag=41):
+    """End a lease, and record how its work ended; after a success, its label is done."""
+
+    lock: str
+    """Empty: all locks that were granted together under ``secret``."""
+    secret: str
+    ending: Ending
+
+
+class SaveCheckpoint(Record, frozen=True, tag=42):
+    """Replace the checkpoint of ``lock``, if ``secret`` proves its exclusive lease."""
+
+    lock: str
+    secret: str
+    value: bytes
+    """JSON, already encoded; empty: the checkpoint is removed."""
+    sequence: int = 0
+    """Refused if the same lease has saved with a larger one; 0: never."""
+    releases: bool = False
+    ending: Ending | None = None
+    """For the release."""
+
+
+class DeleteCheckpoint(Record, frozen=True, tag=43):
+    """Remove the checkpoint of ``lock``, whoever holds it."""
+
+    lock: str
+    by: str = ""
+    reason: str = ""
+
+
+class ForgetRuns(Record, frozen=True, tag=44):
+    """Forget the runs of ``lock`` for ``label``, so that it can be done again."""
+
+    lock: str
+    label: str
+    """Empty: for all labels."""
+    by: str = ""
+    reason: str = ""
+
+
+ResultCommand = Finish | SaveCheckpoint | DeleteCheckpoint | ForgetRuns
+
 Plain = (
     Acquire
     | Release
@@ -277,6 +328,7 @@ Plain = (
     | ReleaseFailed
     | ForceOne
     | LiftGap
+    | ResultCommand
     | CreateAccessToken
     | RotateAccessToken
     | RevokeAccessToken

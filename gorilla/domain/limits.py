@@ -116,6 +116,27 @@ is refused with ``Full``."""
 GAP_CHANGES_MAX: Final = POLICIES_MAX
 """Changes of policies that gaps have yet to follow; that takes seconds, with very many gaps."""
 
+CHECKPOINT_BYTES_MAX: Final = 4 * 1024
+
+CHECKPOINTS_MAX: Final = 100_000
+"""Locks with a checkpoint. None is ever dropped: the first one of another lock is refused."""
+
+CHECKPOINTS_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Size of all values from which the same holds. Those that exist may still grow."""
+
+LABEL_CHARS_MAX: Final = 255
+SIGNAL_CHARS_MAX: Final = 32
+EXIT_CODE_MAX: Final = (1 << 32) - 1
+
+LABELS_PER_LOCK_MAX: Final = 100
+"""The latest labels that a lock remembers as done."""
+
+LABELLED_LOCKS_MAX: Final = 20_000
+"""Locks that remember labels; a grant for a label of another lock is refused."""
+
+RUNS_KEPT_MS: Final = 90 * 24 * 3600 * 1000
+"""Cluster time for which a lock remembers its labels after one was last asked for, or held."""
+
 MEMBERS_NOTED_MAX: Final = 64
 
 ACCESS_TOKENS_MAX: Final = 10_000
@@ -180,6 +201,11 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True):
     gap_changes: int = GAP_CHANGES_MAX
     events: int = EVENTS_REMEMBERED_MAX
     access_tokens: int = ACCESS_TOKENS_MAX
+    checkpoints: int = CHECKPOINTS_MAX
+    checkpoints_bytes: int = CHECKPOINTS_BYTES_MAX
+    labels_per_lock: int = LABELS_PER_LOCK_MAX
+    labelled_locks: int = LABELLED_LOCKS_MAX
+    runs_kept_ms: int = RUNS_KEPT_MS
 
 
 BOUNDS: Final = Bounds()

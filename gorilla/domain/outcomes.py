@@ -19,6 +19,8 @@ class Clash(StrEnum):
     """The caller holds only some of the locks that it asks for."""
     HELD_APART = "held_apart"
     """The caller holds all of the locks, but they were not granted together as just this group."""
+    LABEL = "label"
+    """The caller holds it, but not for the label that it asks for."""
 
 
 class Rule(StrEnum):
@@ -266,6 +268,47 @@ class Done(Record, frozen=True, tag=26):
     changed: bool = True
 
 
+class Saved(Record, frozen=True, tag=40):
+    """The checkpoint was saved. Its value is left out, as outcomes are remembered."""
+
+    holder: str
+    fencing_token: int
+    wall_ms: int
+
+
+class Outdated(Record, frozen=True, tag=41):
+    """Refused: the lease has saved a checkpoint with a larger sequence."""
+
+
+class RunEnd(StrEnum):
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    LOST = "lost"
+    """Its lease expired, or was forced."""
+    UNKNOWN = "unknown"
+    """Its lease was released without an outcome."""
+
+
+class Run(Record, frozen=True):
+    """A hold for a label that has ended."""
+
+    label: str
+    holder: str
+    fencing_token: int
+    wall_ms: int
+    """When it ended."""
+    end: RunEnd
+    exit_code: int | None = None
+    signal: str = ""
+
+
+class AlreadyDone(Record, frozen=True, tag=42):
+    """Refused: ``run`` succeeded for the label."""
+
+    lock: str
+    run: Run
+
+
 Fresh = (
     Granted
     | Renewed
@@ -295,6 +338,9 @@ Fresh = (
     | Done
     | Reserved
     | TimedOut
+    | Saved
+    | Outdated
+    | AlreadyDone
 )
 
 

@@ -66,6 +66,9 @@ def restored_state(
         keys=[key for key in frozen.keys if not isinstance(key.outcome, Queued)],
         policies=frozen.policies,
         access=frozen.access,
+        checkpoints=frozen.checkpoints,
+        runs=frozen.runs,
+        work=frozen.work,
         cooling=frozen.cooling,
         gap_changes=frozen.gap_changes,
         # Events between the last one and the new counter are lost: a watcher that resumes from an

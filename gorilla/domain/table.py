@@ -22,11 +22,14 @@ from gorilla.domain.commands import (
     Batch,
     Claim,
     Command,
+    DeleteCheckpoint,
     DropPolicy,
     EndSession,
     Entry,
+    Finish,
     Force,
     ForceOne,
+    ForgetRuns,
     KeepSession,
     Leave,
     LiftGap,
@@ -40,6 +43,7 @@ from gorilla.domain.commands import (
     ReleaseFailed,
     Renew,
     RenewAll,
+    SaveCheckpoint,
     SetPolicy,
     Stamp,
     TakeBack,
@@ -54,6 +58,7 @@ from gorilla.domain.rules import (
     gaps,
     held_locks,
     idempotency,
+    results,
     sessions,
 )
 from gorilla.domain.rules.acquire import NO_RETRY, Retry
@@ -86,6 +91,8 @@ class TableReader:
         """What each identity has; for reading only."""
         self.policy_index = state.policies
         """The policies by prefix; for reading only."""
+        self.results = state.results
+        """The checkpoints, and the runs for labels; for reading only."""
 
     @property
     def term(self) -> int:
@@ -366,6 +373,9 @@ class LockTable(TableReader):
             gap_changes=state.gaps.copy_aside(),
             events=list(state.recent_events),
             access=list(state.access),
+            checkpoints=state.results.checkpoints.freeze(),
+            runs=state.results.runs.freeze(),
+            work=state.results.copy_work(),
         )
 
     def digest(self) -> str:
@@ -538,6 +548,14 @@ class LockTable(TableReader):
                 return held_locks.force_one(state, command)
             case LiftGap():
                 return gaps.lift(state, command)
+            case Finish():
+                return results.finish(state, command)
+            case SaveCheckpoint():
+                return results.save(state, command)
+            case DeleteCheckpoint():
+                return results.delete(state, command)
+            case ForgetRuns():
+                return results.forget(state, command)
             case CreateAccessToken():
                 return administration.create_token(state, command)
             case RotateAccessToken():

@@ -24,10 +24,13 @@ from gorilla.domain.commands import (
     Batch,
     Claim,
     Command,
+    DeleteCheckpoint,
     DropPolicy,
     EndSession,
+    Finish,
     Force,
     ForceOne,
+    ForgetRuns,
     KeepSession,
     Leave,
     LiftGap,
@@ -40,6 +43,8 @@ from gorilla.domain.commands import (
     ReleaseFailed,
     Renew,
     RenewAll,
+    ResultCommand,
+    SaveCheckpoint,
     SetPolicy,
     TakeBack,
 )
@@ -56,6 +61,8 @@ _TEXTS: Final[Mapping[str, tuple[int, int]]] = MappingProxyType(
         "session": (1, limits.SECRET_CHARS_MAX),
         "reason": (0, limits.REASON_CHARS_MAX),
         "prefix": (0, limits.LOCK_NAME_CHARS_MAX),
+        "label": (0, limits.LABEL_CHARS_MAX),
+        "signal": (0, limits.SIGNAL_CHARS_MAX),
         "key": (1, limits.KEY_CHARS_MAX),
         "identity": (1, limits.IDENTITY_CHARS_MAX),
     }
@@ -159,6 +166,8 @@ def _fault_of(command: Command) -> str | None:  # noqa: C901  one case a command
         case LiftGap():
             # The operator appears as the owner in the history.
             return _texts(lock=command.lock, reason=command.reason, holder=command.by)
+        case Finish() | SaveCheckpoint() | DeleteCheckpoint() | ForgetRuns():
+            return _result_fault(command)
         case SetPolicy():
             return _policy_fault(command.policy)
         case DropPolicy():
@@ -209,6 +218,21 @@ def _renewal_fault(command: Renew | RenewAll) -> str | None:
     if command.holder is not None:
         fault = fault or _texts(holder=command.holder)
     return fault or _ttl_fault(command.ttl_ms)
+
+
+def _result_fault(command: ResultCommand) -> str | None:
+    is_group = isinstance(command, Finish) and not command.lock
+    fault = None if is_group else _texts(lock=command.lock)
+    if isinstance(command, DeleteCheckpoint | ForgetRuns):
+        label = command.label if isinstance(command, ForgetRuns) else ""
+        return fault or _texts(by=command.by, reason=command.reason, label=label)
+    if isinstance(command, SaveCheckpoint) and len(command.value) > limits.CHECKPOINT_BYTES_MAX:
+        fault = f"value must have at most {limits.CHECKPOINT_BYTES_MAX} bytes"
+    if command.ending is not None:
+        fault = fault or _texts(signal=command.ending.signal)
+        if not 0 <= (command.ending.exit_code or 0) <= limits.EXIT_CODE_MAX:
+            fault = f"exit_code must be between 0 and {limits.EXIT_CODE_MAX}"
+    return fault or _texts(secret=command.secret)
 
 
 def _policy_fault(policy: Policy) -> str | None:

@@ -20,10 +20,14 @@ from gorilla.domain.codec import FormatError
 from gorilla.domain.commands import (
     Batch,
     Command,
+    DeleteCheckpoint,
+    Finish,
     ForceOne,
+    ForgetRuns,
     LiftGap,
     Once,
     ReleaseFailed,
+    SaveCheckpoint,
     SetNoReusePolicy,
     SetPolicy,
 )
@@ -60,6 +64,9 @@ KEY_EXPIRY_LEVEL: Final = 3
 REUSE_LEVEL: Final = 3
 """Holders may have an instance, and a policy may demand one."""
 
+RESULTS_LEVEL: Final = 3
+"""Locks have checkpoints and labels, and a release may say how the work ended."""
+
 FEATURE_LEVEL: Final = 3
 """The highest level that this software supports."""
 
@@ -67,6 +74,10 @@ COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {
     ReleaseFailed: REPAIR_LEVEL,
     ForceOne: REPAIR_LEVEL,
     LiftGap: REPAIR_LEVEL,
+    Finish: RESULTS_LEVEL,
+    SaveCheckpoint: RESULTS_LEVEL,
+    DeleteCheckpoint: RESULTS_LEVEL,
+    ForgetRuns: RESULTS_LEVEL,
     CreateAccessToken: ACCESS_LEVEL,
     RotateAccessToken: ACCESS_LEVEL,
     RevokeAccessToken: ACCESS_LEVEL,

@@ -17,6 +17,7 @@ from gorilla.api.routes.overviews import OverviewRoutes
 from gorilla.api.routes.pages import DashboardRoutes, DocumentRoutes
 from gorilla.api.routes.policies import PolicyRoutes
 from gorilla.api.routes.repairs import RepairRoutes
+from gorilla.api.routes.results import ResultRoutes
 from gorilla.api.routes.sessions import SessionRoutes
 from gorilla.api.routes.tokens import TokenRoutes
 
@@ -31,6 +32,7 @@ def all_routes(
         LockRoutes(deps),
         OverviewRoutes(deps),
         GroupRoutes(deps),
+        ResultRoutes(deps),
         SessionRoutes(deps),
         PolicyRoutes(deps),
         None if feed is None else EventRoutes(feed),

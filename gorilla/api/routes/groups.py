@@ -1,13 +1,14 @@
 """Calls on groups: locks that were granted together."""
 
-from typing import Final
+from typing import Annotated, Final
 
 from gorilla.api.calls import Call
-from gorilla.api.declaration import WRITE, Links, Need, Routes, route
+from gorilla.api.declaration import WRITE, Links, Need, Reader, Routes, route
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.parameters import FAILED
+from gorilla.api.endings import ENDING, ending_of
 from gorilla.api.presentation import group_body
 from gorilla.domain.access import Right
+from gorilla.domain.commands import Ending
 from gorilla.domain.outcomes import NotFound, ReleasedAll, RenewedAll
 from gorilla.service.access.rights import ANYBODY, Caller
 from gorilla.service.replication.submission import Key
@@ -60,20 +61,29 @@ class GroupRoutes(Routes):
         _GROUP,
         "releaseGroup",
         _HOLDER,
-        query=(FAILED,),
+        query=ENDING,
         strict_query=False,
         problems=(Code.LOCK_NOT_FOUND, *WRITE),
     )
-    async def release(self, call: Call, group: str, key: Key | None, failed: bool) -> None:
+    async def release(
+        self,
+        call: Call,
+        group: str,
+        key: Key | None,
+        ending: Annotated[Ending | None, Reader(ending_of)],
+    ) -> None:
         """Release several locks at once.
 
-        Releases all locks that are left of the group.
+        Releases all locks that are left of the group. The query may say how the work ended.
 
         Returns:
             The locks are released.
         """
         await self._require(call.caller, group)
-        outcome = await self._locks.release_all(group, failed=failed, key=key)
+        if ending is None:
+            outcome = await self._locks.release_all(group, key=key)
+        else:
+            outcome = await self._locks.finish("", group, ending, key=key)
         call.expect(_found(call, outcome), ReleasedAll)
 
     async def _require(self, caller: Caller, group: str) -> None:

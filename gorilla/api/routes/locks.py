@@ -28,19 +28,21 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.parameters import CONSISTENCY, FAILED, PREFIX, name_parameter, page_size
+from gorilla.api.endings import ENDING, ending_of
+from gorilla.api.parameters import CONSISTENCY, PREFIX, name_parameter, page_size
 from gorilla.api.presentation import (
     explanation_body,
     group_body,
     held_lock_body,
     lock_body,
     lock_state_body,
+    with_checkpoint,
 )
 from gorilla.api.problems import refusal, token_refusal
 from gorilla.api.routes.groups import GROUP_LINKS
 from gorilla.domain import holders
 from gorilla.domain.access import Right
-from gorilla.domain.commands import SHARED
+from gorilla.domain.commands import SHARED, Ending
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.explanations import Explanation, seen_links
 from gorilla.domain.outcomes import (
@@ -207,7 +209,9 @@ class LockRoutes(Routes):
         """
         granted = await self._grant(call, asked, Granted)
         lease, repeated = granted.lease, _repeated(granted, asked)
-        return lock_body(lease, granted.remaining_ms, may_be_over=call.replayed, repeated=repeated)
+        body = lock_body(lease, granted.remaining_ms, may_be_over=call.replayed, repeated=repeated)
+        checkpoints = self._locks.replica.table.results.checkpoints.items
+        return with_checkpoint(body, checkpoints) if checkpoints else body
 
     @route(
         "PUT",
@@ -283,32 +287,43 @@ class LockRoutes(Routes):
         """
         granted = await self._grant(call, asked, GrantedAll)
         leases, repeated = granted.leases, _repeated(granted, asked)
-        return group_body(
+        body = group_body(
             leases, granted.remaining_ms, may_be_over=call.replayed, repeated=repeated
         )
+        checkpoints = self._locks.replica.table.results.checkpoints.items
+        locks = tuple(with_checkpoint(lock, checkpoints) for lock in body.locks)
+        return msgspec.structs.replace(body, locks=locks)
 
     @route(
         "DELETE",
         _LEASE,
         "releaseLock",
         _HOLDER,
-        query=(FAILED,),
+        query=ENDING,
         strict_query=False,
         in_batch=True,
         problems=(Code.LOCK_NOT_FOUND, *WRITE),
         everyday=3,
     )
     async def release(
-        self, call: Call, resource: str, token: str, key: Key | None, failed: bool
+        self,
+        call: Call,
+        resource: str,
+        token: str,
+        key: Key | None,
+        ending: Annotated[Ending | None, Reader(ending_of)],
     ) -> None:
         """Release a lock.
 
-        Ends the hold that the token belongs to.
+        Ends the hold that the token belongs to. The query may say how the work ended.
 
         Returns:
             The lock is released.
         """
-        outcome = call.unwrap(await self._locks.release(resource, token, failed=failed, key=key))
+        if ending is None:
+            outcome = call.unwrap(await self._locks.release(resource, token, key=key))
+        else:
+            outcome = call.unwrap(await self._locks.finish(resource, token, ending, key=key))
         if not isinstance(outcome, Released):
             raise token_refusal(outcome, token)
 
@@ -331,7 +346,8 @@ class LockRoutes(Routes):
         found = await self._locks.status(resource, token)
         if not isinstance(found, LeaseView):
             raise token_refusal(found, token)
-        return lock_body(found.lease, found.remaining_ms, found.expires_wall_ms)
+        body = lock_body(found.lease, found.remaining_ms, found.expires_wall_ms)
+        return with_checkpoint(body, self._locks.replica.table.results.checkpoints.items)
 
     @route(
         "GET",

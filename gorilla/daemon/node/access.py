@@ -150,5 +150,6 @@ def _identity_limits(config: ClusterConfig) -> IdentityLimits:
         locks=access.max_locks,
         waits=access.max_waits,
         sessions=access.max_sessions,
+        checkpoints=access.max_checkpoints,
         requests_per_s=access.max_requests_per_s,
     )

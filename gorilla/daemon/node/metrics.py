@@ -325,6 +325,30 @@ METRICS: Final = (
     ),
     Declaration(
         "gauge",
+        "checkpoints",
+        "Checkpoints in this node's copy of the lock table.",
+        lambda node: len(node.table.results.checkpoints.items),
+    ),
+    Declaration(
+        "gauge",
+        "checkpoint_bytes",
+        "Size of the values of all checkpoints.",
+        lambda node: node.table.results.checkpoint_bytes,
+    ),
+    Declaration(
+        "gauge",
+        "labelled_locks",
+        "Locks that remember labels (onceFor).",
+        lambda node: len(node.table.results.runs.items),
+    ),
+    Declaration(
+        "gauge",
+        "failed_runs",
+        "Locks whose last run for a label failed or was lost.",
+        lambda node: node.table.results.failed.count(""),
+    ),
+    Declaration(
+        "gauge",
         "event_number",
         "Number of the last event that this node has applied.",
         lambda node: node.services.events.last_number,

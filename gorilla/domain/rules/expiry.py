@@ -21,7 +21,7 @@ from gorilla.domain.commands import (
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Session
-from gorilla.domain.rules import gaps
+from gorilla.domain.rules import gaps, results
 from gorilla.domain.state import timers
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.state.working_state import WorkingState
@@ -40,6 +40,8 @@ def end_due(state: WorkingState) -> None:
         ended += places
     if state.gaps.aside:
         gaps.adjust_some(state)
+    if state.results.unused.due_ms:
+        results.forget_unused(state)
     if state.keys.is_portioned:
         state.keys.forget_old(state.now_ms, most)
     if is_bounded and is_any_due(state):

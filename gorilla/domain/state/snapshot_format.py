@@ -8,7 +8,8 @@ A snapshot is a sequence of frames, each a 4-byte big-endian length and a msgpac
    outcomes (by origin, in the order given), waiters (by ticket), sessions (by number), idempotency
    keys (oldest first), policies (by prefix), pauses between grants (by lock), the latest events,
    access tokens (by name), pending changes of gaps (oldest first), their gaps (by change and lock),
-   policies that forbid reuse (by prefix);
+   policies that forbid reuse (by prefix),
+   checkpoints (by lock), runs for labels (by lock), the work of present holds;
 3. the trailer: a hash over everything before it.
 
 A reader accepts the bytes however they are cut.
@@ -38,6 +39,7 @@ from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.state.idempotency_keys import KeyRecord
 from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.origins import Origin
+from gorilla.domain.state.results import Checkpoint, Runs, Work
 from gorilla.domain.state.timers import GapChange, GapEnds
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import Record
@@ -118,6 +120,9 @@ _cooling_decoder: Final = msgspec.msgpack.Decoder(list[_CoolingItem])
 _events_decoder: Final = msgspec.msgpack.Decoder(list[Event])
 _access_decoder: Final = msgspec.msgpack.Decoder(list[AccessToken])
 _gap_changes_decoder: Final = msgspec.msgpack.Decoder(list[tuple[GapChange, int]])
+_checkpoints_decoder: Final = msgspec.msgpack.Decoder(list[Checkpoint])
+_runs_decoder: Final = msgspec.msgpack.Decoder(list[Runs])
+_work_decoder: Final = msgspec.msgpack.Decoder(list[Work])
 _trailer_decoder: Final = msgspec.msgpack.Decoder(bytes)
 
 
@@ -141,6 +146,9 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     """The access tokens in order of their names."""
     gap_changes: list[tuple[GapChange, GapEnds]] = []
     """Changes of policies, each with further gaps that have yet to follow it and all later ones."""
+    checkpoints: Collection[Checkpoint] = ()
+    runs: Collection[Runs] = ()
+    work: list[Work] = []
 
     @property
     def format_version(self) -> int:
@@ -186,10 +194,11 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             len(self.cooling),
             len(self.events),
         )
+        results = (len(self.checkpoints), len(self.runs), len(self.work))
         added: dict[int, tuple[int, ...]] = {
             1: (),
             2: (len(self.access),),
-            3: (len(self.access), len(self.gap_changes), no_reuse),
+            3: (len(self.access), len(self.gap_changes), no_reuse, *results),
         }
         version = self.format_version
         return _encoder.encode((_MAGIC, version, self.marks, counts + added[version]))
@@ -213,6 +222,9 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         yield _packed((change, len(gaps)) for change, gaps in self.gap_changes)
         yield from (_packed_in_order(gaps) for _, gaps in self.gap_changes)
         yield _packed(policy for policy in self.policies if not policy.reuse)
+        yield _packed(self.checkpoints)
+        yield _packed(self.runs)
+        yield _packed(self.work)
 
 
 def read(chunks: Iterable[bytes]) -> FrozenTable:
@@ -298,8 +310,12 @@ class _Reader:
             for change, count in self._section(_gap_changes_decoder, next(counts))
         ]
         no_reuse = self._section(_no_reuse_decoder, next(counts))
+        checkpoints = self._section(_checkpoints_decoder, next(counts))
+        runs = self._section(_runs_decoder, next(counts))
+        work = self._section(_work_decoder, next(counts))
         self._trailer()
-        if not all(one.lock < following.lock for one, following in pairwise(records)):
+        by_lock = (records, checkpoints, runs)
+        if not all(one.lock < then.lock for items in by_lock for one, then in pairwise(items)):
             raise MalformedSnapshotError("the locks are not in order")
         if not all(record.holders for record in records):
             raise MalformedSnapshotError("a lock in use has no holder")
@@ -316,6 +332,9 @@ class _Reader:
             events=[_as_it_was(event) for event in events],
             access=access,
             gap_changes=gap_changes,
+            checkpoints=checkpoints,
+            runs=runs,
+            work=work,
         )
 
     def _header(self) -> _Header:

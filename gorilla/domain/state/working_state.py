@@ -19,12 +19,13 @@ from gorilla.domain.events import Event, Expired, Forced, LeftEvent, ReleasedEve
 from gorilla.domain.holders import SEPARATOR, identity_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Full, Lease, Recovering, Session, TimedOut, Turn
+from gorilla.domain.outcomes import Full, Lease, Recovering, Run, RunEnd, Session, TimedOut, Turn
 from gorilla.domain.state import timers
 from gorilla.domain.state.deadlocks import WaitGraph
 from gorilla.domain.state.idempotency_keys import KeyMemory
 from gorilla.domain.state.leases import ExpiryIndex, LockRecord, LockRecords
 from gorilla.domain.state.policies import Policies
+from gorilla.domain.state.results import Results
 from gorilla.domain.state.sessions import Sessions
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.timers import RunningGaps, Timers
@@ -37,6 +38,7 @@ class Used(StrEnum):
     LOCKS = "locks"
     WAITS = "waits"
     SESSIONS = "sessions"
+    CHECKPOINTS = "checkpoints"
 
 
 class Usage:
@@ -91,6 +93,7 @@ class WorkingState:
         self.sessions = Sessions(frozen.sessions)
         self.policies = Policies(frozen.policies)
         self.access = AccessTokens(frozen.access)
+        self.results = Results(bounds, frozen.checkpoints, frozen.runs, frozen.work)
         self.keys = KeyMemory(bounds, frozen.keys)
         self.keys.is_portioned = self.cluster_version >= KEY_EXPIRY_LEVEL
         self.gaps = RunningGaps(frozen.cooling, frozen.gap_changes)
@@ -121,6 +124,9 @@ class WorkingState:
             self.timers.set((timers.SESSION, session.number), session.expires_at_ms)
             if SEPARATOR in session.holder:
                 self.usage.count(Used.SESSIONS, session.holder, 1)
+        for checkpoint in self.results.checkpoints.items.values():
+            if SEPARATOR in checkpoint.holder:
+                self.usage.count(Used.CHECKPOINTS, checkpoint.holder, 1)
 
     # Time
 
@@ -213,6 +219,18 @@ class WorkingState:
         if lease.lock in self.waiters.queues:
             self._contend(lease, -1)
             self.touched[lease.lock] = None
+
+    def end_work(
+        self, lease: Lease, end: RunEnd, exit_code: int | None = None, signal: str = ""
+    ) -> str:
+        """Record how the work of a lease ended, if it was for a label; return that label."""
+        work = self.results.work.pop(lease.lock, None)
+        if work is None or not work.label:
+            return ""
+        token = lease.fencing_token
+        run = Run(work.label, lease.holder, token, self.wall_ms, end, exit_code, signal)
+        self.results.add_run(lease.lock, run, self.now_ms)
+        return work.label
 
     def grouped(self, secret: str) -> list[Lease]:
         """Return the leases of the group with this secret, in order of their tokens."""
@@ -400,6 +418,8 @@ class WorkingState:
 
     def record_end(self, lease: Lease, *, expired: bool, session: int = 0) -> None:
         """Record the end of ``lease``: it expired, or was released."""
+        if lease.lock in self.results.work:
+            self.end_work(lease, RunEnd.LOST if expired else RunEnd.UNKNOWN)
         self.event_counter += 1
         self.record(
             (Expired if expired else ReleasedEvent)(
@@ -415,6 +435,7 @@ class WorkingState:
         )
 
     def record_forced(self, lease: Lease, reason: str, by: str) -> None:
+        self.end_work(lease, RunEnd.LOST)
         fields = (*self.number(lease.lock, lease.holder), lease.fencing_token)
         self.record(Forced(*fields, self.now_ms - lease.granted_ms, reason, by))
 

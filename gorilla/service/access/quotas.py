@@ -45,6 +45,7 @@ class IdentityLimits(msgspec.Struct, frozen=True, kw_only=True):
     locks: int = 0
     waits: int = 0
     sessions: int = 0
+    checkpoints: int = 0
     requests_per_s: int = 0
 
 
@@ -64,6 +65,7 @@ class Quotas:
             Used.LOCKS: limits.locks,
             Used.WAITS: limits.waits,
             Used.SESSIONS: limits.sessions,
+            Used.CHECKPOINTS: limits.checkpoints,
         }
         self.has_bounds = any(self._most.values())
         self._requests_per_s = limits.requests_per_s

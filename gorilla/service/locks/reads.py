@@ -11,7 +11,8 @@ from gorilla.domain.events import Event, Expired, Forced, ReleasedEvent
 from gorilla.domain.explanations import Explanation, explain, restricted
 from gorilla.domain.holders import holder_of, owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
-from gorilla.domain.outcomes import Lease, NotFound
+from gorilla.domain.outcomes import Lease, NotFound, Run
+from gorilla.domain.state.results import Checkpoint
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.access.rights import MaySee, within
 from gorilla.service.locks.names import fault_of, lease_of, stored_name
@@ -70,6 +71,8 @@ class LockView(msgspec.Struct, frozen=True, kw_only=True):
     """Number of waiters behind these."""
     fencing_token: int | None = None
     """The largest token ever granted for it; None when none is remembered."""
+    checkpoint: Checkpoint | None = None
+    last_run: Run | None = None
     age_ms: int | None = None
     """For a stale read, the approximate age of the state; None for a linearizable one."""
 
@@ -134,6 +137,7 @@ class LockReader:
             for n, waiter in enumerate(queue.values(), start=1)
         ]
         first = holders[0] if holders else next(iter(queue.values()), None)
+        runs = table.results.runs.items.get(lock)
         return LockView(
             lock=lock,
             held=bool(holders),
@@ -142,6 +146,8 @@ class LockReader:
             waiters=tuple(waiters[:PAGE_MAX]),
             more_waiters=max(0, len(waiters) - PAGE_MAX),
             fencing_token=table.largest_fencing_token(lock),
+            checkpoint=table.results.checkpoints.items.get(lock),
+            last_run=None if runs is None else runs.last,
             age_ms=age_ms,
         )
 

@@ -14,11 +14,14 @@ from gorilla.domain import limits
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
+    Ending,
+    Finish,
     Release,
     ReleaseAll,
     ReleaseFailed,
     Renew,
     RenewAll,
+    SaveCheckpoint,
 )
 from gorilla.domain.holders import INSTANCE_CHARS, with_instance
 from gorilla.domain.outcomes import (
@@ -26,7 +29,7 @@ from gorilla.domain.outcomes import (
     Outcome,
     SessionNotFound,
 )
-from gorilla.domain.versions import REPAIR_LEVEL, REUSE_LEVEL
+from gorilla.domain.versions import REPAIR_LEVEL, RESULTS_LEVEL, REUSE_LEVEL
 from gorilla.service.access.rights import holder_for
 from gorilla.service.errors import NotServedError, UpgradeUnfinishedError
 from gorilla.service.locks.names import (
@@ -102,13 +105,20 @@ class LockService(LockReader):
             NotServedError: No leader confirmed the cluster version.
 
         """
-        if self.replica.table.cluster_version < REUSE_LEVEL:
-            await self._reads.confirmed_ms()  # this node may lag behind
-            if (version := self.replica.table.cluster_version) < REUSE_LEVEL:
-                raise UpgradeUnfinishedError(REUSE_LEVEL, version)
+        await self._require(REUSE_LEVEL)
         name = self._make_secret() if key is None else instance_in(key.key)
         digest = blake2b(name.encode(), digest_size=INSTANCE_CHARS // 2)
         return with_instance(owner, digest.hexdigest())
+
+    async def _has(self, level: int) -> bool:
+        """Return whether the cluster version is at least ``level``; this node may lag behind."""
+        if self.replica.table.cluster_version < level:
+            await self._reads.confirmed_ms()
+        return self.replica.table.cluster_version >= level
+
+    async def _require(self, level: int) -> None:
+        if not await self._has(level):
+            raise UpgradeUnfinishedError(level, self.replica.table.cluster_version)
 
     def not_held(self, holder: str, locks: tuple[str, ...]) -> int:
         """Return how many of ``locks`` the holder does not have yet."""
@@ -239,6 +249,32 @@ class LockService(LockReader):
         counts_as_failed = failed and self._records_failures()
         command = (ReleaseFailed if counts_as_failed else Release)(lock, secret)
         return await self._commands.submit(command, key)
+
+    async def finish(
+        self, lock: str, secret: str, ending: Ending, *, key: Key | None = None
+    ) -> Outcome:
+        """Do as :meth:`release`, or without a lock as :meth:`release_all`, with an outcome.
+
+        Below cluster version 3 no hold has a label, and only a failure is recorded.
+        """
+        if not may_be_secret(secret):
+            return NotFound()
+        # A node that lags behind must not drop a success: the work would be done again.
+        is_known = self.replica.table.cluster_version >= RESULTS_LEVEL
+        if is_known or (ending.succeeded and await self._has(RESULTS_LEVEL)):
+            lock = lock and proved_as(self.replica.table, lock, secret)
+            return await self._commands.submit(Finish(lock, secret, ending), key)
+        if lock:
+            return await self.release(lock, secret, failed=not ending.succeeded, key=key)
+        return await self.release_all(secret, failed=not ending.succeeded, key=key)
+
+    async def save_checkpoint(self, command: SaveCheckpoint, key: Key | None = None) -> Outcome:
+        """Save a checkpoint. Raises as :meth:`acquire` and :meth:`owner_instance`."""
+        await self._require(RESULTS_LEVEL)
+        if not may_be_secret(command.secret):
+            return NotFound()
+        lock = proved_as(self.replica.table, command.lock, command.secret)
+        return await self._commands.submit(replace(command, lock=lock), key)
 
     async def renew(
         self,

@@ -20,7 +20,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.document.openapi import document_of
-from gorilla.api.parameters import FAILED
+from gorilla.api.endings import FAILED_FLAG
 from gorilla.domain.access import Right
 from gorilla.wire.bodies import Owner, WireBody
 from gorilla.wire.lock_requests import AskedSeconds
@@ -46,7 +46,7 @@ class StayBody(WireBody, frozen=True, kw_only=True):
 class Parking(Routes):
     tag = "locks"
 
-    @route("POST", "/park/{resource}", "park", BREAK, query=(FAILED,), body=ParkBody)
+    @route("POST", "/park/{resource}", "park", BREAK, query=(FAILED_FLAG,), body=ParkBody)
     async def park(self, call, resource, failed, owner, how_long_ms=7, key=None) -> ParkedBody:
         """Park a lock.
 
@@ -115,7 +115,7 @@ def test_a_call_without_a_declared_right_can_not_be_registered():
         ("GET", "/x/{resource}", LOOK, {}, "right to any other lock"),
         ("POST", "/x", OPERATE, {"in_batch": True}, "can't be in a batch"),
         ("GET", "/x/{colour}", LOOK, {}, "unknown parameters"),
-        ("GET", "/x", LOOK, {"query": (FAILED,)}, "does not read"),
+        ("GET", "/x", LOOK, {"query": (FAILED_FLAG,)}, "does not read"),
         ("POST", "/x", LOOK, {"body": ParkBody}, "does not read"),
         ("POST", "/x", LOOK, {"body": ParkedBody}, "has no rule"),
     ],
@@ -145,6 +145,6 @@ def test_a_default_that_would_be_ignored_is_refused():
         pass
 
     with pytest.raises(DeclarationError, match="default of failed belongs in its Parameter"):
-        route("GET", "/x", "x", LOOK, query=(FAILED,))(fail)
+        route("GET", "/x", "x", LOOK, query=(FAILED_FLAG,))(fail)
     with pytest.raises(DeclarationError, match="default of how_long belongs at the handler"):
         route("POST", "/x", "x", OPERATE, body=StayBody)(stay)

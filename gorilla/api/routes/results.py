@@ -1,0 +1,316 @@
+"""Calls on what holds leave behind: checkpoints, and the runs for labels."""
+
+from itertools import chain, islice
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import UNSET
+
+from gorilla.api.calls import Call
+from gorilla.api.declaration import (
+    LOOK,
+    LOOK_AT_LOCK,
+    READ,
+    WRITE,
+    Need,
+    Reader,
+    Routes,
+    Scope,
+    route,
+)
+from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.endings import ENDING, ending_of
+from gorilla.api.parameters import (
+    CONSISTENCY,
+    PREFIX,
+    flag_parameter,
+    name_parameter,
+    page_size,
+    text_parameter,
+)
+from gorilla.api.presentation import checkpoint_body, run_body
+from gorilla.api.problems import token_refusal
+from gorilla.domain.access import Right
+from gorilla.domain.commands import DeleteCheckpoint, Ending, ForgetRuns, SaveCheckpoint
+from gorilla.domain.outcomes import Done, Mismatch, NotFound, Saved
+from gorilla.domain.state.leases import LockNames
+from gorilla.domain.state.results import Checkpoint, Runs
+from gorilla.domain.state.working_state import Used
+from gorilla.service.access.rights import within
+from gorilla.service.locks.names import stored_name
+from gorilla.service.replication.submission import Key
+from gorilla.wire.bodies import CheckpointBody
+from gorilla.wire.lock_requests import label_of
+from gorilla.wire.names import spellings
+from gorilla.wire.problems import ProblemCode as Code, ProblemError
+from gorilla.wire.results import CheckpointListBody, RunsBody, RunsListBody, SaveCheckpointBody
+from gorilla.wire.times import timestamp
+
+_CHECKPOINTS: Final = "/api/v1/checkpoints"
+_RUNS: Final = "/api/v1/runs"
+
+_BREAK: Final = Need(Right.BREAK, Scope.LOCK)
+
+_CURSOR: Final = name_parameter("cursor", "The cursor of the previous page, unchanged.")
+_FOR_THE_RECORD: Final = (
+    text_parameter("by", "Who does it, for the record."),
+    text_parameter("reason", "The reason, for the record."),
+)
+_LABEL: Final = msgspec.structs.replace(
+    text_parameter("label", "The label to forget; default: all labels of the lock."), rule=label_of
+)
+
+_NULL: Final = b"null"
+
+
+class ResultRoutes(Routes):
+    tag = "locks"
+
+    def __init__(self, deps: ApiDependencies) -> None:
+        self._commands = deps.commands
+        self._reads = deps.reads
+        self._locks = deps.locks
+        self._replica = deps.commands.replica
+
+    @route(
+        "PUT",
+        "/api/v1/locks/{resource}/{token}/checkpoint",
+        "saveCheckpoint",
+        # Unlike an extension, a save is not needed to keep a hold, so it counts for the rate.
+        Need(Right.LOCK, Scope.LOCK, in_grace=True),
+        query=ENDING,
+        body=SaveCheckpointBody,
+        example={"checkpoint": {"lastId": 4711}, "sequence": 1},
+        in_batch=True,
+        problems=(
+            Code.LOCK_NOT_FOUND,
+            Code.MODE_CONFLICT,
+            Code.CHECKPOINT_OUTDATED,
+            Code.QUOTA_EXCEEDED,
+            Code.UPGRADE_UNFINISHED,
+            *WRITE,
+        ),
+    )
+    async def save_checkpoint(
+        self,
+        call: Call,
+        resource: str,
+        token: str,
+        ending: Annotated[Ending | None, Reader(ending_of)],
+        checkpoint: bytes,
+        sequence: int = 0,
+        release: bool = False,
+        key: Key | None = None,
+    ) -> CheckpointBody:
+        """Save a checkpoint.
+
+        Stores a small value with a lock that you hold exclusively. Every later grant of the lock
+        has it, until it is replaced or deleted. The token stays valid. With release, the lock is
+        released in the same step, and the query says how the work ended. If the save is refused,
+        the lock is not released.
+
+        Returns:
+            The checkpoint is saved.
+        """
+        if ending is not None and not release:
+            call.errors.add("release", "must be true if the query says how the work ended")
+            call.errors.raise_if_any()
+        value = b"" if checkpoint == _NULL else checkpoint
+        lock = self._stored(resource)
+
+        def more() -> int:
+            return int(bool(value) and lock not in self._replica.table.results.checkpoints.items)
+
+        command = SaveCheckpoint(resource, token, value, sequence, release, ending)
+        saving = self._locks.save_checkpoint(command, key)
+        outcome = call.unwrap(await call.caller.within(Used.CHECKPOINTS, more, saving))
+        if isinstance(outcome, Mismatch):
+            detail = (
+                f"Others may hold {lock!r} at the same time, so this hold can't save a checkpoint: "
+                "acquire the lock with mode exclusive and limit 1."
+            )
+            raise ProblemError(Code.MODE_CONFLICT, detail, extra=token_refusal(outcome, "").extra)
+        if not isinstance(outcome, Saved):
+            raise token_refusal(outcome, token)
+        return checkpoint_body(
+            Checkpoint(lock, checkpoint, outcome.holder, outcome.fencing_token, outcome.wall_ms)
+        )
+
+    @route(
+        "GET",
+        _CHECKPOINTS,
+        "listCheckpoints",
+        LOOK,
+        query=(PREFIX, page_size("checkpoints"), _CURSOR, CONSISTENCY),
+        problems=READ,
+    )
+    async def list_checkpoints(
+        self, call: Call, prefix: str, limit: int, cursor: str | None, stale: bool
+    ) -> CheckpointListBody:
+        """List checkpoints.
+
+        Checkpoints in the order of their locks, whether those are held or not.
+
+        Returns:
+            A page of checkpoints.
+        """
+        await self._catch_up(call, stale=stale)
+        checkpoints = self._replica.table.results.checkpoints
+        locks, cursor = _page(call, checkpoints.names, prefix, limit, cursor)
+        bodies = tuple(checkpoint_body(checkpoints.items[lock]) for lock in locks)
+        return CheckpointListBody(checkpoints=bodies, cursor=cursor)
+
+    @route(
+        "GET",
+        f"{_CHECKPOINTS}/{{resource}}",
+        "showCheckpoint",
+        LOOK_AT_LOCK,
+        query=(CONSISTENCY,),
+        problems=(Code.CHECKPOINT_NOT_FOUND, *READ),
+    )
+    async def show_checkpoint(self, call: Call, resource: str, stale: bool) -> CheckpointBody:
+        """Look at the checkpoint of a lock.
+
+        Says what was saved last, by whom and when.
+
+        Returns:
+            The checkpoint.
+        """
+        await self._catch_up(call, stale=stale)
+        found = self._replica.table.results.checkpoints.items.get(self._stored(resource))
+        if found is None:
+            raise ProblemError(Code.CHECKPOINT_NOT_FOUND)
+        return checkpoint_body(found)
+
+    @route(
+        "DELETE",
+        f"{_CHECKPOINTS}/{{resource}}",
+        "deleteCheckpoint",
+        _BREAK,
+        query=_FOR_THE_RECORD,
+        problems=(Code.CHECKPOINT_NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE),
+    )
+    async def delete_checkpoint(
+        self, call: Call, resource: str, by: str, reason: str, key: Key | None
+    ) -> None:
+        """Delete the checkpoint of a lock.
+
+        The next holder begins without one. A present holder is not disturbed, and may save again.
+        An event records who did it and why.
+
+        Returns:
+            The checkpoint is deleted.
+        """
+        command = DeleteCheckpoint(self._stored(resource), call.caller.signed(by), reason)
+        outcome = call.unwrap(await self._commands.submit_if_supported(command, key))
+        if isinstance(outcome, NotFound):
+            raise ProblemError(Code.CHECKPOINT_NOT_FOUND)
+        call.expect(outcome, Done)
+
+    @route(
+        "GET",
+        _RUNS,
+        "listRuns",
+        LOOK,
+        query=(
+            PREFIX,
+            flag_parameter("failed", "true: only locks whose last run failed or was lost."),
+            page_size("locks"),
+            _CURSOR,
+            CONSISTENCY,
+        ),
+        problems=READ,
+    )
+    async def list_runs(
+        self, call: Call, prefix: str, failed: bool, limit: int, cursor: str | None, stale: bool
+    ) -> RunsListBody:
+        """List the locks that have labels.
+
+        Locks that were granted with onceFor, in the order of their names, each with its last run.
+
+        Returns:
+            A page of locks.
+        """
+        await self._catch_up(call, stale=stale)
+        results = self._replica.table.results
+        names = results.failed if failed else results.runs.names
+        locks, cursor = _page(call, names, prefix, limit, cursor)
+        bodies = tuple(self._runs_body(results.runs.items[lock]) for lock in locks)
+        return RunsListBody(locks=bodies, cursor=cursor)
+
+    @route(
+        "GET",
+        f"{_RUNS}/{{resource}}",
+        "showRuns",
+        LOOK_AT_LOCK,
+        query=(CONSISTENCY,),
+        problems=(Code.NOT_FOUND, *READ),
+    )
+    async def show_runs(self, call: Call, resource: str, stale: bool) -> RunsBody:
+        """Look at the labels of a lock.
+
+        Says which labels (onceFor) are done, by whom and when, and how the last run ended.
+
+        Returns:
+            What the lock remembers.
+        """
+        await self._catch_up(call, stale=stale)
+        runs = self._replica.table.results.runs.items.get(self._stored(resource))
+        if runs is None:
+            raise ProblemError(Code.NOT_FOUND, f"{resource!r} remembers no label.")
+        done = tuple(map(run_body, reversed(runs.done)))
+        return msgspec.structs.replace(self._runs_body(runs), done=done)
+
+    @route(
+        "DELETE",
+        f"{_RUNS}/{{resource}}",
+        "forgetRuns",
+        _BREAK,
+        query=(_LABEL, *_FOR_THE_RECORD),
+        problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE),
+    )
+    async def forget_runs(
+        self, call: Call, resource: str, label: str, by: str, reason: str, key: Key | None
+    ) -> None:
+        """Forget a label of a lock, or all.
+
+        The lock can then be granted for the label again, and a failed run for it no longer shows.
+        An event records who did it and why.
+
+        Returns:
+            It is forgotten.
+        """
+        command = ForgetRuns(self._stored(resource), label, call.caller.signed(by), reason)
+        outcome = call.unwrap(await self._commands.submit_if_supported(command, key))
+        if isinstance(outcome, NotFound):
+            which = f" for {label!r}" if label else ""
+            raise ProblemError(Code.NOT_FOUND, f"{resource!r} remembers no run{which}.")
+        call.expect(outcome, Done)
+
+    async def _catch_up(self, call: Call, *, stale: bool) -> None:
+        _, age_ms = await self._reads.read_time(stale=stale)
+        call.report_age(age_ms, stale=stale)
+
+    def _stored(self, resource: str) -> str:
+        return stored_name(self._replica.table, resource)
+
+    def _runs_body(self, runs: Runs) -> RunsBody:
+        table = self._replica.table
+        until_ms = runs.until_ms + table.wall_offset_ms
+        return RunsBody(
+            resource=runs.lock,
+            last=UNSET if runs.last is None else run_body(runs.last),
+            running=table.results.label_of(runs.lock) or UNSET,
+            kept_until=timestamp(until_ms),
+            kept_until_ms=until_ms,
+        )
+
+
+def _page(
+    call: Call, names: LockNames, prefix: str, limit: int, cursor: str | None
+) -> tuple[list[str], str | None]:
+    """Return a page of the names that the caller may see, and the cursor of the next one."""
+    beginnings = within(sorted(spellings(prefix)), call.caller.seen)
+    found = chain.from_iterable(names.starting_with(one, cursor or "") for one in beginnings)
+    page = list(islice(found, limit + 1))
+    return page[:limit], page[limit - 1] if len(page) > limit else None

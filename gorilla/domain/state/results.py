@@ -1,0 +1,193 @@
+"""What holds leave behind: the checkpoint of a lock, and its runs for labels.
+
+None of it is in leases or outcomes, so a lock without either costs nothing more, and a value is in
+memory once (docs/adr/0028-what-holds-leave-behind.md).
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Generic, TypeVar
+
+from msgspec.structs import replace
+
+from gorilla.domain.limits import Bounds
+from gorilla.domain.outcomes import Run, RunEnd
+from gorilla.domain.state.leases import LockNames
+from gorilla.domain.state.timers import Timers
+from gorilla.domain.structs import Record
+
+
+class Checkpoint(Record, frozen=True):
+    lock: str
+    value: bytes
+    """JSON, already encoded."""
+    holder: str
+    fencing_token: int
+    wall_ms: int
+
+
+class Runs(Record, frozen=True):
+    """What a lock remembers of its holds for labels. Replaced, never changed."""
+
+    lock: str
+    until_ms: int
+    """Cluster time at which it is forgotten, unless a label is asked for until then."""
+    done: tuple[Run, ...] = ()
+    """The runs that succeeded, the latest last."""
+    last: Run | None = None
+
+    def done_for(self, label: str) -> Run | None:
+        return next((run for run in reversed(self.done) if run.label == label), None)
+
+
+class Work(Record, frozen=True):
+    """What is known of the present, exclusive hold of a lock beside its lease."""
+
+    lock: str
+    label: str = ""
+    sequence: int = 0
+    """The largest with which it has saved a checkpoint."""
+
+
+Item = TypeVar("Item", Checkpoint, Runs)
+
+
+class _Frozen(Collection[Item]):
+    """Items at one moment, in order of their locks. Any thread may read them."""
+
+    def __init__(self, names: Sequence[Sequence[str]], items: dict[str, Item]) -> None:
+        self._names = names
+        self._items: dict[str, Item] = items
+
+    def __len__(self) -> int:
+        return len(self._items)
+
+    def __iter__(self) -> Iterator[Item]:
+        return (self._items[name] for block in self._names for name in block)
+
+    def __contains__(self, item: object) -> bool:
+        return item in self._items.values()
+
+
+class ByLock(Generic[Item]):
+    """One item for each of some locks.
+
+    Attributes:
+        items: The items by lock; for reading only.
+        names: Their locks in order; for reading only.
+
+    """
+
+    def __init__(self, items: Iterable[Item]) -> None:
+        """Take items in order of their locks."""
+        self.items: dict[str, Item] = {item.lock: item for item in items}
+        self.names = LockNames(list(self.items))
+
+    def set(self, item: Item) -> None:
+        if item.lock not in self.items:
+            self.names.add(item.lock)
+        self.items[item.lock] = item
+
+    def drop(self, lock: str) -> None:
+        del self.items[lock]
+        self.names.remove(lock)
+
+    def freeze(self) -> Collection[Item]:
+        """Return the items as they are now."""
+        return _Frozen(self.names.freeze(), self.items.copy())
+
+
+class Results:
+    """Checkpoints and runs, with their indexes.
+
+    Attributes:
+        checkpoint_bytes: The size of all values.
+        work: By lock, for the holds that have a label or a sequence.
+        failed: The locks whose last run failed or was lost.
+        unused: When the runs of each lock are forgotten.
+
+    """
+
+    def __init__(
+        self,
+        bounds: Bounds,
+        checkpoints: Iterable[Checkpoint],
+        runs: Collection[Runs],
+        work: Iterable[Work],
+    ) -> None:
+        """Take checkpoints and runs in order of their locks."""
+        self._bounds = bounds
+        self.checkpoints = ByLock(checkpoints)
+        self.checkpoint_bytes = sum(len(one.value) for one in self.checkpoints.items.values())
+        self.runs = ByLock(runs)
+        self.work = {one.lock: one for one in work}
+        self.failed = LockNames([one.lock for one in runs if _failure(one)])
+        self.unused = Timers((one.lock, one.until_ms) for one in runs)
+
+    def set_checkpoint(self, lock: str, checkpoint: Checkpoint | None) -> Checkpoint | None:
+        """Set the checkpoint of ``lock``, or remove it (None); return the one before."""
+        old = self.checkpoints.items.get(lock)
+        if checkpoint is not None:
+            self.checkpoints.set(checkpoint)
+            self.checkpoint_bytes += len(checkpoint.value)
+        elif old is not None:
+            self.checkpoints.drop(lock)
+        self.checkpoint_bytes -= 0 if old is None else len(old.value)
+        return old
+
+    def copy_work(self) -> list[Work]:
+        """Return the work of the present holds, in order of their grants or first saves."""
+        return list(self.work.values())
+
+    def label_of(self, lock: str) -> str:
+        """Return the label of the present hold of ``lock``; empty: none."""
+        work = self.work.get(lock)
+        return "" if work is None else work.label
+
+    def done_for(self, lock: str, label: str) -> Run | None:
+        """Return the run that did ``label``, or None."""
+        runs = self.runs.items.get(lock)
+        return None if runs is None else runs.done_for(label)
+
+    def failed_run(self, lock: str) -> Run | None:
+        """Return the last run of ``lock`` if it failed or was lost, or else None."""
+        return _failure(self.runs.items.get(lock))
+
+    def failed_runs(self) -> Iterator[tuple[str, Run]]:
+        """Yield each lock that has a :meth:`failed_run` with it, in order."""
+        for lock in self.failed.starting_with("", ""):
+            run = self.failed_run(lock)
+            assert run is not None
+            yield lock, run
+
+    def keep_runs(self, lock: str, now_ms: int) -> Runs:
+        """Keep the runs of ``lock`` for the whole time from now on; they may be none yet."""
+        until_ms, old = now_ms + self._bounds.runs_kept_ms, self.runs.items.get(lock)
+        runs = Runs(lock, until_ms) if old is None else replace(old, until_ms=until_ms)
+        self.set_runs(lock, runs)
+        return runs
+
+    def add_run(self, lock: str, run: Run, now_ms: int) -> None:
+        """Record a run that has ended. One without an outcome does not hide a failure."""
+        runs = self.keep_runs(lock, now_ms)
+        if run.end is RunEnd.SUCCEEDED:
+            runs = replace(runs, done=(*runs.done, run)[-self._bounds.labels_per_lock :])
+        if run.end is not RunEnd.UNKNOWN or _failure(runs) is None:
+            self.set_runs(lock, replace(runs, last=run))
+
+    def set_runs(self, lock: str, runs: Runs | None) -> None:
+        """Set the runs of ``lock``, or remove them (None)."""
+        if self.failed_run(lock) is not None:
+            self.failed.remove(lock)
+        if runs is None:
+            self.runs.drop(lock)
+            self.unused.discard(lock)
+            return
+        self.runs.set(runs)
+        self.unused.set(lock, runs.until_ms)
+        if _failure(runs) is not None:
+            self.failed.add(lock)
+
+
+def _failure(runs: Runs | None) -> Run | None:
+    last = None if runs is None else runs.last
+    return last if last is not None and last.end in {RunEnd.FAILED, RunEnd.LOST} else None

@@ -1,0 +1,265 @@
+"""Checkpoints, labels and outcomes, as callers of the API see them."""
+
+import json
+from typing import Any
+
+import pytest
+
+from gorilla.api.events.frames import event_body
+from gorilla.api.http.answers import encode_json
+from gorilla.client.calls import Call
+from gorilla.domain.access import Right
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
+from tests.support.api.access import grant, guarded_api
+from tests.support.client.memory import MemoryIo
+from tests.support.domain.builders import pulse, raised
+from tests.support.service.node import Node, on_virtual_time
+
+
+class Api:
+    """Requests to a node in memory."""
+
+    def __init__(self, table: LockTable | None = None, **bounds: int) -> None:
+        self.node = Node(table=table or LockTable(raised().freeze(), Bounds(**bounds)))
+        self._io = MemoryIo(self.node)
+
+    async def ask(self, method: str, path: str, key: str | None = None, **body: object) -> Any:
+        content = json.dumps(body).encode() if body else None
+        call = Call(method=method, path=f"/api/v1/{path}", decode=bytes, body=content, key=key)
+        return json.loads((await self._io.send("", call, 100)).body or b"null")
+
+    async def acquire(self, lock: str = "db", owner: str = "ann", **more: Any) -> Any:
+        return await self.ask("POST", f"locks/{lock}", owner=owner, **{"timeout": 60, **more})
+
+    async def save(self, held: Any, value: object, query: str = "", **more: Any) -> Any:
+        path = f"locks/{held['resource']}/{held['token']}/checkpoint?{query}"
+        return await self.ask("PUT", path, checkpoint=value, **more)
+
+    async def release(self, held: Any, query: str = "") -> Any:
+        return await self.ask("DELETE", f"locks/{held['resource']}/{held['token']}?{query}")
+
+    def last_event(self) -> Any:
+        return json.loads(encode_json(event_body(self.node.replica.table.recent_events[-1])))
+
+
+def at_version_2() -> LockTable:
+    table = raised(2)
+    pulse(table, 10)
+    return table
+
+
+def faults(problem: Any) -> list[str]:
+    return [error["field"] for error in problem["errors"]]
+
+
+# Checkpoints
+
+
+@pytest.mark.parametrize("value", [{"id": 7}, 0, False, "", [], "x" * 4_094], ids=range(6))
+@on_virtual_time
+async def test_the_next_grant_has_the_checkpoint_and_a_lost_holder_cannot_change_it(value):
+    api = Api()
+    first = await api.acquire(timeout=1)
+    saved = await api.save(first, value)
+
+    second = await api.acquire(owner="bob", wait=5)
+    late = await api.save(first, "late")
+
+    assert "checkpoint" not in first
+    assert (saved["savedBy"], saved["fencingToken"]) == ("ann", first["fencingToken"])
+    assert (second["checkpoint"], second["checkpointSavedBy"]) == (value, "ann")
+    assert second["checkpointSavedAtMs"] == saved["savedAtMs"]
+    assert late["code"] == "lock_not_found"
+    assert await api.ask("GET", "checkpoints/db") == saved
+    assert (await api.ask("GET", "locks/db"))["checkpoint"] == saved
+    assert (await api.ask("GET", f"locks/db/{second['token']}"))["checkpoint"] == value
+
+
+@on_virtual_time
+async def test_groups_and_sharers_get_the_checkpoint_but_only_an_exclusive_holder_saves():
+    api = Api()
+    await api.save(await api.acquire(), 1, release=True)
+
+    group = await api.ask("POST", "locks", resources=["a", "db"], owner="bob", timeout=9)
+    await api.save(group["locks"][1], 2)
+    await api.ask("DELETE", f"groups/{group['group']}")
+    shared, counted = await api.acquire(mode="shared"), await api.acquire("a", limit=2)
+
+    assert [lock.get("checkpoint") for lock in group["locks"]] == [None, 1]
+    assert shared["checkpoint"] == 2
+    for held in (shared, counted):
+        assert (await api.save(held, 3))["code"] == "mode_conflict"
+
+
+@pytest.mark.parametrize("newer", [2, None])
+@on_virtual_time
+async def test_a_delayed_save_does_not_undo_a_newer_one_of_the_same_hold(newer):
+    api = Api()
+    held = await api.acquire()
+    await api.save(held, newer, sequence=2)
+
+    late = await api.save(held, 1, sequence=1, release=True)
+    again = await api.save(held, newer, sequence=2, release=True)
+    following = await api.acquire()
+
+    assert (late["code"], again["checkpoint"]) == ("checkpoint_outdated", newer)
+    assert following.get("checkpoint") == newer
+    assert (await api.save(following, 3, sequence=1))["checkpoint"] == 3
+
+
+@on_virtual_time
+async def test_a_save_with_a_release_can_be_repeated_under_its_key():
+    api = Api()
+    held = await api.acquire()
+
+    answers = [await api.save(held, 1, "exitCode=0", release=True, key="k") for _ in range(2)]
+
+    assert answers[0] == answers[1]
+    assert api.last_event()["outcome"] == "succeeded"
+    assert (await api.ask("GET", "locks/db"))["held"] is False
+
+
+@on_virtual_time
+async def test_a_bad_save_names_its_fault_and_changes_nothing():
+    api = Api()
+    held = await api.acquire()
+    path = f"locks/db/{held['token']}/checkpoint"
+
+    assert faults(await api.save(held, "x" * 4_095)) == ["checkpoint"]
+    assert faults(await api.save(held, json.loads("[" * 33 + "]" * 33))) == ["checkpoint"]
+    assert faults(await api.ask("PUT", path, release=True)) == ["checkpoint"]
+    assert faults(await api.save(held, 1, sequence=0, release="yes")) == ["sequence", "release"]
+    assert faults(await api.save(held, 1, "outcome=succeeded")) == ["release"]
+    assert (await api.ask("GET", "checkpoints/db"))["code"] == "checkpoint_not_found"
+
+
+@pytest.mark.parametrize("bound", ["checkpoints", "checkpoints_bytes"])
+@on_virtual_time
+async def test_at_the_bound_a_new_checkpoint_is_refused_and_a_job_that_has_one_goes_on(bound):
+    api = Api(**{bound: 1})
+    old, new = await api.acquire("old"), await api.acquire("new")
+    await api.save(old, 1)
+
+    refused = await api.save(new, 1, release=True)
+    grown = await api.save(old, 1_000)
+    await api.ask("DELETE", "checkpoints/old?by=eve&reason=done")
+    deleted = api.last_event()
+
+    assert (refused["code"], refused["bound"]) == ("quota_exceeded", f"{bound}_max")
+    assert "DELETE /api/v1/checkpoints" in refused["detail"]
+    assert grown["checkpoint"] == 1_000
+    assert (deleted["type"], deleted["owner"], deleted["by"]) == (
+        "checkpoint_deleted",
+        "ann",
+        "eve",
+    )
+    assert (await api.save(new, 1))["checkpoint"] == 1
+    assert (await api.ask("DELETE", "checkpoints/old"))["code"] == "checkpoint_not_found"
+
+
+@on_virtual_time
+async def test_checkpoints_are_listed_by_prefix_in_pages_and_names_are_compared_in_nfc():
+    api = Api()
+    for lock in ("b3", "b1", "a", "be%CC%81", "c"):
+        held = await api.acquire(lock)
+        await api.save({**held, "resource": lock}, lock)
+
+    first = await api.ask("GET", "checkpoints?prefix=b&limit=2")
+    second = await api.ask("GET", f"checkpoints?prefix=b&limit=1&cursor={first['cursor']}")
+
+    listed = [one["resource"] for one in (*first["checkpoints"], *second["checkpoints"])]
+    assert (listed, second["cursor"]) == (["b1", "b3", "bé"], None)
+    assert (await api.ask("GET", "checkpoints/be%CC%81"))["resource"] == "bé"
+
+
+async def test_look_reads_a_checkpoint_lock_saves_it_and_break_deletes_it():
+    async with guarded_api(limits={"checkpoints": 1}) as api:
+        await api.allow("worker", grant(Right.LOCK, prefixes=("a",)))
+        await api.allow("reader", grant(Right.LOOK, prefixes=("a",)))
+
+        async def save(who: str, held: Any) -> int:
+            path = f"/api/v1/locks/{held['resource']}/{held['token']}/checkpoint"
+            return (await api.ask(who, "PUT", path, json={"checkpoint": 1})).status
+
+        one, two = [(await api.acquire("worker", lock)).json for lock in ("a1", "a2")]
+        await save("root", (await api.acquire("root", "b")).json)
+        saves = [await save("reader", one), *[await save("worker", x) for x in (one, one, two)]]
+        listed = (await api.ask("reader", "GET", "/api/v1/checkpoints?limit=1")).json
+        hidden = await api.ask("reader", "GET", "/api/v1/checkpoints/b")
+        deletions = [
+            (await api.ask(who, "DELETE", "/api/v1/checkpoints/a1?reason=why")).status
+            for who in ("worker", "root")
+        ]
+        [act] = (await api.ask("root", "GET", "/api/v1/access/audit?kind=act")).json["records"]
+        saves.append(await save("worker", two))
+
+    assert saves == [403, 200, 200, 429, 200]
+    assert ([one["resource"] for one in listed["checkpoints"]], listed["cursor"]) == (["a1"], None)
+    assert (hidden.status, deletions) == (403, [403, 204])
+    assert (act["operation"], act["target"], act["reason"]) == ("deleteCheckpoint", "a1", "why")
+
+
+# Outcomes
+
+
+@pytest.mark.parametrize(
+    ("query", "said"),
+    [
+        ("", {}),
+        ("failed=false", {}),
+        ("failed=true", {"outcome": "failed"}),
+        ("exitCode=0", {"outcome": "succeeded", "exitCode": 0}),
+        ("exitCode=3", {"outcome": "failed", "exitCode": 3}),
+        ("exitCode=0&signal=SIGTERM", {"outcome": "failed", "exitCode": 0, "signal": "SIGTERM"}),
+        ("exitCode=24&outcome=succeeded", {"outcome": "succeeded", "exitCode": 24}),
+        ("outcome=succeeded&failed=true", {"outcome": "failed"}),
+    ],
+)
+@on_virtual_time
+async def test_a_release_says_how_the_work_ended(query, said):
+    api = Api()
+    group = await api.ask("POST", "locks", resources=["a", "b"], owner="bob", timeout=9)
+
+    for path in (f"locks/db/{(await api.acquire())['token']}", f"groups/{group['group']}"):
+        assert await api.ask("DELETE", f"{path}?{query}") is None
+        event = api.last_event()
+        assert {key: event[key] for key in event.keys() & {"outcome", "exitCode", "signal"}} == said
+    assert api.node.replica.table.held == 0
+
+
+@on_virtual_time
+async def test_a_bad_outcome_is_named():
+    api = Api()
+
+    refused = await api.release(await api.acquire(), "outcome=ok&exitCode=-9&signal=a%20b")
+
+    assert faults(refused) == ["outcome", "exitCode", "signal"]
+
+
+@pytest.mark.parametrize("table", [at_version_2, raised])
+@on_virtual_time
+async def test_a_failed_run_does_not_count_for_a_gap_at_either_version(table):
+    api = Api(table())
+    await api.ask("PUT", "policies?prefix=db", minGap=60, failedRunsCount=False)
+
+    await api.release(await api.acquire(), "exitCode=1")
+    await api.release(await api.acquire(), "exitCode=0")
+
+    assert (await api.acquire())["code"] == "cooling_down"
+
+
+@on_virtual_time
+async def test_before_the_upgrade_is_finalised_an_outcome_is_dropped_and_the_rest_refused():
+    api = Api(at_version_2())
+    held = await api.acquire()
+
+    refused = [
+        await api.save(held, 1),
+        await api.ask("DELETE", "checkpoints/db"),
+        await api.ask("DELETE", "runs/db"),
+    ]
+
+    assert {one["code"] for one in refused} == {"upgrade_unfinished"}
+    assert await api.release(held, "outcome=succeeded") is None
+    assert "outcome" not in api.last_event()
