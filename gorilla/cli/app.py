@@ -34,6 +34,8 @@ NOUNS: Final[dict[str, _Noun]] = {
     "doctor": _Noun("cluster.doctor", "Check the whole cluster, and say what to do."),
     "session": _Noun("session", "Keep many locks alive with one session."),
     "history": _Noun("history", "Who held what, when, and why it ended."),
+    "checkpoint": _Noun("checkpoint", "Save progress with a lock, so that a job can resume."),
+    "label": _Noun("label", "What was done with --once-for and --once-per."),
     "election": _Noun("election", "Who leads, and who is waiting to lead."),
     "completion": _Noun("completion", "Completion for bash, zsh and fish."),
     "bench": _Noun("bench", "Measure how long locks take under load."),

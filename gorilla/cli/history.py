@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 import click
 
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import WAIT_ENDINGS, or_none, owner_with_identity
+from gorilla.cli.lock.views import WAIT_ENDINGS, ending, or_none, owner_with_identity
 from gorilla.cli.options import (
     PREFIX,
     Verb,
@@ -24,6 +24,7 @@ from gorilla.durations import duration
 from gorilla.wire.history import HistoryBody, HistoryGapBody, HoldEntryBody, WaitEntryBody
 from gorilla.wire.incidents import IncidentBody, IncidentsBody
 from gorilla.wire.lock_requests import SHARED
+from gorilla.wire.results import FAILED, SUCCEEDED
 
 LIMIT_DEFAULT: Final = 50
 PAGE_MAX: Final = 1_000
@@ -43,6 +44,7 @@ _WORDS: Final = {"at": "at", "since": "from", "until": "up to"}
     examples=[
         "gorilla history nightly-report",
         "gorilla history nightly-report --at 03:12",
+        "gorilla history --prefix cron/ --outcome failed --since 1d",
         "gorilla history --owner worker-3 --since 2h",
         "gorilla history --prefix orders/ --ended forced --since 2025-05-04 -o json",
         "gorilla history orders/42 --waits --since 1d",
@@ -56,6 +58,7 @@ _WORDS: Final = {"at": "at", "since": "from", "until": "up to"}
 @option("--until TIME", "Only what had begun by then.", INSTANT)
 @option("--at TIME", "Only what was going on then, or on that day.", INSTANT)
 @option("--ended HOW", f"How it ended, or whether it did: {', '.join(ENDED)}.", click.Choice(ENDED))
+@option("--outcome", "Only holds whose work ended so.", click.Choice([SUCCEEDED, FAILED]))
 @flag("--waits", "Show waits that ended without the lock, instead of holds.")
 @flag(
     "--cluster",
@@ -75,7 +78,7 @@ def history(
     limit: int,
     **filters: str | None,
 ) -> None:
-    """Show who held a lock, when, and why it ended.
+    """Show who held a lock, when, and how it ended.
 
     What began last comes first. The history is about a second behind; you are told if anything is
     missing from it.
@@ -85,7 +88,13 @@ def history(
     """
     times = _times(since, until, at)
     if cluster:
-        if waits or filters["resource"] or filters["owner"] or filters["ended"]:
+        if (
+            waits
+            or filters["resource"]
+            or filters["owner"]
+            or filters["ended"]
+            or filters["outcome"]
+        ):
             raise click.UsageError("--cluster goes with --prefix, --since, --until, --at, --limit.")
         _show_incidents(cli, times, filters["prefix"], limit)
     else:
@@ -227,8 +236,11 @@ def _ended(entry: HoldEntryBody) -> Cell:
     style = "" if entry.ended_by is None else _ENDED_BY[entry.ended_by].style
     by, why, limit = or_none(entry.forced_by), or_none(entry.end_reason), or_none(entry.limit)
     seen, waited, reason = or_none(entry.last_seen_at), or_none(entry.waited), or_none(entry.reason)
+    label, saved = or_none(entry.once_for), or_none(entry.checkpoint_saved_at)
     parts = [
-        entry.ended_by or "",
+        ending(entry) or entry.ended_by or "",
+        f"label {label}" if label else "",
+        f"checkpoint saved at {shown(saved)}" if saved else "",
         f"by {by}" if by else "",
         why or "",
         f"certainly held until {shown(seen)}" if seen else "",
@@ -239,7 +251,7 @@ def _ended(entry: HoldEntryBody) -> Cell:
         f"waited {duration(waited)}" if waited else "",
         f"for: {reason}" if reason else "",
     ]
-    return Styled(joined(parts), style)
+    return Styled(joined(parts), "bad" if entry.outcome == FAILED else style)
 
 
 def _gap_remarks(pages: Sequence[HistoryBody]) -> list[str]:

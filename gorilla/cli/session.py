@@ -7,6 +7,7 @@ import click
 
 from gorilla.cli.failures import Exit, explained
 from gorilla.cli.invocation import Cli
+from gorilla.cli.lock.keeper import HEARTBEATS_PER_TTL
 from gorilla.cli.lock.views import held_s, metadata_text, or_none, time_left
 from gorilla.cli.options import (
     SECRET,
@@ -35,9 +36,6 @@ _ID: Final = click.argument("session_id", metavar="[ID]", required=False, type=S
 
 LISTED_MAX: Final = 1_000
 """The most sessions that a node lists."""
-
-_HEARTBEATS_PER_TTL: Final = 3
-"""Number of heartbeats per ttl. One is enough, so two may be lost."""
 
 
 @click.group(cls=Noun)
@@ -159,7 +157,7 @@ def _keep_alive(cli: Cli, secret_id: str, body: SessionBody) -> int:
     cli.out.remark("Press Ctrl-C to stop. The session then lives on for its ttl.")
     try:
         while True:
-            pause.wait(body.ttl / _HEARTBEATS_PER_TTL)
+            pause.wait(body.ttl / HEARTBEATS_PER_TTL)
             try:
                 body = client.sessions.keep(secret_id)
             except Unavailable as error:
@@ -208,7 +206,12 @@ def _views(body: SessionStateBody) -> list[View]:
             Column("REASON", flexible=True),
         ]
         rows = [
-            [", ".join(one.resources), one.position, shown(one.since), or_none(one.reason) or ""]
+            [
+                (" or " if or_none(one.any_one) else ", ").join(one.resources),
+                one.position,
+                shown(one.since),
+                or_none(one.reason) or "",
+            ]
             for one in body.waits
         ]
         views.append(Table(columns, rows))

@@ -10,8 +10,10 @@ import click
 from gorilla.cli.failures import CommandError, Exit, OutputClosed, explained
 from gorilla.cli.invocation import Cli, person
 from gorilla.cli.lock import views
+from gorilla.cli.lock.keeper import kept_session
 from gorilla.cli.lock.top import top
 from gorilla.cli.lock.watch import watch
+from gorilla.cli.once import once_options, take_label
 from gorilla.cli.options import (
     HOLDERS,
     PREFIX,
@@ -43,6 +45,7 @@ from gorilla.shell import quoted
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, GroupBody
 from gorilla.wire.lock_views import ForcedBody, ReleasedHoldBody
+from gorilla.wire.results import EXIT_CODE_MAX, FAILED, SUCCEEDED
 
 TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
 _TOKEN_HELP: Final = (
@@ -53,6 +56,8 @@ _TOKEN_HELP: Final = (
 LIMIT_DEFAULT: Final = 100
 
 PAGE_MAX: Final = 1_000
+
+_PID_MAX: Final = (1 << 31) - 1
 
 _ONE_HOLD_VERSION: Final = 2
 """The first cluster version that can end a single hold."""
@@ -83,12 +88,33 @@ def lock() -> None:
         "TOKEN=$(gorilla lock acquire orders/42 --timeout 60 --wait 30 --quiet)",
         "gorilla lock acquire gpu --limit 4 --timeout 1h --reason 'train the model'",
         "gorilla lock acquire accounts/7 accounts/9 --timeout 10",
+        "gorilla lock acquire gpu/0 --or gpu/1 --timeout 1h",
+        'gorilla lock acquire deploy/prod --timeout 60 --keep-alive 2h --while-pid "$PPID" --quiet',
     ],
 )
 @click.argument(
     "resources", metavar="RESOURCE...", nargs=-1, required=True, shell_complete=lock_names
 )
+@option(
+    "--or RESOURCE",
+    "Take this lock instead if it is free first; repeat for more. --quiet then prints its name "
+    "after the token.",
+    to="alternatives",
+    multiple=True,
+    shell_complete=lock_names,
+)
 @option("--timeout SECONDS", "How long to hold the lock, unless you extend it.", TIMEOUT)
+@option(
+    "--keep-alive SECONDS",
+    "Extend it in the background until it is released, but for at most this time.",
+    TIMEOUT,
+)
+@option(
+    "--while-pid PID",
+    "Keep it alive only while this process runs, such as the runner of a pipeline.",
+    click.IntRange(1, _PID_MAX),
+)
+@once_options
 @option("--wait SECONDS", "Longest time to wait for the lock. [0: don't wait]", WAIT, default=0)
 @option(
     "--mode",
@@ -113,16 +139,31 @@ def lock() -> None:
 @flag("-q, --quiet", "Print only the token, and don't report who holds the lock.")
 @click.pass_obj
 def acquire(
-    cli: Cli, /, resources: tuple[str, ...], *, shared: bool, quiet: bool, **options: Any
+    cli: Cli,
+    /,
+    resources: tuple[str, ...],
+    *,
+    alternatives: tuple[str, ...],
+    keep_alive: float | None,
+    while_pid: int | None,
+    shared: bool,
+    quiet: bool,
+    **options: Any,
 ) -> None:
     """Acquire a lock, and print its token and fencing token.
 
     The lock is held until you release it or its timeout has passed. If you name several RESOURCES,
     you get all of them or none. Without --owner, each run has a new owner, so two runs never share
     a lock. With --owner or --session they do, unless you add --no-reuse.
+
+    With --keep-alive, a process in the background extends the lock, and the token stays the same.
+    If that process or its machine dies, the lock ends within --timeout.
+
+    A label is done when you release the lock with --outcome succeeded. If it is done already, the
+    exit code is 1.
     """
-    owner, session, reuse = options["owner"], options["session"], options["reuse"]
-    if options["timeout"] is None and session is None:
+    timeout_s, is_any = options["timeout"], bool(alternatives)
+    if timeout_s is None and options["session"] is None:
         raise CommandError(
             "Use --timeout SECONDS or --session ID to say how long to hold the lock."
         )
@@ -131,13 +172,38 @@ def acquire(
     options["mode"] = mode_of(shared=shared or options["mode"] == SHARED, limit=options["limit"])
     if options["metadata"] is not None:
         options["metadata"] = json_or_text(options["metadata"])
+    if is_any and len(resources) > 1:
+        raise CommandError("Name either several locks to get all, or one with --or to get any.")
+    is_exclusive = options["mode"] == EXCLUSIVE and options["limit"] in {None, 1}
+    if label := take_label(options, is_exclusive=is_exclusive, is_any=is_any):
+        options["once_for"] = label
+    names = resources + alternatives
+    if keep_alive is None:
+        if while_pid is not None:
+            raise CommandError("--while-pid goes with --keep-alive.")
+        _acquire_and_show(cli, names, options, is_any=is_any, quiet=quiet)
+        return
+    if options["session"] is not None or options["idempotency_key"] is not None:
+        raise CommandError("--keep-alive can't be combined with --session or --idempotency-key.")
+    owner = options["owner"] or cli.owner()
+    with kept_session(cli, owner, timeout_s, for_s=keep_alive, while_pid=while_pid) as session:
+        options |= {"owner": owner, "session": session.id, "timeout": None}
+        _acquire_and_show(cli, names, options, is_any=is_any, quiet=quiet)
+
+
+def _acquire_and_show(
+    cli: Cli, resources: Sequence[str], options: dict[str, Any], *, is_any: bool, quiet: bool
+) -> None:
+    owner, session, reuse = options["owner"], options["session"], options["reuse"]
+    if reuse is None and "once_for" in options:
+        reuse = False  # as the cluster has it: two runs of one owner must not both do the work
     is_new_owner = owner is None and session is None
     if owner is None:
         owner = cli.owner() if session is None else cli.client().sessions.show(session).owner
     # The client is not to warn of a repeated grant: the command does, in terms of its options.
     options |= {"owner": owner, "reuse": reuse is not False}
     try:
-        granted = _acquired(cli, resources, options, quiet=quiet)
+        granted = _acquired(cli, resources, options, is_any=is_any, quiet=quiet)
     except OutcomeUnknown:
         if is_new_owner and reuse is not False:
             cli.out.say(
@@ -152,7 +218,7 @@ def acquire(
             "is intended."
         )
     try:
-        _show_granted(cli, granted, quiet=quiet)
+        _show_granted(cli, granted, quiet=quiet, with_name=is_any)
         cli.out.flush()
     except (OutputClosed, CommandError):  # nobody gets the token
         if isinstance(granted, GroupBody):
@@ -164,12 +230,14 @@ def acquire(
 
 
 def _acquired(
-    cli: Cli, resources: Sequence[str], options: dict[str, Any], *, quiet: bool
+    cli: Cli, resources: Sequence[str], options: dict[str, Any], *, is_any: bool, quiet: bool
 ) -> LockBody | GroupBody:
     """Acquire one lock or several with the client's ``options``, and report on the wait."""
     client, wait_s, has_key = cli.client(), options["wait"], options["idempotency_key"] is not None
 
     def request(seconds: float) -> LockBody | GroupBody:
+        if is_any:
+            return client.acquire_any(resources, **options | {"wait": seconds})
         if len(resources) > 1:
             return client.acquire_all(resources, **options | {"wait": seconds})
         return client.acquire(resources[0], **options | {"wait": seconds})
@@ -177,13 +245,15 @@ def _acquired(
     if not wait_s:
         return request(wait_s)
     around = holds_of(resources, outer_holds())
-    if around and not has_key:  # a key stands for a single request
+    # A key stands for a single request.
+    if around and not has_key and not (is_any and len(around) < len(resources)):
         try:
             return request(0)
         except (LockHeld, CoolingDown):
             refuse_endless_wait(client, around, options["mode"])
-    cli.out.remark(f"Waiting for {', '.join(resources)}, up to {duration(wait_s)}.")
-    with nullcontext() if quiet else WaitLog(client, cli.out, resources, options["owner"]):
+    log = WaitLog(client, cli.out, resources, options["owner"], is_any=is_any)
+    cli.out.remark(f"Waiting for {log.name}, up to {duration(wait_s)}.")
+    with nullcontext() if quiet else log:
         try:
             return request(wait_s)
         except WaitTimeout as error:
@@ -195,8 +265,13 @@ def _acquired(
             raise
 
 
-def _show_granted(cli: Cli, granted: LockBody | GroupBody, *, quiet: bool) -> None:
-    if quiet:
+def _show_granted(
+    cli: Cli, granted: LockBody | GroupBody, *, quiet: bool, with_name: bool = False
+) -> None:
+    if quiet and with_name and isinstance(granted, LockBody):
+        both = {"token": granted.token, "resource": granted.resource}
+        cli.out.show_next(both, " ".join(both.values()))
+    elif quiet:
         token = granted.group if isinstance(granted, GroupBody) else granted.token
         cli.out.show(token, token)
     elif isinstance(granted, GroupBody):
@@ -219,20 +294,33 @@ def _shortest(granted: LockBody | GroupBody) -> LockBody:
         'gorilla lock release orders/42 "$TOKEN"',
         "GORILLA_LOCK_TOKEN=$TOKEN gorilla lock release orders/42",
         'gorilla lock release --group "$GROUP"',
+        'gorilla lock release deploy/prod "$TOKEN" --exit-code $?',
     ],
 )
 @click.argument("resource", required=False, shell_complete=lock_names)
 @_TOKEN
 @_GROUP
+@option(
+    "--outcome",
+    "How the work ended, for the history. succeeded makes the lock's label done.",
+    click.Choice([SUCCEEDED, FAILED]),
+)
+@option(
+    "--exit-code N",
+    "The exit code of the work; 0 means succeeded, any other failed.",
+    click.IntRange(0, EXIT_CODE_MAX),
+)
 @click.pass_obj
-def release(cli: Cli, /, resource: str | None, token: str | None, group: str | None) -> None:
+def release(
+    cli: Cli, /, resource: str | None, token: str | None, group: str | None, **result: Any
+) -> None:
     """Release a lock."""
     if group is not None:
-        cli.client().release_group(_group_token(group))
+        cli.client().release_group(_group_token(group), **result)
         cli.out.say("Released.")
         return
     name, secret = _lock_and_token(resource, token)
-    cli.client().release(name, secret)
+    cli.client().release(name, secret, **result)
     cli.out.say(f"Released {name}.")
 
 

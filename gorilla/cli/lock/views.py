@@ -9,7 +9,8 @@ from msgspec import UnsetType
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, joined
 from gorilla.cli.terminal.times import between, shown
 from gorilla.durations import duration
-from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody, WaiterBody
+from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody, RunBody, WaiterBody
+from gorilla.wire.events import ReleasedEventBody
 from gorilla.wire.history import HoldEntryBody
 from gorilla.wire.lock_requests import SHARED, GroupBody
 from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody
@@ -18,6 +19,8 @@ _T = TypeVar("_T")
 
 _SOON_S: Final = 10
 """Remaining time below which a hold is highlighted (seconds)."""
+
+_OUTCOMES: Final = {"lost": "lost its lock", "unknown": "ended without an outcome"}
 
 LIST_COLUMNS: Final = (
     Column("RESOURCE", flexible=True),
@@ -61,6 +64,10 @@ def owned(lock: LockBody, *, with_token: bool = True) -> Facts:
             ("reason", or_none(lock.reason)),
             ("metadata", metadata_text(lock.metadata)),
             ("asked to let go", _release_request(lock)),
+            (
+                "checkpoint",
+                _checkpoint(lock.checkpoint, lock.checkpoint_saved_by, lock.checkpoint_saved_at),
+            ),
         ]
     )
 
@@ -111,13 +118,46 @@ def time_left(seconds: float) -> Cell:
     return Styled(text, "warn") if seconds < _SOON_S else text
 
 
+def ending(one: RunBody | HoldEntryBody | ReleasedEventBody) -> str:
+    """Return how the work under a lock ended: ``failed with exit code 3``; empty if unknown."""
+    outcome, code, signal = or_none(one.outcome), or_none(one.exit_code), or_none(one.signal)
+    how = f" by {signal}" if signal else f" with exit code {code}" if code else ""
+    return "" if outcome is None else _OUTCOMES.get(outcome, outcome) + how
+
+
+def run_ending(run: RunBody) -> Styled:
+    return Styled(ending(run), "good" if run.outcome == "succeeded" else "bad")
+
+
+def run_text(run: RunBody | None) -> Cell:
+    """Describe a hold for a label in one line."""
+    if run is None:
+        return None
+    text, style = run_ending(run)
+    return Styled(f"{run.label}: {text} ({run.owner}, {shown(run.at)} UTC)", style)
+
+
+def _checkpoint(value: msgspec.Raw | UnsetType, by: str | UnsetType, at: str | UnsetType) -> Cell:
+    if isinstance(value, UnsetType):
+        return None
+    return f"{bytes(value).decode()} (saved by {by}, {shown(str(at))} UTC)"
+
+
 def state(body: LockStateBody) -> tuple[View, ...]:
+    saved = or_none(body.checkpoint)
     views: list[View] = [
         Facts(
             [
                 ("resource", body.resource),
                 ("state", _state(body)),
                 ("largest fencing token", body.fencing_token or "none is remembered"),
+                ("last run", run_text(or_none(body.last_run))),
+                (
+                    "checkpoint",
+                    None
+                    if saved is None
+                    else _checkpoint(saved.checkpoint, saved.saved_by, saved.saved_at),
+                ),
             ]
         )
     ]

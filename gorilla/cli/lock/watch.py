@@ -9,14 +9,10 @@ from msgspec import UNSET, UnsetType
 
 from gorilla.cli.failures import Exit, explained
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import WAIT_ENDINGS, or_none
-from gorilla.cli.options import (
-    PREFIX,
-    Verb,
-    option,
-)
+from gorilla.cli.lock.views import WAIT_ENDINGS, ending, or_none
+from gorilla.cli.options import PREFIX, Verb, option
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import GAP, Styled, joined, row_lines, shown_safely
+from gorilla.cli.terminal.tables import GAP, Styled, counted, joined, row_lines, shown_safely
 from gorilla.client import Events
 from gorilla.client.errors import Unavailable
 from gorilla.durations import duration
@@ -24,11 +20,14 @@ from gorilla.wire.events import (
     EVENT_BODIES,
     EVENT_NUMBER_MAX,
     AcquiredEventBody,
+    CheckpointDeletedEventBody,
+    CheckpointSavedEventBody,
     EventBody,
     ExpiredEventBody,
     ExtendedEventBody,
     ForcedEventBody,
     GapEventBody,
+    LabelForgottenEventBody,
     LeftEventBody,
     MemberEventBody,
     PositionEventBody,
@@ -173,6 +172,7 @@ def _detail(event: EventBody) -> str:
                 _for(event.timeout),
                 waited,
                 _mode(event),
+                _label(event),
                 or_none(event.reason),
             ]
         case ExtendedEventBody():
@@ -183,7 +183,14 @@ def _detail(event: EventBody) -> str:
                 _number(event),
                 f"held {duration(event.held)}",
                 f"with session {session}" if session else None,
+                ending(event) if isinstance(event, ReleasedEventBody) else None,
+                _label(event),
             ]
+        case CheckpointSavedEventBody():
+            parts = [_number(event), counted(event.size, "byte") if event.size else "removed"]
+        case CheckpointDeletedEventBody() | LabelForgottenEventBody():
+            by = or_none(event.by)
+            parts = [_label(event), f"by {by}" if by else None, or_none(event.reason)]
         case ForcedEventBody():
             by = or_none(event.by)
             parts = [
@@ -211,6 +218,11 @@ def _detail(event: EventBody) -> str:
 
 def _number(event: object) -> str:
     return f"#{getattr(event, 'fencing_token', '')}"
+
+
+def _label(event: object) -> str | None:
+    label = or_none(getattr(event, "once_for", UNSET))
+    return f"label {label}" if label else None
 
 
 def _for(timeout: float | UnsetType) -> str | None:

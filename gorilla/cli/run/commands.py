@@ -8,6 +8,7 @@ import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.invocation import PROGRAM, Cli
+from gorilla.cli.once import once_options, take_label
 from gorilla.cli.options import (
     HOLDERS,
     REASON,
@@ -15,6 +16,7 @@ from gorilla.cli.options import (
     TIMEOUT,
     WAIT,
     flag,
+    lock_names,
     mode_of,
     option,
 )
@@ -25,7 +27,7 @@ from gorilla.cli.run.words import CommandVerb
 from gorilla.cli.run.wrapper import WaitAborted
 from gorilla.client.core.clock import now_s
 from gorilla.client.core.lock import ELECTION_S, lock_of_election
-from gorilla.client.errors import GorillaError, LockLost, OutcomeUnknown, Unavailable
+from gorilla.client.errors import AlreadyDone, GorillaError, LockLost, OutcomeUnknown, Unavailable
 
 CODE_MAX: Final = 255
 
@@ -57,11 +59,30 @@ _kill_after: Final = partial(
     examples=[
         "gorilla run nightly-backup --no-wait -- ./backup.sh",
         "gorilla run deploy/shop --wait 10m --reason 'release 4.2' -- ./deploy.sh shop",
-        "gorilla run gpu --limit 4 -- python train.py",
+        "gorilla run cron/backup --once-per 1d -- ./backup.sh",
+        "gorilla run gpu/0 --or gpu/1 --or gpu/2 -- ./train.sh",
+        "gorilla run accounts/7 --and accounts/8 -- ./transfer.sh",
+        "gorilla run partner-api --limit 4 -- ./export.sh",
     ],
 )
 @RESOURCE
 @_COMMAND
+@option(
+    "--and RESOURCE",
+    "Hold this lock too; repeat for more. All are acquired in one step.",
+    to="also",
+    multiple=True,
+    shell_complete=lock_names,
+)
+@option(
+    "--or RESOURCE",
+    "Take this lock instead if it is free first; repeat for more. GORILLA_LOCK_RESOURCE says "
+    "which one you got.",
+    to="alternatives",
+    multiple=True,
+    shell_complete=lock_names,
+)
+@once_options
 @option("--wait SECONDS", "Longest time to wait for the lock. [no limit]", WAIT)
 @flag("--no-wait", "Don't wait for the lock.")
 @option(
@@ -96,13 +117,15 @@ _kill_after: Final = partial(
     click.IntRange(0, CODE_MAX),
     default=int(Exit.CONFLICT),
 )
-@flag("-q, --quiet", "Don't report who holds the lock while waiting.")
+@flag("-q, --quiet", "Don't report who holds the lock while waiting, or who has done the label.")
 @click.pass_obj
 def run(
     cli: Cli,
     /,
     *,
     command: tuple[str, ...],
+    also: tuple[str, ...],
+    alternatives: tuple[str, ...],
     no_wait: bool,
     shared: bool,
     conflict_exit_code: int,
@@ -115,17 +138,36 @@ def run(
     everything that the command started has ended. The command's environment contains
     GORILLA_FENCING_TOKEN, GORILLA_LOCK_RESOURCE and GORILLA_LOCK_OWNER. The exit code is that of
     the command, or 79 if the lock was lost.
+
+    With --once-for or --once-per, the same line can run on many machines. One runs the command, and
+    exit code 0 makes the label done. The others wait, take over if it fails or dies, and otherwise
+    exit with 0.
+
+    The command can save its progress with gorilla checkpoint save. The next one finds it in
+    GORILLA_CHECKPOINT.
     """
     if no_wait and given["wait"]:
         raise CommandError("Use either --wait or --no-wait, not both.")
     if no_wait:
         given["wait"] = 0
-    options = _job_options(cli, mode=mode_of(shared=shared, limit=given["limit"]), **given)
+    if also and alternatives:
+        raise CommandError("Use either --and or --or, not both. One run can be inside another.")
+    mode, is_any = mode_of(shared=shared, limit=given["limit"]), bool(alternatives)
+    label = take_label(
+        given, is_exclusive=not shared and given["limit"] in {None, 1}, is_any=is_any
+    )
+    options = _job_options(
+        cli, others=also or alternatives, is_any=is_any, once_for=label, mode=mode, **given
+    )
     with Job(cli, command, options) as job:
         try:
             lock = job.acquire()
         except WaitAborted as signalled:
             return 128 + signalled.number
+        except AlreadyDone as done:
+            if not options.quiet:
+                cli.out.say(f"{PROGRAM}: {explained(done).sentence}")
+            return Exit.OK
         except GorillaError as error:
             failure = explained(error)
             if failure.code is not Exit.CONFLICT:
@@ -215,5 +257,5 @@ def _term(cli: Cli, job: Job) -> Outcome | None:
     except (Unavailable, OutcomeUnknown, LockLost) as error:
         cli.out.warn(explained(error).sentence)
         return None
-    cli.out.remark(f"Leading, term {lock.fencing_token}.")
+    cli.out.remark(f"Leading, term {lock.holds[0].fencing_token}.")
     return job.run(lock)

@@ -256,7 +256,7 @@ class _GuardLoop:
             tree.forget()
         else:
             return False
-        self._link.send(Ended(tree.code, self._plan.why, rest))
+        self._link.send(Ended(tree.code, self._plan.why, rest, tree.is_killed))
         self._tree, self._plan = None, None
         return True
 

@@ -11,10 +11,11 @@ import msgspec
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.invocation import PROGRAM, Cli
 from gorilla.cli.run.guard import start_guard
-from gorilla.cli.run.lock import AcquiredLock, Acquirer, JobOptions
+from gorilla.cli.run.lock import OPTIONAL_VARIABLES, AcquiredLock, Acquirer, JobOptions, Result
 from gorilla.cli.run.plan import Why, deadly_signal, signal_name, timing_of
 from gorilla.cli.run.processes import Command, first_line, located, named
 from gorilla.cli.run.protocol import Ended, NotStarted
+from gorilla.cli.run.saving import serving
 from gorilla.cli.run.watchers import FIRST_S, TIMEOUT_S_MIN, RevocationWatcher, TokenWatcher
 from gorilla.cli.run.wrapper import WaitAborted, Wrapper, belongs_to_terminal
 from gorilla.cli.terminal.signals import INTERRUPTS
@@ -29,6 +30,8 @@ GIVE_UP_S: Final = 3.0
 """Time limit for releasing a lock that may have been granted to an abandoned wait (seconds)."""
 
 _CODES: Final[dict[Why | None, Exit]] = {
+    Why.DEADLINE: Exit.LOST,
+    Why.LOST: Exit.LOST,
     Why.OVERDUE: Exit.OVERDUE,
     Why.INTERRUPTED: Exit.INTERRUPTED,
 }
@@ -76,7 +79,8 @@ class Job:
         self._watch_client: Client | None = None
         self._token_watcher: TokenWatcher | None = None
         self._was_granted = False
-        os.environ.pop("GORILLA_LOCK_TOKEN", None)  # it may belong to another lock
+        for name in OPTIONAL_VARIABLES:
+            os.environ.pop(name, None)
         has_terminal = belongs_to_terminal()
         self._has_terminal = has_terminal
         guard = start_guard(Command(words, os.getpgrp() if has_terminal else 0))
@@ -112,7 +116,7 @@ class Job:
         except WaitAborted:
             if not acquirer.give_up(lambda: self._cli.client(deadline_s=GIVE_UP_S)):
                 self.say(
-                    f"{self._options.resource} may have been granted just then; if so, it stays "
+                    f"{self._options.name} may have been granted just then; if so, it stays "
                     f"held for up to {duration(self._options.timeout)}"
                 )
             raise
@@ -128,14 +132,15 @@ class Job:
         """
         watcher = self._watch_revocation(lock)
         try:
-            ended = self.wrapper.run(
-                lock.held.remaining,
-                lock.timeout_s,
-                lock.timing,
-                lock.environment(with_token=self._options.pass_token),
-                waits_for_all=self._options.wait_all,
-                max_runtime_s=self._options.max_runtime,
-            )
+            with serving((one.resource for one in lock.holds), lock.save_checkpoint) as variable:
+                ended = self.wrapper.run(
+                    lock.held.remaining,
+                    lock.timeout_s,
+                    lock.timing,
+                    lock.environment(self._options) | variable,
+                    waits_for_all=self._options.wait_all,
+                    max_runtime_s=self._options.max_runtime,
+                )
         except LockLost as lost:
             self.say(f"{lost}; the command was not started")
             return Outcome(Exit.LOST, was_lost=True)
@@ -144,55 +149,70 @@ class Job:
         if watcher.message is not None:
             self.say(watcher.message)
         trouble = lock.trouble
-        is_failed = isinstance(ended, NotStarted) or ended.code != 0
-        lost_later = self._release(lock, is_failed=is_failed)
+        lost_later = self._release(lock, self._result(ended))
         if isinstance(ended, NotStarted):
             raise _not_executed(self._words[0], ended.number)
-        return self._outcome(ended, lost_later, trouble)
+        return self._outcome(ended, lock.held.resource, lost_later, trouble)
 
     def _watch_revocation(self, lock: AcquiredLock) -> RevocationWatcher:
         """Watch for a revocation of the lock, if that is faster than the next extension."""
         if self._watch_client is None:
             # A separate client: what it learns about nodes must not influence extensions.
             self._watch_client = self._cli.client(deadline_s=self._cli.settings.deadline_s)
-        holds = {self._options.resource: lock.fencing_token}
+        holds = {one.resource: one.fencing_token for one in lock.holds}
         watcher = RevocationWatcher(self._watch_client, self._options.owner, holds)
         if lock.timeout_s >= TIMEOUT_S_MIN:
             watcher.follow(self.wrapper.lost)
         return watcher
 
-    def _release(self, lock: AcquiredLock, *, is_failed: bool) -> LockLost | None:
+    def _result(self, ended: Ended | NotStarted) -> Result:
+        """Return what the release says. Exit code 0 makes a label done, so it must be certain."""
+        code = int(_code_of(ended))
+        if code == Exit.OK and self.wrapper.asked_to_end is not None:
+            return Result()  # a command that stops on request may have left work undone
+        if isinstance(ended, Ended) and ended.is_killed and ended.why is None:
+            name = signal_name(code - 128)
+            if name.isalnum():
+                return Result(signal=name)
+        return Result(exit_code=code)
+
+    def _release(self, lock: AcquiredLock, result: Result) -> LockLost | None:
         """Release the lock; return the error if it was lost before."""
+        label = self._options.once_for
         try:
-            lock.release(failed=is_failed)
+            lock.release(result)
         except LockLost as lost:
             return lost
         except GorillaError as trouble:
             left_s = self.wrapper.deadline_s - now_s()
             if left_s > 0:
                 self.say(
-                    f"the release of {self._options.resource} is not confirmed, so it may stay "
+                    f"the release of {lock.held.resource} is not confirmed, so it may stay "
                     f"held for {duration(left_s)}: {explained(trouble).sentence.rstrip('.')}"
                 )
+            if label is not None and result.get("exit_code") == Exit.OK:
+                self.say(f"{label!r} may not be recorded as done, so it may run again")
+        if label is not None and not result:
+            self.say(f"the command was told to end, so {label!r} does not count as done")
         return None
 
-    def _outcome(self, ended: Ended, lost: LockLost | None, trouble: Exception | None) -> Outcome:
+    def _outcome(
+        self, ended: Ended, name: str, lost: LockLost | None, trouble: Exception | None
+    ) -> Outcome:
         if ended.rest:
             self.say(
                 "the command has ended, but these processes still run without the lock: "
                 f"{named(ended.rest)}"
             )
         if ended.why in {Why.DEADLINE, Why.LOST}:
-            what = (
-                f"{lost}" if lost is not None else f"{self._options.resource!r} was about to expire"
-            )
+            what = f"{lost}" if lost is not None else f"{name!r} was about to expire"
             before = "was not started" if ended.code is None else "was ended"
             why = ""
             if ended.why is Why.DEADLINE and isinstance(trouble, RequestRefused):
                 why = f". {explained(trouble).sentence.rstrip('.')}"
             self.say(f"{what}; the command {before}{why}")
             return Outcome(Exit.LOST, was_lost=True)
-        code = _CODES.get(ended.why, Exit.LOST if ended.code is None else ended.code)
+        code = _code_of(ended)
         if lost is not None and ended.why is None:
             self.say(
                 f"{lost}; by then, or shortly after, the command had exited by itself with code "
@@ -221,6 +241,13 @@ class Job:
             INTERRUPTS.ends_by_interrupt = True
 
 
+def _code_of(ended: Ended | NotStarted) -> int:
+    """Return the exit code of this program after the command's end."""
+    if isinstance(ended, NotStarted):
+        return Exit.NOT_COMMAND if ended.number in _NOT_FOUND else Exit.NOT_EXECUTABLE
+    return _CODES.get(ended.why, Exit.LOST if ended.code is None else ended.code)
+
+
 def _check_command(words: tuple[str, ...]) -> None:
     """Refuse a command that does not exist before waiting for a lock."""
     program = words[0]
@@ -232,7 +259,7 @@ def _check_command(words: tuple[str, ...]) -> None:
 
 
 def _not_executed(program: str, number: int) -> CommandError:
-    code = Exit.NOT_COMMAND if number in _NOT_FOUND else Exit.NOT_EXECUTABLE
+    code = Exit(_code_of(NotStarted(number)))
     path = located(program) if number in _NOT_FOUND else None
     if path is not None and (line := first_line(path)).startswith(b"#!"):
         remedy = "save it with Unix line endings" if line.endswith(b"\r\n") else "correct that line"

@@ -3,7 +3,7 @@
 import contextlib
 import threading
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypedDict
 
 import msgspec
 
@@ -11,7 +11,7 @@ from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.run.plan import Timing, timing_of
 from gorilla.cli.terminal.notices import WaitLog, is_lowered, refuse_endless_wait, rule_of
 from gorilla.cli.terminal.output import Output
-from gorilla.client import Client, HeldLock, HeldSession, LockOptions
+from gorilla.client import Client, HeldGroup, HeldLock, HeldSession, LockOptions
 from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import instance_of
 from gorilla.client.errors import (
@@ -26,6 +26,16 @@ from gorilla.client.errors import (
 from gorilla.client.outer_holds import VARIABLE, OuterHold, holds_of, outer_holds, with_inner
 from gorilla.durations import duration
 from gorilla.wire.lock_requests import EXCLUSIVE
+
+OPTIONAL_VARIABLES: Final = (
+    "GORILLA_CHECKPOINT",
+    "GORILLA_CHECKPOINT_SAVED_AT",
+    "GORILLA_CHECKPOINT_SAVED_BY",
+    "GORILLA_FENCING_TOKENS",
+    "GORILLA_LOCK_TOKEN",
+    "GORILLA_ONCE_FOR",
+)
+"""Variables that not every run sets. A command must not inherit those of another lock."""
 
 FRESH_SHARE: Final = 0.9
 FRESH_S: Final = 10.0
@@ -43,6 +53,11 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     """What ``gorilla run`` or ``gorilla elect`` was asked for, by the names of their options."""
 
     resource: str
+    others: tuple[str, ...] = ()
+    """The locks of ``--and`` or ``--or``."""
+    is_any: bool = False
+    """Whether one of the locks is enough."""
+    once_for: str | None = None
     owner: str
     timeout: float
     wait: float | None = None
@@ -60,14 +75,34 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     pass_token: bool = False
     quiet: bool = False
 
+    @property
+    def resources(self) -> tuple[str, ...]:
+        return (self.resource, *self.others)
+
+    @property
+    def is_group(self) -> bool:
+        return bool(self.others) and not self.is_any
+
+    @property
+    def name(self) -> str:
+        """The locks in words."""
+        return (" or " if self.is_any else " and ").join(self.resources)
+
+
+class Result(TypedDict, total=False):
+    """What a release says of the command; nothing if it is unknown whether its work is done."""
+
+    exit_code: int
+    signal: str
+
 
 class AcquiredLock(msgspec.Struct, frozen=True):
     """A lock that is held, with its session if it has one."""
 
     held: HeldLock
     session: HeldSession | None
-    fencing_token: int
-    """``held`` no longer says it when it is lost."""
+    holds: tuple[OuterHold, ...]
+    """Each lock, the one that the variables name first. ``held`` says nothing once it is lost."""
     timeout_s: float
     """The length of the lease, which the cluster may have lowered."""
     timing: Timing
@@ -77,8 +112,15 @@ class AcquiredLock(msgspec.Struct, frozen=True):
         """Why the lock could not be extended lately; None: nothing is wrong."""
         return (self.session or self.held).trouble
 
-    def release(self, *, failed: bool) -> None:
-        """Release the lock and end its session; ``failed`` says that the command has failed.
+    def save_checkpoint(self, resource: str, value: msgspec.Raw) -> None:
+        """Save the checkpoint of one of its locks; raises what the client does."""
+        if isinstance(self.held, HeldGroup):
+            self.held.save_checkpoint(value, resource=resource)
+        else:
+            self.held.save_checkpoint(value)
+
+    def release(self, result: Result) -> None:
+        """Release the lock and end its session.
 
         Raises:
             LockLost: The lock was lost before.
@@ -86,33 +128,48 @@ class AcquiredLock(msgspec.Struct, frozen=True):
 
         """
         try:
-            self.held.release(failed=failed)
+            self.held.release(**result)
         except GorillaError:
             _end(self.session)  # the first error is the one that is reported
             raise
         if self.session is not None:
             self.session.end()
 
-    def environment(self, *, with_token: bool) -> dict[str, str]:
+    def environment(self, options: JobOptions) -> dict[str, str]:
         """Return the variables about the lock for the command. Raises LockLost."""
-        held = self.held
-        outer = OuterHold(
-            resource=held.resource,
-            owner=held.owner,
-            fencing_token=self.fencing_token,
-            granted_at=held.granted_at,
-        )
+        held, holds = self.held, self.holds
+        numbers = {one.resource: one.fencing_token for one in holds}
         variables = {
-            "GORILLA_LOCK_RESOURCE": held.resource,
+            "GORILLA_LOCK_RESOURCE": holds[0].resource,
             "GORILLA_LOCK_OWNER": held.owner,
-            "GORILLA_FENCING_TOKEN": str(self.fencing_token),
-            VARIABLE: with_inner(outer_holds(), outer),
+            "GORILLA_FENCING_TOKEN": str(holds[0].fencing_token),
+            "GORILLA_FENCING_TOKENS": _json(numbers) if options.is_group else None,
+            "GORILLA_CHECKPOINT": held.checkpoint_json,
+            "GORILLA_CHECKPOINT_SAVED_BY": held.checkpoint_saved_by,
+            "GORILLA_CHECKPOINT_SAVED_AT": held.checkpoint_saved_at,
+            "GORILLA_ONCE_FOR": options.once_for,
+            "GORILLA_SESSION": None if self.session is None else self.session.id,
+            VARIABLE: with_inner([*outer_holds(), *holds[:-1]], holds[-1]),
         }
-        if self.session is not None:
-            variables["GORILLA_SESSION"] = self.session.id
-        if with_token:
-            variables["GORILLA_LOCK_TOKEN"] = held.token
-        return variables
+        if options.pass_token:
+            first = held.locks[0] if isinstance(held, HeldGroup) else held
+            variables["GORILLA_LOCK_TOKEN"] = first.token
+        return {name: value for name, value in variables.items() if value is not None}
+
+
+def _json(value: object) -> str:
+    return msgspec.json.encode(value).decode()
+
+
+def _holds_of(held: HeldLock) -> tuple[OuterHold, ...]:
+    if isinstance(held, HeldGroup):
+        found = [(one.resource, one.fencing_token, one.created_at) for one in held.locks]
+    else:
+        found = [(held.resource, held.fencing_token, held.granted_at)]
+    return tuple(
+        OuterHold(resource=resource, owner=held.owner, fencing_token=number, granted_at=at)
+        for resource, number, at in found
+    )
 
 
 class Acquirer:
@@ -156,7 +213,7 @@ class Acquirer:
             _end(self._session)
             if isinstance(error, OutcomeUnknown) and not options.session:
                 self._out.say(
-                    f"If {options.resource!r} was granted to this run after all, nobody else can "
+                    f"If {options.name!r} was granted to this run after all, nobody else can "
                     f"get it for up to {duration(options.timeout)}."
                 )
             raise
@@ -176,12 +233,16 @@ class Acquirer:
             return _end(self._session)
         self._client.hang_up()
         options = self._options
-        asked = LockOptions(timeout=options.timeout, mode=options.mode, limit=options.limit)
-        call = parse_options((options.resource,), asked)[0].call(options.owner, self._instance)
+        spec, _, _ = parse_options(
+            options.resources, self._asked(0), is_group=options.is_group, is_any=options.is_any
+        )
         try:
             client = new_client()
-            lock = client._value(call)  # noqa: SLF001  only this names an instance
-            client.release(options.resource, lock.token, failed=True)
+            granted = client._value(spec.call(options.owner, self._instance))  # noqa: SLF001  only this names an instance
+            if options.is_group:
+                client.release_group(granted.group, failed=True)
+            else:
+                client.release(granted.resource, granted.token, failed=True)
         except RequestRefused:
             return True
         except GorillaError:
@@ -190,8 +251,9 @@ class Acquirer:
 
     def _with_timing(self, held: HeldLock) -> AcquiredLock:
         """Adapt the timing to the granted lease; release the lock if that fails."""
-        options, fencing_token = self._options, held.fencing_token
+        options = self._options
         try:
+            holds = _holds_of(held)
             timeout_s = self._granted_s(held)
             timing = _timing_of_grant(timeout_s, options.kill_after)
         except BaseException:
@@ -199,12 +261,12 @@ class Acquirer:
                 held.release(failed=True)
             raise
         if is_lowered(options.timeout, timeout_s):
-            rule = rule_of(self._client, options.resource, timeout_s)
+            rule = rule_of(self._client, holds[0].resource, timeout_s)
             self._out.warn(
-                f"{options.resource!r} is held for {duration(timeout_s)} after each extension, not "
+                f"{held.resource!r} is held for {duration(timeout_s)} after each extension, not "
                 f"{duration(options.timeout)}: {rule}."
             )
-        return AcquiredLock(held, self._session, fencing_token, timeout_s, timing)
+        return AcquiredLock(held, self._session, holds, timeout_s, timing)
 
     def _granted_s(self, held: HeldLock) -> float:
         """Extend the lease if part of it has passed, and return its length."""
@@ -229,7 +291,7 @@ class Acquirer:
 
     def _wait_for_lock(self) -> HeldLock:
         options = self._options
-        around = holds_of([options.resource], outer_holds())
+        around = [] if options.is_any else holds_of(options.resources, outer_holds())
         if options.wait == 0:
             return self._request(0)
         # First without a wait, to report soon if there is no cluster, or who is in the way.
@@ -251,25 +313,34 @@ class Acquirer:
             return self._request(wait_s)
         changes = options.outlives_outages
         with WaitLog(
-            self._client, self._out, [options.resource], options.owner, only_changes=changes
+            self._client,
+            self._out,
+            options.resources,
+            options.owner,
+            is_any=options.is_any,
+            only_changes=changes,
         ):
             return self._request(wait_s)
 
     def _request(self, wait_s: float | None) -> HeldLock:
+        options, scope = self._options, self._session or self._client
+        if options.is_any:
+            return scope.lock_any(options.resources, **self._asked(wait_s)).acquire()
+        if options.is_group:
+            return scope.locks(options.resources, **self._asked(wait_s)).acquire()
+        return scope.lock(options.resource, **self._asked(wait_s)).acquire()
+
+    def _asked(self, wait_s: float | None) -> LockOptions:
         options = self._options
-        return (
-            (self._session or self._client)
-            .lock(
-                options.resource,
-                timeout=None if options.session else options.timeout,
-                wait=wait_s,
-                mode=options.mode,
-                limit=options.limit,
-                owner=options.owner,
-                reason=options.reason,
-                on_lost=self._on_lost,
-            )
-            .acquire()
+        return LockOptions(
+            timeout=None if options.session else options.timeout,
+            wait=wait_s,
+            mode=options.mode,
+            limit=options.limit,
+            owner=options.owner,
+            reason=options.reason,
+            once_for=options.once_for,
+            on_lost=self._on_lost,
         )
 
 

@@ -293,13 +293,14 @@ def _send(pid: int, number: int, root: int) -> None:
             return
         file = os.pidfd_open(pid)
         try:
-            if _is_below(pid, root):
+            if is_below(pid, root):
                 signal.pidfd_send_signal(file, number)
         finally:
             os.close(file)
 
 
-def _is_below(pid: int, root: int) -> bool:
+def is_below(pid: int, root: int) -> bool:
+    """Return whether a process descends from ``root``."""
     while pid > 1:
         stat = _stat_of(pid)
         if stat is None:
@@ -320,6 +321,7 @@ class ProcessTree:
     Attributes:
         command: The process id of the command.
         code: The exit code of the command (128 + n after signal n); None while it runs.
+        is_killed: Whether a signal ended the command itself; a shell exits with the same code.
 
     """
 
@@ -333,6 +335,7 @@ class ProcessTree:
         """
         self.command = command
         self.code: int | None = None
+        self.is_killed = False
         self._group = group or command
         self._own_group = None if group else command
         self._is_reaped = False
@@ -394,7 +397,7 @@ class ProcessTree:
         :meth:`forget`.
         """
         if self.code is None:
-            self.code = _code_of(self.command)
+            self.code, self.is_killed = _end_of(self.command)
         for pid in children_of(self._root):
             if pid != self.command:
                 with contextlib.suppress(ChildProcessError):
@@ -441,15 +444,15 @@ def some_below(root: int) -> tuple[Process, ...]:
     return tuple(islice(living_below(root), NAMED_MAX + 1))
 
 
-def _code_of(pid: int) -> int | None:
-    """Return the exit code of a child without collecting it; None while it runs."""
+def _end_of(pid: int) -> tuple[int | None, bool]:
+    """Return a child's exit code, None while it runs, and whether a signal killed it."""
     try:
         end = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     except ChildProcessError:
-        return 128 + signal.SIGKILL  # somebody else collected it, so its exit code is unknown
+        return 128 + signal.SIGKILL, False  # somebody else collected it, so its end is unknown
     if end is None:
-        return None
-    return end.si_status if end.si_code == os.CLD_EXITED else 128 + end.si_status
+        return None, False
+    return (end.si_status, False) if end.si_code == os.CLD_EXITED else (128 + end.si_status, True)
 
 
 def end_everything(pause_s: float) -> Iterator[float]:

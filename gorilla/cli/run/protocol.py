@@ -95,6 +95,8 @@ class Ended(Message, frozen=True):
     why: Why | None = None
     rest: tuple[Process, ...] = ()
     """The processes that the command left running."""
+    is_killed: bool = False
+    """Whether a signal ended the command itself."""
 
 
 ToGuard = Start | Extend | End | Forward

@@ -88,9 +88,11 @@ class WaitLog:
         resources: Sequence[str],
         owner: str,
         *,
+        is_any: bool = False,
         only_changes: bool = False,
     ) -> None:
         """With ``only_changes``, log only new holders: candidates of an election expect to wait."""
+        self.name = (" or " if is_any else ", ").join(resources)
         self._client = client
         self._out = out
         self._resources = resources
@@ -132,7 +134,7 @@ class WaitLog:
         so_far = "" if waited_s < AGAIN_S else f", {duration(waited_s)} so far"
         with self._guard:
             if not self._over.is_set():
-                self._out.say(f"gorilla: waiting for {', '.join(self._resources)}{so_far}. {why}")
+                self._out.say(f"gorilla: waiting for {self.name}{so_far}. {why}")
 
 
 def refuse_endless_wait(client: Client, around: Sequence[OuterHold], mode: str) -> None:

@@ -70,7 +70,7 @@ def test_the_command_finds_the_lock_in_its_environment_and_no_secret(gorilla):
 
     assert facts.pop("GORILLA_FENCING_TOKEN") == str(gorilla.show("facts")["fencingToken"])
     assert re.fullmatch(r".+@.+:\d+-[0-9a-f]{6}", facts.pop("GORILLA_LOCK_OWNER"))
-    del facts["GORILLA_ENDPOINTS"], facts["GORILLA_OUTER_HOLDS"]
+    del facts["GORILLA_ENDPOINTS"], facts["GORILLA_OUTER_HOLDS"], facts["GORILLA_RUN_SOCKETS"]
     assert facts == {"GORILLA_LOCK_RESOURCE": "facts"}
 
 

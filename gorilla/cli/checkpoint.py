@@ -1,0 +1,223 @@
+"""``gorilla checkpoint``: a small value that stays with a lock, so that a job can resume."""
+
+import os
+import sys
+from collections.abc import Sequence
+from itertools import islice
+from typing import Final
+
+import click
+import msgspec
+
+from gorilla.cli.failures import CommandError
+from gorilla.cli.invocation import Cli, person
+from gorilla.cli.options import (
+    PREFIX,
+    YES,
+    Noun,
+    flag,
+    json_or_text,
+    limit_option,
+    lock_names,
+    option,
+    read_secret,
+)
+from gorilla.cli.run import saving
+from gorilla.cli.terminal.tables import Cell, Column, Facts
+from gorilla.cli.terminal.times import shown
+from gorilla.text import TextError, decoded, visible_lines
+from gorilla.wire.bodies import CheckpointBody
+from gorilla.wire.names import composed
+
+LIMIT_DEFAULT: Final = 100
+TYPED_BYTES_MAX: Final = 64 * 1024
+"""Largest value that is read. JSON may have white space that does not count towards its limit."""
+
+_RESOURCE_VARIABLE: Final = "GORILLA_LOCK_RESOURCE"
+_TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
+
+_COLUMNS: Final = (
+    Column("RESOURCE", flexible=True),
+    Column("SAVED (UTC)"),
+    Column("BY", flexible=True),
+    Column("CHECKPOINT", flexible=True),
+)
+
+
+@click.group(cls=Noun)
+def checkpoint() -> None:
+    """Save progress with a lock, so that a job can resume.
+
+    A checkpoint is a JSON value of up to 4 KiB. Only the lock's exclusive holder can save it. It
+    stays until it is removed, and gorilla run passes it to each command as GORILLA_CHECKPOINT.
+    """
+
+
+@checkpoint.command(
+    "save",
+    context_settings={"ignore_unknown_options": True},  # a value may be negative
+    examples=[
+        "gorilla checkpoint save 4711",
+        """gorilla checkpoint save '{"shop": 12, "page": 3}'""",
+        "gorilla checkpoint save null",
+        'gorilla checkpoint save 4711 --lock reindex --lock-token "$TOKEN" --release',
+    ],
+)
+@click.argument("value")
+@option(
+    "--lock RESOURCE",
+    "The lock to save it with. [that of the innermost gorilla run]",
+    to="resource",
+    shell_complete=lock_names,
+)
+@option(
+    "--lock-token TOKEN",
+    f"Outside gorilla run: the token that lock acquire printed. [{_TOKEN_VARIABLE}]",
+)
+@flag("--release", "Outside gorilla run: release the lock in the same step.")
+@click.pass_obj
+def save(
+    cli: Cli, /, value: str, resource: str | None, lock_token: str | None, *, release: bool
+) -> None:
+    """Save VALUE as the checkpoint of a lock that you hold.
+
+    Any process of a command under gorilla run can do this without a token. Exit code 0 means that
+    the cluster has stored it; after the lock is lost, nothing is saved.
+
+    VALUE is JSON; anything else is stored as text. null removes the checkpoint, and `-` reads the
+    value from stdin.
+    """
+    if value == "-" == lock_token:
+        raise CommandError(f"Only one of the two can come from stdin: use {_TOKEN_VARIABLE}.")
+    name, saved = _lock_of(resource, "--lock RESOURCE"), _json_of(value)
+    around = {composed(one): (address, one) for one, address in saving.sockets().items()}
+    if lock_token is None and (run := around.get(composed(name))):
+        if release:
+            raise CommandError("gorilla run releases the lock itself: leave out --release.")
+        saving.save(*run, saved)
+        return
+    if lock_token is None and not os.environ.get(_TOKEN_VARIABLE):
+        raise CommandError(
+            f"No gorilla run around this command holds {name!r}. If you hold it, give its token "
+            f"with --lock-token or in {_TOKEN_VARIABLE}."
+        )
+    secret = read_secret(lock_token, _TOKEN_VARIABLE, "the lock's token")
+    try:
+        cli.client().checkpoints.save(name, secret, saved, release=release)
+    except ValueError as error:
+        raise CommandError(f"{str(error).rstrip('.')}.") from error
+
+
+def _lock_of(given: str | None, how: str) -> str:
+    name = os.environ.get(_RESOURCE_VARIABLE) if given is None else given
+    if not name:
+        raise CommandError(f"This is not under gorilla run, so name the lock: {how}.")
+    return name
+
+
+def _json_of(typed: str) -> msgspec.Raw:
+    """Return a value as JSON; refuse what is more likely a mistake than a text."""
+    text = _piped() if typed == "-" else typed
+    if len(text.encode()) > TYPED_BYTES_MAX:
+        raise CommandError("VALUE is too large: a checkpoint has at most 4 KiB.")
+    if not text.strip():
+        raise CommandError("VALUE is empty. To remove the checkpoint, save null.")
+    if typed.startswith("--"):
+        raise CommandError(f"There is no option {typed}. To save it as text, write '\"{typed}\"'.")
+    value = json_or_text(text)
+    if value == text and text.lstrip().startswith(("{", "[")):
+        raise CommandError(
+            "VALUE begins like JSON, but is not valid. Put it between single quotes, or the shell "
+            "removes its double quotes."
+        )
+    return msgspec.Raw(msgspec.json.encode(value))
+
+
+def _piped() -> str:
+    data = b"" if sys.stdin is None else sys.stdin.buffer.read(TYPED_BYTES_MAX + 1)
+    if len(data) > TYPED_BYTES_MAX:
+        return data.decode(errors="replace")
+    try:
+        return decoded(data).rstrip("\n")
+    except TextError as error:
+        raise CommandError(f"VALUE is {error}.") from error
+
+
+@checkpoint.command(
+    "show", examples=["gorilla checkpoint show reindex", "last=$(gorilla checkpoint show --quiet)"]
+)
+@click.argument("resource", required=False, shell_complete=lock_names)
+@flag("-q, --quiet", "Print only the value, and a text without its quotes.")
+@click.pass_obj
+def show(cli: Cli, /, resource: str | None, *, quiet: bool) -> None:
+    """Show the checkpoint of a lock, and who saved it when.
+
+    Under gorilla run, RESOURCE is its lock unless you name another. If there is no checkpoint, the
+    exit code is 4.
+    """
+    body = cli.client().checkpoints.get(_lock_of(resource, "gorilla checkpoint show RESOURCE"))
+    if not quiet:
+        cli.out.show(body, _facts(body))
+    elif cli.out.form != "table":
+        cli.out.show(body.checkpoint)
+    else:
+        text = _text(body)
+        text = msgspec.json.decode(text, type=str) if text.startswith('"') else text
+        cli.out.write(f"{visible_lines(text) if cli.out.on_terminal else text}\n")
+
+
+@checkpoint.command("list", examples=["gorilla checkpoint list --prefix import/"])
+@PREFIX
+@limit_option(LIMIT_DEFAULT)
+@flag("--all", "List all checkpoints, however many there are.", to="everything")
+@click.pass_obj
+def list_(cli: Cli, /, prefix: str | None, limit: int, *, everything: bool) -> None:
+    """List the checkpoints, sorted by their locks."""
+    found = cli.client().checkpoints.list(prefix)
+    count = cli.out.show_all(islice(found, None if everything else limit), _COLUMNS, _row)
+    if not count:
+        cli.out.remark("No such lock has a checkpoint." if prefix else "No lock has a checkpoint.")
+    if next(found, None) is not None:
+        cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
+
+
+@checkpoint.command("delete", examples=["gorilla checkpoint delete reindex --reason 'start over'"])
+@click.argument("resource", shell_complete=lock_names)
+@option("--reason TEXT", "Why you do this; kept in the events.")
+@option("--by NAME", "Who does this. [you]")
+@YES
+@click.pass_obj
+def delete(cli: Cli, /, resource: str, reason: str | None, by: str | None, *, yes: bool) -> None:
+    """Delete the checkpoint of a lock, so that its next holder starts over.
+
+    A holder that is at work can save another one. To remove its own, it saves null.
+    """
+    checkpoints = cli.client().checkpoints
+
+    def question() -> str:
+        body = checkpoints.get(resource)
+        return f"Delete {_text(body)}, saved by {body.saved_by} at {shown(body.saved_at)} UTC?"
+
+    cli.confirm(question, yes=yes)
+    checkpoints.delete(resource, by=by or person(), reason=reason)
+    cli.out.say(f"Deleted the checkpoint of {resource}.")
+
+
+def _text(body: CheckpointBody) -> str:
+    return bytes(body.checkpoint).decode()
+
+
+def _facts(body: CheckpointBody) -> Facts:
+    return Facts(
+        [
+            ("resource", body.resource),
+            ("checkpoint", _text(body)),
+            ("saved", f"{shown(body.saved_at)} UTC"),
+            ("by", body.saved_by),
+            ("fencing token", body.fencing_token),
+        ]
+    )
+
+
+def _row(body: CheckpointBody) -> Sequence[Cell]:
+    return body.resource, shown(body.saved_at), body.saved_by, _text(body)

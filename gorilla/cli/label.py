@@ -1,0 +1,118 @@
+"""``gorilla label``: what was done with ``--once-for`` and ``--once-per``."""
+
+from collections.abc import Sequence
+from itertools import islice
+from typing import Final
+
+import click
+
+from gorilla.cli.failures import CommandError
+from gorilla.cli.invocation import Cli, person
+from gorilla.cli.lock.views import or_none, run_ending, run_text
+from gorilla.cli.options import PREFIX, RESOURCE, YES, Noun, flag, limit_option, option
+from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
+from gorilla.cli.terminal.times import shown
+from gorilla.wire.results import RunsBody
+
+LIMIT_DEFAULT: Final = 100
+
+_LOCK_COLUMNS: Final = (
+    Column("RESOURCE", flexible=True),
+    Column("LAST LABEL", flexible=True),
+    Column("ENDED (UTC)"),
+    Column("OWNER", flexible=True),
+    Column("OUTCOME", flexible=True),
+    Column("RUNNING", flexible=True),
+)
+_DONE_COLUMNS: Final = (
+    Column("DONE", flexible=True),
+    Column("AT (UTC)"),
+    Column("OWNER", flexible=True),
+    Column("FENCING", right=True),
+)
+
+
+@click.group(cls=Noun)
+def label() -> None:
+    """What was done with --once-for and --once-per.
+
+    Each lock remembers its recent labels, and how its last run ended. This needs no database.
+    """
+
+
+@label.command(
+    "list", examples=["gorilla label list --prefix cron/", "gorilla label list --failed"]
+)
+@PREFIX
+@flag("--failed", "Only locks whose last run did not succeed.")
+@limit_option(LIMIT_DEFAULT)
+@flag("--all", "List all locks, however many there are.", to="everything")
+@click.pass_obj
+def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everything: bool) -> None:
+    """List the locks that have labels, each with its last run."""
+    found = cli.client().runs.list(prefix, failed=failed)
+    count = cli.out.show_all(islice(found, None if everything else limit), _LOCK_COLUMNS, _row)
+    if not count:
+        cli.out.remark("No last run has failed." if failed else "No such lock has labels.")
+    if next(found, None) is not None:
+        cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
+
+
+@label.command("show", examples=["gorilla label show cron/backup"])
+@RESOURCE
+@click.pass_obj
+def show(cli: Cli, /, resource: str) -> None:
+    """Show the labels that are done for a lock, the latest first."""
+    body = cli.client().runs.show(resource)
+    cli.out.show(body, *_views(body))
+
+
+@label.command(
+    "forget", examples=["gorilla label forget cron/backup 2026-12-26 --reason 'the tape was bad'"]
+)
+@RESOURCE
+@click.argument("name", metavar="[LABEL]", required=False)
+@flag("--all", "Forget all labels of the lock, and its last run.", to="everything")
+@option("--reason TEXT", "Why you do this; kept in the events.")
+@option("--by NAME", "Who does this. [you]")
+@YES
+@click.pass_obj
+def forget(
+    cli: Cli,
+    /,
+    *,
+    resource: str,
+    name: str | None,
+    everything: bool,
+    reason: str | None,
+    by: str | None,
+    yes: bool,
+) -> None:
+    """Forget that a label is done, so that its work can run again."""
+    if bool(name) == everything or name == "":
+        raise CommandError("Give either LABEL or --all.")
+    cli.confirm(f"Forget all labels of {resource}?", yes=yes or not everything)
+    cli.client().runs.forget(resource, name, by=by or person(), reason=reason)
+    cli.out.say(f"Forgot {'all labels' if everything else repr(name)} of {resource}.")
+
+
+def _row(body: RunsBody) -> Sequence[Cell]:
+    last, running = or_none(body.last), or_none(body.running) or ""
+    if last is None:
+        return body.resource, "", "", "", "", running
+    return body.resource, last.label, shown(last.at), last.owner, run_ending(last), running
+
+
+def _views(body: RunsBody) -> list[View]:
+    facts = Facts(
+        [
+            ("resource", body.resource),
+            ("running", or_none(body.running)),
+            ("last run", run_text(or_none(body.last))),
+            ("remembered until", f"{shown(body.kept_until)} UTC"),
+        ]
+    )
+    rows: list[list[Cell]] = [
+        [one.label, shown(one.at), one.owner, one.fencing_token] for one in or_none(body.done) or ()
+    ]
+    return [facts, Table(_DONE_COLUMNS, rows) if rows else "No label is done."]

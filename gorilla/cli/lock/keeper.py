@@ -1,0 +1,160 @@
+"""The keeper of ``lock acquire --keep-alive``: a process that outlives the command.
+
+It keeps a session alive, so the token of the lock in it never changes. It never ends a lock that
+was handed over: work may still go on, so the lock expires as after a crash.
+"""
+
+import contextlib
+import os
+import select
+import signal
+from collections.abc import Callable, Iterator
+from math import inf
+from typing import TYPE_CHECKING, BinaryIO, Final, NoReturn
+
+import msgspec
+
+from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.invocation import Cli
+from gorilla.cli.terminal.notices import is_lowered
+from gorilla.client.core.clock import now_s
+from gorilla.client.errors import GorillaError, SessionNotFound
+from gorilla.durations import duration
+
+if TYPE_CHECKING:
+    from gorilla.wire.sessions import SessionBody
+
+NAME: Final = "gorilla-keeper"
+
+HEARTBEATS_PER_TTL: Final = 3
+"""One is enough, so two may be lost."""
+AGAIN_S: Final = 1.0
+"""Longest pause after a heartbeat that failed (seconds)."""
+
+_HANDED_OVER: Final = b"!"
+
+
+class _Session(msgspec.Struct, frozen=True):
+    secret: str
+    ttl_s: float
+
+
+@contextlib.contextmanager
+def kept_session(
+    cli: Cli, owner: str, ttl_s: float, *, for_s: float, while_pid: int | None
+) -> Iterator["SessionBody"]:
+    """Open a session that a keeper keeps alive. This process must have only one thread.
+
+    If the block fails, or this process dies in it, the keeper ends the session.
+
+    Args:
+        cli: The invocation, whose settings the keeper uses.
+        owner: The owner of the session.
+        ttl_s: How long the session outlives the keeper.
+        for_s: The longest time for which it is kept after the block.
+        while_pid: A process whose end ends the keeper; None for none.
+
+    Raises:
+        CommandError: There is no such process, or the keeper has died.
+
+    """
+    if while_pid is not None and not _life_of(while_pid)():
+        raise CommandError(f"--while-pid: there is no process {while_pid} on this machine.")
+    _ = cli.settings  # a mistake is reported here, not in the keeper
+    read_end, write_end = os.pipe()
+    if os.fork() == 0:
+        _be_keeper(cli, read_end, for_s, while_pid)
+    os.close(read_end)
+    with os.fdopen(write_end, "wb", buffering=0) as keeper:
+        session = cli.client().sessions.open(ttl_s, owner)
+        _tell(keeper, msgspec.json.encode(_Session(session.id, session.ttl)) + b"\n")
+        if is_lowered(ttl_s, session.ttl):
+            cli.out.warn(
+                f"--timeout is {duration(session.ttl)}, not {duration(ttl_s)}: the cluster allows "
+                "no more (locks.max_timeout_s)."
+            )
+        yield session
+        _tell(keeper, _HANDED_OVER)
+
+
+def _tell(keeper: BinaryIO, message: bytes) -> None:
+    try:
+        keeper.write(message)
+    except BrokenPipeError as error:
+        raise CommandError(
+            "Nothing keeps the lock alive: its keeper has ended.", Exit.LOST
+        ) from error
+
+
+def _life_of(pid: int) -> Callable[[], bool]:
+    """Return a function that tells whether a process still runs."""
+    with contextlib.suppress(AttributeError, OSError):
+        # This also sees an end that nobody has collected, and no later process with the same id.
+        file = os.pidfd_open(pid)
+        return lambda: not select.select([file], [], [], 0)[0]
+
+    def exists() -> bool:
+        try:
+            os.kill(pid, 0)
+        except OSError as error:
+            return isinstance(error, PermissionError)
+        return True
+
+    return exists
+
+
+def _be_keeper(cli: Cli, read_end: int, for_s: float, while_pid: int | None) -> NoReturn:
+    from gorilla.cli.run.kernel import name_process  # noqa: PLC0415 - only in this process
+
+    try:
+        os.setsid()
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, signal.SIG_DFL)
+        name_process(NAME)
+        _leave_files(read_end)
+        is_wanted = (lambda: True) if while_pid is None else _life_of(while_pid)
+        with os.fdopen(0, "rb", buffering=0) as command:
+            session = msgspec.json.decode(command.readline(), type=_Session)
+            _keep(cli, session, command, for_s, is_wanted)
+    finally:
+        os._exit(0)
+
+
+def _leave_files(read_end: int) -> None:
+    """Keep only the pipe, as stdin: a step of a pipeline ends when its output is closed."""
+    os.dup2(read_end, 0)
+    nowhere = os.open(os.devnull, os.O_WRONLY)
+    for file in (1, 2):
+        os.dup2(nowhere, file)
+    for name in os.listdir("/dev/fd"):  # noqa: PTH208 - numbers
+        with contextlib.suppress(OSError):  # one of them was that of the listing
+            if int(name) not in {0, 1, 2}:
+                os.close(int(name))
+
+
+def _keep(
+    cli: Cli, session: _Session, command: BinaryIO, for_s: float, is_wanted: Callable[[], bool]
+) -> None:
+    """Send heartbeats until the lock is released or lost, or is no longer to be kept."""
+    every_s = session.ttl_s / HEARTBEATS_PER_TTL
+    sessions = cli.client(deadline_s=every_s, attempt_s=every_s / HEARTBEATS_PER_TTL).sessions
+    until_s, next_s = inf, now_s() + every_s
+    while True:
+        pause_s = max(0.0, min(next_s, until_s) - now_s())
+        if select.select([command] if until_s == inf else [], [], [], pause_s)[0]:
+            if command.read(1) != _HANDED_OVER:
+                break
+            until_s = now_s() + for_s
+            continue
+        if now_s() >= until_s or not is_wanted():
+            return
+        next_s = now_s() + every_s
+        try:
+            sessions.keep(session.secret)
+            if until_s < inf and not sessions.show(session.secret).locks:
+                break
+        except SessionNotFound:
+            return
+        except GorillaError:
+            next_s = min(next_s, now_s() + AGAIN_S)
+    cli.client().sessions.end(session.secret)

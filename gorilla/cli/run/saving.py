@@ -1,0 +1,164 @@
+"""How a command saves a checkpoint: it asks the wrapper, over a Unix socket.
+
+Only the wrapper has the lock's token, which each extension replaces. The socket has a name, because
+programs close inherited files when they start others.
+"""
+
+import contextlib
+import os
+import socket
+import struct
+import threading
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Final
+
+import msgspec
+
+from gorilla.cli.failures import CommandError, Exit, explained
+from gorilla.cli.run.kernel import IS_LINUX
+from gorilla.cli.run.processes import is_below
+from gorilla.client.outer_holds import HOLDS_MAX
+
+VARIABLE: Final = "GORILLA_RUN_SOCKETS"
+"""The socket of each lock that is held around a command, as a JSON object."""
+
+MESSAGE_BYTES_MAX: Final = 256 * 1024
+REQUEST_S_MAX: Final = 5.0
+"""Time for a request to arrive (seconds); others wait meanwhile."""
+ANSWER_S_MAX: Final = 120.0
+
+_ABSTRACT: Final = "@"
+"""Begins a name of Linux that is no file, so that nothing is left after ``kill -9``."""
+_CREDENTIALS: Final = struct.Struct("iII")  # process, user, group
+
+
+class _Request(msgspec.Struct, frozen=True):
+    resource: str
+    checkpoint: msgspec.Raw
+
+
+class _Answer(msgspec.Struct, frozen=True):
+    sentence: str = ""
+    code: Exit = Exit.OK
+
+
+def sockets(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
+    """Return the socket of each lock that is held around this program."""
+    try:
+        return msgspec.json.decode(environment.get(VARIABLE, "{}"), type=dict[str, str])
+    except msgspec.MsgspecError:
+        return {}  # the value is not one that gorilla run has set
+
+
+# -- the command's side
+
+
+def save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
+    """Ask the wrapper at ``address`` to save a checkpoint, and wait until the cluster has it.
+
+    Raises:
+        CommandError: It was not saved, or nobody knows.
+
+    """
+    if not address:
+        raise CommandError("The checkpoint was not saved: gorilla run has no Unix socket.", Exit.IO)
+    with socket.socket(socket.AF_UNIX) as wrapper:
+        wrapper.settimeout(ANSWER_S_MAX)
+        try:
+            wrapper.connect(_bindable(address))
+        except (ConnectionRefusedError, FileNotFoundError) as error:
+            raise CommandError(
+                f"The checkpoint was not saved: the run that held {resource!r} has ended. If this "
+                "is a container of that run, use --pass-token and pass on GORILLA_LOCK_TOKEN "
+                f"instead of {VARIABLE}.",
+                Exit.LOST,
+            ) from error
+        try:
+            wrapper.sendall(msgspec.json.encode(_Request(resource, checkpoint)))
+            wrapper.shutdown(socket.SHUT_WR)
+            answer = msgspec.json.decode(_all_of(wrapper), type=_Answer)
+        except (OSError, msgspec.MsgspecError) as error:
+            message = "The checkpoint may not be saved: gorilla run did not answer."
+            raise CommandError(message, Exit.UNKNOWN) from error
+    if answer.code is not Exit.OK:
+        raise CommandError(answer.sentence, answer.code)
+
+
+def _all_of(peer: socket.socket) -> bytes:
+    with peer.makefile("rb") as file:
+        return file.read(MESSAGE_BYTES_MAX)
+
+
+def _bindable(address: str) -> str:
+    return f"\0{address[1:]}" if address.startswith(_ABSTRACT) else address
+
+
+# -- the wrapper's side
+
+Save = Callable[[str, msgspec.Raw], object]
+"""Saves the checkpoint of a lock, or raises."""
+
+
+@contextlib.contextmanager
+def serving(resources: Iterable[str], save_one: Save) -> Iterator[dict[str, str]]:
+    """Serve saves during the block, one after the other; yield the variable for the command."""
+    with contextlib.ExitStack() as stack:
+        try:
+            address = _listen(stack, save_one)
+        except OSError:
+            address = ""  # a sandbox may forbid it, and most commands save nothing
+        own = dict.fromkeys(resources, address)
+        outer = [one for one in sockets().items() if one[0] not in own]
+        yield {VARIABLE: msgspec.json.encode(dict([*outer, *own.items()][-HOLDS_MAX:])).decode()}
+
+
+def _listen(stack: contextlib.ExitStack, save_one: Save) -> str:
+    if IS_LINUX:
+        address = f"{_ABSTRACT}gorilla-{os.urandom(8).hex()}"
+    else:
+        import tempfile  # noqa: PLC0415 - slow to load
+
+        address = f"{stack.enter_context(tempfile.TemporaryDirectory(prefix='gorilla-'))}/run"
+    listener = stack.enter_context(socket.socket(socket.AF_UNIX))
+    listener.bind(_bindable(address))
+    listener.listen(socket.SOMAXCONN)
+    if IS_LINUX:
+        stack.callback(listener.shutdown, socket.SHUT_RDWR)  # closing it would not end `accept`
+    serve = threading.Thread(
+        target=_serve, args=(listener, save_one), name="gorilla-saves", daemon=True
+    )
+    serve.start()
+    return address
+
+
+def _serve(listener: socket.socket, save_one: Save) -> None:
+    while True:
+        try:
+            peer, _ = listener.accept()
+        except OSError:
+            return  # the run is over
+        with peer, contextlib.suppress(OSError, msgspec.MsgspecError):
+            peer.settimeout(REQUEST_S_MAX)
+            peer.sendall(msgspec.json.encode(_answer(peer, save_one)))
+
+
+def _answer(peer: socket.socket, save_one: Save) -> _Answer:
+    if not _is_trusted(peer):
+        return _Answer("The checkpoint was not saved: that run is another user's.", Exit.DENIED)
+    request = msgspec.json.decode(_all_of(peer), type=_Request)
+    try:
+        save_one(request.resource, request.checkpoint)
+    except ValueError as error:
+        return _Answer(f"{str(error).rstrip('.')}.", Exit.USAGE)
+    except Exception as error:  # the command reports it
+        return _Answer(*explained(error))
+    return _Answer()
+
+
+def _is_trusted(peer: socket.socket) -> bool:
+    """Return whether the peer is of this user, or is part of the command under another user."""
+    if not IS_LINUX:
+        return True  # only this user can enter the socket's directory
+    found = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    pid, user, _ = _CREDENTIALS.unpack(found)
+    return user in {0, os.geteuid()} or is_below(pid, os.getpid())
