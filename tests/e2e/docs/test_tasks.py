@@ -6,12 +6,14 @@ Cron, systemd and pipelines are not run: their commands are, with the variables 
 
 import asyncio
 import configparser
+import contextlib
 import os
 import re
 import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +22,7 @@ import yaml
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from gorilla.client import Client
+from gorilla.client import Client, NotFound
 from tests.support.cli.invoking import process
 from tests.support.cluster.machines import HOSTS, Machines, gorillad, pasted
 from tests.support.docs.page_runs import PROGRAMS, follow
@@ -32,8 +34,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.needs("curl")]
 CRON, PIPELINES, PYTHON = "howto/cron", "howto/deploy-pipelines", "guides/python-client"
 TASKS = [page for page in pages_in("howto") if examples_of(page)]
 RUN_S_MAX = 120.0
-SYSTEMD_CODES = 200
-"""From this exit code on, systemd says that it could not start the command."""
+FAR_FROM_MIDNIGHT = {"TZ": f"NOON{datetime.now(UTC).hour - 12:+}"}
 
 
 def with_real_hosts(text: str) -> str:
@@ -89,12 +90,8 @@ def rival(cluster: Cluster) -> Iterator[Client]:
 
 
 @pytest.mark.parametrize("page", TASKS)
-def test_a_task_page_works_with_the_token_that_it_names(page, cluster, rival, tmp_path):
-    try:
-        follow(examples_of(page), cluster.job_of(page), tmp_path, cluster.operator)
-    finally:
-        if page == CRON:  # its gap would refuse the other tests' jobs
-            rival.policies.drop("cron/")
+def test_a_task_page_works_with_the_token_that_it_names(page, cluster, tmp_path):
+    follow(examples_of(page), cluster.job_of(page), tmp_path, cluster.operator)
 
 
 def test_the_cluster_refuses_a_job_that_lacks_its_token_or_the_authority(cluster):
@@ -176,7 +173,9 @@ class Machine:
 
 
 @pytest.fixture
-def server(cluster: Cluster, tmp_path: Path) -> Machine:
+def server(cluster: Cluster, rival: Client, tmp_path: Path) -> Machine:
+    with contextlib.suppress(NotFound):
+        rival.runs.forget("cron/backup", None)
     machine = Machine(tmp_path)
     machine.connect(cluster.job_of(CRON))
     return machine
@@ -191,19 +190,13 @@ def crontab(machine: Machine) -> tuple[str, dict[str, str]]:
     return command, dict(setting.split("=", 1) for setting in settings)
 
 
-def test_cron_runs_the_job_and_mails_nothing_when_all_is_well(server):
-    done = server.run(*crontab(server))
+def test_cron_runs_the_job_once_and_mails_nothing_when_all_is_well(server):
+    command, variables = crontab(server)
 
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
+    both = [server.run(command, variables | FAR_FROM_MIDNIGHT) for _ in range(2)]
+
+    assert [(one.returncode, one.stdout, one.stderr) for one in both] == [(0, "", "")] * 2
     assert server.ran == ["backup.sh "]
-
-
-def test_cron_mails_nothing_when_another_machine_has_the_lock(server, rival):
-    with rival.lock("cron/backup", timeout=60):
-        done = server.run(*crontab(server))
-
-    assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
-    assert server.ran == []
 
 
 def test_cron_mails_what_was_said_when_the_job_fails_or_cannot_run(server):
@@ -215,15 +208,7 @@ def test_cron_mails_what_was_said_when_the_job_fails_or_cannot_run(server):
     assert "Nothing was done" in server.run(command, variables | nobody).stdout
 
 
-def test_a_refused_run_leaves_the_log_of_the_running_one_alone(server):
-    command, variables = crontab(server)
-    server.install("again", command)
-    server.install("backup.sh", "echo first\n./again\necho second\nexit 5")
-
-    assert server.run(command, variables).stdout == "first\nsecond\n"
-
-
-def test_the_service_succeeds_when_it_ran_and_when_it_was_not_its_turn(server, rival):
+def test_the_service_succeeds_when_it_ran_and_when_the_day_was_done(server):
     unit, timer = (block.code for block in blocks_of(CRON, "ini"))
     parsed = configparser.ConfigParser(interpolation=None)
     parsed.read_string(server.adapted(unit))
@@ -231,13 +216,10 @@ def test_the_service_succeeds_when_it_ran_and_when_it_was_not_its_turn(server, r
     command = shlex.join(shlex.split(service["ExecStart"]))
     variables = dict(one.split("=", 1) for one in shlex.split(service["Environment"]))
 
-    done = server.run(command, variables)
-    with rival.lock("cron/backup", timeout=60):
-        refused = server.run(command, variables)
+    both = [server.run(command, variables | FAR_FROM_MIDNIGHT) for _ in range(2)]
 
     assert "OnCalendar" in timer
-    assert done.returncode == 0
-    assert refused.returncode == int(service["SuccessExitStatus"]) < SYSTEMD_CODES
+    assert [one.returncode for one in both] == [0, 0]
     assert server.ran == ["backup.sh "]
 
 
