@@ -29,9 +29,10 @@ fdatasync (far below 0.1 ms), say little. Compare runs of one machine only.
 import argparse
 import contextlib
 import json
+import statistics
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -159,6 +160,11 @@ def row(
 
 def processor_times(nodes: Nodes) -> dict[str, float]:
     return {name: cpu_s(process.pid) for name, process in nodes.processes.items()}
+
+
+def spread(values: Sequence[float], form: str) -> str:
+    """Return the median of some values, with the smallest and the largest."""
+    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
 
 
 def table(rows: list[tuple[str, ...]]) -> str:

@@ -1,10 +1,12 @@
 """The PostgreSQL that ``make run`` gives its nodes, and what they have written to it."""
 
 import contextlib
+import json
 import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 from benchmarks.started import say, started_nodes
 from gorilla.storage import migrating
@@ -20,18 +22,22 @@ ANSWER_S_MAX = 30.0
 class History:
     """Follows the history of a cluster from one load to the next."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: Nodes, token: str = "") -> None:
         self.nodes = nodes
+        self.headers = {"Authorization": f"Bearer {token}"} if token else {}
         self.url = nodes.environment["GORILLA_DATABASE_URL"]
         self.behind_max = 0
         self.catch_up_s_max = 0.0
 
     def behind(self) -> int:
         """Return how many events the database lacks; only this route asks the database itself."""
-        answer = self.nodes.ask(self.nodes.names[0], "/api/v1/history?limit=1", ANSWER_S_MAX)
-        if answer is None:
-            raise SystemExit(f"the history can't be read:\n{self.nodes.log('n1')[-2000:]}")
-        return int(answer["completeUpTo"]["behind"])
+        url = f"{self.nodes.url('n1')}/api/v1/history?limit=1"
+        try:
+            with urlopen(Request(url, headers=self.headers), timeout=ANSWER_S_MAX) as answer:
+                return int(json.load(answer)["completeUpTo"]["behind"])
+        except OSError as error:
+            log = self.nodes.log("n1")[-2000:]
+            raise SystemExit(f"the history can't be read: {error}\n{log}") from error
 
     def catch_up(self) -> None:
         """Note how far behind a load has left it, and wait until all is written."""
@@ -60,15 +66,15 @@ class History:
 
 @contextlib.contextmanager
 def default_cluster(
-    directory: Path, tree: Path | None = None
+    directory: Path, tree: Path | None = None, **settings: str
 ) -> Iterator[tuple[Nodes, EmbeddedPostgres]]:
-    """Three nodes and a durable PostgreSQL on the same disk, all with their default settings."""
+    """Three nodes and a durable PostgreSQL on the same disk, with default settings but these."""
     server = EmbeddedPostgres(directory / "postgres")
     try:
         say("PostgreSQL starts")
         url = server.start()
         migrating.upgrade(url)
-        with started_nodes(directory, tree=tree, GORILLA_DATABASE_URL=url) as nodes:
+        with started_nodes(directory, tree=tree, GORILLA_DATABASE_URL=url, **settings) as nodes:
             yield nodes, server
     finally:
         server.stop()

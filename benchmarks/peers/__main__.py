@@ -24,21 +24,23 @@ Figures are medians of the rounds, with the smallest and the largest in brackets
 import argparse
 import contextlib
 import json
+import os
 import statistics
 import subprocess
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from benchmarks.__main__ import counts, table
+from benchmarks.__main__ import counts, spread, table
 from benchmarks.load import Figures
 from benchmarks.machine import description, family_cpu_s, fdatasync_ms
 from benchmarks.peers.clusters import Service, etcd, gorilla, zookeeper
+from benchmarks.peers.plot import Rates, plot
 from benchmarks.peers.warm_up import warm_up
 from benchmarks.programs import compiled
 from benchmarks.started import run_in_directory, say
@@ -47,6 +49,14 @@ SOURCES = Path(__file__).parent
 LOAD_S_MAX = 60.0
 RATE_PART = 0.5
 PEERS = ("etcd", "zookeeper")
+TITLES = {
+    "gorilla": "Gorilla",
+    "gorilla secured": "with TLS and tokens",
+    "gorilla before": "Gorilla {version}",
+    "etcd": "etcd",
+    "zookeeper": "ZooKeeper",
+}
+"""The services in the plot, in its order."""
 
 Start = Callable[[Path], AbstractContextManager[Service]]
 Case = tuple[int, str]
@@ -146,10 +156,11 @@ class Bench:
     def load(self, name: str, case: Case, seconds: float, rate: float = 0.0) -> Figures:
         """Run the load program to its end."""
         clients, lock = case
-        protocol = name.partition(" ")[0]
+        protocol, service = name.partition(" ")[0], self.services[name]
         ended = subprocess.run(
             [self.program, protocol, str(clients), str(seconds), f"{rate:.3f}", lock]
-            + [str(port) for port in self.services[name].ports],
+            + [str(port) for port in service.ports],
+            env={**os.environ, "LOAD_TOKEN": service.token} if service.token else None,
             check=True,
             stdout=subprocess.PIPE,
             text=True,
@@ -159,7 +170,8 @@ class Bench:
 
     def rows(self, cases: list[Case]) -> list[tuple[str, ...]]:
         """Return the table."""
-        peers = [peer for peer in PEERS if peer in self.services]
+        bases = [*PEERS, "gorilla before", *(["gorilla"] * ("gorilla secured" in self.services))]
+        peers = [peer for peer in bases if peer in self.services]
         found = [("", "clients", "/s", *(f"to {p}" for p in peers), "p99", "errors", "others")]
         for case in cases:
             for name in self.services:
@@ -172,14 +184,25 @@ class Bench:
                 found.append((name, label(case), rate, *ratios, p99, str(cell.errors), others))
         return found
 
+    def rates(self, cases: list[Case]) -> Rates:
+        """Return the medians of the rates, as the plot names them."""
+        titles = {
+            name: title.format(version=self.services[name].version)
+            for name, title in TITLES.items()
+            if name in self.services
+        }
+        return {
+            f"Clients: {label(case)}": {
+                title: statistics.median(self.cells[name, case].rates)
+                for name, title in titles.items()
+            }
+            for case in cases
+        }
+
 
 def label(case: Case) -> str:
     clients, lock = case
     return f"{clients} on one lock" if lock == "ONE" else str(clients)
-
-
-def spread(values: Sequence[float], form: str) -> str:
-    return f"{statistics.median(values):{form}} ({min(values):{form}} to {max(values):{form}})"
 
 
 def ratio(cell: Cell, base: Cell) -> str:
@@ -193,12 +216,14 @@ def main() -> int:
 
 def measure(arguments: argparse.Namespace, directory: Path) -> None:
     starts: dict[str, Start] = {"etcd": etcd, "zookeeper": zookeeper, "gorilla": gorilla}
+    if arguments.secured:
+        starts["gorilla secured"] = partial(gorilla, is_secured=True)
     if arguments.before:
         starts["gorilla before"] = partial(gorilla, tree=arguments.before.resolve())
     cases = [(clients, "OWN") for clients in arguments.clients]
     cases += [(clients, "ONE") for clients in arguments.contenders]
     print(f"{description()}; fdatasync {fdatasync_ms(directory):.2f} ms (median)\n", flush=True)
-    program = compiled(directory / "load", sorted(SOURCES.glob("*.c")))
+    program = compiled(directory / "load", sorted(SOURCES.glob("*.c")), with_tls=arguments.secured)
     with contextlib.ExitStack() as stack:
         services = {}
         for name, start in starts.items():
@@ -208,11 +233,14 @@ def measure(arguments: argparse.Namespace, directory: Path) -> None:
                 services[name] = stack.enter_context(start(place))
         bench = Bench(program, services, arguments.seconds)
         for name in services:
-            print(bench.warm(name, arguments.warm_up_max), flush=True)
+            own_s = arguments.zookeeper_warm_up_max if name == "zookeeper" else None
+            print(bench.warm(name, max(own_s or 0, arguments.warm_up_max)), flush=True)
         for number in range(arguments.rounds):
             say(f"round {number + 1} of {arguments.rounds}")
             bench.round(cases)
         print(f"\n{table(bench.rows(cases))}\n", flush=True)
+        if arguments.plot:
+            arguments.plot.write_text(plot(bench.rates(cases)), encoding="utf-8")
         for name, service in services.items():
             if service.history is not None:
                 print(f"{name}: {service.history.summary()}", flush=True)
@@ -231,6 +259,13 @@ def parse() -> argparse.Namespace:
     parser.add_argument(
         "--warm-up-max", type=float, default=180.0, help="seconds for each service (default 180)"
     )
+    parser.add_argument(
+        "--zookeeper-warm-up-max", type=float, help="more seconds than that, as Java compiles long"
+    )
+    parser.add_argument(
+        "--secured", action="store_true", help="also Gorilla with TLS and access tokens"
+    )
+    parser.add_argument("--plot", type=Path, help="write the rates into this file, as SVG")
     parser.add_argument("--before", type=Path, help="another tree of Gorilla, to compare with")
     parser.add_argument(
         "--without",
@@ -244,6 +279,8 @@ def parse() -> argparse.Namespace:
         parser.error("--rounds and --warm-up-max must be 1 or more, and --seconds more than 0")
     if {*PEERS, "gorilla"} <= set(arguments.without) and not arguments.before:
         parser.error("--without leaves no service to measure")
+    if arguments.plot and not arguments.plot.parent.is_dir():
+        parser.error(f"--plot: there is no directory {arguments.plot.parent}")
     return arguments
 
 

@@ -11,10 +11,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from benchmarks.access import operator_token
 from benchmarks.history import History, default_cluster
 from benchmarks.programs import MissingError
 from benchmarks.started import undisturbed
+from gorilla.client import Client
 from tests.support.cluster.local_cluster import ROOT, free_ports
+from tests.support.cluster.nodes import Nodes
+from tests.support.security.certificates import Certificates
 
 NODES = 3
 READY_S_MAX = 60.0
@@ -30,16 +34,42 @@ class Service:
     ports: list[int]
     pids: list[int]
     history: History | None = None
+    token: str = ""
+    """What clients must send, over TLS; empty: neither."""
 
 
 @contextlib.contextmanager
-def gorilla(directory: Path, tree: Path | None = None) -> Iterator[Service]:
-    """Start nodes of this tree, or of another one, as ``make run`` does."""
-    with default_cluster(directory, tree) as (nodes, database):
+def gorilla(
+    directory: Path, tree: Path | None = None, *, is_secured: bool = False
+) -> Iterator[Service]:
+    """Start nodes of this tree, or of another one, as ``make run`` does.
+
+    ``is_secured``: with TLS to clients and between the nodes, and with access enforced.
+    """
+    settings = secured(directory) if is_secured else {}
+    with default_cluster(directory, tree, **settings) as (nodes, database):
         pids = [process.pid for process in nodes.processes.values()]
         pids.append(int((database.data / "postmaster.pid").read_text().split()[0]))
         version = version_in(printed([*nodes.command("n1")[:3], "--version"], tree or ROOT))
-        yield Service(version, list(nodes.http.values()), pids, History(nodes))
+        token = lock_token(nodes) if is_secured else ""
+        yield Service(version, list(nodes.http.values()), pids, History(nodes, token), token)
+
+
+def secured(directory: Path) -> dict[str, str]:
+    made = Certificates(directory / "certificates")
+    cert, key = made.issue("node", "127.0.0.1", "n1", "n2", "n3")
+    return {
+        "GORILLA_ACCESS_MODE": "enforce",
+        "GORILLA_TLS_CERT_FILE": str(cert),
+        "GORILLA_TLS_KEY_FILE": str(key),
+        "GORILLA_TLS_PEER_CA_FILE": str(made.ca),
+    }
+
+
+def lock_token(nodes: Nodes) -> str:
+    """Create a token such as a job has: for the locks of one prefix."""
+    with Client(nodes.url("n1"), token=operator_token(nodes)) as client:
+        return str(client.tokens.create("bench", [{"may": ["lock"], "prefixes": ["bench"]}]).token)
 
 
 @contextlib.contextmanager

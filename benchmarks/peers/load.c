@@ -4,7 +4,9 @@
  *
  * With RATE 0 each client begins its next cycle at once. Otherwise cycles are due at that rate, and
  * their time counts from when they were due, whether or not a client was free: a service that stands
- * still is charged for all that had to wait. Prints one JSON document. */
+ * still is charged for all that had to wait. Prints one JSON document.
+ *
+ * With LOAD_TOKEN in the environment, clients send that access token, over TLS. */
 #include "load.h"
 
 #include <arpa/inet.h>
@@ -19,11 +21,15 @@
 #include <sys/timerfd.h>
 #include <time.h>
 #include <unistd.h>
+#ifdef WITH_TLS
+#include <openssl/ssl.h>
+#endif
 
 static const double RAMP_S = 0.25, LATE_S_MAX = 10.0;
 enum { SAMPLES_MAX = 1 << 22, EVENTS_MAX = 256 };
 
 int is_contended;
+char authorization[TEXT_MAX];
 
 static double samples_s[SAMPLES_MAX];
 static size_t sample_count;
@@ -40,7 +46,43 @@ static void fail(const char *what) {
     exit(1);
 }
 
+#ifdef WITH_TLS
+/* The certificate is not checked: the nodes are ours, and handshakes are not measured. */
+static void encrypt_connection(struct client *client) {
+    static SSL_CTX *context;
+    context = context ? context : SSL_CTX_new(TLS_client_method());
+    SSL_CTX_clear_mode(context, SSL_MODE_AUTO_RETRY);
+    client->tls = SSL_new(context);
+    if (!SSL_set_fd(client->tls, client->fd) || SSL_connect(client->tls) != 1) {
+        fail("TLS");
+    }
+}
+#endif
+
+/* Returns the number of bytes; 0 if what came was only for TLS. */
+static size_t received(struct client *client) {
+    unsigned char *into = client->in + client->have;
+    size_t room = BUFFER_MAX - client->have;
+    ssize_t got = client->tls ? -1 : recv(client->fd, into, room, 0);
+#ifdef WITH_TLS
+    if (client->tls && (got = SSL_read(client->tls, into, (int)room)) <= 0 &&
+        SSL_get_error(client->tls, (int)got) == SSL_ERROR_WANT_READ) {
+        return 0;
+    }
+#endif
+    if (got <= 0) {
+        fail("a connection was closed");
+    }
+    return (size_t)got;
+}
+
 void send_all(struct client *client, const void *data, size_t size) {
+#ifdef WITH_TLS
+    if (client->tls) {
+        errors += SSL_write(client->tls, data, (int)size) != (int)size;
+        return;
+    }
+#endif
     /* Requests are far smaller than what a socket takes at once. */
     if (send(client->fd, data, size, MSG_NOSIGNAL) != (ssize_t)size) {
         errors++;
@@ -92,11 +134,7 @@ static void wake_at(int timer, double at_s) {
 
 /* Reads what has come for a client; returns how far it is. */
 static enum progress heard(const struct dialog *dialog, struct client *client) {
-    ssize_t got = recv(client->fd, client->in + client->have, BUFFER_MAX - client->have, 0);
-    if (got <= 0) {
-        fail("a connection was closed");
-    }
-    client->have += (size_t)got;
+    client->have += received(client);
     return dialog->hear(client);
 }
 
@@ -185,10 +223,19 @@ int main(int argc, char **argv) {
         return 2;
     }
     is_contended = !strcmp(argv[5], "ONE");
+    const char *token = getenv("LOAD_TOKEN");
+    if (token) {
+        snprintf(authorization, sizeof authorization, "Authorization: Bearer %s\r\n", token);
+    }
     struct client *clients = calloc((size_t)count, sizeof *clients);
     for (int i = 0; i < count; i++) {
         clients[i].number = i;
         clients[i].fd = connected(atoi(argv[6 + i % (argc - 6)]));
+#ifdef WITH_TLS
+        if (token) {
+            encrypt_connection(&clients[i]);
+        }
+#endif
     }
     double seconds = atof(argv[3]);
     run(dialog, clients, count, seconds, atof(argv[4]));

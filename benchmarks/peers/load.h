@@ -8,6 +8,7 @@ enum { BUFFER_MAX = 16384, TEXT_MAX = 512 };
 
 struct client {
     int fd;
+    void *tls;               /* OpenSSL's connection, if it has one */
     int number;              /* its own lock, and its owner */
     int step;                /* where it is in a dialog */
     int is_open;             /* whether it may begin cycles */
@@ -34,6 +35,7 @@ struct dialog {
 
 extern const struct dialog gorilla, etcd, zookeeper;
 extern int is_contended; /* whether all clients want the same lock */
+extern char authorization[TEXT_MAX]; /* a line of a header, or nothing */
 
 void send_all(struct client *, const void *, size_t);
 

@@ -10,9 +10,9 @@ enum { OPENING, ACQUIRING, RELEASING };
 static void ask(struct client *client, const char *method, const char *path, const char *body) {
     char request[2 * BUFFER_MAX];
     int size = snprintf(request, sizeof request,
-                        "%s %s HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\n"
+                        "%s %s HTTP/1.1\r\nHost: x\r\n%sContent-Type: application/json\r\n"
                         "Content-Length: %zu\r\n\r\n%s",
-                        method, path, strlen(body), body);
+                        method, path, authorization, strlen(body), body);
     send_all(client, request, (size_t)size);
 }
 

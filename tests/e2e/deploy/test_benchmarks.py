@@ -5,6 +5,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -74,6 +75,30 @@ def test_the_peers_are_warmed_up_and_compared_with_a_gorilla_that_writes_its_his
     ]
     assert all(re.fullmatch(r"(\S+) \(\1 to \1\)", cell) for cell in rows[-1][2:6])
     assert re.search(HISTORY, history)
+
+
+@pytest.mark.long
+def test_a_secured_cluster_is_compared_with_an_open_one_and_plotted(tmp_path):
+    if not Path("/usr/include/openssl/ssl.h").exists():
+        needs.lacks("OpenSSL's headers", "install them (Debian: apt-get install libssl-dev)")
+    short = ["--rounds=1", "--seconds=1", "--warm-up-max=1", "--clients=2", "--contenders=2"]
+    alone = ["--without=etcd", "--without=zookeeper", "--secured"]
+
+    lines = printed("benchmarks.peers", *short, *alone, f"--plot={tmp_path / 'rates.svg'}")
+
+    rows = [re.split(r"  +", line) for line in lines if re.match(r"gorilla secured  ", line)]
+    assert [(row[1], row[-2]) for row in rows] == [("2", "0"), ("2 on one lock", "0")]
+    drawn = (tmp_path / "rates.svg").read_text()
+    assert drawn.count("<rect") == 4
+    assert all(f">{row[2].split()[0]}</text>" in drawn for row in rows)
+
+
+@pytest.mark.long
+def test_the_costs_of_a_caller_are_compared_with_those_in_another_tree():
+    _, _, headings, *rows = printed("benchmarks.caller", "--rounds=1", f"--before={ROOT}")
+
+    assert headings.split() == ["milliseconds", "now", "before", "ratio"]
+    assert [len(re.findall(r"(\d+\.\d\d) \(\1 to \1\)", row)) for row in rows] == [3, 3, 3]
 
 
 @pytest.mark.long
