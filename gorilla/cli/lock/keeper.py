@@ -63,6 +63,7 @@ def kept_session(
     _ = cli.settings  # a mistake is reported here, not in the keeper
     read_end, write_end = os.pipe()
     if os.fork() == 0:
+        os.close(write_end)
         _be_keeper(cli, read_end, for_s, while_pid)
     os.close(read_end)
     with os.fdopen(write_end, "wb", buffering=0) as keeper:
@@ -104,9 +105,9 @@ def _life_of(pid: int) -> Callable[[], bool]:
 
 
 def _be_keeper(cli: Cli, read_end: int, for_s: float, while_pid: int | None) -> NoReturn:
-    from gorilla.cli.run.kernel import name_process  # noqa: PLC0415 - only in this process
-
     try:
+        from gorilla.cli.run.kernel import name_process  # noqa: PLC0415 - only in this process
+
         os.setsid()
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_DFL)

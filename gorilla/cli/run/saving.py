@@ -122,13 +122,18 @@ def _listen(stack: contextlib.ExitStack, save_one: Save) -> str:
     listener = stack.enter_context(socket.socket(socket.AF_UNIX))
     listener.bind(_bindable(address))
     listener.listen(socket.SOMAXCONN)
-    if IS_LINUX:
-        stack.callback(listener.shutdown, socket.SHUT_RDWR)  # closing it would not end `accept`
+    stack.callback(_wake, listener)
     serve = threading.Thread(
         target=_serve, args=(listener, save_one), name="gorilla-saves", daemon=True
     )
     serve.start()
     return address
+
+
+def _wake(listener: socket.socket) -> None:
+    """End a waiting ``accept``. On Linux, closing does not; elsewhere, this is refused."""
+    with contextlib.suppress(OSError):
+        listener.shutdown(socket.SHUT_RDWR)
 
 
 def _serve(listener: socket.socket, save_one: Save) -> None:

@@ -74,6 +74,9 @@ BEGIN_S: Final = 0.5
 
 AGAIN_S: Final = 60.0
 
+ALTERNATIVES_MAX: Final = 3
+"""Of a wait for any free lock, this many are explained: all of them are in the way."""
+
 
 class WaitLog:
     """Logs why a block of code waits for locks: at the beginning, and then once a minute.
@@ -95,7 +98,7 @@ class WaitLog:
         self.name = (" or " if is_any else ", ").join(resources)
         self._client = client
         self._out = out
-        self._resources = resources
+        self._resources = resources[:ALTERNATIVES_MAX] if is_any else resources
         self._owner = owner
         self._only_changes = only_changes
         self._guard = threading.Lock()
