@@ -159,6 +159,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     path_places: Mapping[str, int]
     """The place of each of them among the parameters of the path."""
     query: Mapping[str, Parameter]
+    headers: tuple[Parameter, ...]
     strict_query: bool
     body: type[msgspec.Struct] | None
     body_required: bool
@@ -223,6 +224,7 @@ def route(
     need: Need,
     *,
     query: tuple[Parameter, ...] = (),
+    headers: tuple[Parameter, ...] = (),
     strict_query: bool = True,
     body: type[msgspec.Struct] | None = None,
     body_required: bool = True,
@@ -251,6 +253,7 @@ def route(
         operation_id: Its name in the API document and the audit trail.
         need: The right that it needs.
         query: Its parameters. A call without any ignores the query.
+        headers: The headers that a reader takes, for the API document.
         strict_query: Whether other parameters than those are refused.
         body: The type of its body, whose fields have their rules (``ReadBy``).
         body_required: False: no body is the same as an empty one.
@@ -299,6 +302,7 @@ def route(
             path_names=path_names,
             path_places={name: place for place, name in enumerate(path_names)},
             query={parameter.name: parameter for parameter in query},
+            headers=headers,
             strict_query=strict_query,
             body=body,
             body_required=body_required,

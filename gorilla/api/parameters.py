@@ -5,6 +5,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from gorilla.wire import outer_holds
 from gorilla.wire.access import TokenName
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, Resource
 from gorilla.wire.fields import (
@@ -139,6 +140,23 @@ def page_size(what: str) -> Parameter:
 
 
 PREFIX: Final = prefix_parameter("prefix", "Only locks whose names begin with this.")
+
+OUTER_HOLDS: Final = Parameter(
+    outer_holds.HEADER,
+    "With wait: the holds that can't end before this request has, such as that of an enclosing "
+    "gorilla run. Their holders count as waiting for it, so a deadlock through them is refused. "
+    "Each is RESOURCE;FENCING_TOKEN;CREATED_AT, with the resource percent-encoded, and commas "
+    "separate them. A hold that is over, or of another identity, is ignored, and so is the header "
+    "below cluster version 3.",
+    outer_holds.outer_holds_of,
+    {
+        "type": "string",
+        "maxLength": outer_holds.CHARS_MAX,
+        "examples": ["accounts%2F7;41;2025-05-04T10:11:12"],
+    },
+    default=(),
+    place="header",
+)
 
 AGE_HEADER: Final = "X-Gorilla-Age-Ms"
 

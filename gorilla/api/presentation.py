@@ -30,7 +30,7 @@ from gorilla.wire.bodies import (
 )
 from gorilla.wire.fields import NAME_CHARS_MAX, is_deeper
 from gorilla.wire.lock_requests import GroupBody
-from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody
+from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody, LockDelayBody
 from gorilla.wire.policies import PolicyBody
 from gorilla.wire.sessions import (
     ListedSessionBody,
@@ -273,6 +273,7 @@ def _waiter_body(view: WaiterView) -> WaiterBody:
         limit=_limit_or_unset(waiter.slots),
         session=waiter.session or UNSET,
         resources=waiter.locks if waiter.is_group else UNSET,
+        any_of=waiter.locks if waiter.is_any else UNSET,
         ready=view.ready or UNSET,
     )
 
@@ -307,9 +308,14 @@ def explanation_body(found: Explanation) -> ExplanationBody:
         has_it_for=UNSET if found.own_ms is None else seconds(found.own_ms),
         first_waits_for=tuple(map(link_body, found.first_waits_for)) or UNSET,
         cooling=seconds(found.cooling_ms) if found.cooling_ms else UNSET,
+        lock_delay=delay_body(found.lost_by, found.delay_ms) if found.delay_ms else UNSET,
         estimate=None if found.estimate_ms is None else seconds(found.estimate_ms),
         sentence=found.sentence,
     )
+
+
+def delay_body(owner: str, remaining_ms: int) -> LockDelayBody:
+    return LockDelayBody(owner=owner, remaining=seconds(remaining_ms))
 
 
 def link_body(link: Link) -> LinkBody:
@@ -351,6 +357,7 @@ def session_state_body(view: SessionView) -> SessionStateBody:
     waits = (
         SessionWaitBody(
             resources=wait.locks,
+            any_one=wait.is_any or UNSET,
             position=wait.position,
             since=timestamp(wait.since_wall_ms),
             since_ms=wait.since_wall_ms,
@@ -381,6 +388,7 @@ def policy_body(policy: Policy) -> PolicyBody:
         failed_runs_count=UNSET if policy.failures_count else False,
         owners=policy.owners or UNSET,
         reuse=UNSET if policy.reuse else False,
+        lock_delay=_rule(policy.lock_delay_ms),
     )
 
 

@@ -4,7 +4,7 @@ import logging
 from functools import singledispatch
 from typing import Final
 
-from gorilla.api.presentation import link_body, run_body
+from gorilla.api.presentation import delay_body, link_body, run_body
 from gorilla.api.router import SLASH
 from gorilla.domain.commands import SHARED
 from gorilla.domain.events import Link, WaitEndReason
@@ -13,6 +13,7 @@ from gorilla.domain.outcomes import (
     Clash,
     Cooling,
     Deadlock,
+    Delayed,
     Full,
     Held,
     KeyConflict,
@@ -345,6 +346,19 @@ def _already_done(outcome: AlreadyDone) -> ProblemError:
 @refusal.register
 def _outdated(_outcome: Outdated) -> ProblemError:
     return ProblemError(ProblemCode.CHECKPOINT_OUTDATED)
+
+
+@refusal.register
+def _delayed(outcome: Delayed) -> ProblemError:
+    left = seconds(outcome.remaining_ms)
+    delay = delay_body(outcome.holder, outcome.remaining_ms)
+    return ProblemError(
+        ProblemCode.COOLING_DOWN,
+        f"{outcome.holder!r} lost {outcome.lock!r} without a release, and may still be at work. "
+        f"The lockDelay of its policy allows the next grant in {left} s: ask again then, or queue "
+        "(wait).",
+        extra={"resource": outcome.lock, "retryAfter": left, "lockDelay": delay},
+    )
 
 
 @refusal.register

@@ -4,7 +4,7 @@ Everything that is not deterministic (time, secrets, identity) is an input here:
 the time, and the node that takes a request makes its secrets.
 """
 
-from typing import ClassVar, Final
+from typing import Final
 
 from gorilla.domain.access import (
     CreateAccessToken,
@@ -78,6 +78,40 @@ class AcquireAll(Record, frozen=True, tag=4):
     wait_ms: int = 0
     session: str = ""
     reason: str = ""
+
+
+class AcquireV3(Record, frozen=True, tag=50):
+    """A request with the fields of cluster version 3; the others are as in :class:`Acquire`.
+
+    It is a command of its own, because a field would change the bytes of every acquire. A node
+    writes it only for a request that the older commands can't express.
+    """
+
+    locks: tuple[str, ...]
+    holder: str
+    ttl_ms: int
+    secret: str
+    metadata: bytes = b"[]"
+    slots: int = 1
+    wait_ms: int = 0
+    session: str = ""
+    reason: str = ""
+    is_group: bool = False
+    """True: all of the locks, as in :class:`AcquireAll`. False: any one, the first that is free."""
+    outer: tuple[tuple[str, int, int], ...] = ()
+    """The holds that the caller says are around it: each with its lock, its fencing token, and the
+    second of its grant on the wall clock."""
+
+
+AcquireCommand = Acquire | AcquireAll | AcquireV3
+
+
+def locks_in(command: AcquireCommand) -> tuple[str, ...]:
+    return (command.lock,) if isinstance(command, Acquire) else command.locks
+
+
+def is_for_group(command: AcquireCommand) -> bool:
+    return command.is_group if isinstance(command, AcquireV3) else isinstance(command, AcquireAll)
 
 
 class Claim(Record, frozen=True, tag=5):
@@ -169,8 +203,15 @@ class Policy(Record, frozen=True):
     owners: tuple[str, ...] = ()
     """The owners that may take the locks: names, or prefixes of names that end in ``*``."""
 
-    reuse: ClassVar[bool] = True
-    """Whether an owner that asks again may get its own hold."""
+    @property
+    def reuse(self) -> bool:
+        """Whether an owner that asks again may get its own hold."""
+        return True
+
+    @property
+    def lock_delay_ms(self) -> int:
+        """Time without a grant after a lease has expired or was forced to end."""
+        return 0
 
     @property
     def least_gap_ms(self) -> int:
@@ -189,19 +230,17 @@ class SetPolicy(Record, frozen=True, tag=14):
     policy: Policy
 
 
-class NoReusePolicy(Policy, frozen=True, gc=False):
-    """A policy under which every request is a rival of the others of its owner.
+class PolicyV3(Policy, frozen=True, gc=False):
+    """A policy with the rules of cluster version 3, which would change the bytes of any other."""
 
-    It is a type and not a field, because a field would change the bytes of every policy.
-    """
-
-    reuse: ClassVar[bool] = False
+    reuse: bool = True
+    lock_delay_ms: int = 0
 
 
-class SetNoReusePolicy(SetPolicy, frozen=True, tag=40, gc=False):
+class SetPolicyV3(SetPolicy, frozen=True, tag=40, gc=False):
     """As :class:`SetPolicy`; the tag records the type of the policy."""
 
-    policy: NoReusePolicy
+    policy: PolicyV3
 
 
 class DropPolicy(Record, frozen=True, tag=15):
@@ -248,7 +287,7 @@ class ForceOne(Record, frozen=True, tag=20):
 
 
 class LiftGap(Record, frozen=True, tag=21):
-    """End the gap of ``lock`` early, so that it can be granted again."""
+    """End the gap and the delay of ``lock`` early, so that it can be granted again."""
 
     lock: str
     by: str
@@ -311,6 +350,7 @@ Plain = (
     | Release
     | Renew
     | AcquireAll
+    | AcquireV3
     | Claim
     | Leave
     | OpenSession
@@ -321,7 +361,7 @@ Plain = (
     | ReleaseAll
     | RenewAll
     | SetPolicy
-    | SetNoReusePolicy
+    | SetPolicyV3
     | DropPolicy
     | NoteMembers
     | TakeBack

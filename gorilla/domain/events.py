@@ -46,6 +46,8 @@ class WaitEndReason(StrEnum):
     """The session that it waited in was ended, or ran out."""
     REFUSED = "refused"
     """Its turn came, and a policy or a bound refused the grant; or its label was done."""
+    GOT_ANOTHER = "got_another"
+    """It waited for any one of several locks, and got another one."""
 
 
 class Acquired(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False):
@@ -194,7 +196,7 @@ class MembersChanged(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=Fal
 
 
 class GapLifted(msgspec.Struct, frozen=True, array_like=True, tag=10, gc=False):
-    """An operator ended the gap of a lock early."""
+    """An operator ended the gap or the delay of a lock early."""
 
     number: int
     now_ms: int

@@ -62,6 +62,13 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     first_waits_for: tuple[Link, ...] = ()
     """The chain of blockers of the first waiter, which may wait for more than this lock."""
     cooling_ms: int = 0
+    """Time until its policy allows the next grant, after a gap or a delay."""
+    delay_ms: int = 0
+    """The rest of the delay after a lost hold."""
+    lost_by: str = ""
+    """The owner of that hold."""
+    choices: int = 1
+    """The number of locks of which the owner takes any one; if it does not queue, the first."""
     estimate_ms: int | None = None
     """Estimated time until it can have the lock; None: too little is known."""
     sentence: str = ""
@@ -92,6 +99,8 @@ def explain(
         (own if is_own else others).append(lease)
     first = next(iter(queue.values())) if ahead else None
     holders = tuple(_holder(table, lease, now_ms) for lease in others[:HOLDERS_SHOWN])
+    _, delay_until_ms, lost_by = table.delay(lock) or (lock, 0, "")
+    choosing = mine or first
     found = Explanation(
         lock=lock,
         owner=None if owner is None else owner_of(owner),
@@ -99,14 +108,17 @@ def explain(
         instance=instance_of(owner or ""),
         held=bool(table.holders(lock)),
         position=position,
-        ready=mine is not None and table.has_turn(mine),
+        ready=mine is not None and table.has_turn(mine, lock),
         ahead=ahead,
         holders=holders,
         own_ms=max((remaining_ms(now_ms, table.ends_ms(lease)) for lease in own), default=None),
         others=len(others),
         first="" if first is None else owner_of(first.holder),
-        first_waits_for=() if first is None else chain(table.graph, first.party),
+        first_waits_for=() if first is None else chain(table.graph, first.party, lock),
         cooling_ms=max(0, table.cooling_until_ms(lock) - now_ms),
+        delay_ms=max(0, delay_until_ms - now_ms),
+        lost_by=lost_by,
+        choices=len(choosing.locks) if choosing is not None and choosing.is_any else 1,
     )
     return msgspec.structs.replace(found, sentence=_sentence(found))
 
@@ -139,7 +151,7 @@ def _holder(table: TableReader, lease: Lease, now_ms: int) -> ExplainedHolder:
         reason=lease.reason,
         fencing_token=lease.fencing_token,
         slots=lease.slots,
-        waits_for=chain(table.graph, (lease.holder, lease.session)),
+        waits_for=chain(table.graph, (lease.holder, lease.session), lease.lock),
     )
 
 
@@ -155,6 +167,11 @@ def _sentence(found: Explanation) -> str:
     if found.first:
         is_ahead = "is" if found.ahead == 1 else "are"
         words.append(f"{found.ahead} {is_ahead} ahead in the queue; {found.first!r} is first.")
+    if found.choices > 1:
+        chooser = who if found.position else repr(found.first)
+        words.append(f"{chooser} takes whichever of {found.choices} locks is free first.")
+    if found.delay_ms:
+        words.append(f"{found.lost_by!r} lost it without a release, and may still be at work.")
     if found.cooling_ms:
         words.append(f"Its policy allows the next grant in {found.cooling_ms / 1_000:g} s.")
     chains = [holder.waits_for for holder in found.holders]

@@ -137,6 +137,15 @@ LABELLED_LOCKS_MAX: Final = 20_000
 RUNS_KEPT_MS: Final = 90 * 24 * 3600 * 1000
 """Cluster time for which a lock remembers its labels after one was last asked for, or held."""
 
+LOCK_DELAY_MS_MAX: Final = 3_600_000
+
+LOCK_DELAYS_MAX: Final = 1_000_000
+"""Lock delays that run. None is ever dropped or left out: from this number on, a grant that could
+lead to another is refused with ``Full``."""
+
+OUTER_HOLDS_MAX: Final = 64
+"""Most holds that one request names as being around it."""
+
 MEMBERS_NOTED_MAX: Final = 64
 
 ACCESS_TOKENS_MAX: Final = 10_000
@@ -199,6 +208,7 @@ class Bounds(msgspec.Struct, frozen=True, kw_only=True):
     policies: int = POLICIES_MAX
     gaps: int = GAPS_MAX
     gap_changes: int = GAP_CHANGES_MAX
+    lock_delays: int = LOCK_DELAYS_MAX
     events: int = EVENTS_REMEMBERED_MAX
     access_tokens: int = ACCESS_TOKENS_MAX
     checkpoints: int = CHECKPOINTS_MAX

@@ -183,6 +183,14 @@ class Cooling(Record, frozen=True, tag=16):
     remaining_ms: int
 
 
+class Delayed(Record, frozen=True, tag=50):
+    """Refused: ``holder`` has lost the lock, and the delay that its policy sets is not over."""
+
+    lock: str
+    remaining_ms: int
+    holder: str
+
+
 class Session(Record, frozen=True):
     """A session: its leases last for as long as it is kept alive. Replaced, never changed."""
 
@@ -326,6 +334,7 @@ Fresh = (
     | Mismatch
     | PolicyRefused
     | Cooling
+    | Delayed
     | SessionAlive
     | SessionNotFound
     | SessionEnded

@@ -71,6 +71,7 @@ def restored_state(
         work=frozen.work,
         cooling=frozen.cooling,
         gap_changes=frozen.gap_changes,
+        delays=frozen.delays,
         # Events between the last one and the new counter are lost: a watcher that resumes from an
         # earlier event is told of a gap.
         events=[],

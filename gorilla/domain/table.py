@@ -18,6 +18,7 @@ from gorilla.domain.access import (
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
+    AcquireV3,
     AskRelease,
     Batch,
     Claim,
@@ -66,6 +67,7 @@ from gorilla.domain.state import snapshot_format
 from gorilla.domain.state.deadlocks import WaitGraph
 from gorilla.domain.state.origins import FORGOTTEN, OriginMemory
 from gorilla.domain.state.snapshot_format import FrozenTable, Marks
+from gorilla.domain.state.timers import LockDelay
 from gorilla.domain.state.waiters import Waiter, Waiters
 from gorilla.domain.state.working_state import WorkingState
 from gorilla.domain.versions import (
@@ -190,7 +192,11 @@ class TableReader:
 
     def cooling_until_ms(self, lock: str) -> int:
         """Return the cluster time before which ``lock`` is not granted again; 0: none."""
-        return self._state.gaps.until_ms(lock)
+        return self._state.cooling_until_ms(lock)
+
+    def delay(self, lock: str) -> LockDelay | None:
+        """Return the delay of ``lock`` after a lost hold, which may be over just now, or None."""
+        return self._state.delays.get(lock)
 
     def find(self, lock: str, secret: str) -> Lease | None:
         """Return the lease of ``lock`` that ``secret`` proves, or None."""
@@ -225,9 +231,9 @@ class TableReader:
         waiter = self._state.waiters.get(ticket)
         return None if waiter is None or waiter.secret != secret else waiter
 
-    def has_turn(self, waiter: Waiter) -> bool:
-        """Return whether a claim of ``waiter`` would be granted: no new policy prevents it."""
-        return bool(waiter.claim_by_ms) and self._state.is_next(waiter)
+    def has_turn(self, waiter: Waiter, lock: str) -> bool:
+        """Return whether a claim of ``waiter`` would get ``lock``: no new policy prevents it."""
+        return waiter.wants(lock) and bool(waiter.claim_by_ms) and self._state.is_next(waiter)
 
     def leases(self, prefix: str = "", after: str = "", limit: int = 100) -> list[Lease]:
         """Return up to ``limit`` leases in order of lock names.
@@ -371,6 +377,7 @@ class LockTable(TableReader):
             policies=list(state.policies),
             cooling=state.gaps.copy_current(),
             gap_changes=state.gaps.copy_aside(),
+            delays=state.delays.copy_delays(),
             events=list(state.recent_events),
             access=list(state.access),
             checkpoints=state.results.checkpoints.freeze(),
@@ -520,6 +527,8 @@ class LockTable(TableReader):
                 return acquire.claim(state, command)
             case Leave():
                 return acquire.leave(state, command)
+            case AcquireV3():
+                return acquire.acquire_v3(state, command, origin, retry)
             case KeepSession():
                 return sessions.keep_session(state, command)
             case OpenSession():

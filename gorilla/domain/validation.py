@@ -20,6 +20,8 @@ from gorilla.domain.access import (
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
+    AcquireCommand,
+    AcquireV3,
     AskRelease,
     Batch,
     Claim,
@@ -143,7 +145,7 @@ def _fault_of(command: Command) -> str | None:  # noqa: C901  one case a command
             fault = f"fingerprint must have 1 to {limits.FINGERPRINT_BYTES_MAX} bytes"
         return fault or fault_of(command.command)
     match command:
-        case Acquire() | AcquireAll():
+        case Acquire() | AcquireAll() | AcquireV3():
             return _ask_fault(command)
         case Release():
             return _texts(lock=command.lock, secret=command.secret)
@@ -188,7 +190,7 @@ def text_fault(name: str, text: str, chars_max: int, chars_min: int = 1) -> str 
     return f"{name} must have {chars_min} to {chars_max} characters"
 
 
-def _ask_fault(command: Acquire | AcquireAll) -> str | None:
+def _ask_fault(command: AcquireCommand) -> str | None:
     if isinstance(command, Acquire):
         fault = _texts(lock=command.lock)
     else:
@@ -197,6 +199,8 @@ def _ask_fault(command: Acquire | AcquireAll) -> str | None:
             fault = f"locks must be 1 to {limits.LOCKS_AT_ONCE_MAX}"
         elif len(set(command.locks)) < len(command.locks):
             fault = "locks must be different ones"
+        elif isinstance(command, AcquireV3):
+            fault = fault or _outer_fault(command)
     # With several locks, a suffix is added to the secret.
     fault = fault or _texts(holder=command.holder, secret=command.secret, reason=command.reason)
     fault = fault or _metadata_fault(command.metadata)
@@ -209,6 +213,12 @@ def _ask_fault(command: Acquire | AcquireAll) -> str | None:
     if fault is None and not 0 <= command.wait_ms <= limits.WAIT_MS_MAX:
         fault = f"wait_ms must be between 0 and {limits.WAIT_MS_MAX}"
     return fault
+
+
+def _outer_fault(command: AcquireV3) -> str | None:
+    if len(command.outer) > limits.OUTER_HOLDS_MAX:
+        return f"outer holds must be at most {limits.OUTER_HOLDS_MAX}"
+    return _names_fault("outer holds", (lock for lock, _, _ in command.outer))
 
 
 def _renewal_fault(command: Renew | RenewAll) -> str | None:
@@ -246,6 +256,7 @@ def _policy_fault(policy: Policy) -> str | None:
         ("lifetime_ms_max", limits.TTL_MS_MAX),
         ("wait_ms_max", limits.WAIT_MS_MAX),
         ("least_gap_ms", limits.TTL_MS_MAX),
+        ("lock_delay_ms", limits.LOCK_DELAY_MS_MAX),
     ):
         if not 0 <= getattr(policy, name) <= most:
             fault = f"{name} must be between 0 and {most}"

@@ -18,6 +18,7 @@ from gorilla.domain.access import (
 )
 from gorilla.domain.codec import FormatError
 from gorilla.domain.commands import (
+    AcquireV3,
     Batch,
     Command,
     DeleteCheckpoint,
@@ -28,8 +29,8 @@ from gorilla.domain.commands import (
     Once,
     ReleaseFailed,
     SaveCheckpoint,
-    SetNoReusePolicy,
     SetPolicy,
+    SetPolicyV3,
 )
 
 FIRST_LEVEL: Final = 1
@@ -67,6 +68,9 @@ REUSE_LEVEL: Final = 3
 RESULTS_LEVEL: Final = 3
 """Locks have checkpoints and labels, and a release may say how the work ended."""
 
+CHOICE_LEVEL: Final = 3
+"""A request may take any one of several locks, and name the holds around it."""
+
 FEATURE_LEVEL: Final = 3
 """The highest level that this software supports."""
 
@@ -82,7 +86,8 @@ COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {
     RotateAccessToken: ACCESS_LEVEL,
     RevokeAccessToken: ACCESS_LEVEL,
     NoteAccessTokens: ACCESS_LEVEL,
-    SetNoReusePolicy: REUSE_LEVEL,
+    SetPolicyV3: REUSE_LEVEL,
+    AcquireV3: CHOICE_LEVEL,
 }
 """The level that introduced each command; commands that are not listed are of the first level."""
 

@@ -161,7 +161,7 @@ def _operation(route: Route, in_batch: str) -> dict[str, Any]:
         operation["security"] = []
     parameters = [
         *map(_path_parameter, route.path_names),
-        *map(_query_parameter, route.query.values()),
+        *map(_query_parameter, (*route.query.values(), *route.headers)),
     ]
     if route.takes_key:
         parameters.append(_KEY_PARAMETER)

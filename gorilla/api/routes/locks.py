@@ -29,7 +29,7 @@ from gorilla.api.declaration import (
 )
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.endings import ENDING, ending_of
-from gorilla.api.parameters import CONSISTENCY, PREFIX, name_parameter, page_size
+from gorilla.api.parameters import CONSISTENCY, OUTER_HOLDS, PREFIX, name_parameter, page_size
 from gorilla.api.presentation import (
     explanation_body,
     group_body,
@@ -69,12 +69,14 @@ from gorilla.wire.lock_requests import (
     EXCLUSIVE,
     ONE_OF_TIMEOUT_AND_SESSION,
     AcquireAllBody,
+    AcquireAnyBody,
     AcquireBody,
     ExtendBody,
     GroupBody,
     slots_of,
 )
 from gorilla.wire.lock_views import ExplanationBody
+from gorilla.wire.outer_holds import outer_holds_of
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 
 G = TypeVar("G", Granted, GrantedAll)
@@ -106,12 +108,15 @@ _NOT_GRANTED: Final = (
     *WRITE,
 )
 
+_NONE_FREE: Final = (Code.LOCK_HELD, Code.COOLING_DOWN)
+
 
 class _Acquire(msgspec.Struct):
-    """A request for one lock or for several, in the terms of ``LockService.acquire``."""
+    """A request for one lock, for several or for any one, in the terms of the lock service."""
 
     locks: tuple[str, ...]
     is_group: bool
+    is_any: bool
     holder: str
     session: str
     ttl_ms: int
@@ -122,6 +127,7 @@ class _Acquire(msgspec.Struct):
     reason: str
     key: Key | None
     reuse: bool | None
+    outer: tuple[tuple[str, int, int], ...] = ()
 
 
 class LockRoutes(Routes):
@@ -133,10 +139,11 @@ class LockRoutes(Routes):
 
     async def _read_acquire(self, call: Call) -> _Acquire:
         """Read an acquire, whose fields depend on each other, and whose names on its holder."""
-        errors, rules, is_group = call.errors, call.route.rules, not call.segments
-        locks: tuple[str, ...] = () if is_group else (call.path_value("resource"),)
+        errors, rules, has_list = call.errors, call.route.rules, not call.segments
+        is_any = call.route.body is AcquireAnyBody
+        locks: tuple[str, ...] = () if has_list else (call.path_value("resource"),)
         body = await call.body()
-        if is_group:
+        if has_list:
             locks = body.required("resources", rules["resources"]) or ()
         owner = body.required("owner", rules["owner"]) or ""
         in_session = body.has("session")
@@ -151,7 +158,8 @@ class LockRoutes(Routes):
         mode = body.optional("mode", rules["mode"], EXCLUSIVE)
         asked = _Acquire(
             locks=locks,
-            is_group=is_group,
+            is_group=has_list and not is_any,
+            is_any=is_any,
             holder=owner,
             session=session,
             ttl_ms=ttl_ms,
@@ -163,6 +171,8 @@ class LockRoutes(Routes):
             key=call.key(),
             reuse=body.optional("reuse", rules["reuse"], None),
         )
+        if asked.wait_ms:
+            asked.outer = call.header(OUTER_HOLDS.name, outer_holds_of, ())
         if asked.reuse is False or not self._locks.allows_reuse(locks):
             asked.holder = await self._locks.owner_instance(owner, asked.key)
             if asked.key is None:
@@ -173,7 +183,7 @@ class LockRoutes(Routes):
         for number, lock in enumerate(locks):
             if (fault := self._locks.name_fault(lock, asked.holder)) is None:
                 continue
-            if is_group:
+            if has_list:
                 errors.add("resources", f"number {number} {fault}")
             else:
                 errors.add("resource", fault)
@@ -184,6 +194,7 @@ class LockRoutes(Routes):
         _LOCK,
         "acquireLock",
         Need(Right.LOCK, Scope.LOCK, makes_holder=True),
+        headers=(OUTER_HOLDS,),
         body=AcquireBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={"owner": "worker-1", "timeout": 30, "reuse": False, "metadata": ["build", 7]},
@@ -261,6 +272,7 @@ class LockRoutes(Routes):
         _LOCKS,
         "acquireLocks",
         Need(Right.LOCK, makes_holder=True),
+        headers=(OUTER_HOLDS,),
         body=AcquireAllBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={
@@ -293,6 +305,41 @@ class LockRoutes(Routes):
         checkpoints = self._locks.replica.table.results.checkpoints.items
         locks = tuple(with_checkpoint(lock, checkpoints) for lock in body.locks)
         return msgspec.structs.replace(body, locks=locks)
+
+    @route(
+        "POST",
+        "/api/v1/any-lock",
+        "acquireAnyLock",
+        Need(Right.LOCK, makes_holder=True),
+        headers=(OUTER_HOLDS,),
+        body=AcquireAnyBody,
+        body_schema=ONE_OF_TIMEOUT_AND_SESSION,
+        example={
+            "resources": ["gpu/0", "gpu/1"],
+            "owner": "worker-1",
+            "timeout": 30,
+            "reuse": False,
+        },
+        takes_key=True,
+        links=_LEASE_LINKS,
+        problems=_NOT_GRANTED,
+    )
+    async def acquire_any(
+        self, call: Call, asked: Annotated[_Acquire, Reader(_read_acquire)]
+    ) -> LockBody:
+        """Acquire any one of several locks.
+
+        Grants the first of the locks that is free; resource says which. It is an ordinary lock, so
+        lists may overlap. An owner that already holds one of them gets that one again. With wait,
+        the request queues for all of them, and takes the first at which its turn comes. A lock is
+        left out if its policy refuses the request, or if it is in use with another limit. Needs
+        cluster version 3.
+
+        Returns:
+            One of the locks is granted.
+        """
+        body: LockBody = await self.acquire.handler(self, call, asked)
+        return body
 
     @route(
         "DELETE",
@@ -434,7 +481,7 @@ class LockRoutes(Routes):
             self._require(caller, asked)
         call.admit(waits=bool(asked.wait_ms))
         acquiring = self._locks.acquire(
-            lock=asked.locks if asked.is_group else asked.locks[0],
+            lock=asked.locks if asked.is_group or asked.is_any else asked.locks[0],
             holder=asked.holder,
             ttl_ms=asked.ttl_ms,
             metadata=asked.metadata,
@@ -443,6 +490,8 @@ class LockRoutes(Routes):
             keep_ms=asked.keep_ms,
             session=asked.session,
             reason=asked.reason,
+            is_any=asked.is_any,
+            outer=asked.outer,
             key=asked.key,
             # Only waiting callers are watched.
             hung_up=caller.until_over(request.hung_up()) if asked.wait_ms else None,
@@ -459,8 +508,15 @@ class LockRoutes(Routes):
         for lock in asked.locks:
             caller.require(Right.LOCK, lock, holders.owner_of(asked.holder))
         if asked.wait_ms:
+            # A name can be given again with other rights, so the same identity is not enough.
+            asked.outer = tuple(hold for hold in asked.outer if caller.may(Right.LOCK, hold[0]))
             # It may get them much later, so they are not counted as asked for.
-            caller.require_room(Used.LOCKS, self._locks.not_held(asked.holder, asked.locks))
+            caller.require_room(Used.LOCKS, self._more_locks(asked))
+
+    def _more_locks(self, asked: _Acquire) -> int:
+        """Return how many more locks the holder would have."""
+        new = self._locks.not_held(asked.holder, asked.locks)
+        return int(new == len(asked.locks)) if asked.is_any else new
 
     async def _guarded(
         self, caller: Caller, asked: _Acquire, acquiring: Coroutine[Any, Any, object]
@@ -469,7 +525,7 @@ class LockRoutes(Routes):
         if asked.wait_ms:
             outcome = await caller.within(Used.WAITS, lambda: 1, acquiring)
         else:
-            more = partial(self._locks.not_held, asked.holder, asked.locks)
+            more = partial(self._more_locks, asked)
             outcome = await caller.within(Used.LOCKS, more, acquiring)
         if caller.is_over:
             for lease in _new_leases(outcome):
@@ -498,6 +554,8 @@ class LockRoutes(Routes):
         if isinstance(outcome, Held | Reserved | WaitEnded) and not (replayed or is_gone):
             named = "" if isinstance(outcome, WaitEnded) else outcome.lock
             _explain(problem, self._explained((named,) if named else asked.locks, asked, caller))
+        if len(asked.locks) > 1 and asked.is_any and problem.code in _NONE_FREE:
+            problem.args = (f"None of the {len(asked.locks)} locks is free. {problem}",)
         return problem
 
     def _with_bound(self, problem: ProblemError, lock: str) -> ProblemError:
@@ -517,7 +575,7 @@ class LockRoutes(Routes):
         first: Explanation | None = None
         for lock in locks:
             found = self._locks.explained_now(lock, asked.holder, asked.session, caller.may_see)
-            if found.holders or found.ahead:
+            if found.holders or found.ahead or found.cooling_ms:
                 return found
             first = first or found
         assert first is not None

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import LOOK, READ, WRITE, Need, Reader, Routes, route
@@ -10,7 +10,7 @@ from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.parameters import CONSISTENCY, name_parameter, prefix_parameter
 from gorilla.api.presentation import policy_body
 from gorilla.domain.access import Right
-from gorilla.domain.commands import DropPolicy, NoReusePolicy, Policy, SetNoReusePolicy, SetPolicy
+from gorilla.domain.commands import DropPolicy, Policy, PolicyV3, SetPolicy, SetPolicyV3
 from gorilla.domain.outcomes import Done, NotFound
 from gorilla.service.access.rights import within
 from gorilla.service.locks.names import prefix_fault_of, prefix_known_as, stored_name
@@ -74,8 +74,7 @@ class PolicyRoutes(Routes):
         if is_new and (fault := prefix_fault_of(prefix)) is not None:
             call.errors.add("prefix", fault)
         await call.body()
-        kind = NoReusePolicy if call.field("reuse", None) is False else Policy
-        policy = kind(
+        policy = Policy(
             prefix,
             ttl_ms_max=call.field("maxTimeout", 0),
             lifetime_ms_max=call.field("maxLifetime", 0),
@@ -84,6 +83,9 @@ class PolicyRoutes(Routes):
             gap_ms=call.field("minGap", 0),
             owners=call.field("owners", ()),
         )
+        reuse, delay_ms = call.field("reuse", None) is not False, call.field("lockDelay", 0)
+        if delay_ms or not reuse:
+            policy = PolicyV3(*astuple(policy), reuse=reuse, lock_delay_ms=delay_ms)
         counts: bool | None = call.field("failedRunsCount", None)
         if counts is not None and not policy.gap_ms:
             call.errors.add(
@@ -109,16 +111,14 @@ class PolicyRoutes(Routes):
 
         Applies to all locks with this prefix from now on, and replaces an earlier policy with
         exactly this prefix. Locks that are held stay as they were granted; a gap that has begun
-        follows the new minGap. A policy without rules exempts its locks from the policies of
-        shorter prefixes.
+        follows the new minGap, and a lockDelay that has begun keeps its length. A policy without
+        rules exempts its locks from the policies of shorter prefixes.
 
         Returns:
             The policy applies.
         """
         call.caller.require(Right.OPERATE, policy.prefix)
-        command = (
-            SetNoReusePolicy(policy) if isinstance(policy, NoReusePolicy) else SetPolicy(policy)
-        )
+        command = SetPolicyV3(policy) if isinstance(policy, PolicyV3) else SetPolicy(policy)
         call.expect(await self._commands.submit_if_supported(command, key), Done)
         return policy_body(policy)
 

@@ -2,6 +2,8 @@
 
 from typing import Annotated, Any, Final
 
+from msgspec import UNSET
+
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
     BODY,
@@ -34,6 +36,7 @@ from gorilla.wire.lock_requests import (
 )
 from gorilla.wire.lock_views import FencingBody, ForcedBody, ReleasedHoldBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
+from gorilla.wire.times import seconds
 
 _LOCK: Final = "/api/v1/locks/{resource}"
 
@@ -106,10 +109,11 @@ class RepairRoutes(Routes):
         """Force the release of a lock.
 
         Ends every hold of the lock, whoever has it. The holders' tokens are no longer valid, and
-        the next in the queue gets the lock. With fencingToken, only that hold is ended. If it is
-        already over, nothing is done, and holder_changed says who has the lock. The event records
-        who did it and why. You can also send all parameters as members of a JSON body. To release
-        your own lock, use releaseLock, whose path ends with the token.
+        the next in the queue gets the lock, after the lockDelay of its policy if there is one. With
+        fencingToken, only that hold is ended. If it is already over, nothing is done, and
+        holder_changed says who has the lock. The event records who did it and why. You can also
+        send all parameters as members of a JSON body. To release your own lock, use releaseLock,
+        whose path ends with the token.
 
         Returns:
             The holds that were ended.
@@ -127,7 +131,10 @@ class RepairRoutes(Routes):
             ReleasedHoldBody(owner=holder, fencing_token=number)
             for holder, number in zip(revoked.holders, revoked.fencing_tokens, strict=True)
         )
-        return ForcedBody(resource=resource, released=released)
+        table = self._commands.replica.table
+        _, until_ms, _ = table.delay(lock) or (lock, 0, "")
+        delay = seconds(until_ms - table.now_ms) if until_ms > table.now_ms else UNSET
+        return ForcedBody(resource=resource, released=released, lock_delay=delay)
 
     @route(
         "POST",
@@ -143,9 +150,9 @@ class RepairRoutes(Routes):
     ) -> None:
         """Lift the gap of a lock.
 
-        If the minGap of its policy delays the next grant of the lock (cooling_down), the lock can
-        be granted again at once. The policy stays as it is: the next grant begins a new gap. The
-        event and the history record who did it and why.
+        If the minGap or the lockDelay of its policy delays the next grant of the lock
+        (cooling_down), the lock can be granted again at once. The policy stays as it is: the next
+        grant begins a new gap. The event and the history record who did it and why.
 
         Returns:
             The lock can be granted again.

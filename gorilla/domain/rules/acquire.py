@@ -1,4 +1,4 @@
-"""The rules for acquiring locks: at once, through the queue, or several together."""
+"""The rules for acquiring locks: at once or through the queue; one, several, or any one."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -6,14 +6,24 @@ from typing import Final
 from msgspec.structs import replace
 
 from gorilla.domain import limits
-from gorilla.domain.commands import SHARED, Acquire, AcquireAll, Claim, Leave
-from gorilla.domain.events import Acquired, HoldRecord, Link, QueuedEvent, WaitEndReason
-from gorilla.domain.holders import SEPARATOR, instance_of, owner_of, with_instance
+from gorilla.domain.commands import (
+    SHARED,
+    Acquire,
+    AcquireAll,
+    AcquireCommand,
+    AcquireV3,
+    Claim,
+    Leave,
+    is_for_group,
+)
+from gorilla.domain.events import Acquired, HoldRecord, LeftEvent, Link, QueuedEvent, WaitEndReason
+from gorilla.domain.holders import SEPARATOR, identity_of, instance_of, owner_of, with_instance
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
     Clash,
     Cooling,
     Deadlock,
+    Delayed,
     Done,
     Fresh,
     Full,
@@ -47,11 +57,14 @@ NO_RETRY: Final[Retry] = ("", b"")
 
 _BLOCKERS_SHOWN: Final = 10
 
+_Blocked = Held | Reserved | Cooling | Delayed
+
 
 def acquire(state: WorkingState, command: Acquire, origin: str, retry: Retry = NO_RETRY) -> Fresh:
     """Grant a lock, queue for it, or return the refusal."""
     lock = command.lock
     plain = not (command.session or state.policies.by_prefix or state.gaps.current.due_ms)
+    plain = plain and lock not in state.delays.ends.due_ms
     if plain and lock not in state.waiters.queues and state.records.get(lock) is None:
         return state.refusal() or grant_plain(state, command)
     return _ask(state, command, (lock,), origin, retry)
@@ -64,9 +77,16 @@ def acquire_all(
     return _ask(state, command, command.locks, origin, retry)
 
 
+def acquire_v3(
+    state: WorkingState, command: AcquireV3, origin: str, retry: Retry = NO_RETRY
+) -> Fresh:
+    """Do as the two above, also for any one of several locks, and inside other holds."""
+    return _ask(state, command, command.locks, origin, retry)
+
+
 def _ask(
     state: WorkingState,
-    command: Acquire | AcquireAll,
+    command: AcquireCommand,
     locks: tuple[str, ...],
     origin: str,
     retry: Retry,
@@ -93,19 +113,59 @@ def _ask(
         command.ttl_ms,
         command.metadata,
         command.reason,
-        isinstance(command, AcquireAll),
+        is_for_group(command),
         state.now_ms,
         state.wall_ms,
         state.now_ms + wait_ms,
         0,
         *retry,
     )
-    return (
+    if isinstance(command, AcquireV3):
+        asked = replace(asked, outer=_holds_around(state, command))
+        if asked.is_any:
+            asked = replace(asked, locks=_usable(state, asked))
+    outcome = (
         policy_refusal(state, asked)
         or _renew_own(state, asked)
         or _clash(state, asked)
         or _serve(state, asked, may_wait=wait_ms > 0)
     )
+    if len(asked.locks) < len(locks) and isinstance(outcome, Held):
+        return replace(outcome, lock=outcome.lock or asked.locks[0])
+    return outcome
+
+
+def _holds_around(state: WorkingState, command: AcquireV3) -> tuple[tuple[str, int], ...]:
+    """Return those of the named holds that still exist, and are of the caller's identity.
+
+    Otherwise a caller could make the holds of others seem stuck, and have their waits refused.
+    """
+    identity = identity_of(command.holder)
+    return tuple(
+        (lock, token)
+        for lock, token, granted_s in dict.fromkeys(command.outer)
+        for lease in state.records.holders(lock)
+        if lease.fencing_token == token
+        and lease.created_wall_ms // 1_000 == granted_s
+        and identity_of(lease.holder) == identity
+    )
+
+
+def _usable(state: WorkingState, asked: Waiter) -> tuple[str, ...]:
+    """Return the locks among which a request for any one can choose.
+
+    That is the one which the caller has already, or else all that would not be refused alone. If
+    there are none, it is the first, whose refusal is the answer.
+    """
+    usable = []
+    for lock in asked.locks:
+        record = state.records.get(lock)
+        if record is not None and record.lease_of(*asked.party) is not None:
+            return (lock,)
+        alone = replace(asked, locks=(lock,))
+        if not (policy_refusal(state, alone) or _clash(state, alone)):
+            usable.append(lock)
+    return tuple(usable) or asked.locks[:1]
 
 
 def _renew_own(state: WorkingState, asked: Waiter) -> Fresh | None:
@@ -206,25 +266,27 @@ def _serve(state: WorkingState, asked: Waiter, *, may_wait: bool) -> Fresh:
     """Grant the request if nothing blocks it, or else queue or refuse it."""
     earlier = state.waiters.of_party_at(asked.party, asked.locks) if state.waiters else []
     same = next((wait for wait in earlier if _is_same(wait, asked)), None)
-    if same is not None:
-        return _take_place(state, same, asked, may_wait=may_wait)
+    if same is not None and (may_wait or (same.claim_by_ms and state.is_next(same))):
+        return _take_place(state, same, asked)
     if may_wait:
         # The newer request counts; the owner's earlier waits must not block it.
         _leave_all(state, earlier)
         earlier = []
-    blocked = _first_block(state, asked)
-    if blocked is not None:
-        return _queue(state, asked) if may_wait else blocked
-    refusal = no_room(state, asked)
+    free = _choose(state, asked) if asked.is_any else _first_block(state, asked) or asked
+    if not isinstance(free, Waiter):
+        return _queue(state, asked) if may_wait else free
+    refusal = no_room(state, free)
     if refusal is not None:
         return refusal
     _leave_all(state, earlier)
-    return grant(state, asked)
+    return grant(state, free)
 
 
 def _is_same(wait: Waiter, asked: Waiter) -> bool:
     wanted = (wait.locks, wait.slots, wait.is_group)
-    return wanted == (asked.locks, asked.slots, asked.is_group)
+    # Inside a further hold it could close a cycle, so it has to queue anew.
+    is_within = not asked.outer or set(asked.outer) <= set(wait.outer)
+    return is_within and wanted == (asked.locks, asked.slots, asked.is_group)
 
 
 def _leave_all(state: WorkingState, waits: Iterable[Waiter]) -> None:
@@ -232,7 +294,7 @@ def _leave_all(state: WorkingState, waits: Iterable[Waiter]) -> None:
         state.leave(wait, WaitEndReason.REPLACED)
 
 
-def _first_block(state: WorkingState, asked: Waiter) -> Fresh | None:
+def _first_block(state: WorkingState, asked: Waiter) -> _Blocked | None:
     for lock in asked.locks:
         blocked = _blocked(state, asked, lock)
         if blocked is not None:
@@ -240,13 +302,19 @@ def _first_block(state: WorkingState, asked: Waiter) -> Fresh | None:
     return None
 
 
-def _take_place(state: WorkingState, wait: Waiter, asked: Waiter, *, may_wait: bool) -> Fresh:
+def _choose(state: WorkingState, asked: Waiter) -> Waiter | _Blocked:
+    """Return the request for the first of its locks that is free, or the block that ends first."""
+    blocks = []
+    for lock in asked.locks:
+        blocked = _blocked(state, asked, lock)
+        if blocked is None:
+            return replace(asked, locks=(lock,))
+        blocks.append(blocked)
+    return min(blocks, key=lambda x: limits.NEVER_MS if isinstance(x, Reserved) else x.remaining_ms)
+
+
+def _take_place(state: WorkingState, wait: Waiter, asked: Waiter) -> Fresh:
     """Give a repeated request the place of its owner's earlier wait, even at another node."""
-    has_turn = bool(wait.claim_by_ms) and state.is_next(wait)
-    if not (has_turn or may_wait):
-        blocked = _first_block(state, asked)
-        assert blocked is not None
-        return blocked
     state.turns.append(Turn(wait.origin, wait.ticket, wait.secret, WaitEndReason.REPLACED))
     if wait.key and wait.key != asked.key:
         # The place now belongs to the newer request. A late copy of the earlier one must neither
@@ -259,6 +327,7 @@ def _take_place(state: WorkingState, wait: Waiter, asked: Waiter, *, may_wait: b
         since_ms=wait.since_ms,
         since_wall_ms=wait.since_wall_ms,
         claim_by_ms=wait.claim_by_ms,
+        turn_at=wait.turn_at,
     )
     state.update(taken)
     if wait.claim_by_ms:
@@ -266,22 +335,26 @@ def _take_place(state: WorkingState, wait: Waiter, asked: Waiter, *, may_wait: b
     return Queued(taken.ticket, position(state, taken))
 
 
-def _blocked(state: WorkingState, asked: Waiter, lock: str) -> Held | Reserved | Cooling | None:
+def _blocked(state: WorkingState, asked: Waiter, lock: str) -> _Blocked | None:
     """Return what blocks a newcomer at ``lock``, or None."""
     if state.is_cooling(lock):
-        return Cooling(lock, state.gaps.until_ms(lock) - state.now_ms)
+        until_ms, delay = state.cooling_until_ms(lock), state.delays.get(lock)
+        if delay is not None and delay[1] == until_ms:
+            return Delayed(lock, until_ms - state.now_ms, delay[2])
+        return Cooling(lock, until_ms - state.now_ms)
     holders, most = state.records.holders(lock), state.holders_max(lock)
     before = len(holders)
     alone = bool(holders) and holders[0].slots == EXCLUSIVE
     if is_blocked(asked.slots, before, most, before_alone=alone):
         first = min(holders, key=state.ends_ms)
-        return held_refusal(state, first, lock if asked.is_group else "")
-    queue = state.waiters.queue(lock)
-    if not queue:
-        return None
-    alone = alone or any(waiter.slots == EXCLUSIVE for waiter in queue.values())
-    if is_blocked(asked.slots, before + len(queue), most, before_alone=alone):
-        return Reserved(lock, owner_of(next(iter(queue.values())).holder))
+        return held_refusal(state, first, lock if asked.is_group or asked.is_any else "")
+    ahead = ""
+    for waiter in state.waiters.queue(lock).values():
+        if waiter.wants(lock):
+            ahead = ahead or waiter.holder
+            before, alone = before + 1, alone or waiter.slots == EXCLUSIVE
+            if is_blocked(asked.slots, before, most, before_alone=alone):
+                return Reserved(lock, owner_of(ahead))
     return None
 
 
@@ -306,7 +379,8 @@ def _queue(state: WorkingState, asked: Waiter) -> Fresh:
     for lock in waiter.locks:
         _record_queued(state, waiter, lock)
     # It is the last in the queue.
-    return Queued(waiter.ticket, max(len(state.waiters.queue(lock)) for lock in waiter.locks))
+    lengths = [len(state.waiters.queue(lock)) for lock in waiter.locks]
+    return Queued(waiter.ticket, max(lengths) if waiter.is_group else min(lengths))
 
 
 def _line_up(state: WorkingState, waiter: Waiter) -> tuple[Link, ...] | None:
@@ -324,7 +398,12 @@ def _line_up(state: WorkingState, waiter: Waiter) -> tuple[Link, ...] | None:
         return state.graph.cycle(waiter.party, Steps(state.bounds.deadlock_steps))
     wait_for = state.wait_for
     before = wait_for.in_the_way(waiter)
-    cycle = wait_for.way_round(waiter, before) if is_waited_for else None
+    if waiter.outer and _blocks_from_inside(state, waiter):
+        # Those who wait for its outer holds now wait for it; the graph has no such edges yet.
+        wait_for.forget()
+        cycle: tuple[Link, ...] | None = ()
+    else:
+        cycle = wait_for.way_round(waiter, before) if is_waited_for else None
     if cycle is not None and state.overdue is not None:
         if not cycle:
             # The search does not see which waits and leases are overdue, so it can't decide.
@@ -338,6 +417,11 @@ def _line_up(state: WorkingState, waiter: Waiter) -> tuple[Link, ...] | None:
         return cycle
     wait_for.queued(waiter, before)
     return None
+
+
+def _blocks_from_inside(state: WorkingState, waiter: Waiter) -> bool:
+    """Return whether anybody waits for a hold around ``waiter``, which does not queue yet."""
+    return any(lock in waiter.locks or state.waiters.queue(lock) for lock, _ in waiter.outer)
 
 
 def _record_queued(state: WorkingState, waiter: Waiter, lock: str) -> None:
@@ -359,7 +443,7 @@ def _record_queued(state: WorkingState, waiter: Waiter, lock: str) -> None:
             tuple(blockers),
             waiter.reason,
             _hold_of(state, state.records.holders(lock)),
-            () if first is None else chain(state.graph, first),
+            () if first is None else chain(state.graph, first, lock),
         )
     )
 
@@ -377,16 +461,26 @@ def claim(state: WorkingState, command: Claim) -> Fresh:
     waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
         return Gone()
-    if any(map(state.is_cooling, waiter.locks)) or not state.is_next(waiter):
-        # Only a new policy can block it after its turn came.
-        state.update(replace(waiter, claim_by_ms=0))
+    if not state.is_next(waiter) or (waiter.is_any and not waiter.turn_at):
+        # Only a policy can block it after its turn came, or an earlier waiter that lost its own.
+        state.update(replace(waiter, claim_by_ms=0, turn_at=""))
+        for lock in waiter.locks if waiter.turn_at else ():
+            state.touch(lock)
         return Queued(waiter.ticket, position(state, waiter))
-    refusal = policy_refusal(state, waiter) or no_room(state, waiter)
+    chosen = replace(waiter, locks=(waiter.turn_at,)) if waiter.turn_at else waiter
+    refusal = policy_refusal(state, chosen) or no_room(state, chosen)
     if refusal is not None:
         state.leave(waiter, WaitEndReason.REFUSED)
-        return refusal
+        # A policy of one lock does not speak for the others: a new request leaves that one out.
+        return Gone() if waiter.turn_at and isinstance(refusal, PolicyRefused) else refusal
     state.dequeue(waiter)
-    outcome = grant(state, waiter)
+    for lock in waiter.locks:
+        if not waiter.wants(lock):
+            fields = (*state.number(lock, waiter.holder), waiter.ticket)
+            state.record(
+                LeftEvent(*fields, state.now_ms - waiter.since_ms, WaitEndReason.GOT_ANOTHER)
+            )
+    outcome = grant(state, chosen)
     if waiter.key:
         state.keys.finish_wait(waiter.key, waiter.fingerprint, waiter.ticket, outcome, state.now_ms)
     return outcome
@@ -424,7 +518,20 @@ def no_room(state: WorkingState, asked: Waiter) -> Recovering | Full | None:
         begun = sum(bool(state.policies.of(lock).gap_ms) for lock in asked.locks)
         if begun and state.is_full(lambda: len(state.gaps) + begun > state.bounds.gaps):
             return Full("gaps_max")
+        return _delay_refusal(state, asked)
     return refusal
+
+
+def _delay_refusal(state: WorkingState, asked: Waiter) -> Recovering | Full | None:
+    delay_ms = max(state.policies.of(lock).lock_delay_ms for lock in asked.locks)
+    if not delay_ms:
+        return None
+    if state.hold_until_ms and state.now_ms < state.hold_until_ms + delay_ms:
+        # A hold that a restore has lost may have lasted until the end of the hold-off.
+        return Recovering(state.hold_until_ms + delay_ms - state.now_ms)
+    if state.is_full(lambda: len(state.delays) >= state.bounds.lock_delays):
+        return Full("lock_delays_max")
+    return None
 
 
 def grant_plain(state: WorkingState, command: Acquire) -> Granted:
@@ -548,5 +655,5 @@ def clamped_ttl(ttl_ms: int) -> int:
 
 
 def position(state: WorkingState, waiter: Waiter) -> int:
-    """Return the place of a waiter in its queue, from 1; with several queues the largest."""
-    return max(state.waiters.position(lock, waiter.ticket) for lock in waiter.locks)
+    """Return the place of a waiter in its queue, from 1; see :meth:`Waiters.place`."""
+    return state.waiters.place(waiter.ticket, waiter.locks, is_group=waiter.is_group)

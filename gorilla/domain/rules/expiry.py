@@ -1,4 +1,4 @@
-"""The rules of expiry: the end of due leases, waits, sessions, and gaps between grants.
+"""The rules of expiry: the end of due leases, waits, sessions, gaps and lock delays.
 
 From cluster version 2 on, one entry ends only a bounded number of them, so that no node pauses when
 very many are due at once. The entries after it end the rest. Even so, whatever is due counts as
@@ -8,8 +8,9 @@ over: before a command is applied, everything overdue ends at its locks and in i
 from collections.abc import Callable, Iterable
 
 from gorilla.domain.commands import (
-    Acquire,
     AcquireAll,
+    AcquireCommand,
+    AcquireV3,
     Claim,
     Command,
     EndSession,
@@ -55,10 +56,11 @@ def is_any_due(state: WorkingState) -> bool:
 
 
 def next_due_ms(state: WorkingState) -> int:
-    """Return the cluster time at which the next lease, wait, session or gap ends, or NEVER_MS."""
+    """Return the cluster time at which the next thing ends, or NEVER_MS."""
     first_ms, gap_ends = NEVER_MS, state.gaps.current
     gap_ms = gap_ends.next_ms() if gap_ends.due_ms else None
-    for due_ms in (state.expiry.next_ms(), state.timers.next_ms(), gap_ms):
+    delay_ms = state.delays.ends.next_ms() if state.delays.ends.due_ms else None
+    for due_ms in (state.expiry.next_ms(), state.timers.next_ms(), gap_ms, delay_ms):
         if due_ms is not None and due_ms < first_ms:
             first_ms = due_ms
     return first_ms
@@ -74,12 +76,12 @@ def _end_next_lease(state: WorkingState) -> bool:
 
 
 def _end_next_timer(state: WorkingState) -> int:
-    """End the next wait, session or gap that is due; return the number of things ended."""
+    """End the next wait, session, gap or delay that is due; return the number of things ended."""
     if state.gaps.current.due_ms and _end_next_gap(state):
         return 1
     key = state.timers.pop_due(state.now_ms)
     if key is None:
-        return 0
+        return _end_next_delay(state) if state.delays.ends.due_ms else 0
     kind, what = key
     if kind == timers.SESSION:
         session = state.sessions.numbered(what)
@@ -100,6 +102,13 @@ def _end_next_gap(state: WorkingState) -> bool:
     return lock is not None
 
 
+def _end_next_delay(state: WorkingState) -> bool:
+    lock = state.delays.ends.pop_due(state.now_ms)
+    if lock is not None:
+        state.end_delay(lock)
+    return lock is not None
+
+
 def _why_over(waiter: Waiter) -> WaitEndReason:
     return WaitEndReason.UNCLAIMED if waiter.claim_by_ms else WaitEndReason.TIMEOUT
 
@@ -117,7 +126,7 @@ class _Overdue:
     def end_before(self, command: Command) -> None:
         """End everything overdue that ``command`` concerns."""
         plain = command.command if isinstance(command, Once) else command
-        if isinstance(plain, Acquire | AcquireAll | KeepSession | EndSession | OpenSession):
+        if isinstance(plain, AcquireCommand | KeepSession | EndSession | OpenSession):
             self._end_session(self._state.sessions.get(plain.session))
         self.end_at(self._locks_of(plain))
         self._state.wake()
@@ -130,7 +139,7 @@ class _Overdue:
         if isinstance(command, EndSession):
             session = state.sessions.get(command.session)
             return () if session is None else dict(state.sessions.leases(session.number)).values()
-        if isinstance(command, AcquireAll):
+        if isinstance(command, AcquireAll | AcquireV3):
             # Locks that were granted together are also repeated together.
             held = [lease for lock in command.locks for lease in state.records.holders(lock)]
             groups = {lease.group: None for lease in held if lease.group}
@@ -158,6 +167,7 @@ class _Overdue:
                 state.record_end(lease, expired=True)
         if not state.is_cooling(lock):
             state.cool(lock, state.now_ms)
+            state.end_delay(lock)
         for waiter in [x for x in state.waiters.queue(lock).values() if x.due_ms <= state.now_ms]:
             state.leave(waiter, _why_over(waiter))
         sessions = {lease.session for lease in state.records.holders(lock)}

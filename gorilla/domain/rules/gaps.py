@@ -70,12 +70,13 @@ def follow_from_now_on(state: WorkingState) -> None:
 
 
 def lift(state: WorkingState, command: LiftGap) -> Fresh:
-    """End the gap of one lock and record that; the policy still applies to the next grant."""
+    """End the gap and the delay of one lock, and record that; the policy stays as it is."""
     if not state.is_cooling(command.lock):
         return NotFound()
     if state.fencing_counter >= state.bounds.fencing_token:
         return Full("fencing_token_max")
     state.cool(command.lock, state.now_ms)
+    state.end_delay(command.lock)
     state.fencing_counter += 1
     fields = state.number(command.lock, command.by)
     state.record(GapLifted(*fields, state.fencing_counter, command.reason))

@@ -5,9 +5,11 @@ from collections.abc import Callable
 import msgspec
 
 from gorilla.domain.commands import (
-    AcquireAll,
+    AcquireCommand,
     Once,
     Plain,
+    is_for_group,
+    locks_in,
 )
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.holders import SEPARATOR
@@ -55,7 +57,8 @@ def once(state: WorkingState, command: Once, execute: Callable[[Plain, Retry], F
     size = 0
     if isinstance(outcome, Queued):
         asked = command.command
-        size = granted_bytes(asked, len(asked.locks) if isinstance(asked, AcquireAll) else 1)
+        assert isinstance(asked, AcquireCommand)
+        size = granted_bytes(asked, len(locks_in(asked)) if is_for_group(asked) else 1)
     elif known is not None:
         _end_wait(state, known)
     state.keys.keep(key, command.fingerprint, outcome, state.now_ms, granted_bytes=size)

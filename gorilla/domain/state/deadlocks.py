@@ -5,15 +5,20 @@ computer systems, 1972). A party that waits for nothing will release all it has 
 can then be served will do the same, and so on. The parties that are left wait for each other for
 ever. This is exact for exclusive, shared and counted locks, and for several at once. A search for a
 plain cycle is not: if one of three holders waits, that blocks nobody for good.
+
+A hold around a wait is not released before that wait is served. A wait for any one of several locks
+is served as soon as one of them can be had. It is unknown which one it will take, so from then on
+it blocks nobody: in doubt, no deadlock is reported.
 """
 
 from bisect import bisect_left
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice, takewhile
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from gorilla.domain.commands import SHARED
 from gorilla.domain.events import Link, link_of
@@ -61,6 +66,13 @@ class WaitGraph(msgspec.Struct, frozen=True):
     holders: Holders
     most: Most
 
+    def keepers(self, lock: str) -> Iterator[Party]:
+        """Yield the holders of ``lock``, and the parties that wait inside their holds."""
+        for lease in self.holders(lock):
+            yield (lease.holder, lease.session)
+            for inner in self.waiters.inside(lease):
+                yield inner.party
+
     def cycle(self, party: Party, steps: Steps) -> tuple[Link, ...] | None:
         """Return a cycle through ``party`` if one of its waits can never end, or else None.
 
@@ -75,6 +87,10 @@ class WaitGraph(msgspec.Struct, frozen=True):
         return _Search(self, steps).cycle(party)
 
 
+_Stuck = Party | int
+"""What waits for ever: a party, or the ticket of a wait inside a hold."""
+
+
 class _Search:
     def __init__(self, graph: WaitGraph, steps: Steps) -> None:
         self._graph = graph
@@ -83,6 +99,8 @@ class _Search:
         """The waits of all parties within reach."""
         self._touching: dict[Party, dict[str, None]] = {}
         """Locks that a party holds or queues for, of those within reach."""
+        self._missing: dict[int, int] = {}
+        """For each of their tickets: the number of locks that it still needs."""
         self._lines: dict[str, list[_QueuePlace]] = {}
         self._looked: dict[tuple[str, bool], int] = {}
         """Progress in each line: for waits blocked by everybody in it, and for those blocked by
@@ -114,9 +132,9 @@ class _Search:
         return locks
 
     def _parties_at(self, lock: str) -> Iterator[Party]:
-        for lease in self._graph.holders(lock):
+        for party in self._graph.keepers(lock):
             self._step()
-            yield (lease.holder, lease.session)
+            yield party
         for waiter in self._graph.waiters.queue(lock).values():
             self._step()
             yield waiter.party
@@ -125,31 +143,48 @@ class _Search:
         """Return the parties that wait for ever."""
         stuck = dict.fromkeys(self._waits)
         open_waits = {party: len(waits) for party, waits in self._waits.items()}
-        missing = {
-            waiter.ticket: len(waiter.locks) for waits in self._waits.values() for waiter in waits
+        missing = self._missing = {
+            waiter.ticket: len(waiter.locks) if waiter.is_group else 1
+            for waits in self._waits.values()
+            for waiter in waits
         }
         served: set[tuple[int, str]] = set()
-        unseen = deque(locks)
-        queued = set(locks)
+        unseen = OrderedDict(locks)
         while unseen:
-            lock = unseen.popleft()
+            lock = next(iter(unseen))
+            freed: list[str] = []
             for waiter in self._servable(lock, stuck):
                 if (waiter.ticket, lock) in served:
                     continue
                 served.add((waiter.ticket, lock))
                 missing[waiter.ticket] -= 1
-                open_waits[waiter.party] -= not missing[waiter.ticket]
-                if open_waits[waiter.party]:
+                if missing[waiter.ticket]:
                     continue
-                del stuck[waiter.party]
-                for other in self._touching[waiter.party]:
-                    if other not in queued:
-                        queued.add(other)
-                        unseen.append(other)
+                freed += [outer for outer, _ in waiter.outer if outer in locks]
+                if waiter.is_any:
+                    freed += waiter.locks
+                open_waits[waiter.party] -= 1
+                if not open_waits[waiter.party]:
+                    del stuck[waiter.party]
+                    unseen.update(self._touching[waiter.party])
             # A party that stopped being stuck in this loop queues at this lock and does not hold
             # it. That helps nobody ahead of it, and those behind it were examined after it.
-            queued.discard(lock)
+            del unseen[lock]
+            unseen.update(dict.fromkeys(freed))
         return stuck
+
+    def _keeping(self, lease: Lease, stuck: Mapping[Party, None]) -> list[_Stuck]:
+        """Return what keeps ``lease`` from being released."""
+        party, inside = (lease.holder, lease.session), self._graph.waiters.inside(lease)
+        if not inside:
+            return [party] if party in stuck else []
+        self._step(len(inside))
+        waits = [inner.ticket for inner in inside if self._missing[inner.ticket]]
+        return [party, *waits] if party in stuck else [*waits]
+
+    def _stays(self, waiter: Waiter, stuck: Mapping[Party, None]) -> bool:
+        """Return whether ``waiter`` stays in the way of those behind it."""
+        return waiter.party in stuck and not (waiter.is_any and not self._missing[waiter.ticket])
 
     def _servable(self, lock: str, stuck: Mapping[Party, None]) -> Iterator[Waiter]:
         """Yield the waiters that get ``lock`` once all parties except ``stuck`` have released it.
@@ -161,16 +196,16 @@ class _Search:
         before, alone = 0, False
         for lease in self._graph.holders(lock):
             self._step()
-            if (lease.holder, lease.session) in stuck:
+            if self._keeping(lease, stuck):
                 before += 1
                 alone = alone or lease.slots == EXCLUSIVE
         for waiter in self._graph.waiters.queue(lock).values():
             self._step()
-            if waiter.party not in stuck:
+            if not self._stays(waiter, stuck):
                 continue
             if not is_blocked(waiter.slots, before, most, before_alone=alone):
                 yield waiter
-            if waiter.party in stuck:
+            if self._stays(waiter, stuck):
                 before += 1
                 alone = alone or waiter.slots == EXCLUSIVE
 
@@ -181,30 +216,41 @@ class _Search:
         was stuck itself. Waits can't lead to that, but a policy can that allows fewer holders than
         there are.
         """
-        came_by: dict[Party, tuple[Party, Link]] = {}
-        unseen = deque([(start, self._waits[start][-1:])])
+        last = self._waits[start][-1]
+        came_by: dict[_Stuck, tuple[_Stuck, Link]] = {}
+        unseen: deque[tuple[_Stuck, list[Waiter]]] = deque([(start, [last])])
         while unseen:
-            party, waits = unseen.popleft()
+            one, waits = unseen.popleft()
             for blocker, link in self._blockers(waits, stuck):
                 if blocker in came_by:
                     continue
-                came_by[blocker] = (party, link)
-                if blocker == start:
+                if blocker in {start, last.ticket}:
+                    came_by[start] = (one, link)
                     return self._way(start, came_by)
-                unseen.append((blocker, self._waits[blocker]))
+                came_by[blocker] = (one, link)
+                unseen.append((blocker, self._waits_of(blocker)))
         return None
 
-    def _way(self, start: Party, came_by: Mapping[Party, tuple[Party, Link]]) -> tuple[Link, ...]:
-        party, link = came_by[start]
+    def _waits_of(self, one: _Stuck) -> list[Waiter]:
+        if not isinstance(one, int):
+            return self._waits[one]
+        inner = self._graph.waiters.get(one)
+        assert inner is not None
+        return [inner]
+
+    def _way(self, start: Party, came_by: Mapping[_Stuck, tuple[_Stuck, Link]]) -> tuple[Link, ...]:
+        one, link = came_by[start]
         links = [link]
-        while party != start:
-            party, link = came_by[party]
+        while one != start:
+            one, link = came_by[one]
             links.append(link)
-        return tuple(reversed(links))
+        links.reverse()
+        # The holder of an outer hold is shown as the one that waits.
+        return tuple(replace(link, waiter=links[n - 1].holder) for n, link in enumerate(links))
 
     def _blockers(
         self, waits: Sequence[Waiter], stuck: Mapping[Party, None]
-    ) -> Iterator[tuple[Party, Link]]:
+    ) -> Iterator[tuple[_Stuck, Link]]:
         """Yield the ``stuck`` parties that block ``waits``, each with its lock.
 
         A party is yielded at most twice for a lock over all calls: once for a wait that everybody
@@ -212,7 +258,7 @@ class _Search:
         examine each place at most twice.
         """
         for waiter in waits:
-            for lock in waiter.locks:
+            for lock in waiter.locks if self._stays(waiter, stuck) else ():
                 line, most = self._line(lock, stuck), self._graph.most(lock)
                 before = bisect_left(line, waiter.ticket, key=lambda place: place.ticket)
                 if not is_blocked(waiter.slots, before, most, before_alone=line[before].alone):
@@ -224,8 +270,8 @@ class _Search:
                     self._looked[key] = at + 1
                     other = line[at]
                     if by_all or other.slots == EXCLUSIVE:
-                        holds = other.ticket == _HOLDS
-                        yield other.party, link_of(waiter.holder, lock, other.party[0], holds)
+                        link = link_of(waiter.holder, lock, other.holder, other.ticket == _HOLDS)
+                        yield from ((blocker, link) for blocker in other.kept_by)
 
     def _line(self, lock: str, stuck: Mapping[Party, None]) -> list["_QueuePlace"]:
         """Return the ``stuck`` holders of a lock and then its ``stuck`` waiters, in order."""
@@ -233,21 +279,23 @@ class _Search:
         if line is None:
             line = self._lines[lock] = []
             holders, queue = self._graph.holders(lock), self._graph.waiters.queue(lock)
-            places = [(_HOLDS, (each.holder, each.session), each.slots) for each in holders]
-            places += [(each.ticket, each.party, each.slots) for each in queue.values()]
-            self._step(len(places))
+            self._step(len(holders) + len(queue))
+            places: list[tuple[int, Lease | Waiter, list[_Stuck]]]
+            places = [(_HOLDS, each, self._keeping(each, stuck)) for each in holders]
+            places += [(x.ticket, x, [x.party]) for x in queue.values() if self._stays(x, stuck)]
             alone = False
-            for ticket, party, slots in places:
-                if party in stuck:
-                    line.append(_QueuePlace(ticket, party, slots, alone))
-                    alone = alone or slots == EXCLUSIVE
+            for ticket, one, kept_by in places:
+                if kept_by:
+                    line.append(_QueuePlace(ticket, one.holder, kept_by, one.slots, alone))
+                    alone = alone or one.slots == EXCLUSIVE
         return line
 
 
 class _QueuePlace(msgspec.Struct, frozen=True, gc=False):
     ticket: int
     """``_HOLDS`` for a holder."""
-    party: Party
+    holder: str
+    kept_by: list[_Stuck]
     slots: int
     alone: bool
     """Whether a party before it has the lock, or wants it, exclusively."""
@@ -263,18 +311,20 @@ STEP_MAX: Final = 4 * LOOKED_AT_MAX
 """Most waiters examined for one step; the chain ends if no blocker is found among them."""
 
 
-def chain(graph: WaitGraph, party: Party) -> tuple[Link, ...]:
+def chain(graph: WaitGraph, party: Party, lock: str) -> tuple[Link, ...]:
     """Return the chain from the first blocked wait of ``party`` to its blocker, and on from there.
 
-    If the chain closes a cycle, it ends with the link that does.
+    If the party holds ``lock``, the waits inside that hold count as its own. If the chain closes a
+    cycle, it ends with the link that does.
     """
     links: list[Link] = []
     seen = {party}
     while len(links) < CHAIN_MAX:
-        step = _first_blocker(graph, party)
+        step = _first_blocker(graph, party, lock)
         if step is None:
             break
         party, link = step
+        lock = link.lock
         links.append(link)
         if party in seen:
             break
@@ -290,7 +340,8 @@ def in_the_way(graph: WaitGraph, waiter: Waiter, lock: str) -> Iterator[tuple[Pa
     """
     holders, most = graph.holders(lock), graph.most(lock)
     queue = islice(graph.waiters.queue(lock).values(), LOOKED_AT_MAX)
-    ahead = list(takewhile(lambda other: other.ticket != waiter.ticket, queue))
+    earlier = takewhile(lambda other: other.ticket != waiter.ticket, queue)
+    ahead = [other for other in earlier if not other.turn_at or other.wants(lock)]
     before = len(holders) + len(ahead)
     # An exclusive holder is the only one.
     alone = bool(holders) and holders[0].slots == EXCLUSIVE
@@ -306,13 +357,21 @@ def in_the_way(graph: WaitGraph, waiter: Waiter, lock: str) -> Iterator[tuple[Pa
             yield other.party, False
 
 
-def _first_blocker(graph: WaitGraph, party: Party) -> tuple[Party, Link] | None:
-    waits = graph.waiters.each_of_party(party)
-    wanted = ((waiter, lock) for waiter in waits for lock in waiter.locks)
+def _waits_keeping(graph: WaitGraph, party: Party, lock: str) -> Iterator[Waiter]:
+    """Yield the waits of ``party``, and those inside its hold of ``lock``."""
+    yield from graph.waiters.each_of_party(party)
+    for lease in graph.holders(lock):
+        if (lease.holder, lease.session) == party:
+            yield from graph.waiters.inside(lease)
+
+
+def _first_blocker(graph: WaitGraph, party: Party, at: str) -> tuple[Party, Link] | None:
+    waits = _waits_keeping(graph, party, at)
+    wanted = ((waiter, lock) for waiter in waits for lock in waiter.locks if waiter.wants(lock))
     looked_at = 0
     for waiter, lock in islice(wanted, LOOKED_AT_MAX):
         for blocker, holds in in_the_way(graph, waiter, lock):
-            return blocker, link_of(waiter.holder, lock, blocker[0], holds=holds)
+            return blocker, link_of(party[0], lock, blocker[0], holds=holds)
         looked_at += min(LOOKED_AT_MAX, len(graph.waiters.queue(lock)))
         if looked_at >= STEP_MAX:
             return None

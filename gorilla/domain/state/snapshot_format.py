@@ -8,7 +8,7 @@ A snapshot is a sequence of frames, each a 4-byte big-endian length and a msgpac
    outcomes (by origin, in the order given), waiters (by ticket), sessions (by number), idempotency
    keys (oldest first), policies (by prefix), pauses between grants (by lock), the latest events,
    access tokens (by name), pending changes of gaps (oldest first), their gaps (by change and lock),
-   policies that forbid reuse (by prefix),
+   policies with rules of level 3 (by prefix), lock delays (by lock),
    checkpoints (by lock), runs for labels (by lock), the work of present holds;
 3. the trailer: a hash over everything before it.
 
@@ -33,14 +33,14 @@ from msgspec.structs import astuple, force_setattr
 
 from gorilla.domain.access import AccessToken
 from gorilla.domain.codec import FormatError, UnknownVersionError
-from gorilla.domain.commands import NoReusePolicy, Policy
+from gorilla.domain.commands import Policy, PolicyV3
 from gorilla.domain.events import Event, GapLifted, ReleaseAsked
 from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.state.idempotency_keys import KeyRecord
 from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.origins import Origin
 from gorilla.domain.state.results import Checkpoint, Runs, Work
-from gorilla.domain.state.timers import GapChange, GapEnds
+from gorilla.domain.state.timers import GapChange, GapEnds, LockDelay
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import Record
 
@@ -48,6 +48,8 @@ SNAPSHOT_VERSION: Final = 3
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
 _THIRD_FORMAT_LEVEL: Final = 3
+_WAITER_FIELDS: Final = 17
+"""Number of fields that a waiter has below that level."""
 _MAGIC: Final = "gorilla-table"
 _CHUNK_BYTES: Final = 256 * 1024
 _STEP_ITEMS: Final = 1_000
@@ -115,7 +117,8 @@ _waiters_decoder: Final = msgspec.msgpack.Decoder(list[Waiter])
 _sessions_decoder: Final = msgspec.msgpack.Decoder(list[Session])
 _keys_decoder: Final = msgspec.msgpack.Decoder(list[KeyRecord])
 _policies_decoder: Final = msgspec.msgpack.Decoder(list[Policy])
-_no_reuse_decoder: Final = msgspec.msgpack.Decoder(list[NoReusePolicy])
+_policies_v3_decoder: Final = msgspec.msgpack.Decoder(list[PolicyV3])
+_delays_decoder: Final = msgspec.msgpack.Decoder(list[LockDelay])
 _cooling_decoder: Final = msgspec.msgpack.Decoder(list[_CoolingItem])
 _events_decoder: Final = msgspec.msgpack.Decoder(list[Event])
 _access_decoder: Final = msgspec.msgpack.Decoder(list[AccessToken])
@@ -146,6 +149,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     """The access tokens in order of their names."""
     gap_changes: list[tuple[GapChange, GapEnds]] = []
     """Changes of policies, each with further gaps that have yet to follow it and all later ones."""
+    delays: Collection[LockDelay] = ()
     checkpoints: Collection[Checkpoint] = ()
     runs: Collection[Runs] = ()
     work: list[Work] = []
@@ -181,7 +185,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         return running.hexdigest()
 
     def _header(self) -> bytes:
-        no_reuse = sum(not policy.reuse for policy in self.policies)
+        policies_v3 = sum(isinstance(policy, PolicyV3) for policy in self.policies)
         counts: tuple[int, ...] = (
             len(self.records),
             len(self.fencing_tokens),
@@ -190,7 +194,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             len(self.waiters),
             len(self.sessions),
             len(self.keys),
-            len(self.policies) - no_reuse,
+            len(self.policies) - policies_v3,
             len(self.cooling),
             len(self.events),
         )
@@ -198,7 +202,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         added: dict[int, tuple[int, ...]] = {
             1: (),
             2: (len(self.access),),
-            3: (len(self.access), len(self.gap_changes), no_reuse, *results),
+            3: (len(self.access), len(self.gap_changes), policies_v3, len(self.delays), *results),
         }
         version = self.format_version
         return _encoder.encode((_MAGIC, version, self.marks, counts + added[version]))
@@ -211,17 +215,18 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             for name, origin in self.origins
         )
         yield _packed(item for _, origin in self.origins for item in origin.outcomes.items())
-        yield _packed(self.waiters)
+        is_third = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
+        yield _packed(one if is_third else astuple(one)[:_WAITER_FIELDS] for one in self.waiters)
         yield _packed(self.sessions)
         yield _packed(self.keys)
-        yield _packed(policy for policy in self.policies if policy.reuse)
+        yield _packed(policy for policy in self.policies if not isinstance(policy, PolicyV3))
         yield _packed_in_order(self.cooling)
         yield _packed(map(_readable, self.events))
-        has_former = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
-        yield _packed(self.access if has_former else (astuple(one)[:-1] for one in self.access))
+        yield _packed(self.access if is_third else (astuple(one)[:-1] for one in self.access))
         yield _packed((change, len(gaps)) for change, gaps in self.gap_changes)
         yield from (_packed_in_order(gaps) for _, gaps in self.gap_changes)
-        yield _packed(policy for policy in self.policies if not policy.reuse)
+        yield _packed(policy for policy in self.policies if isinstance(policy, PolicyV3))
+        yield _packed_in_order(self.delays)
         yield _packed(self.checkpoints)
         yield _packed(self.runs)
         yield _packed(self.work)
@@ -262,9 +267,9 @@ def _packed(items: Iterable[object]) -> Iterator[bytes | None]:
         yield _array(room)
 
 
-def _packed_in_order(gaps: GapEnds) -> Iterator[bytes | None]:
-    """Do as :func:`_packed` with the gaps sorted by lock; sorting them at once would be a pause."""
-    rest, runs = iter(gaps), []
+def _packed_in_order(items: GapEnds | Collection[LockDelay]) -> Iterator[bytes | None]:
+    """Do as :func:`_packed` with items sorted by lock; sorting them at once would be a pause."""
+    rest, runs = iter(items), []
     while run := sorted(islice(rest, _STEP_ITEMS)):
         runs.append(run)
         yield None
@@ -309,7 +314,8 @@ class _Reader:
             (change, self._section(_cooling_decoder, count))
             for change, count in self._section(_gap_changes_decoder, next(counts))
         ]
-        no_reuse = self._section(_no_reuse_decoder, next(counts))
+        policies_v3 = self._section(_policies_v3_decoder, next(counts))
+        delays = self._section(_delays_decoder, next(counts))
         checkpoints = self._section(_checkpoints_decoder, next(counts))
         runs = self._section(_runs_decoder, next(counts))
         work = self._section(_work_decoder, next(counts))
@@ -327,11 +333,12 @@ class _Reader:
             waiters=waiters,
             sessions=sessions,
             keys=keys,
-            policies=sorted([*policies, *no_reuse], key=lambda policy: policy.prefix),
+            policies=sorted([*policies, *policies_v3], key=lambda policy: policy.prefix),
             cooling=cooling,
             events=[_as_it_was(event) for event in events],
             access=access,
             gap_changes=gap_changes,
+            delays=delays,
             checkpoints=checkpoints,
             runs=runs,
             work=work,

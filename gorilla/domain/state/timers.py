@@ -1,4 +1,4 @@
-"""The deadlines of everything but leases: waits, claims, sessions, gaps between grants."""
+"""The deadlines of everything but leases: waits, claims, sessions, gaps, lock delays."""
 
 from collections.abc import Collection, Iterable
 from heapq import heapify, heappop, heappush
@@ -10,7 +10,7 @@ WAIT: Final = 0
 SESSION: Final = 1
 
 Key = TypeVar("Key", tuple[int, int], str)
-"""One of the kinds above with the number of the item; for a gap, its lock."""
+"""One of the kinds above with the number of the item; for a gap or a delay, its lock."""
 
 _SLACK: Final = 64
 """Stale entries that the heap may always have without a rebuild."""
@@ -151,3 +151,39 @@ class RunningGaps:
 
     def copy_aside(self) -> list[tuple[GapChange, GapEnds]]:
         return [(change, gaps.due_ms.copy().items()) for change, gaps in self.aside]
+
+
+LockDelay = tuple[str, int, str]
+"""A lock, the cluster time at which its delay ends, and the owner that lost it."""
+
+
+class LockDelays:
+    """The delays after lost holds, by lock. Unlike a gap, a delay does not follow its policy.
+
+    Attributes:
+        ends: Their ends; for reading only.
+
+    """
+
+    def __init__(self, delays: Collection[LockDelay]) -> None:
+        self._delays = {delay[0]: delay for delay in delays}
+        self.ends = Timers((lock, until_ms) for lock, until_ms, _ in delays)
+
+    def __len__(self) -> int:
+        return len(self._delays)
+
+    def get(self, lock: str) -> LockDelay | None:
+        return self._delays.get(lock)
+
+    def begin(self, lock: str, until_ms: int, owner: str) -> None:
+        """Begin a delay, unless the lock has one that lasts longer."""
+        if until_ms > self.ends.due_ms.get(lock, 0):
+            self._delays[lock] = (lock, until_ms, owner)
+            self.ends.set(lock, until_ms)
+
+    def discard(self, lock: str) -> bool:
+        self.ends.discard(lock)
+        return self._delays.pop(lock, None) is not None
+
+    def copy_delays(self) -> Collection[LockDelay]:
+        return self._delays.copy().values()

@@ -3,9 +3,10 @@
 Its nodes are owners. There is an edge from each waiter to the one right before it in a queue, and
 from the first waiter to each holder. So there is a path from every waiter to everybody that it
 waits for. If no path leads back to it, there is no deadlock. If one does on which nobody can share,
-there is one. Only the cases in between, among sharers and counted holders, need the search of
-``deadlocks``. Owners are few even when waits are many, and each queue is walked once for an entry,
-not once for a wait.
+there is one. Only the cases in between need the search of ``deadlocks``: those with sharers,
+counted holders, waits for any one of several locks, or waits inside a hold, which count as its
+holders. Owners are few even when waits are many, and each queue is walked once for an entry, not
+once for a wait.
 
 An edge stays when somebody leaves a queue, as others may be connected only by it. So some paths may
 be outdated, but none is missing. The graph does not outlive its entry: it costs the same on every
@@ -47,7 +48,7 @@ def _near_link(graph: WaitGraph, party: Party, other: Party) -> Link | None:
 def _places(graph: WaitGraph, party: Party) -> Iterator[tuple[Party, bool, str, bool]]:
     """Yield each party before ``party``, whether they can't share, the lock, and if it is held."""
     for waiter in islice(graph.waiters.latest_of_party(party), WAITS):
-        for lock in waiter.locks:
+        for lock in () if waiter.is_any else waiter.locks:
             for lease in graph.holders(lock):
                 yield (
                     (lease.holder, lease.session),
@@ -58,7 +59,8 @@ def _places(graph: WaitGraph, party: Party) -> Iterator[tuple[Party, bool, str, 
             for ahead in graph.waiters.queue(lock).values():
                 if ahead.ticket == waiter.ticket:
                     break
-                yield ahead.party, EXCLUSIVE in {waiter.slots, ahead.slots}, lock, False
+                is_alone = EXCLUSIVE in {waiter.slots, ahead.slots} and not ahead.is_any
+                yield ahead.party, is_alone, lock, False
 
 
 Edge = tuple[Party, str]
@@ -90,9 +92,10 @@ class WaitForGraph:
         self._graph = graph
         self._wait_steps_max = wait_steps_max
         self._is_free = is_free
-        self._forget()
+        self.forget()
 
-    def _forget(self) -> None:
+    def forget(self) -> None:
+        """Drop all edges; they are found again when they are needed."""
         self._edges: dict[Party, dict[Party, str]] = {}
         self._walked: set[str] = set()
         """Locks whose queues are in the graph."""
@@ -109,8 +112,7 @@ class WaitForGraph:
         if self._graph.waiters.queue(lock):
             yield self._graph.waiters.last(lock).party
         else:
-            for lease in self._graph.holders(lock):
-                yield (lease.holder, lease.session)
+            yield from self._graph.keepers(lock)
 
     def way_round(self, waiter: Waiter, before: Sequence[Edge]) -> tuple[Link, ...] | None:
         """Return a cycle that ``waiter`` would close, or None.
@@ -121,7 +123,11 @@ class WaitForGraph:
             SearchTooLargeError: The entry has no steps left.
 
         """
-        if len(before) == 1 and before[0][0] != waiter.party:
+        if (
+            len(before) == 1
+            and before[0][0] != waiter.party
+            and self._is_sure(waiter, before[0][1])
+        ):
             if self._changes_nothing(waiter, *before[0]):
                 return None
             circle = self._circle_of_two(waiter, *before[0])
@@ -137,8 +143,13 @@ class WaitForGraph:
             if links is not None:
                 return links
             # The path contains a party that has left since.
-            self._forget()
+            self.forget()
         return ()
+
+    def _is_sure(self, waiter: Waiter, lock: str) -> bool:
+        """Whether neither ``waiter`` nor the last in the queue of ``lock`` may take another one."""
+        waiters = self._graph.waiters
+        return not (waiter.is_any or (waiters.queue(lock) and waiters.last(lock).is_any))
 
     def _changes_nothing(self, waiter: Waiter, other: Party, lock: str) -> bool:
         """Whether ``waiter`` already waits for ``other``, who is right before it.
@@ -203,7 +214,7 @@ class WaitForGraph:
         if lock in self._walked:
             return
         queue = self._graph.waiters.queue(lock).values()
-        before = [(lease.holder, lease.session) for lease in self._graph.holders(lock)]
+        before = list(self._graph.keepers(lock))
         self._steps.take(len(before) + len(queue))
         self._walked.add(lock)
         for waiter in queue:
@@ -250,7 +261,7 @@ class WaitForGraph:
         return way[::-1]
 
     def _links(self, waiter: Waiter, way: Sequence[Edge]) -> tuple[Link, ...] | None:
-        """Return the links of a path: empty if somebody on it may share, None if it is outdated."""
+        """Return the links of a path: empty if it proves nothing, None if it is outdated."""
         # A party behind another one at a lock is also behind all that are before that one there.
         way = [edge for n, edge in enumerate(way) if not n or edge[1] != way[n - 1][1]]
         links = []
@@ -266,7 +277,8 @@ class WaitForGraph:
                 return None
             if isinstance(ahead, Waiter) and ahead.ticket > waits.ticket:
                 return None
-            if EXCLUSIVE not in {waits.slots, ahead.slots}:
+            has_choice = waits.is_any or (isinstance(ahead, Waiter) and ahead.is_any)
+            if has_choice or EXCLUSIVE not in {waits.slots, ahead.slots}:
                 return ()
             links.append(link_of(party[0], lock, other[0], lease is not None))
         return tuple(links)

@@ -3,6 +3,9 @@
 A wait for several locks is in each of their queues under one ticket, and all queues are in order of
 tickets. So the oldest wait is first in each of its queues, and waits for several locks never block
 each other for good.
+
+So is a wait for any one of several locks. Its turn reserves only one of them: in the other queues
+it then keeps its place, but blocks nobody (docs/adr/0028-any-free-lock-and-outer-holds.md).
 """
 
 from bisect import bisect_left
@@ -82,7 +85,7 @@ class Waiter(Record, frozen=True):
     metadata: bytes
     reason: str
     is_group: bool
-    """Whether it came from :class:`AcquireAll` (which may name just one lock)."""
+    """Whether it asks for a group (which may be of just one lock); otherwise for any one lock."""
     since_ms: int
     since_wall_ms: int
     until_ms: int
@@ -92,6 +95,20 @@ class Waiter(Record, frozen=True):
     key: str = ""
     """The idempotency key of the request; empty: none."""
     fingerprint: bytes = b""
+    # The fields from here on are of cluster version 3.
+    turn_at: str = ""
+    """The lock that its turn reserves, if it takes any one of several."""
+    outer: tuple[tuple[str, int], ...] = ()
+    """Lock and fencing token of the holds around it, which can't end before it does."""
+
+    @property
+    def is_any(self) -> bool:
+        """Whether it takes any one of several locks."""
+        return not self.is_group and len(self.locks) > 1
+
+    def wants(self, lock: str) -> bool:
+        """Return whether it counts in the queue of ``lock``: not during a turn at another one."""
+        return not self.turn_at or self.turn_at == lock
 
     @property
     def party(self) -> Party:
@@ -108,7 +125,7 @@ _NO_QUEUE: Final[Mapping[int, Waiter]] = MappingProxyType({})
 
 
 class Waiters:
-    """All waiters by ticket, with indexes by lock, party, session and origin."""
+    """All waiters by ticket, with indexes by lock, party, session, origin and outer hold."""
 
     def __init__(self, waiters: Iterable[Waiter] = ()) -> None:
         """Take waiters in order of their tickets."""
@@ -118,6 +135,7 @@ class Waiters:
         self._of_party: dict[Party, dict[int, None]] = {}
         self._of_session: dict[int, dict[int, None]] = {}
         self._of_origin: dict[str, dict[int, None]] = {}
+        self._inside: dict[int, dict[int, None]] = {}
         self._places: dict[str, QueuePlaces] = {}
         """Indexes of long queues in which a place was asked for."""
         self._ahead: dict[Party, int] = {}
@@ -171,6 +189,10 @@ class Waiters:
         tickets = sorted(self._of_origin.get(origin, ()))[:most]
         return [self._waiters[ticket] for ticket in tickets]
 
+    def inside(self, lease: Lease) -> list[Waiter]:
+        """Return the waits that ``lease`` is around, in order of tickets."""
+        return [self._waiters[ticket] for ticket in self._inside.get(lease.fencing_token, ())]
+
     def origins(self) -> list[str]:
         """Return the node processes with waiting callers, in order of their names.
 
@@ -193,14 +215,19 @@ class Waiters:
         if waiter.session:
             self._of_session.setdefault(waiter.session, {})[ticket] = None
         self._of_origin.setdefault(waiter.origin, {})[ticket] = None
+        for _, token in waiter.outer:
+            self._inside.setdefault(token, {})[ticket] = None
 
     def replace(self, waiter: Waiter) -> None:
-        """Replace the waiter that has the same ticket, party and locks."""
+        """Replace the waiter that has the same ticket, party and locks; no outer hold is new."""
         ticket = waiter.ticket
         old = self._waiters[ticket]
         self._waiters[ticket] = waiter
         for lock in waiter.locks:
             self.queues[lock][ticket] = waiter
+        for hold in old.outer:
+            if hold not in waiter.outer:
+                _take_out(self._inside, hold[1], ticket)
         if waiter.origin != old.origin:
             _take_out(self._of_origin, old.origin, ticket)
             self._of_origin.setdefault(waiter.origin, {})[ticket] = None
@@ -224,6 +251,8 @@ class Waiters:
         if waiter.session:
             _take_out(self._of_session, waiter.session, ticket)
         _take_out(self._of_origin, waiter.origin, ticket)
+        for _, token in waiter.outer:
+            _take_out(self._inside, token, ticket)
 
     def is_ahead(self, party: Party) -> bool:
         """Return whether anybody is behind ``party`` in any queue."""
@@ -248,6 +277,11 @@ class Waiters:
         if len(queue) > COUNTED_MAX:
             return 1 + self._places_in(lock).ahead(ticket)
         return 1 + sum(1 for each in queue if each < ticket)
+
+    def place(self, ticket: int, locks: Iterable[str], *, is_group: bool) -> int:
+        """Return the position that counts: for a group its last, and for any one lock its first."""
+        positions = [self.position(lock, ticket) for lock in locks]
+        return max(positions) if is_group else min(positions)
 
     def first_of(self, lock: str, holder: str) -> Waiter | None:
         """Return the first wait of an owner in the queue of ``lock``, in any session."""
@@ -294,12 +328,14 @@ def is_blocked(slots: int, before: int, most: int, *, before_alone: bool) -> boo
 
 
 def first_in_line(
-    holders: tuple[Lease, ...], queue: Mapping[int, Waiter], most: int
+    lock: str, holders: tuple[Lease, ...], queue: Mapping[int, Waiter], most: int
 ) -> Iterator[Waiter]:
     """Yield the waiters of a lock that no holder and no earlier waiter blocks."""
     before = len(holders)
     alone = bool(holders) and holders[0].slots == EXCLUSIVE
     for waiter in queue.values():
+        if waiter.turn_at and not waiter.wants(lock):
+            continue
         if not is_blocked(waiter.slots, before, most, before_alone=alone):
             yield waiter
         before += 1

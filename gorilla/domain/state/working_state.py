@@ -16,7 +16,7 @@ from gorilla.domain import limits
 from gorilla.domain.access import AccessTokens
 from gorilla.domain.commands import Command, Policy
 from gorilla.domain.events import Event, Expired, Forced, LeftEvent, ReleasedEvent, WaitEndReason
-from gorilla.domain.holders import SEPARATOR, identity_of
+from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.limits import Bounds
 from gorilla.domain.outcomes import Full, Lease, Recovering, Run, RunEnd, Session, TimedOut, Turn
@@ -28,7 +28,7 @@ from gorilla.domain.state.policies import Policies
 from gorilla.domain.state.results import Results
 from gorilla.domain.state.sessions import Sessions
 from gorilla.domain.state.snapshot_format import FrozenTable
-from gorilla.domain.state.timers import RunningGaps, Timers
+from gorilla.domain.state.timers import LockDelays, RunningGaps, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
 from gorilla.domain.state.waiters import Party, Waiter, Waiters, first_in_line
 from gorilla.domain.versions import KEY_EXPIRY_LEVEL
@@ -97,6 +97,7 @@ class WorkingState:
         self.keys = KeyMemory(bounds, frozen.keys)
         self.keys.is_portioned = self.cluster_version >= KEY_EXPIRY_LEVEL
         self.gaps = RunningGaps(frozen.cooling, frozen.gap_changes)
+        self.delays = LockDelays(frozen.delays)
         self.timers = Timers[tuple[int, int]]()
         self.groups: dict[str, dict[int, str]] = {}
         """For each group's secret: its locks by fencing token."""
@@ -147,9 +148,25 @@ class WorkingState:
         return self.policies.of(lock).holders_max or self.bounds.slots
 
     def is_cooling(self, lock: str) -> bool:
-        """Return whether ``lock`` is within the gap before its next grant."""
+        """Return whether ``lock`` is within the gap or the delay before its next grant."""
         gaps = self.gaps
-        return bool(gaps.current.due_ms or gaps.aside) and gaps.until_ms(lock) > self.now_ms
+        if gaps.current.due_ms or gaps.aside or self.delays.ends.due_ms:
+            return self.cooling_until_ms(lock) > self.now_ms
+        return False
+
+    def cooling_until_ms(self, lock: str) -> int:
+        """Return the cluster time by which the gap and the delay of ``lock`` end; 0: none."""
+        return max(self.gaps.until_ms(lock), self.delays.ends.due_ms.get(lock, 0))
+
+    def end_delay(self, lock: str) -> None:
+        if self.delays.discard(lock):
+            self.touch(lock)
+
+    def _delay_after(self, lost: Lease) -> None:
+        """Begin the delay that the policy sets: the holder may still be at work."""
+        delay_ms = self.policies.of(lost.lock).lock_delay_ms
+        if delay_ms:
+            self.delays.begin(lost.lock, self.now_ms + delay_ms, owner_of(lost.holder))
 
     def cool(self, lock: str, until_ms: int) -> None:
         """Block new grants of ``lock`` until ``until_ms``; if that has passed, end its gap."""
@@ -347,29 +364,37 @@ class WorkingState:
         holders, queue = self.records.holders(lock), self.waiters.queue(lock)
         ready = [
             waiter
-            for waiter in first_in_line(holders, queue, self.holders_max(lock))
-            if not waiter.claim_by_ms and self.is_next(waiter, known=lock)
+            for waiter in first_in_line(lock, holders, queue, self.holders_max(lock))
+            if not waiter.claim_by_ms and (not waiter.is_group or self.is_next(waiter, known=lock))
         ]
         for waiter in ready:
             self.give_turn(waiter)
 
     def is_next(self, waiter: Waiter, known: str | None = None) -> bool:
-        """Return whether ``waiter`` can have all of its locks now; ``known`` is one that it can."""
-        for lock in waiter.locks:
-            if lock == known:
-                continue
-            if self.is_cooling(lock):
-                return False
-            line = first_in_line(
-                self.records.holders(lock), self.waiters.queue(lock), self.holders_max(lock)
-            )
-            if all(first.ticket != waiter.ticket for first in line):
+        """Return whether ``waiter`` can have its locks now; ``known`` is one that it can."""
+        for lock in (waiter.turn_at,) if waiter.turn_at else waiter.locks:
+            if lock != known and not self._is_next_at(waiter, lock):
                 return False
         return True
 
+    def _is_next_at(self, waiter: Waiter, lock: str) -> bool:
+        if self.is_cooling(lock):
+            return False
+        holders, queue = self.records.holders(lock), self.waiters.queue(lock)
+        for first in first_in_line(lock, holders, queue, self.holders_max(lock)):
+            if first.ticket == waiter.ticket:
+                return True
+        return False
+
     def give_turn(self, waiter: Waiter) -> None:
         """Reserve the locks of ``waiter`` until they are claimed, and tell its node."""
-        self.update(replace(waiter, claim_by_ms=self.now_ms + self.bounds.claim_ms))
+        turn_at = ""
+        if waiter.is_any:
+            turn_at = next(lock for lock in waiter.locks if self._is_next_at(waiter, lock))
+            # Those behind it need not wait for its claim to get the other locks.
+            self.touched.update(dict.fromkeys(waiter.locks))
+        claim_by_ms = self.now_ms + self.bounds.claim_ms
+        self.update(replace(waiter, claim_by_ms=claim_by_ms, turn_at=turn_at))
         self.turns.append(Turn(waiter.origin, waiter.ticket, waiter.secret, None))
 
     def _contend(self, lease: Lease, by: int) -> None:
@@ -418,6 +443,8 @@ class WorkingState:
 
     def record_end(self, lease: Lease, *, expired: bool, session: int = 0) -> None:
         """Record the end of ``lease``: it expired, or was released."""
+        if expired:
+            self._delay_after(lease)
         if lease.lock in self.results.work:
             self.end_work(lease, RunEnd.LOST if expired else RunEnd.UNKNOWN)
         self.event_counter += 1
@@ -437,6 +464,7 @@ class WorkingState:
     def record_forced(self, lease: Lease, reason: str, by: str) -> None:
         self.end_work(lease, RunEnd.LOST)
         fields = (*self.number(lease.lock, lease.holder), lease.fencing_token)
+        self._delay_after(lease)
         self.record(Forced(*fields, self.now_ms - lease.granted_ms, reason, by))
 
     def take_events(self) -> list[Event]:

@@ -313,6 +313,10 @@ class Caller:
             return identity
         return f"{by if len(by) <= room else by[: room - 1] + '…'} ({identity})"
 
+    def may(self, right: Right, lock: str) -> bool:
+        """Return whether it has a right, or rights are not enforced; this records nothing."""
+        return not self._is_enforced or self.identity.permissions.may(right, lock)
+
     def require(self, right: Right, lock: str | None = None, owner: str | None = None) -> None:
         """Check a right.
 

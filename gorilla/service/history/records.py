@@ -328,7 +328,9 @@ def fold(events: Sequence[Event]) -> HistoryChanges:
             case ReleasedEvent() | Expired() | Forced():
                 _end(_earlier_hold(holds, event, max(0, event.wall_ms - event.held_ms)), event)
             case LeftEvent():
-                waits.append(_wait_end(event))
+                # A wait that got another lock has its record in that hold.
+                if event.why is not WaitEndReason.GOT_ANOTHER:
+                    waits.append(_wait_end(event))
             case GapLifted():
                 holds[event.fencing_token] = _lifted(event)
             case CheckpointSaved():

@@ -133,7 +133,7 @@ class LockReader:
         lock = stored_name(table, lock)
         holders, queue = table.holders(lock), table.waiters.queue(lock)
         waiters = [
-            WaiterView(waiter, n, table.has_turn(waiter))
+            WaiterView(waiter, n, table.has_turn(waiter, lock))
             for n, waiter in enumerate(queue.values(), start=1)
         ]
         first = holders[0] if holders else next(iter(queue.values()), None)
@@ -308,7 +308,8 @@ class HoldTimes:
 
         Each wait ahead counts as the median of the latest holds. The rest of a present hold is
         estimated by the median of those holds that lasted longer than it has until now. With
-        several slots, that many waits pass at a time. A holder may always take longer.
+        several slots, that many waits pass at a time, and so they do with a choice of locks. A
+        holder may always take longer.
         """
         if found.ready:
             return 0
@@ -325,7 +326,10 @@ class HoldTimes:
                 return None
             left.append(min(holder.remaining_ms, median(longer) - holder.held_ms))
         wait_ms = (min(left) if slots > 1 else max(left)) if left else 0
-        return round(max(wait_ms + typical_ms * found.ahead / slots, found.cooling_ms))
+        queue_ms = typical_ms * found.ahead / slots / found.choices
+        if found.position and found.choices > 1:
+            return round(wait_ms / found.choices + queue_ms)
+        return round(max(wait_ms + queue_ms, found.cooling_ms))
 
 
 def _wall_offset_ms(lease: Lease) -> int:

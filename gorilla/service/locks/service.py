@@ -14,6 +14,8 @@ from gorilla.domain import limits
 from gorilla.domain.commands import (
     Acquire,
     AcquireAll,
+    AcquireCommand,
+    AcquireV3,
     Ending,
     Finish,
     Release,
@@ -22,6 +24,8 @@ from gorilla.domain.commands import (
     Renew,
     RenewAll,
     SaveCheckpoint,
+    is_for_group,
+    locks_in,
 )
 from gorilla.domain.holders import INSTANCE_CHARS, with_instance
 from gorilla.domain.outcomes import (
@@ -29,7 +33,7 @@ from gorilla.domain.outcomes import (
     Outcome,
     SessionNotFound,
 )
-from gorilla.domain.versions import REPAIR_LEVEL, RESULTS_LEVEL, REUSE_LEVEL
+from gorilla.domain.versions import CHOICE_LEVEL, REPAIR_LEVEL, RESULTS_LEVEL, REUSE_LEVEL
 from gorilla.service.access.rights import holder_for
 from gorilla.service.errors import NotServedError, UpgradeUnfinishedError
 from gorilla.service.locks.names import (
@@ -37,7 +41,6 @@ from gorilla.service.locks.names import (
     granted_as,
     proved_as,
     release_of_passing,
-    renamed,
     stored_name,
     ways_to,
 )
@@ -137,6 +140,8 @@ class LockService(LockReader):
         keep_ms: int = 0,
         session: str = "",
         reason: str = "",
+        is_any: bool = False,
+        outer: tuple[tuple[str, int, int], ...] = (),
         key: Key | None = None,
         hung_up: asyncio.Future[None] | None = None,
         is_gone: IsGone | None = None,
@@ -157,6 +162,9 @@ class LockService(LockReader):
             keep_ms: Time for which its place is kept after the wait, for the owner's next request.
             session: Id of the session that the lease belongs to.
             reason: Shown to others who wait for the lock.
+            is_any: Whether any one of the named locks is granted (``Granted``), and not the group.
+            outer: The holds around the caller (see ``AcquireV3.outer``); they are ignored below
+                the cluster version that knows them.
             key: The idempotency key, if there is one.
             hung_up: Done when the caller has hung up; the request then leaves the queue at once.
             is_gone: Tells whether the caller has hung up; then nothing is done, if still possible.
@@ -164,6 +172,7 @@ class LockService(LockReader):
         Raises:
             NotServedError: Nothing was done, and nothing will be.
             OutcomeUnknownError: It may have been granted. The same holder can safely ask again.
+            UpgradeUnfinishedError: The cluster version has no requests for any one lock.
 
         """
         terms = (
@@ -178,7 +187,14 @@ class LockService(LockReader):
         )
         if session and not may_be_secret(session):
             return SessionNotFound()
-        command = Acquire(lock, *terms) if isinstance(lock, str) else AcquireAll(lock, *terms)
+        if is_any:
+            await self._require(CHOICE_LEVEL)
+        command: AcquireCommand
+        if is_any or (outer and self.replica.table.cluster_version >= CHOICE_LEVEL):
+            locks = (lock,) if isinstance(lock, str) else lock
+            command = AcquireV3(locks, *terms, not (is_any or isinstance(lock, str)), outer)
+        else:
+            command = Acquire(lock, *terms) if isinstance(lock, str) else AcquireAll(lock, *terms)
         names = lock if isinstance(lock, str) else "".join(lock)
         acquire = self._acquire if names.isascii() else self._acquire_by_every_spelling
         return await acquire(command, keep_ms, key, hung_up, is_gone)
@@ -190,7 +206,7 @@ class LockService(LockReader):
 
     async def _acquire(
         self,
-        command: Acquire | AcquireAll,
+        command: AcquireCommand,
         keep_ms: int,
         key: Key | None,
         hung_up: asyncio.Future[None] | None,
@@ -203,7 +219,7 @@ class LockService(LockReader):
 
     async def _acquire_by_every_spelling(
         self,
-        command: Acquire | AcquireAll,
+        command: AcquireCommand,
         keep_ms: int,
         key: Key | None,
         hung_up: asyncio.Future[None] | None,
@@ -216,11 +232,14 @@ class LockService(LockReader):
         is taken under its present name. So nobody gets a new lease under another spelling, and one
         that this node sees free stays free.
         """
-        locks = command.locks if isinstance(command, AcquireAll) else (command.lock,)
-        *others, granted = ways_to(self.replica.table, locks)
+        table, locks = self.replica.table, locks_in(command)
+        if not is_for_group(command):
+            # A passing lease of one would not show that the others are free under every spelling.
+            locks = tuple(lock for lock in locks if not ways_to(table, (lock,))[1:]) or locks[:1]
+        *others, granted = ways_to(table, locks)
         ends_s = self._loop.time() + command.wait_ms / 1_000
         for names in others:
-            passing = renamed(command, names, PASSING + self._make_secret())
+            passing = _renamed(command, names, PASSING + self._make_secret())
             outcome = await self._acquire(passing, keep_ms, None, hung_up, is_gone)
             release = release_of_passing(outcome)
             if release is None:
@@ -231,7 +250,7 @@ class LockService(LockReader):
             if command.wait_ms:
                 rest_ms = round((ends_s - self._loop.time()) * 1_000)
                 command = replace(command, wait_ms=max(rest_ms, keep_ms + 1))
-        command = renamed(command, granted, command.secret)
+        command = _renamed(command, granted, command.secret)
         return await self._acquire(command, keep_ms, key, hung_up, is_gone)
 
     async def release(
@@ -359,3 +378,10 @@ class LockService(LockReader):
     def _records_failures(self) -> bool:
         """Return whether the cluster can record failed work; until then, no policy needs that."""
         return self.replica.table.cluster_version >= REPAIR_LEVEL
+
+
+def _renamed(command: AcquireCommand, names: tuple[str, ...], secret: str) -> AcquireCommand:
+    """Return ``command`` for the same locks under other names, with another secret."""
+    if isinstance(command, Acquire):
+        return replace(command, lock=names[0], secret=secret)
+    return replace(command, locks=names, secret=secret)

@@ -23,9 +23,10 @@ class SessionWait(msgspec.Struct, frozen=True):
 
     locks: tuple[str, ...]
     position: int
-    """Place in the queue, from 1; with several locks the largest."""
+    """Place in the queue, from 1; see ``Waiters.place``."""
     since_wall_ms: int
     reason: str
+    is_any: bool = False
 
 
 class SessionView(msgspec.Struct, frozen=True):
@@ -148,5 +149,7 @@ class SessionService:
 
     def _wait(self, waiter: Waiter) -> SessionWait:
         waiters = self._replica.table.waiters
-        position = max(waiters.position(lock, waiter.ticket) for lock in waiter.locks)
-        return SessionWait(waiter.locks, position, waiter.since_wall_ms, waiter.reason)
+        position = waiters.place(waiter.ticket, waiter.locks, is_group=waiter.is_group)
+        return SessionWait(
+            waiter.locks, position, waiter.since_wall_ms, waiter.reason, waiter.is_any
+        )

@@ -19,13 +19,14 @@ from typing import Final
 import msgspec
 
 from gorilla.domain.commands import (
-    Acquire,
-    AcquireAll,
+    AcquireCommand,
     Claim,
     Command,
     Leave,
     Plain,
     TakeBack,
+    is_for_group,
+    locks_in,
 )
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Gone, Granted, GrantedAll, Outcome, Queued, Turn
@@ -50,7 +51,7 @@ class QueuePosition(msgspec.Struct, frozen=True):
     """The position in the queue at the end of a wait."""
 
     position: int
-    """Counted from 1; with several locks the largest."""
+    """Counted from 1; see ``Waiters.place``."""
     kept_ms: int = 0
     """Time for which the place is kept for the owner's next request; 0: it is given up."""
     kept_until_wall_ms: int = 0
@@ -86,6 +87,7 @@ class WaitingCall:
         "is_left",
         "is_over",
         "keep_ms",
+        "locks",
         "since_s",
         "ticket",
         "timer",
@@ -95,7 +97,7 @@ class WaitingCall:
 
     def __init__(
         self,
-        command: Acquire | AcquireAll,
+        command: AcquireCommand,
         future: "asyncio.Future[Outcome | WaitEnded]",
         now_s: float,
         *,
@@ -103,6 +105,8 @@ class WaitingCall:
         has_key: bool,
     ) -> None:
         self.command = command
+        self.locks = locks_in(command)
+        """The locks that it queues for, which may be fewer than it asked for."""
         self.future = future
         self.since_s = now_s
         self.asked_s = now_s
@@ -128,11 +132,6 @@ class WaitingCall:
         return self.command.secret
 
     @property
-    def locks(self) -> tuple[str, ...]:
-        command = self.command
-        return command.locks if isinstance(command, AcquireAll) else (command.lock,)
-
-    @property
     def ends_s(self) -> float:
         """Loop time (seconds) at which its caller's wait is over."""
         return self.since_s + self.wait_ms / 1_000
@@ -148,6 +147,7 @@ class WaitingCall:
         the place is kept are shorter, the latter at most half of the whole: otherwise the caller
         would be told at once that its wait is over.
         """
+        self.locks = waiter.locks
         passed_ms = ceil((now_s - self.since_s) * 1_000)
         self.waited_before_ms = max(0, cluster_ms - waiter.since_ms - passed_ms)
         whole_ms = waiter.until_ms - cluster_ms + passed_ms
@@ -184,7 +184,7 @@ class Waits:
 
     async def acquire(
         self,
-        command: Acquire | AcquireAll,
+        command: AcquireCommand,
         key: Key | None,
         hung_up: "asyncio.Future[None] | None",
         keep_ms: int = 0,
@@ -378,7 +378,7 @@ class Waits:
         elif isinstance(outcome, NotServedError):
             self._claim_again(call, outcome)
         elif isinstance(outcome, Gone):
-            # The turn ended before the claim arrived.
+            # The turn ended before the claim arrived, or a new policy refuses the reserved lock.
             self._end(call, WaitEndReason.UNCLAIMED)
         else:
             self._decide(call, outcome)
@@ -434,7 +434,7 @@ class Waits:
         if call.ticket is None:
             return None
         table, ticket = self._replica.table, call.ticket
-        position = max(table.waiters.position(lock, ticket) for lock in call.locks)
+        position = table.waiters.place(ticket, call.locks, is_group=is_for_group(call.command))
         if not kept_ms:
             return QueuePosition(position)
         until_ms = self._replica.now_ms() + kept_ms

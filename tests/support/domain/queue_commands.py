@@ -207,7 +207,7 @@ class Draw:
         if self.state.version > 1 and chance.random() < 1 / 2:
             policy = replace(policy, gap_ms=-policy.gap_ms)
         if self.state.version >= REUSE_LEVEL and self.rivals.random() < 1 / 2:
-            return c.SetNoReusePolicy(c.NoReusePolicy(*astuple(policy)))
+            return c.SetPolicyV3(c.PolicyV3(*astuple(policy), reuse=False))
         return c.SetPolicy(policy)
 
     def repair(self) -> c.Plain:

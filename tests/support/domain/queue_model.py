@@ -148,9 +148,7 @@ class Model(Rules):
 
     def once_more(self, asked: Wait, own: list[Hold]) -> Given:
         for hold in own:
-            if isinstance(self.policy(hold.lock), c.NoReusePolicy) and hold.holder == owner(
-                hold.holder
-            ):
+            if not self.policy(hold.lock).reuse and hold.holder == owner(hold.holder):
                 named = hold.lock if asked.is_group else ""
                 return answer("Held", hold.holder, hold.token, named, left=self.left(hold)), ()
         for hold in own:

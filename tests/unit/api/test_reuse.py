@@ -8,7 +8,7 @@ import pytest
 
 from gorilla.client.calls import Call
 from gorilla.domain.access import Right
-from gorilla.domain.commands import Acquire, NoReusePolicy, SetNoReusePolicy
+from gorilla.domain.commands import Acquire, PolicyV3, SetPolicyV3
 from gorilla.domain.outcomes import Granted, Held
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
@@ -169,7 +169,7 @@ async def test_a_policy_turns_reuse_off_whatever_a_request_says(kind):
 
 def test_the_table_keeps_such_a_policy_and_applies_it_for_a_node_that_lags():
     table = raised()
-    Caller(table).ask(1, SetNoReusePolicy(NoReusePolicy("db")))
+    Caller(table).ask(1, SetPolicyV3(PolicyV3("db", reuse=False)))
     caller = Caller(restored(reloaded(table), fencing_floor=0, hold_ms=0))
 
     outcomes = [caller.ask(2, Acquire("db", "job", 60_000, secret)) for secret in "ab"]

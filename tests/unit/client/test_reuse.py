@@ -6,7 +6,7 @@ import pytest
 
 from gorilla.client._async.calls import AsyncPlainCalls
 from gorilla.client.errors import AlreadyHeld, Deadlock, LockHeld
-from gorilla.domain.commands import NoReusePolicy, SetNoReusePolicy
+from gorilla.domain.commands import PolicyV3, SetPolicyV3
 from tests.support.client.memory import Fate, MemoryClient, MemoryIo, client, holders
 from tests.support.service.node import Node, on_virtual_time
 
@@ -24,7 +24,7 @@ async def without_reuse(one: MemoryClient, how: str) -> dict:
     """Return the options of a lock that is not reused, by its request or by a policy."""
     if how == "request":
         return {"owner": "job", "timeout": 30, "reuse": False}
-    await one.io.node.commands.submit(SetNoReusePolicy(NoReusePolicy("")), None)
+    await one.io.node.commands.submit(SetPolicyV3(PolicyV3("", reuse=False)), None)
     return {"owner": "job", "timeout": 30}
 
 

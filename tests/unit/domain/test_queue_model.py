@@ -45,7 +45,7 @@ SEEN = {
     **dict.fromkeys(["left: refused"], 4),
     **dict.fromkeys(["GapLifted", "asked: ForceOne"], 8),
     **dict.fromkeys(["asked: ReleaseFailed"], 100),
-    **dict.fromkeys(["asked: SetNoReusePolicy"], 30),
+    **dict.fromkeys(["asked: SetPolicyV3"], 30),
 }
 """How often each has to happen in two hundred runs at least; if less, little would be tested."""
 
