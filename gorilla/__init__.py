@@ -7,6 +7,9 @@ only what the interpreter has loaded anyway.
 
 import sys
 
+__version__ = "0.3.0.dev0"
+"""As in ``pyproject.toml``; asking the installed package takes longer than a whole lock."""
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec

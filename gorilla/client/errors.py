@@ -8,18 +8,24 @@
 Every error can be pickled, so it can pass through a pool of processes.
 """
 
+from __future__ import annotations
+
 from enum import StrEnum
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 from typing_extensions import override
 
+import gorilla.wire  # it loads the type of Refusal.problem for whoever reads that
 from gorilla.durations import duration
-from gorilla.wire.bodies import HolderBody, RunBody
-from gorilla.wire.cluster import CheckBody
-from gorilla.wire.lock_views import ExplanationBody, LinkBody
-from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody, ProblemBody
-from gorilla.wire.problems import FieldError
+
+if TYPE_CHECKING:
+    import gorilla.wire.problem_body
+    from gorilla.wire.bodies import HolderBody, RunBody
+    from gorilla.wire.cluster import CheckBody
+    from gorilla.wire.lock_views import ExplanationBody, LinkBody
+    from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody, ProblemBody
+    from gorilla.wire.problems import FieldError
 
 T = TypeVar("T")
 
@@ -41,7 +47,7 @@ class Refusal(msgspec.Struct, frozen=True, kw_only=True):
     detail: str
     request_id: str = ""
     retry_after_s: float | None = None
-    problem: ProblemBody | None = None
+    problem: gorilla.wire.problem_body.ProblemBody | None = None
     """The whole answer; None if it did not come from Gorilla, or came from a newer release."""
     lost: int = 0
     """How many earlier attempts got no answer."""

@@ -1,13 +1,15 @@
 """The calls of the API, one method each; nothing is extended or released automatically."""
 
-from collections.abc import AsyncIterator, Sequence
+# ruff: noqa: PLC0415  what a lock does not need is loaded when it is used
+
+from __future__ import annotations
+
 from functools import partial
-from types import TracebackType
-from typing import NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 
 from typing_extensions import Unpack, override
 
-from gorilla.client.calls import Call, cluster, groups, history, incidents, locks, overviews
+from gorilla.client.calls import Call, groups, locks
 from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.options import (
     AcquireOptions,
@@ -18,16 +20,9 @@ from gorilla.client.calls.options import (
     names_of,
     outcome_of,
 )
-from gorilla.client.core.events import EventWatch
 from gorilla.client.core.grant_warnings import warn_if_repeated
 from gorilla.client.core.pages import Cursor, each
-from gorilla.client.core.retry import Requester
 from gorilla.client.core.wait import acquire_in_slices
-from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
-from gorilla.wire.cluster import HealthBody, ReadyBody
-from gorilla.wire.events import StreamBody
-from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
-from gorilla.wire.incidents import IncidentsBody
 from gorilla.wire.lock_requests import (
     AcquireAllBody,
     AcquireAnyBody,
@@ -35,8 +30,20 @@ from gorilla.wire.lock_requests import (
     AskedHoldersBody,
     GroupBody,
 )
-from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
-from gorilla.wire.overviews import OverviewBody, SearchBody
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Sequence
+    from types import TracebackType
+
+    from gorilla.client.core.events import EventWatch
+    from gorilla.client.core.retry import Requester
+    from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
+    from gorilla.wire.cluster import HealthBody, ReadyBody
+    from gorilla.wire.events import StreamBody
+    from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
+    from gorilla.wire.incidents import IncidentsBody
+    from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
+    from gorilla.wire.overviews import OverviewBody, SearchBody
 
 
 class AsyncEvents:
@@ -234,6 +241,8 @@ class AsyncPlainCalls:
             endpoint: The node to ask; None: any.
 
         """
+        from gorilla.client.calls import overviews
+
         return await self._value(overviews.overview(prefix, limit), endpoint)
 
     async def search(
@@ -249,6 +258,8 @@ class AsyncPlainCalls:
             endpoint: The node to ask; None: any.
 
         """
+        from gorilla.client.calls import overviews
+
         return await self._value(overviews.search(text, limit), endpoint)
 
     async def show(
@@ -316,6 +327,8 @@ class AsyncPlainCalls:
             query: See :class:`HistoryQuery`.
 
         """
+        from gorilla.client.calls import history
+
         return each(Cursor(self._requester, history.pages(query, page), history.on_page))
 
     async def history_page(
@@ -326,6 +339,8 @@ class AsyncPlainCalls:
         **query: Unpack[HistoryQuery],
     ) -> HistoryBody:
         """Return one page of the history, with how far the history reaches and what it lacks."""
+        from gorilla.client.calls import history
+
         return await self._value(history.page(query, limit, cursor))
 
     async def incidents(
@@ -349,6 +364,8 @@ class AsyncPlainCalls:
             cursor: The cursor of the page before.
 
         """
+        from gorilla.client.calls import incidents
+
         return await self._value(incidents.page(kind, prefix, since, until, limit, cursor))
 
     def events(
@@ -371,6 +388,8 @@ class AsyncPlainCalls:
                 to a number, for programs that store their position. ``last_id`` advances anyway.
 
         """
+        from gorilla.client.core.events import EventWatch
+
         return AsyncEvents(
             EventWatch(self._requester, prefix, owner, types, after, positions=positions)
         )
@@ -386,12 +405,18 @@ class AsyncPlainCalls:
             Unavailable: It does not serve; ``problem.checks`` has the checks that it made.
 
         """
+        from gorilla.client.calls import cluster
+
         return await self._value(cluster.ready(verbose=True, leader=leader), endpoint)
 
     async def health(self, endpoint: str | None = None) -> HealthBody:
         """Check that the process of a node is alive."""
+        from gorilla.client.calls import cluster
+
         return await self._value(cluster.health(), endpoint)
 
     async def metrics(self, endpoint: str | None = None) -> str:
         """Return the metrics of a node, in the text format of Prometheus."""
+        from gorilla.client.calls import cluster
+
         return await self._value(cluster.metrics(), endpoint)

@@ -9,11 +9,13 @@ from typing import Final
 from typing_extensions import override
 
 from gorilla.client.core.cleanup import Work
-from gorilla.client.core.keeper import Job, Keeper, KeptHold
+from gorilla.client.core.keeper import Job, Keeper, KeptHold, load_late_modules
 from gorilla.client.core.retry import Requester
 
 JOIN_S: Final = 5.0
 """How long the end of a block waits for a callback, and again after cancelling it (seconds)."""
+
+load_late_modules()  # beside aiohttp they cost little, and later they would block the loop
 
 
 class TaskKeeper(Keeper):

@@ -14,10 +14,11 @@ from typing_extensions import Unpack, override
 from gorilla.client.calls.options import ReleaseOptions
 from gorilla.client.core.acquire import Acquisition
 from gorilla.client.core.blocks import Block, HoldTable, Via, entered_block, exit_per_block
-from gorilla.client.core.hold import GroupView, HoldBase, LockView, log
+from gorilla.client.core.hold import GroupView, HoldBase, LockView
 from gorilla.client.core.holder import Binding, HolderBase
 from gorilla.client.core.lock import LockBase, raise_nothing_held
 from gorilla.client.errors import AlreadyDone, LockLost
+from gorilla.client.log import log
 from gorilla.wire.bodies import LockBody
 
 H = TypeVar("H", bound=HoldBase)

@@ -1,14 +1,16 @@
 # Written by `make generate` from gorilla/client/_async/calls.py: change it there.
 """The calls of the API, one method each; nothing is extended or released automatically."""
 
-from collections.abc import Iterator, Sequence
+# ruff: noqa: PLC0415  what a lock does not need is loaded when it is used
+
+from __future__ import annotations
+
 from functools import partial
-from types import TracebackType
-from typing import NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, NoReturn, Self, TypeVar
 
 from typing_extensions import Unpack, override
 
-from gorilla.client.calls import Call, cluster, groups, history, incidents, locks, overviews
+from gorilla.client.calls import Call, groups, locks
 from gorilla.client.calls.call import new_instance
 from gorilla.client.calls.options import (
     AcquireOptions,
@@ -19,17 +21,10 @@ from gorilla.client.calls.options import (
     names_of,
     outcome_of,
 )
-from gorilla.client.core.events import EventWatch
 from gorilla.client.core.grant_warnings import warn_if_repeated
 from gorilla.client.core.pages import Cursor, each_now
 from gorilla.client.core.ports import run_now
-from gorilla.client.core.retry import Requester
 from gorilla.client.core.wait import acquire_in_slices
-from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
-from gorilla.wire.cluster import HealthBody, ReadyBody
-from gorilla.wire.events import StreamBody
-from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
-from gorilla.wire.incidents import IncidentsBody
 from gorilla.wire.lock_requests import (
     AcquireAllBody,
     AcquireAnyBody,
@@ -37,8 +32,20 @@ from gorilla.wire.lock_requests import (
     AskedHoldersBody,
     GroupBody,
 )
-from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
-from gorilla.wire.overviews import OverviewBody, SearchBody
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+    from types import TracebackType
+
+    from gorilla.client.core.events import EventWatch
+    from gorilla.client.core.retry import Requester
+    from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
+    from gorilla.wire.cluster import HealthBody, ReadyBody
+    from gorilla.wire.events import StreamBody
+    from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
+    from gorilla.wire.incidents import IncidentsBody
+    from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
+    from gorilla.wire.overviews import OverviewBody, SearchBody
 
 
 class Events:
@@ -236,6 +243,8 @@ class PlainCalls:
             endpoint: The node to ask; None: any.
 
         """
+        from gorilla.client.calls import overviews
+
         return self._value(overviews.overview(prefix, limit), endpoint)
 
     def search(
@@ -251,6 +260,8 @@ class PlainCalls:
             endpoint: The node to ask; None: any.
 
         """
+        from gorilla.client.calls import overviews
+
         return self._value(overviews.search(text, limit), endpoint)
 
     def show(
@@ -318,6 +329,8 @@ class PlainCalls:
             query: See :class:`HistoryQuery`.
 
         """
+        from gorilla.client.calls import history
+
         return each_now(Cursor(self._requester, history.pages(query, page), history.on_page))
 
     def history_page(
@@ -328,6 +341,8 @@ class PlainCalls:
         **query: Unpack[HistoryQuery],
     ) -> HistoryBody:
         """Return one page of the history, with how far the history reaches and what it lacks."""
+        from gorilla.client.calls import history
+
         return self._value(history.page(query, limit, cursor))
 
     def incidents(
@@ -351,6 +366,8 @@ class PlainCalls:
             cursor: The cursor of the page before.
 
         """
+        from gorilla.client.calls import incidents
+
         return self._value(incidents.page(kind, prefix, since, until, limit, cursor))
 
     def events(
@@ -373,6 +390,8 @@ class PlainCalls:
                 to a number, for programs that store their position. ``last_id`` advances anyway.
 
         """
+        from gorilla.client.core.events import EventWatch
+
         return Events(EventWatch(self._requester, prefix, owner, types, after, positions=positions))
 
     def ready(self, endpoint: str | None = None, *, leader: bool = False) -> ReadyBody:
@@ -386,12 +405,18 @@ class PlainCalls:
             Unavailable: It does not serve; ``problem.checks`` has the checks that it made.
 
         """
+        from gorilla.client.calls import cluster
+
         return self._value(cluster.ready(verbose=True, leader=leader), endpoint)
 
     def health(self, endpoint: str | None = None) -> HealthBody:
         """Check that the process of a node is alive."""
+        from gorilla.client.calls import cluster
+
         return self._value(cluster.health(), endpoint)
 
     def metrics(self, endpoint: str | None = None) -> str:
         """Return the metrics of a node, in the text format of Prometheus."""
+        from gorilla.client.calls import cluster
+
         return self._value(cluster.metrics(), endpoint)

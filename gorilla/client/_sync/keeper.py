@@ -5,11 +5,11 @@ would keep a program from ending while a request or a callback hangs.
 """
 
 import contextlib
-import logging
 import os
 import threading
 from collections.abc import Callable, Sequence
 from contextvars import Context
+from math import inf
 from queue import Empty, SimpleQueue
 from typing import Final
 
@@ -17,12 +17,11 @@ from typing_extensions import override
 
 from gorilla.client.core.cleanup import Work
 from gorilla.client.core.clock import now_s
-from gorilla.client.core.keeper import Job, Keeper
+from gorilla.client.core.keeper import Job, Keeper, load_late_modules
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
+from gorilla.client.log import log
 from gorilla.client.transports.latches import Latch
-
-log: Final = logging.getLogger("gorilla.client")
 
 STALL_S: Final = 0.01
 """How often a pool in which jobs wait is checked for whether it needs more threads (seconds)."""
@@ -36,6 +35,12 @@ IDLE_S: Final = 2.0
 JOIN_S: Final = 1.0
 """How long the end of a block waits for a callback, and ``close()`` for all threads (seconds)."""
 
+LOAD_AFTER_S: Final = 0.25
+"""How long the timer runs before it loads what only failures and longer holds need (seconds)."""
+
+# A child would wait for ever for a module that another thread was just loading.
+os.register_at_fork(before=lambda: load_late_modules() if threading.active_count() > 1 else None)
+
 
 class ThreadKeeper(Keeper):
     def __init__(self, requester: Requester) -> None:
@@ -47,6 +52,8 @@ class ThreadKeeper(Keeper):
         """Held by the timer's thread. Of two that are started at once, the second ends."""
         self._thread: threading.Thread | None = None
         self._is_closed = False
+        self._load_at_s: float | None = None
+        """When to load the late modules; None: the timer has never run."""
         self._requests = _Pool("gorilla-keeper-request")
         self._callbacks = _Pool("gorilla-keeper-callback")
 
@@ -77,7 +84,17 @@ class ThreadKeeper(Keeper):
             elif self._is_closed and not self._timers:
                 continue
             with contextlib.suppress(Empty):
-                self._wakeups.get(timeout=pause_s)
+                self._wakeups.get(timeout=min(pause_s, self._load_when_due()))
+
+    def _load_when_due(self) -> float:
+        """Load the late modules if it is time; return the seconds until then, or ``inf``."""
+        if self._load_at_s is None:
+            self._load_at_s = now_s() + LOAD_AFTER_S
+        if (left_s := self._load_at_s - now_s()) > 0:
+            return left_s
+        self._load_at_s = inf
+        load_late_modules()
+        return 0.0
 
     @override
     def _start(

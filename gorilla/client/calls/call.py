@@ -4,11 +4,11 @@ Answers are read leniently: members of a body that this client does not know are
 still works with a newer cluster.
 """
 
-import secrets
+import os
+from binascii import b2a_base64
 from collections.abc import Callable, Hashable, Mapping
 from functools import cache
 from typing import Final, Generic, TypeVar
-from urllib.parse import quote, urlencode
 
 import msgspec
 from msgspec.structs import replace
@@ -28,6 +28,12 @@ INSTANCE_BYTES: Final = 9
 JSON: Final = "application/json"
 
 Query = Mapping[str, str | int | float | bool | None]
+
+_ESCAPES: Final = [
+    chr(byte) if bytes([byte]).isalnum() or byte in b"_.-~" else f"%{byte:02X}"
+    for byte in range(256)
+]
+_URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 
 _encode_json: Final = msgspec.json.Encoder().encode
 
@@ -188,12 +194,17 @@ def waiting(
 
 def new_key() -> str:
     """Return a new random idempotency key."""
-    return secrets.token_urlsafe(KEY_BYTES)
+    return _random_text(KEY_BYTES)
 
 
 def new_instance() -> str:
     """Return a new random name for the requests of one job."""
-    return secrets.token_urlsafe(INSTANCE_BYTES)
+    return _random_text(INSTANCE_BYTES)
+
+
+def _random_text(size: int) -> str:
+    """Do as ``secrets.token_urlsafe``, which would load OpenSSL; ``size`` is a multiple of 3."""
+    return b2a_base64(os.urandom(size), newline=False).translate(_URL_SAFE).decode()
 
 
 @cache
@@ -216,9 +227,9 @@ def nothing(body: bytes) -> None:
 
 def segment(text: str, argument: str = "name") -> str:
     """Return a name as one segment of a path; ``.`` and ``..`` are encoded: they would move up."""
-    if not isinstance(text, str | bytes):
+    if not isinstance(text, (str, bytes)):
         raise wrong_type(argument, "a string", text)
-    quoted = quote(text, safe="")
+    quoted = _quoted(text)
     return quoted.replace(".", "%2E") if quoted in {".", ".."} else quoted
 
 
@@ -226,12 +237,18 @@ def target(path: str, query: Query | None = None) -> str:
     """Return a path with the parameters that have a value."""
     if not query:
         return path
-    given = [(name, _parameter(value)) for name, value in query.items() if value is not None]
-    return f"{path}?{urlencode(given, quote_via=quote, safe='')}" if given else path
+    given = [f"{name}={_parameter(value)}" for name, value in query.items() if value is not None]
+    return f"{path}?{'&'.join(given)}" if given else path
 
 
 def _parameter(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
+    return str(value).lower() if isinstance(value, bool) else _quoted(str(value))
+
+
+def _quoted(text: str | bytes) -> str:
+    """Do as ``urllib.parse.quote`` with nothing safe, in one step."""
+    data = text.encode() if isinstance(text, str) else text
+    return data.decode("latin-1").translate(_ESCAPES)
 
 
 def _encode(body: msgspec.Struct) -> bytes:

@@ -82,7 +82,7 @@ def acquiring(
     elif body.once_for is not UNSET:
         feature = "labels (once for, once per)"
 
-    def make(wait_s: float) -> Call[T]:
+    def make(wait_s: float) -> "Call[T]":
         keep_place = body.keep_place if wait_s else UNSET
         asked = replace(body, wait=wait_s or UNSET, keep_place=keep_place)
         return needing(feature, of_instance(write("POST", path, decode, asked, key=key), instance))

@@ -145,6 +145,8 @@ def outcome_of(options: ReleaseOptions) -> dict[str, str | int | bool | None]:
         ValueError: A value is invalid; the message names it.
 
     """
+    if not options:
+        return {}
     if unknown := options.keys() - ReleaseOptions.__optional_keys__:
         raise TypeError(f"unknown options of a release: {', '.join(sorted(unknown))}")
     outcome, code, signal = options.get("outcome"), options.get("exit_code"), options.get("signal")

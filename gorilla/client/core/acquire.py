@@ -261,8 +261,11 @@ class LockAcquirer:
 
     async def _release_unwanted(self, body: GroupBody | LockBody) -> None:
         kind = kind_of(body)
-        with self._cleanup.uncertain.unless_definite(lambda: kind.secrets):
+        try:
             await self._requester.ask(kind.release(), deadline_s=CLEANUP_S, attempt_s=CLEANUP_S / 2)
+        except BaseException as error:
+            self._cleanup.uncertain.add_unless_definite(error, kind.secrets)
+            raise
 
     async def _release_conflicting(self, error: ModeConflict) -> None:
         """Release what the owner still holds: a request with the same mode and limit returns it."""
@@ -304,29 +307,30 @@ class LockAcquirer:
     async def _granted(self, answered: Answered[Any]) -> Extension:
         """Return the extension of a grant, once it is settled how long that surely lasts."""
         spec, kind, now_s = self._spec, kind_of(answered.value), self._requester.now_s
-        timeout_s, uncertain = spec.timeout_s, self._cleanup.uncertain
+        timeout_s, uncertain, left_s = spec.timeout_s, self._cleanup.uncertain, kind.left_s
+        granted = kind.locks
         hold = Hold(
-            resource=", ".join(lock.resource for lock in kind.locks),
+            resource=", ".join([lock.resource for lock in granted]),
             secret=kind.secrets[0],
-            fencing_token=max(lock.fencing_token for lock in kind.locks),
+            fencing_token=max([lock.fencing_token for lock in granted]),
             timeout_s=inf if timeout_s is None else timeout_s,
             sent_s=answered.sent_s,
-            expires_s=inf if timeout_s is None else answered.sent_s + kind.left_s,
+            expires_s=inf if timeout_s is None else answered.sent_s + left_s,
             session=spec.session,
         )
         extension = Extension(self._requester, hold, kind)
         self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_S)
         if timeout_s is not None:
             short_grants = self._acquisition.registry.short_grants
-            short_grants.check(hold.resource, timeout_s, kind.left_s, kind.locks)
-            if now_s() - hold.sent_s > WAITED_SHARE * kind.left_s:
+            short_grants.check(hold.resource, timeout_s, left_s, granted)
+            if now_s() - hold.sent_s > WAITED_SHARE * left_s:
                 await self._count_from_now(hold, kind)
         if spec.max_lifetime_s is not None:
             hold.ends_s = now_s() + spec.max_lifetime_s
-        if hold.look(now_s()) is not None:
+        if (lost := hold.look(now_s())) is not None:
             # It was granted, but was over before its answer came.
             await extension.release(uncertain)
-        hold.check(now_s())
+            raise lost
         return extension
 
     async def _count_from_now(self, hold: Hold, kind: Kind[Any]) -> None:

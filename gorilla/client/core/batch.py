@@ -77,6 +77,8 @@ class Batch:
 class BatchSender:
     """Sends batches, one attempt each: what is left over goes into another batch."""
 
+    SIZE: Final = OPERATIONS_MAX
+
     def __init__(self, requester: Requester) -> None:
         self._requester = requester
         self._unbatched_until_s: dict[str, float] = {}
@@ -114,6 +116,12 @@ class BatchSender:
             endpoints.failed(endpoint)
         return outcomes
 
+    @staticmethod
+    def is_internal(error: GorillaError) -> bool:
+        """Return whether a call failed inside a node."""
+        refusal = error.refusal if isinstance(error, OutcomeUnknown) else None
+        return refusal is not None and refusal.code == ProblemCode.INTERNAL
+
     def pause_s(self, failures: int, error: GorillaError) -> float:
         """Return how long to pause after so many failures in a row, the last with ``error``."""
         endpoints = self._requester.endpoints
@@ -142,12 +150,6 @@ class BatchSender:
 
 def is_retryable(outcome: Outcome) -> bool:
     return isinstance(outcome, Unavailable | OutcomeUnknown)
-
-
-def is_internal(error: GorillaError) -> bool:
-    """Return whether a call failed inside a node."""
-    refusal = error.refusal if isinstance(error, OutcomeUnknown) else None
-    return refusal is not None and refusal.code == ProblemCode.INTERNAL
 
 
 def _outcome(call: Call[Any], result: ResultBody, endpoint: str, sent_s: float) -> Outcome:

@@ -15,11 +15,14 @@ import threading
 from collections.abc import Callable
 from functools import partial, update_wrapper
 from types import TracebackType
-from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
+from typing import Any, Final, Generic, TypeVar, cast
 from weakref import ref
 
+from msgspec import Struct
+
 from gorilla import keep_old_names
-from gorilla.client.core.hold import HoldBase, log
+from gorilla.client.core.hold import HoldBase
+from gorilla.client.log import log
 
 H = TypeVar("H", bound=HoldBase)
 R = TypeVar("R")
@@ -39,7 +42,7 @@ class Via(enum.Enum):
     """By ``lock.acquire()``, for ``lock.release()`` in the same thread or task."""
 
 
-class _Row(NamedTuple, Generic[H]):
+class _Row(Struct, Generic[H]):
     held: ref[H]
     actor: str
     """The owner of the thread or task."""

@@ -6,9 +6,8 @@ lock was granted. So an interrupted call is cleaned up: find out whether it was,
 
 import _thread
 import contextlib
-import logging
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, Final, TypeVar
 
 from gorilla import keep_old_names
@@ -22,11 +21,10 @@ from gorilla.client.errors import (
     RequestRefused,
     Unavailable,
 )
+from gorilla.client.log import log
 from gorilla.wire.names import composed
 
 T = TypeVar("T")
-
-log: Final = logging.getLogger("gorilla.client")
 
 CLEANUP_S: Final = 1.5
 """Longest time to find a grant, and again to release it (seconds): after Ctrl-C, a user waits."""
@@ -40,7 +38,7 @@ LockKeys = frozenset[tuple[str, str]]
 
 
 def lock_keys(resources: Iterable[str], owner: str) -> LockKeys:
-    return frozenset((composed(resource), owner) for resource in resources)
+    return frozenset([(composed(resource), owner) for resource in resources])
 
 
 class UncertainReleases:
@@ -57,16 +55,10 @@ class UncertainReleases:
     def __contains__(self, secret: str) -> bool:
         return secret in self._secrets
 
-    @contextlib.contextmanager
-    def unless_definite(self, secrets: Callable[[], Sequence[str]]) -> Iterator[None]:
-        """Add them if a release in the block has no definite outcome."""
-        try:
-            yield
-        except (RequestRefused, Unavailable):
-            raise
-        except BaseException:
-            self.add(secrets())
-            raise
+    def add_unless_definite(self, error: BaseException, secrets: Sequence[str]) -> None:
+        """Add them if their release has ended with ``error``, and that is no definite outcome."""
+        if not isinstance(error, RequestRefused | Unavailable):
+            self.add(secrets)
 
     def add(self, secrets: Sequence[str]) -> None:
         with self._guard:

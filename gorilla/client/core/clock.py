@@ -104,15 +104,12 @@ class LeaseClock:
 _clock: Final = LeaseClock(clocks_of(sys.platform))
 shared: Final = _clock.shared
 own: Final = _clock.own
+now_s: Final = _clock.now_s
+"""Returns seconds on a clock that never goes back.
 
-
-def now_s() -> float:
-    """Return seconds on a clock that never goes back.
-
-    Where the system has such a clock (Linux, macOS), the time that the machine sleeps counts.
-    Elsewhere a lease may be over while a machine that slept still counts on it.
-    """
-    return _clock.now_s()
+Where the system has such a clock (Linux, macOS), the time that the machine sleeps counts. Elsewhere
+a lease may be over while a machine that slept still counts on it.
+"""
 
 
 def steady_s() -> float:

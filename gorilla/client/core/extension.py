@@ -4,7 +4,6 @@ An extension replaces the secret of a lock. So these requests take turns, and an
 an answer is repeated before anything else.
 """
 
-import logging
 from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, TypeVar
@@ -31,6 +30,7 @@ from gorilla.client.errors import (
     Unauthenticated,
     Unavailable,
 )
+from gorilla.client.log import log
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
 from gorilla.wire.sessions import SessionBody, SessionStateBody
@@ -39,8 +39,6 @@ if TYPE_CHECKING:
     import msgspec
 
 T = TypeVar("T")
-
-log: Final = logging.getLogger("gorilla.client")
 
 ATTEMPTS: Final = 3
 """Number of nodes that one extension can ask in vain before the hold is over."""
@@ -367,14 +365,16 @@ class Extension:
         hold.released()
         until_s = now_s() + deadline_s
         try:
-            with uncertain.unless_definite(lambda: self.kind.secrets):
-                if self.unanswered is not None:
-                    await self.wait_for_turn(now_s() + min(ANSWER_S, deadline_s / ATTEMPTS))
-                    await self.resolve(until_s - now_s())
-                await self._send_release(until_s)
+            if self.unanswered is not None:
+                await self.wait_for_turn(now_s() + min(ANSWER_S, deadline_s / ATTEMPTS))
+                await self.resolve(until_s - now_s())
+            await self._send_release(until_s)
         except NotFound as error:
             lost = LockLost(hold.resource, hold.fencing_token, LossReason.NOT_FOUND)
             raise (hold.error or lost) from error
+        except BaseException as error:
+            uncertain.add_unless_definite(error, self.kind.secrets)
+            raise
 
     async def _send_release(self, until_s: float) -> None:
         call = replace(self.release_call(), insists=True)

@@ -1,15 +1,13 @@
 """Warnings about grants, for a program's log."""
 
-import logging
 import threading
 from collections.abc import Sequence
 from datetime import datetime
 from typing import Final
 
+from gorilla.client.log import log
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
-
-log: Final = logging.getLogger("gorilla.client")
 
 WARNED_MAX: Final = 4096
 

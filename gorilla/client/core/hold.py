@@ -2,7 +2,6 @@
 
 import enum
 import inspect
-import logging
 import os
 import time
 import warnings
@@ -24,14 +23,13 @@ from gorilla.client.core.lease import Hold, LeaseState
 from gorilla.client.core.owners import Registry
 from gorilla.client.core.ports import OtherLoop
 from gorilla.client.errors import ForkedError, GorillaError, LockLost, LossReason, Unavailable
+from gorilla.client.log import log
 from gorilla.durations import duration
 from gorilla.wire.bodies import LockBody, ReleaseRequestBody
 from gorilla.wire.names import composed
 from gorilla.wire.sessions import SessionStateBody
 
 T = TypeVar("T")
-
-log: Final = logging.getLogger("gorilla.client")
 
 TURN_S: Final = 2.0
 """How long a call waits for an extension that is under way, on top of the time of an attempt

@@ -1,9 +1,9 @@
 """The common part of the objects that acquire, on both faces: ``Lock`` and ``Session``."""
 
 from abc import abstractmethod
-from dataclasses import dataclass, field
 from typing import Any, Generic, NoReturn, TypeVar
 
+from msgspec import Struct, field
 from typing_extensions import override
 
 from gorilla.client.core.acquire import Acquisition
@@ -17,8 +17,7 @@ from gorilla.client.errors import ForkedError
 H = TypeVar("H", bound=HoldBase)
 
 
-@dataclass(slots=True)
-class Binding(Generic[H]):
+class Binding(Struct, Generic[H], eq=False):
     """What a holder has in one runtime of its client.
 
     Attributes:

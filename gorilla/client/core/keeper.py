@@ -9,27 +9,32 @@ Only the tick touches the heap and the queues. Everybody else appends to an inbo
 so signal handlers and the garbage collector may come at any moment.
 """
 
+import contextlib
 import heapq
+import importlib
 import itertools
-import secrets
+import os
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import Context
-from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from math import floor, frexp, inf
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 from weakref import ref
 
+from msgspec import Struct, field
+
 from gorilla.client.calls import Call
-from gorilla.client.core.batch import BatchSender, is_internal
 from gorilla.client.core.cleanup import Work
 from gorilla.client.core.clock import pause_s
-from gorilla.client.core.extension import Extension, log
+from gorilla.client.core.extension import Extension
 from gorilla.client.core.retry import FAULTS_MAX, Requester
 from gorilla.client.errors import GorillaError, LockLost
-from gorilla.wire.operations import OPERATIONS_MAX
+from gorilla.client.log import log
+
+if TYPE_CHECKING:
+    from gorilla.client.core.batch import BatchSender
 
 TICK_S_MIN: Final = 0.001
 TICK_S_MAX: Final = 2.0
@@ -54,6 +59,26 @@ BATCHES_MAX: Final = 8
 SINGLE_CALLS_MAX: Final = 32
 """Requests under way for holds that are about equally urgent."""
 
+_LATE_MODULES: Final = (
+    "logging",
+    "signal",
+    "gorilla.client.calls.cluster",
+    "gorilla.client.calls.results",
+    "gorilla.client.core.batch",
+    "gorilla.wire.problem_body",
+)
+
+
+def load_late_modules() -> None:
+    """Load now what may be impossible to load when it is needed.
+
+    By then the program may have no file descriptor left, or a deployment may have replaced its
+    packages.
+    """
+    for name in _LATE_MODULES:
+        with contextlib.suppress(ImportError, OSError):  # whoever needs it tries again
+            importlib.import_module(name)
+
 
 class Listener(Protocol):
     """The hold that the program has."""
@@ -73,8 +98,7 @@ class Job(Protocol):
         """Wait for its end, within a bound, unless it is the caller."""
 
 
-@dataclass(eq=False, slots=True)
-class KeptHold:
+class KeptHold(Struct, eq=False):
     """A hold, as the keeper sees it.
 
     Attributes:
@@ -112,8 +136,7 @@ class KeptHold:
     on_lost: Job | None = None
 
 
-@dataclass(slots=True)
-class _Lane:
+class _Lane(Struct):
     """Holds that are due and about equally urgent, and the requests under way for such holds.
 
     A request has the time of its most urgent hold, and waits only for requests of its own lane.
@@ -130,7 +153,6 @@ class Keeper(ABC):
     """Keeps all holds of one client."""
 
     def __init__(self, requester: Requester) -> None:
-        self.batches = BatchSender(requester)
         self._requester = requester
         self._inbox: deque[KeptHold] = deque()
         self._heap: list[_Timer] = []
@@ -140,7 +162,13 @@ class Keeper(ABC):
         self._lanes: dict[tuple[int, bool], _Lane] = {}
         self._next_tick_s = inf
         # Random, so that programs that were started together don't all ask at the same time.
-        self._phase = secrets.randbelow(PHASES) / PHASES
+        self._phase = int.from_bytes(os.urandom(4)) % PHASES / PHASES
+
+    @cached_property
+    def batches(self) -> "BatchSender":
+        from gorilla.client.core.batch import BatchSender  # noqa: PLC0415  not for short holds
+
+        return BatchSender(self._requester)
 
     # What the faces add
 
@@ -295,7 +323,7 @@ class Keeper(ABC):
 
     def _start_requests(self) -> None:
         for (_, is_batched), lane in self._lanes.items():
-            size, most = (OPERATIONS_MAX, BATCHES_MAX) if is_batched else (1, SINGLE_CALLS_MAX)
+            size, most = (self.batches.SIZE, BATCHES_MAX) if is_batched else (1, SINGLE_CALLS_MAX)
             while lane.waiting and len(lane.requests) < most:
                 holds = [lane.waiting.popleft() for _ in range(min(size, len(lane.waiting)))]
                 request = object()
@@ -354,7 +382,7 @@ class Keeper(ABC):
                     retry_at_s = now_s + min(backoff_s, _retry_s(urgent, now_s))
                 _note_failure(kept, error, retry_at_s)
                 # The batch itself may be what the nodes fail at.
-                kept.is_single = kept.failures >= FAULTS_MAX and is_internal(error)
+                kept.is_single = kept.failures >= FAULTS_MAX and self.batches.is_internal(error)
 
     def _after_request(self, holds: Sequence[KeptHold], request: object, lane: _Lane) -> None:
         for kept in holds:

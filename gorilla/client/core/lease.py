@@ -7,9 +7,10 @@ later.
 """
 
 import enum
-from dataclasses import dataclass
 from math import inf
 from typing import Final
+
+from msgspec import Struct
 
 from gorilla.client.errors import LockLost, LossReason, SessionLost
 
@@ -23,8 +24,7 @@ class LeaseState(enum.Enum):
     RELEASED = "released"
 
 
-@dataclass(slots=True)
-class Hold:
+class Hold(Struct):
     """One hold: of a lock, of several that were given at once, or the life of a session.
 
     Attributes:

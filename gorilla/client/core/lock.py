@@ -16,13 +16,14 @@ from gorilla.client.calls.options import tidy_reason
 from gorilla.client.core.acquire import Acquisition, LockAcquirer, LockSpec
 from gorilla.client.core.cleanup import lock_keys
 from gorilla.client.core.extension import Extension
-from gorilla.client.core.hold import Callbacks, HoldBase, HoldRegistry, OnExtended, OnLost, log
+from gorilla.client.core.hold import Callbacks, HoldBase, HoldRegistry, OnExtended, OnLost
 from gorilla.client.core.holder import Binding, HolderBase
 from gorilla.client.core.owners import Owners, instance_of
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase
 from gorilla.client.errors import AlreadyHeld, CoolingDown, ForkedError, LockHeld, wrong_type
+from gorilla.client.log import log
 from gorilla.client.outer_holds import HeldOutside, holds_of, refuse_endless
 from gorilla.client.periods import label_of, period_of, zone_of
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody

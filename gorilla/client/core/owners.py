@@ -7,7 +7,6 @@ It has one owner name for all its locks, because the cluster finds deadlocks bet
 
 import itertools
 import os
-import secrets
 import threading
 from inspect import currentframe
 from typing import Final, Generic, Protocol, TypeVar
@@ -29,7 +28,7 @@ class Owners:
 
     def __init__(self, name: str) -> None:
         """``name`` is that of the program, for people; a random part makes it unique."""
-        unique = f"/{secrets.token_hex(_RANDOM_BYTES)}"
+        unique = f"/{os.urandom(_RANDOM_BYTES).hex()}"
         self._name = name[: NAME_CHARS_MAX - len(unique) - 12] + unique
         self._numbers = itertools.count(1)
         self._thread = threading.local()

@@ -1,6 +1,6 @@
 """Reads answers that are no success, and chooses the error that is raised."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 
@@ -13,8 +13,10 @@ from gorilla.client.errors import (
     RequestRefused,
     Unavailable,
 )
-from gorilla.wire.problem_body import ProblemBody
 from gorilla.wire.problems import PROBLEMS, ProblemCode
+
+if TYPE_CHECKING:
+    from gorilla.wire.problem_body import ProblemBody
 
 PROBLEM_JSON: Final = "application/problem+json"
 
@@ -86,6 +88,8 @@ def refusal_of(answer: HttpAnswer) -> Refusal | None:
 
     A problem of a newer cluster keeps its code as a string, and has no ``problem`` body.
     """
+    from gorilla.wire.problem_body import ProblemBody  # noqa: PLC0415  not for a success
+
     if not answer.headers.get("content-type", "").startswith(PROBLEM_JSON):
         return None
     try:
@@ -167,7 +171,7 @@ class _ProblemFields(msgspec.Struct, rename="camel"):
     request_id: str = ""
 
 
-def _retry_after_s(answer: HttpAnswer, problem: ProblemBody | None) -> float | None:
+def _retry_after_s(answer: HttpAnswer, problem: "ProblemBody | None") -> float | None:
     seconds = None if problem is None else problem.retry_after
     if isinstance(seconds, int | float):
         return float(seconds)

@@ -17,7 +17,6 @@ for a while. After an attempt with an unknown outcome, only a success is definit
 :class:`Requester` is the way in, and :func:`ask` is the loop.
 """
 
-import logging
 import random
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -50,13 +49,12 @@ from gorilla.client.errors import (
     Unavailable,
     WaitTimeout,
 )
+from gorilla.client.log import log
 from gorilla.client.settings import ATTEMPT_S, ClientSettings, endpoint_of
 from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.problems import ProblemCode
 
 T = TypeVar("T")
-
-log: Final = logging.getLogger("gorilla.client")
 
 LAST_S: Final = 0.5
 LAST_SHARE: Final = 0.1
@@ -169,12 +167,12 @@ class Endpoints:
 
     def order(self) -> list[str]:
         """Return all of them: the last good one first, the one that failed last at the end."""
-        with self._guard:
-            return list(self._urls)
+        return list(self._urls)  # it is replaced, never changed
 
     def good(self, url: str) -> None:
         """Note that an endpoint answered: it is the first to be asked from now on."""
-        self._move(url, 0)
+        if self._urls[0] != url:
+            self._move(url, 0)
 
     def failed(self, url: str) -> None:
         """Note that an endpoint could not be asked, or is not fit: it is the last from now on."""
@@ -230,14 +228,12 @@ class Requester:
     ) -> None:
         """``watch`` is entered around each call, with how long that may wait (seconds)."""
         self.io = io
+        self.now_s = io.now_s
+        """Returns the client's own time (seconds)."""
         self.settings = settings
         self.endpoints = endpoints
         self._watch = watch
         self._limits = Limits(io)
-
-    def now_s(self) -> float:
-        """Return the client's own time (seconds)."""
-        return self.io.now_s()
 
     async def pause(self, seconds: float) -> None:
         """Let time pass.
@@ -415,11 +411,11 @@ class _Attempts(Generic[T]):
         self._send = send
         self._endpoints = endpoints
         self._call = call
-        if call.bare is not None and endpoints.spares_keys(io.now_s()):
+        self._started_s = io.now_s()
+        if call.bare is not None and endpoints.spares_keys(self._started_s):
             self._call = call.without_key()
         self._attempt_s = attempt_s
         self._wait_s = call.wait_s
-        self._started_s = io.now_s()
         self.until_s = self._started_s + deadline_s + call.wait_s
         self._deadline_s = deadline_s
         self._last_s = min(LAST_S, deadline_s * LAST_SHARE)
@@ -454,7 +450,7 @@ class _Attempts(Generic[T]):
         now_s = self._io.now_s()
         if now_s >= self.until_s and self._attempts:
             self.give_up()
-        if self.until_s - now_s < self._least_s([endpoint]):
+        if self.until_s - now_s < (self._least_s([endpoint]) if self._attempts else 0.0):
             return None  # its outcome would only be unknown
         wait_left_s = max(0.0, self._wait_s - (now_s - self._started_s))
         if self._attempts and not self._uncertain and self._wait_s:
@@ -473,8 +469,8 @@ class _Attempts(Generic[T]):
             self._last = None
             self._lost(endpoint, self._cause(endpoint, error))
             return None
-        took_s = self._io.now_s() - now_s
-        if answer.status == 503 and took_s <= self._attempt_s:  # noqa: PLR2004  not out of a queue
+        # One that took longer came out of a queue.
+        if answer.status == 503 and (took_s := self._io.now_s() - now_s) <= self._attempt_s:  # noqa: PLR2004
             self._times.note(endpoint, took_s)
         return self._judge(endpoint, answer, now_s)
 

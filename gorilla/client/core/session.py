@@ -15,7 +15,7 @@ from gorilla.client.calls import sessions
 from gorilla.client.core.acquire import Acquisition
 from gorilla.client.core.cleanup import CLEANUP_S, undo
 from gorilla.client.core.extension import ATTEMPTS, DEADLINE_S_MIN, Extension, SessionKind
-from gorilla.client.core.hold import Callbacks, HoldBase, HoldRegistry, OnLost, log
+from gorilla.client.core.hold import Callbacks, HoldBase, HoldRegistry, OnLost
 from gorilla.client.core.holder import HolderBase
 from gorilla.client.core.keeper import Keeper
 from gorilla.client.core.lease import Hold
@@ -23,6 +23,7 @@ from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.errors import GorillaError, LockLost, wrong_type
+from gorilla.client.log import log
 from gorilla.wire.sessions import SessionBody
 
 

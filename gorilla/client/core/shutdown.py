@@ -6,14 +6,20 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from gorilla import keep_old_names
-from gorilla.client.core.batch import is_retryable
 from gorilla.client.core.cleanup import CLEANUP_S, is_interruption
 from gorilla.client.core.extension import ANSWER_S, ATTEMPTS, POLL_S, RELEASE_S, Extension
-from gorilla.client.core.hold import End, HoldBase, HoldRegistry, log
+from gorilla.client.core.hold import End, HoldBase, HoldRegistry
 from gorilla.client.core.keeper import SINGLE_CALLS_MAX
 from gorilla.client.core.retry import Requester
-from gorilla.client.errors import ClosedError, GorillaError, LockLost, NotFound
-from gorilla.wire.operations import OPERATIONS_MAX
+from gorilla.client.errors import (
+    ClosedError,
+    GorillaError,
+    LockLost,
+    NotFound,
+    OutcomeUnknown,
+    Unavailable,
+)
+from gorilla.client.log import log
 
 if TYPE_CHECKING:
     from gorilla.client.calls import Call
@@ -105,16 +111,16 @@ class _Releases:
         await self._registry.keeper.gather([send_single_calls] * min(len(queue), SINGLE_CALLS_MAX))
 
     async def _send_batches(self) -> None:
-        requester, batches = self._requester, self._registry.keeper.batches
         queue = deque(one for one in self._pending if one.kind.fits_batch)
         if len(queue) <= 1:
             return
+        requester, batches = self._requester, self._registry.keeper.batches
         until_s = requester.now_s() + min(ANSWER_S, self._left_s / ATTEMPTS)
         for one in queue:
             await one.wait_for_turn(until_s)
         failures = 0
         while queue and self._left_s > 0:
-            some = [queue.popleft() for _ in range(min(OPERATIONS_MAX, len(queue)))]
+            some = [queue.popleft() for _ in range(min(batches.SIZE, len(queue)))]
             extensions = [one.unanswered for one in some]
             calls = [
                 call or self._release_of(one) for one, call in zip(some, extensions, strict=True)
@@ -126,7 +132,7 @@ class _Releases:
             for one, extension, outcome in zip(some, extensions, outcomes, strict=False):
                 if outcome is None:
                     continue
-                if isinstance(outcome, GorillaError) and is_retryable(outcome):
+                if isinstance(outcome, Unavailable | OutcomeUnknown):
                     one.note_trouble(failure := outcome)
                     queue.append(one)
                     continue

@@ -67,11 +67,11 @@ class Slices:
         """Begin a wait of ``wait_s`` seconds; None: as long as it takes."""
         self._requester = requester
         self._is_wait = wait_s != 0
-        self.until_s = inf if wait_s is None else requester.now_s() + wait_s
+        self._asked_s = requester.now_s()
+        self.until_s = inf if wait_s is None else self._asked_s + wait_s
         """When it is over, on the client's own clock."""
         self._most_s = requester.settings.wait_slice_s
         self._slice = AT_ONCE
-        self._asked_s = requester.now_s()
         self._lost = 0
         """Attempts of earlier slices that got no answer, and may come late."""
 

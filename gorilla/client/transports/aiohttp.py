@@ -105,9 +105,7 @@ class AsyncIo(Io):
         self._loop_end: AsyncGenerator[None, None] | None = None
         self._is_loop_ending = False
 
-    @override
-    def now_s(self) -> float:
-        return clock.now_s()
+    now_s = staticmethod(clock.now_s)
 
     @override
     async def pause(self, seconds: float) -> None:

@@ -1,10 +1,8 @@
-"""The transport of the blocking client: one attempt, over ``http.client``."""
+"""The transport of the blocking client: one attempt at one node."""
 
 import contextlib
 import os
 import threading
-from http import HTTPStatus
-from http.client import HTTPException, HTTPResponse
 from typing import Any, Final
 from weakref import WeakSet
 
@@ -13,7 +11,6 @@ from typing_extensions import override
 from gorilla.client.calls import Call
 from gorilla.client.core import clock
 from gorilla.client.core.ports import (
-    BODY_BYTES_MAX,
     AnswerLost,
     HttpAnswer,
     Io,
@@ -28,8 +25,7 @@ from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import (
     CLOSED,
     DEAD,
-    PIECE_BYTES,
-    TOO_LARGE,
+    OK,
     first_probe_s,
     headers_of,
     reason_of,
@@ -38,13 +34,14 @@ from gorilla.client.transports.common import (
 )
 from gorilla.client.transports.connections import Connection, Pool
 from gorilla.client.transports.dns import Resolver
+from gorilla.client.transports.http1 import Response
 from gorilla.client.transports.latches import Latch
 from gorilla.client.transports.tls import TlsFiles
 
 POOLS_MAX: Final = 64
 """Number of endpoints whose connections are kept."""
 
-_FAILURES: Final = (HTTPException, OSError, ValueError)
+_FAILURES: Final = (OSError, ValueError)
 
 
 class Attempt:
@@ -112,9 +109,7 @@ class BlockingIo(Io):
         self._attempts: set[Attempt] = set()
         self._streams: WeakSet[_BlockingStream] = WeakSet()
 
-    @override
-    def now_s(self) -> float:
-        return clock.now_s()
+    now_s = staticmethod(clock.now_s)
 
     @override
     async def pause(self, seconds: float) -> None:
@@ -200,17 +195,17 @@ class BlockingIo(Io):
             pool = self._pools.get(endpoint) or self._add_pool(endpoint)
             connection = self._send(pool, call, attempt, clock.now_s() + timeout_s)
             response = self._response(endpoint, call, attempt, connection)
-            headers = {name.lower(): value for name, value in response.getheaders()}
-            if is_stream and response.status == HTTPStatus.OK:
+            if is_stream and response.status == OK:
                 made = _BlockingStream(self, attempt, connection, response)
                 with self._guard:
                     self._streams.add(made)
                 self.check()
                 stream = made
-                return Opened(HttpAnswer(response.status, headers, b""), stream)
-            answer = HttpAnswer(response.status, headers, _read(response))
+                return Opened(HttpAnswer(response.status, response.headers, b""), stream)
+            answer = HttpAnswer(response.status, response.headers, response.read())
             attempt.detach()
-            if call.headers and call.headers.get("Connection") == "close":
+            is_last = call.headers and call.headers.get("Connection") == "close"
+            if is_last or not response.leaves_connection_usable:
                 connection.close()
             else:
                 pool.put(connection)
@@ -228,14 +223,14 @@ class BlockingIo(Io):
         attempt.attach(connection)
         connection.set_deadline(until_s)
         headers = headers_of(self._settings, call)
-        connection.prepare(call.method, pool.url.path + call.path, call.body, headers)
+        request = connection.prepare(call.method, pool.url.path + call.path, call.body, headers)
         attempt.is_sent = True
-        connection.send()
+        connection.send(request)
         return connection
 
     def _response(
         self, endpoint: str, call: Call[Any], attempt: Attempt, connection: Connection
-    ) -> HTTPResponse:
+    ) -> Response:
         """Wait for the head of the answer; in a long wait, only as long as the node lives."""
         probe_s = first_probe_s(call)
         if probe_s is None or connection.is_answered_within(probe_s):
@@ -299,7 +294,7 @@ class _BlockingStream(Stream):
     """An answer without an end; one thread reads it, and any may close it."""
 
     def __init__(
-        self, io: BlockingIo, attempt: Attempt, connection: Connection, response: HTTPResponse
+        self, io: BlockingIo, attempt: Attempt, connection: Connection, response: Response
     ) -> None:
         self._io = io
         self._attempt = attempt
@@ -313,7 +308,7 @@ class _BlockingStream(Stream):
         try:
             with self._reading:
                 self._connection.set_deadline(clock.now_s() + timeout_s)
-                return self._response.read1(PIECE_BYTES)
+                return self._response.next_piece()
         except _FAILURES as error:
             raise self._io.failure(self._attempt, error) from error
         finally:
@@ -332,7 +327,6 @@ class _BlockingStream(Stream):
         """Close the connection; if a thread is reading it, that thread does so when it ends."""
         if self._reading.acquire(blocking=False):
             try:
-                self._response.close()
                 self._attempt.hang_up()
             finally:
                 self._reading.release()
@@ -349,15 +343,3 @@ class _ThreadWakeup(Wakeup):
     @override
     async def wait(self, timeout_s: float) -> None:
         self._latch.wait(max(0.0, timeout_s))
-
-
-def _read(response: HTTPResponse) -> bytes:
-    body = bytearray()
-    with response:
-        while piece := response.read1(PIECE_BYTES):
-            body += piece
-            if len(body) > BODY_BYTES_MAX:
-                raise OSError(TOO_LARGE)
-        if response.length:
-            raise OSError(f"the answer was cut off after {len(body)} bytes")
-    return bytes(body)

@@ -2,16 +2,13 @@
 
 import os
 import socket
-import ssl
 import sys
 from collections.abc import Awaitable, Callable, Iterator
-from functools import cache
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
-from gorilla import keep_old_names
+from gorilla import __version__, keep_old_names
 from gorilla.client.calls import Call
-from gorilla.client.calls.cluster import health
 from gorilla.client.core.ports import BODY_BYTES_MAX, AttemptFailed, Io
 from gorilla.client.outer_holds import outer_headers
 from gorilla.client.settings import ClientSettings
@@ -29,6 +26,9 @@ PROBES_FAILED: Final = 2
 KEPT_S: Final = 45.0
 """How long an idle connection is kept: shorter than nodes and the usual balancers keep it."""
 
+OK: Final = 200
+UNAUTHORIZED: Final = 401
+
 PIECE_BYTES: Final = 64 * 1024
 
 CLOSED: Final = "the client was closed"
@@ -36,6 +36,7 @@ DEAD: Final = "the node stopped responding while the request waited there"
 HUNG_UP: Final = "it closed the connection without an answer"
 TOO_LARGE: Final = f"the answer has more than {BODY_BYTES_MAX} bytes"
 
+_USER_AGENT: Final = f"gorilla-client/{__version__}"
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 3, "TCP_KEEPCNT": 3}
 _UNACKNOWLEDGED_MS: Final = 15_000
 
@@ -62,7 +63,7 @@ def headers_of(settings: ClientSettings, call: Call[Any]) -> dict[str, str]:
     headers = {
         "Accept": call.accept,
         "Accept-Encoding": "identity",
-        "User-Agent": _user_agent(),
+        "User-Agent": _USER_AGENT,
         **(call.headers or {}),
     }
     if settings.token is not None:
@@ -75,16 +76,6 @@ def headers_of(settings: ClientSettings, call: Call[Any]) -> dict[str, str]:
         headers.update(outer_headers())
     add_trace(headers)
     return headers
-
-
-@cache
-def _user_agent() -> str:
-    from importlib.metadata import PackageNotFoundError, version  # noqa: PLC0415  slow to load
-
-    try:
-        return f"gorilla-client/{version('gorilla-lock')}"
-    except PackageNotFoundError:
-        return "gorilla-client/0"
 
 
 def add_trace(headers: dict[str, str]) -> None:
@@ -129,6 +120,8 @@ async def until_dead(io: Io, endpoint: str, pause: Callable[[float], Awaitable[N
 
     The kernel keeps the connections of such a node open, so nothing else would show it.
     """
+    from gorilla.client.calls.cluster import health  # noqa: PLC0415  only long waits need it
+
     failed = 0
     while True:
         try:
@@ -163,7 +156,7 @@ def reason_of(error: BaseException, *, is_sent: bool) -> str:
 
 def _of_system(cause: BaseException) -> str | None:
     """Return the reason that the system or TLS gives; None if it gives none."""
-    if isinstance(cause, ssl.SSLError):
+    if isinstance(cause, getattr(sys.modules.get("ssl"), "SSLError", ())):  # loaded only for TLS
         # Errors of libraries that derive from this one have no text of their own.
         refused, reason = getattr(cause, "verify_message", ""), getattr(cause, "reason", "")
         if refused:

@@ -126,7 +126,9 @@ def _connect_to(address: Address, options: Sequence[Option], timeout_s: float) -
 
 def _getaddrinfo(host: str, port: int, flags: int = 0) -> list[Address]:
     # The resolver may return an address that it can't write as text; no connection is possible.
-    found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
+    # As text, even an address would load the codec for international names.
+    name = host.encode() if flags else host
+    found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=flags)
     return [address for address in found if isinstance(address[4][0], str)]  # type: ignore[misc]
 
 

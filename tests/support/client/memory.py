@@ -15,7 +15,6 @@ from multidict import CIMultiDict, CIMultiDictProxy
 from typing_extensions import override
 
 from gorilla.api.app import Api
-from gorilla.api.http.parsing import Head
 from gorilla.api.http.request import Request
 from gorilla.client._async.factory import AsyncHolds
 from gorilla.client._async.keeper import TaskKeeper
@@ -121,7 +120,6 @@ class MemoryIo(Io):
         if call.key is not None:
             headers["Idempotency-Key"] = call.key
         body = call.body or b""
-        head = Head(call.method, call.path, CIMultiDictProxy(headers), 0, len(body), None)
         # Who goes away cancels the call instead of hanging up.
         channel: Any = SimpleNamespace(
             read_s=self._loop.time(),
@@ -129,9 +127,8 @@ class MemoryIo(Io):
             transport=SimpleNamespace(is_closing=bool, get_extra_info=lambda _: None),
         )
         request_id = self._shared.headers.new_request_id()
-        answer = await self.api.handle(
-            Request(head, request_id, body, channel, self._shared.shedding)
-        )
+        head = (call.method, call.path, CIMultiDictProxy(headers), request_id)
+        answer = await self.api.handle(Request(*head, body, None, channel, self._shared.shedding))
         more = {name.lower(): value for name, value in answer.more_headers}
         more["content-type"] = answer.media_type
         return HttpAnswer(answer.status, more, answer.content)

@@ -1,9 +1,11 @@
 """Every type that a program gets from a client can be imported from ``gorilla.client``."""
 
 import ast
+import collections.abc
 import inspect
 import subprocess
 import sys
+import types
 import typing
 from collections.abc import Iterator
 from functools import cached_property
@@ -15,11 +17,14 @@ from gorilla.client import AsyncClient, Client, GorillaError
 INTERNAL = {"hold", "adopt", "end_as", "conclude"}
 """Members by which sessions, locks, holds and their client work together."""
 
+NAMES = vars(collections.abc) | vars(types) | dict(inspect.getmembers(gorilla.client))
+"""What annotations name although their modules import it only for a type checker."""
+
 
 def annotations(kind: type) -> Iterator[object]:
     """Yield the types of a class's fields and results, and of the options that it takes."""
     if not hasattr(kind, "semaphore"):  # those have private fields only
-        fields = typing.get_type_hints(kind)
+        fields = typing.get_type_hints(kind, localns=NAMES)
         is_options = typing.is_typeddict(kind)  # a program passes these in
         yield from (
             hint
@@ -32,7 +37,7 @@ def annotations(kind: type) -> Iterator[object]:
         if not inspect.isfunction(function) or is_private or name in INTERNAL:
             continue
         if name != "__init__" or issubclass(kind, GorillaError):
-            yield from typing.get_type_hints(function).values()
+            yield from typing.get_type_hints(function, localns=NAMES).values()
 
 
 def reached(hint: object, found: set[type]) -> None:

@@ -5,7 +5,6 @@ What Ctrl-C and closed sockets do is tried on real ones:
 """
 
 import asyncio
-import contextlib
 import gc
 import logging
 import warnings
@@ -428,8 +427,7 @@ def test_what_is_remembered_of_old_holds_is_bounded():
     numbers, uncertain = SeenFencingTokens(), UncertainReleases()
     for number in range(1, FENCING_TOKENS_MAX + 101):
         numbers.add(f"lock-{number}", "anna", number)
-        with contextlib.suppress(ValueError), uncertain.unless_definite(lambda n=number: [f"s{n}"]):
-            raise ValueError
+        uncertain.add_unless_definite(ValueError(), [f"s{number}"])
 
     last = FENCING_TOKENS_MAX + 100
     assert numbers.is_old(f"lock-{last}", "anna", last)

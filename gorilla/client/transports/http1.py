@@ -1,0 +1,151 @@
+"""Writes requests and reads answers of HTTP/1.1, for the blocking transport.
+
+It is on the way of every lock, where ``http.client`` took more time than all the rest of the
+client. Whatever is not a well-formed answer raises ``OSError``, and its connection is closed.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from gorilla.client.core.ports import BODY_BYTES_MAX
+from gorilla.client.transports.common import HUNG_UP, TOO_LARGE, EndpointUrl
+
+HEAD_BYTES_MAX: Final = 64 * 1024
+"""Largest head of an answer, and longest line between two chunks."""
+
+_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
+_WITHOUT_BODY: Final = (204, 304)
+_FINAL: Final = 200
+_STATUS_LINE: Final = re.compile(r"HTTP/1\.([01]) ([1-9][0-9][0-9])(?: |$)")
+_CHUNK_SIZE: Final = rb"([0-9a-fA-F]{1,16})[ \t]*(?:;.*)?"
+_LENGTH_DIGITS_MAX: Final = 18
+
+
+def host_of(url: EndpointUrl) -> str:
+    """Return the value of the header ``Host``."""
+    host = f"[{url.host.partition('%')[0]}]" if ":" in url.host else url.host.rstrip(".")
+    return host if url.port == _DEFAULT_PORTS[url.scheme] else f"{host}:{url.port}"
+
+
+def request_of(
+    method: str, target: str, host: str, headers: Mapping[str, str], body: bytes | None
+) -> bytes:
+    """Return a whole request: in one packet, it wakes the node only once.
+
+    Raises:
+        ValueError: A header has characters that would end it, or that it can't carry.
+
+    """
+    lines = [f"{method} {target} HTTP/1.1", f"Host: {host}", *map(": ".join, headers.items())]
+    if body is not None or method in {"POST", "PUT"}:
+        lines.append(f"Content-Length: {len(body or b'')}")
+    head = "\r\n".join(lines).encode("latin-1")
+    if not head.count(b"\n") == head.count(b"\r") == len(lines) - 1:
+        raise ValueError("a header must not have a line break")
+    return b"%b\r\n\r\n%b" % (head, body or b"")
+
+
+class Response:
+    """An answer whose head has been read; interim answers, as proxies send them, are skipped.
+
+    Attributes:
+        headers: By name, in lower case.
+
+    """
+
+    __slots__ = ("_buffer", "_is_chunked", "_is_kept", "_left", "_receive", "headers", "status")
+
+    def __init__(self, receive: Callable[[], bytes], received: bytes = b"") -> None:
+        """``receive`` returns the next bytes, or none at the end; ``received`` came before."""
+        self._receive = receive
+        self._buffer = received or receive()
+        self.status = 0
+        while self.status < _FINAL:
+            if not self._buffer:
+                self._buffer = receive()
+            if not b"HTTP/".startswith(self._buffer[:5]):
+                raise OSError(f"the answer is not HTTP: it begins with {self._buffer[:20]!r}")
+            first, *lines = self._until(b"\r\n\r\n", HUNG_UP).decode("latin-1").split("\r\n")
+            if (found := _STATUS_LINE.match(first)) is None:
+                raise OSError(f"the answer is not HTTP/1: it begins with {first[:20]!r}")
+            self.status = int(found[2])
+        self.headers = headers = {}
+        for line in lines:
+            name, _, value = line.partition(":")
+            headers[name.lower()] = value.strip()
+        self._is_kept = found[1] == "1" and "close" not in headers.get("connection", "").lower()
+        self._is_chunked = False
+        self._left: int | None = 0
+        """Bytes that are left of the body, or of its present chunk; None: all until the end."""
+        if self.status in _WITHOUT_BODY:
+            return
+        if "transfer-encoding" in headers:
+            if headers["transfer-encoding"].lower() != "chunked":
+                raise OSError("the answer has an unknown Transfer-Encoding")
+            self._is_chunked = True
+        elif (length := headers.get("content-length")) is None:
+            self._left = None
+        elif length.isdecimal() and len(length) <= _LENGTH_DIGITS_MAX:
+            self._left = int(length)
+        else:
+            raise OSError("the answer has an invalid Content-Length")
+
+    @property
+    def leaves_connection_usable(self) -> bool:
+        """Whether it was read to its end, nothing followed, and the other side goes on."""
+        return self._is_kept and self._left == 0 and not (self._is_chunked or self._buffer)
+
+    def read(self) -> bytes:
+        """Return the whole body."""
+        body = bytearray()
+        while piece := self.next_piece():
+            body += piece
+            if len(body) > BODY_BYTES_MAX:
+                raise OSError(TOO_LARGE)
+        return bytes(body)
+
+    def next_piece(self) -> bytes:
+        """Return the next bytes of the body as they come; none at its end."""
+        if self._is_chunked and not self._left:
+            self._left = self._next_chunk_size()
+        left = self._left
+        if left == 0:
+            return b""
+        data = self._buffer or self._receive()
+        if left is None:
+            self._buffer = b""
+            return data
+        if not data:
+            raise OSError("the answer was cut off")
+        piece, self._buffer = data[:left], data[left:]
+        self._left = left - len(piece)
+        return piece
+
+    def _next_chunk_size(self) -> int:
+        # An empty line ends the chunk before.
+        found = re.fullmatch(_CHUNK_SIZE, self._line() or self._line())
+        if found is None:
+            raise OSError("the answer has an invalid chunk")
+        size = int(found[1], 16)
+        if not size:
+            while self._line():  # a trailer
+                pass
+            self._is_chunked = False
+        return size
+
+    def _line(self) -> bytes:
+        return self._until(b"\r\n", "the answer was cut off")
+
+    def _until(self, end: bytes, cut_off: str) -> bytes:
+        """Return what comes before ``end``, and skip that."""
+        start = 0
+        while (at := self._buffer.find(end, start)) < 0:
+            if len(self._buffer) > HEAD_BYTES_MAX:
+                raise OSError(f"the answer has a head of more than {HEAD_BYTES_MAX} bytes")
+            start = max(0, len(self._buffer) - len(end))
+            if not (more := self._receive()):
+                raise OSError(cut_off)
+            self._buffer += more
+        before, self._buffer = self._buffer[:at], self._buffer[at + len(end) :]
+        return before
