@@ -103,7 +103,7 @@ def printed(tree: Path, directory: Path, url: str, code: str, *arguments: str) -
         "HOME": str(directory),
         "PYTHONPATH": str(tree),
         "PYTHONPYCACHEPREFIX": str(directory / "bytecode"),
-        "GORILLA_URL": url,
+        "GORILLA_ENDPOINTS": url,
     }
     return subprocess.run(
         [sys.executable, "-c", code, *arguments],

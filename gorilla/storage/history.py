@@ -2,10 +2,11 @@
 
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from typing import Final
+from functools import cache
+from typing import Any, Final
 
 import msgspec
-from sqlalchemy import TextClause, case, func, insert, select, text, update
+from sqlalchemy import Select, TextClause, bindparam, case, func, insert, select, text, update
 from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import AsyncConnection
 
@@ -58,6 +59,23 @@ _LOSE_HOLDS: Final = text(
     " AND ended_at IS NULL"
 )
 """Ends holds that ended in a gap. If there is an event of the end, it overwrites this."""
+
+# Statements are built once: that takes as long as running them.
+_MOVE_CURSOR: Final = (
+    update(cursors)
+    .where(cursors.c.cluster_id == bindparam("cluster"))
+    .values(
+        written_at=text("now()"),
+        hold_count=cursors.c.hold_count + bindparam("holds"),
+        wait_count=cursors.c.wait_count + bindparam("waits"),
+    )
+    .returning(cursors)
+)
+_FREE_CURSOR: Final = (
+    select(cursors.c.number)
+    .where(cursors.c.cluster_id == bindparam("cluster"))
+    .with_for_update(read=True, key_share=True, skip_locked=True)
+)
 
 _WAITS: Final = SentRows(history_waits.c)
 _ADD_WAITS: Final = text(
@@ -177,8 +195,8 @@ class PostgresHistory(Database):
                 writer,
                 number=changes.last_number,
                 at=as_datetime(changes.last_ms),
-                hold_count=cursors.c.hold_count + holds,
-                wait_count=cursors.c.wait_count + waits,
+                holds=holds,
+                waits=waits,
             )
 
     async def skip(self, writer: WriterTerm, gap: HistoryGap) -> HistoryState:
@@ -245,9 +263,7 @@ class PostgresHistory(Database):
                 }
                 await connection.execute(_LOSE_HOLDS, values)
             done = {"unsettled_since": None} if is_done else {}
-            return await _move_cursor(
-                connection, writer, hold_count=cursors.c.hold_count + added, **done
-            )
+            return await _move_cursor(connection, writer, holds=added, **done)
 
     async def prune(self, writer: WriterTerm, keep: Retention, rows_max: int) -> int:
         async with self.transaction(WRITE_TIMEOUT_MS) as connection:
@@ -261,8 +277,8 @@ class PostgresHistory(Database):
             await _move_cursor(
                 connection,
                 WriterTerm(writer.cluster_id, state.term),
-                hold_count=cursors.c.hold_count - holds,
-                wait_count=cursors.c.wait_count - waits,
+                holds=-holds,
+                waits=-waits,
             )
             left = rows_max - holds - waits
             left -= await history_pruning.prune_others(connection, writer.cluster_id, keep, left)
@@ -282,22 +298,29 @@ class PostgresHistory(Database):
         The connection's ``info`` has what :func:`encoding_of` returns.
         """
         async with self.connect(_CALL_TIMEOUT_S) as connection:
-            limits = settings(
-                statement_timeout=statement_ms,
-                lock_timeout=min(statement_ms, LOCK_TIMEOUT_MS),
-                idle_in_transaction_session_timeout=IDLE_TIMEOUT_MS,
-                jit="off",  # compiling a condition on many prefixes takes longer than the query
-            )
-            # Each revision that added columns also created a table.
-            revision = case(
-                (func.to_regclass("clusters").is_not(None), 4),
-                (func.to_regclass("history_audit").is_not(None), _AUDIT_REVISION),
-                else_=2,
-            )
-            begun = (await connection.execute(limits.add_columns(revision.label("revision")))).one()
+            first = _first_statement(statement_ms, LOCK_TIMEOUT_MS, IDLE_TIMEOUT_MS)
+            begun = (await connection.execute(first)).one()
             connection.info[_ENCODING] = begun.encoding
             connection.info[_REVISION] = begun.revision
             yield connection
+
+
+@cache
+def _first_statement(statement_ms: int, lock_ms: int, idle_ms: int) -> "Select[Any]":
+    """Return what sets the timeouts of a transaction, and reads the encoding and the revision."""
+    limits = settings(
+        statement_timeout=statement_ms,
+        lock_timeout=min(statement_ms, lock_ms),
+        idle_in_transaction_session_timeout=idle_ms,
+        jit="off",  # compiling a condition on many prefixes takes longer than the query
+    )
+    # Each revision that added columns also created a table.
+    revision = case(
+        (func.to_regclass("clusters").is_not(None), 4),
+        (func.to_regclass("history_audit").is_not(None), _AUDIT_REVISION),
+        else_=2,
+    )
+    return limits.add_columns(revision.label("revision"))
 
 
 def encoding_of(connection: AsyncConnection) -> str:
@@ -317,13 +340,9 @@ async def _lock_cursor(connection: AsyncConnection, writer: WriterTerm) -> Histo
 async def _move_cursor(
     connection: AsyncConnection, writer: WriterTerm, **values: object
 ) -> HistoryState:
-    changing = (
-        update(cursors)
-        .where(cursors.c.cluster_id == writer.cluster_id)
-        .values(term=writer.term, written_at=text("now()"), **values)
-        .returning(cursors)
-    )
-    return as_record(HistoryState, (await connection.execute(changing)).one())
+    """Set columns of the cursor; ``holds`` and ``waits`` are added to its counts."""
+    given = {"cluster": writer.cluster_id, "term": writer.term, "holds": 0, "waits": 0, **values}
+    return as_record(HistoryState, (await connection.execute(_MOVE_CURSOR, given)).one())
 
 
 async def _apply_holds(
@@ -355,8 +374,6 @@ async def _send(
 
 async def _busy_ms(connection: AsyncConnection, cluster_id: str) -> int | None:
     """Return the current time if somebody is writing a cluster's history, which may take long."""
-    free = select(cursors.c.number).where(cursors.c.cluster_id == cluster_id)
-    free = free.with_for_update(read=True, key_share=True, skip_locked=True)
-    if (await connection.execute(free)).one_or_none() is not None:
+    if (await connection.execute(_FREE_CURSOR, {"cluster": cluster_id})).one_or_none() is not None:
         return None
     return as_ms((await connection.execute(select(func.now()))).scalar_one())

@@ -15,6 +15,7 @@ from sqlalchemy import (
     Row,
     Table,
     any_,
+    bindparam,
     exists,
     false,
     func,
@@ -77,14 +78,16 @@ def hold_columns(revision: int) -> "list[Column[Any]]":
     return [one for one in holds.c if ADDED_IN.get(one.name, 0) <= revision]
 
 
+_STATE: Final = select(cursors).where(cursors.c.cluster_id == bindparam("cluster"))
+_LOCKED_STATE: Final = _STATE.with_for_update()
+
+
 async def read_state(
     connection: AsyncConnection, cluster_id: str, *, is_locked: bool = False
 ) -> HistoryState | None:
     """Read the state of a cluster's history; ``is_locked`` keeps others from writing it."""
-    wanted = select(cursors).where(cursors.c.cluster_id == cluster_id)
-    if is_locked:
-        wanted = wanted.with_for_update()
-    row = (await connection.execute(wanted)).one_or_none()
+    wanted = _LOCKED_STATE if is_locked else _STATE
+    row = (await connection.execute(wanted, {"cluster": cluster_id})).one_or_none()
     return None if row is None else as_record(HistoryState, row)
 
 

@@ -63,7 +63,7 @@ class SentRows:
             self.values[column.name] = value
             fields.append(f"{field} {'BIGINT' if is_time else column.type}")
         self.names = tuple(self.values)
-        self.source = f"jsonb_to_recordset(CAST(:rows AS jsonb)) AS r({', '.join(fields)})"
+        self.source = f"json_to_recordset(CAST(:rows AS json)) AS r({', '.join(fields)})"
 
     def select(self, **instead: str) -> str:
         """Return what follows ``INSERT INTO table``, up to ``FROM``; a column may get other SQL."""
