@@ -5,11 +5,11 @@ from collections.abc import Callable
 import msgspec
 
 from gorilla.domain.commands import (
-    AcquireCommand,
+    AcquireAll,
+    AcquireV3,
     Once,
     Plain,
     is_for_group,
-    locks_in,
 )
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.holders import SEPARATOR
@@ -57,8 +57,10 @@ def once(state: WorkingState, command: Once, execute: Callable[[Plain, Retry], F
     size = 0
     if isinstance(outcome, Queued):
         asked = command.command
-        assert isinstance(asked, AcquireCommand)
-        size = granted_bytes(asked, len(locks_in(asked)) if is_for_group(asked) else 1)
+        locks = 1
+        if isinstance(asked, AcquireAll | AcquireV3) and is_for_group(asked):
+            locks = len(asked.locks)
+        size = granted_bytes(asked, locks)
     elif known is not None:
         _end_wait(state, known)
     state.keys.keep(key, command.fingerprint, outcome, state.now_ms, granted_bytes=size)
