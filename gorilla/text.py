@@ -1,23 +1,12 @@
 """Decodes the text of files, secrets and requests: UTF-8, or another UTF with a byte-order mark.
 
 An editor, PowerShell or a spreadsheet may put a byte-order mark before a text or save it as UTF-16.
-All files that users write are read through this module. It also decides how text may be shown.
+This module also decides how text may be shown.
 """
 
 import codecs
-import errno
-import os
 import re
-from pathlib import Path
 from typing import Final
-
-FILE_BYTES_MAX: Final = 1 << 20
-"""Largest file of settings, secrets or certificates. All public authorities take a quarter."""
-
-NOT_A_NAME: Final = (
-    "takes the name of a file, not its content; there is no such file, and the value is not shown"
-    " because it may be a secret"
-)
 
 _MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8"),
@@ -31,16 +20,6 @@ _OUTER: Final = rf"[\s{_MARK}\u200b\u2060]+"  # also invisible characters of web
 _AROUND: Final = re.compile(rf"\A{_OUTER}|{_OUTER}\Z")
 
 _NOT_ASCII: Final = re.compile(r"[^\x00-\x7e]")
-
-_WORD: Final = r"(?:[A-Z]{1,15}|[A-Za-z]\d?[a-z]|[a-z]{0,15}(?:[A-Z][a-z]{2,14})*)\d{0,4}"
-_FILE_NAME: Final = re.compile(
-    rf""".{{0,15}}                          # too short for a secret
-    | .*\.\w{{1,8}}["']?                    # has an extension
-    | ["']?(?:\.+|~[\w-]*|\w:|\\)[/\\].*    # begins like a path
-    | ["']?/(?:[a-z]{{3,}}/|.*[-_. ]).*     # so does base64, but it hardly goes on like this
-    | ["']?{_WORD}(?:[-_/+=.@]{_WORD})*["']?""",
-    re.VERBOSE,
-)
 
 
 class TextError(ValueError):
@@ -78,43 +57,6 @@ def decoded(data: bytes) -> str:
 def trimmed(value: str) -> str:
     """Return a value without surrounding white space and byte-order marks."""
     return _AROUND.sub("", value)
-
-
-def text_in(path: Path) -> str:
-    """Return the text of a file.
-
-    Raises:
-        OSError: As :func:`bytes_in`.
-        TextError: As :func:`decoded`.
-
-    """
-    return decoded(bytes_in(path))
-
-
-def bytes_in(path: Path) -> bytes:
-    """Return the content of a small file, which may be a pipe.
-
-    Raises:
-        OSError: It can't be read, or is too large; ``strerror`` says which.
-
-    """
-    with path.open("rb") as file:
-        data = file.read(FILE_BYTES_MAX + 1)
-    if len(data) > FILE_BYTES_MAX:
-        why = f"it is larger than {FILE_BYTES_MAX >> 20} MiB"
-        raise OSError(errno.EFBIG, why, str(path))
-    return data
-
-
-def is_content(name: str | os.PathLike[str]) -> bool:
-    """Return whether a key, secret or token seems to stand where the name of its file belongs.
-
-    Messages repeat the names of files; for such a value, they say :data:`NOT_A_NAME` instead.
-    It is a guess, but never true for a file that exists.
-    """
-    text = os.fspath(name).strip()
-    is_name = "-----BEGIN" not in text and _FILE_NAME.fullmatch(text) is not None
-    return not is_name and not os.path.lexists(name)
 
 
 def visible(text: str) -> str:

@@ -1,4 +1,4 @@
-"""Addresses in the form ``host:port``."""
+"""Reads hosts, and addresses in the form ``host:port``."""
 
 import ipaddress
 import re
@@ -7,9 +7,14 @@ from typing import Final, NamedTuple
 
 from typing_extensions import override
 
+from gorilla.text import trimmed
+
 PORT_MAX: Final = 65_535
 HOST_CHARS_MAX: Final = 253
 """The longest host name that DNS allows."""
+
+_FOUR_NUMBERS: Final = "an IPv4 address consists of four numbers from 0 to 255"
+_NO_HOST: Final = "this is not a valid host name; write letters, digits and - with dots between"
 
 
 class Address(NamedTuple):
@@ -71,19 +76,48 @@ def check_written(text: str) -> Address:
         ValueError: As :func:`parse_address`, or the host is invalid; the message has the remedy.
 
     """
-    scheme = re.match(r"[A-Za-z][A-Za-z0-9+.-]*://", text)
-    if scheme:
-        raise ValueError(f"leave out {scheme[0]}; write host:port")
-    if "/" in text:
-        raise ValueError("leave out the / and everything after it; write host:port")
-    if re.search(r"\s", text):
-        raise ValueError("must not contain a space; write host:port")
+    text = trimmed(text)
+    _check_form(text, "host:port")
     address = parse_address(text)
     if ":" not in address.host:
         _check_host(address.host)
     elif _number(address.host) is None:
         raise ValueError("the brackets must contain an IPv6 address")
     return address
+
+
+def host_of(written: str, *, may_be_pattern: bool = False) -> str:
+    """Read a host without a port; return it as a client compares it with a certificate.
+
+    Args:
+        written: A name or an IP address.
+        may_be_pattern: Whether it may begin with ``*.``, for any one part of a name.
+
+    Raises:
+        ValueError: It is something else; the message has the remedy.
+
+    """
+    text = trimmed(written)
+    _check_form(text, "only the name or the IP address")
+    if _number(inner := text.removeprefix("[").removesuffix("]")) is not None:
+        return inner
+    if found := re.fullmatch(r"(\[.*\]|[^:]+):[0-9]+", text):
+        raise ValueError(f"leave out the port; write {found[1]}")
+    star = "*." if may_be_pattern and text.startswith("*.") else ""
+    host = text.removeprefix(star).removesuffix(".")
+    _check_host(host)
+    if host.replace(".", "").isdigit() and _number(host) is None:
+        raise ValueError(_FOUR_NUMBERS)
+    return star + host.encode("idna").decode()
+
+
+def _check_form(text: str, wanted: str) -> None:
+    if scheme := re.match(r"[A-Za-z][A-Za-z0-9+.-]*://", text):
+        raise ValueError(f"leave out {scheme[0]}; write {wanted}")
+    if "/" in text:
+        raise ValueError(f"leave out the / and everything after it; write {wanted}")
+    if re.search(r"\s", text):
+        raise ValueError(f"must not contain a space; write {wanted}")
 
 
 def _check_host(host: str) -> None:
@@ -95,14 +129,14 @@ def _check_host(host: str) -> None:
         try:
             socket.inet_aton(host)
         except OSError:
-            raise ValueError("an IPv4 address consists of four numbers from 0 to 255") from None
+            raise ValueError(_FOUR_NUMBERS) from None
         return
     try:
         host.encode("idna")
     except UnicodeError:
-        raise ValueError("this is not a valid host name") from None
+        raise ValueError(_NO_HOST) from None
     if len(host) > HOST_CHARS_MAX or not re.fullmatch(r"[\w.-]+", host):
-        raise ValueError("this is not a valid host name")
+        raise ValueError(_NO_HOST)
 
 
 def _number(host: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -1,0 +1,142 @@
+"""Reads the paths that people write, and the small files to which they lead."""
+
+import os
+import re
+from pathlib import Path
+from typing import Final
+
+from gorilla.text import TextError, decoded, trimmed
+
+FILE_BYTES_MAX: Final = 1 << 20
+"""Largest file of settings, secrets or certificates. All public authorities take a quarter."""
+
+NOT_A_NAME: Final = (
+    "takes the name of a file, not its content; there is no such file, and the value is not shown"
+    " because it may be a secret"
+)
+
+_WORD: Final = r"(?:[A-Z]{1,15}|[A-Za-z]\d?[a-z]|[a-z]{0,15}(?:[A-Z][a-z]{2,14})*)\d{0,4}"
+_FILE_NAME: Final = rf"""(?x)
+      .{{0,15}}                             # too short for a secret
+    | .*\.\w{{1,8}}["']?                    # has an extension
+    | ["']?(?:\.+|~[\w-]*|\w:|\\)[/\\].*    # begins like a path
+    | ["']?/(?:[a-z]{{3,}}/|.*[-_. ]).*     # so does base64, but it hardly goes on like this
+    | ["']?{_WORD}(?:[-_/+=.@]{_WORD})*["']?"""
+
+
+class FileError(ValueError):
+    """A file can't be used; the message names it, the cause and the remedy.
+
+    Attributes:
+        fault: The message without the name of the file.
+
+    """
+
+    def __init__(self, name: str | Path, fault: str) -> None:
+        super().__init__(f"{name} {fault}")
+        self.fault = fault
+
+    @property
+    def is_missing(self) -> bool:
+        return isinstance(self.__cause__, FileNotFoundError)
+
+
+def path_of(written: str | os.PathLike[str]) -> str:
+    """Read the path of a file or directory, which need not exist; ``~`` is the home directory.
+
+    Raises:
+        ValueError: It is in quotes, or its ``~`` has no meaning or two.
+
+    """
+    text = os.fspath(written)
+    if text != trimmed(text) and not os.path.lexists(text):
+        text = trimmed(text)
+    if re.fullmatch(r"([\"']).*\1|[“„].*[”“]", text):
+        raise ValueError(
+            f"has quotes that are part of the path {text} (docker run --env-file keeps them);"
+            " remove them"
+        )
+    if not text.startswith("~"):
+        return text
+    try:
+        path = str(Path(text).expanduser())
+    except RuntimeError:
+        if os.path.lexists(text):
+            return text
+        raise ValueError(
+            f"begins with {text.partition('/')[0]}, but there is no such home directory; write"
+            " the full path"
+        ) from None
+    if os.path.lexists(text):
+        # Earlier releases took the sign for a name; a node that starts without its data loses it.
+        raise ValueError(f"means {path}, but ./{text} exists too: move it there, or write ./{text}")
+    return path
+
+
+def file_of(written: str | os.PathLike[str]) -> str:
+    """Read the path of a file that may hold a secret; the result may be shown in messages.
+
+    Raises:
+        ValueError: As :func:`path_of`, or the content of the file seems to stand in its place.
+
+    """
+    if is_content(written):
+        raise ValueError(NOT_A_NAME)
+    return path_of(written)
+
+
+def is_content(name: str | os.PathLike[str]) -> bool:
+    """Return whether a key, secret or token seems to stand where the name of its file belongs.
+
+    It is a guess, but never true for a file that exists.
+    """
+    text = trimmed(os.fspath(name))
+    if os.path.lexists(name) or os.path.lexists(text):
+        return False
+    return "-----BEGIN" in text or re.fullmatch(_FILE_NAME, text) is None
+
+
+def bytes_in(name: str | Path) -> bytes:
+    """Return the content of a small file, which may be a pipe.
+
+    Raises:
+        FileError: It can't be read, or is too large.
+
+    """
+    try:
+        with Path(name).open("rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
+    except PermissionError as error:
+        fault = f"can't be read: {error.strerror}; does the user of this process own it?"
+        raise FileError(name, fault) from error
+    except (OSError, ValueError) as error:  # the latter for a null character in the name
+        raise FileError(name, f"can't be read: {getattr(error, 'strerror', error)}") from error
+    if len(data) > FILE_BYTES_MAX:
+        raise FileError(name, f"can't be read: it is larger than {FILE_BYTES_MAX >> 20} MiB")
+    return data
+
+
+def text_in(name: str | Path) -> str:
+    """Return the text of a small file, however an editor or PowerShell saved it.
+
+    Raises:
+        FileError: As :func:`bytes_in`, or it is not text.
+
+    """
+    try:
+        return decoded(bytes_in(name))
+    except TextError as error:
+        raise FileError(name, f"can't be read: it is {error}") from error
+
+
+def state_of(*names: str | None) -> tuple[object, ...]:
+    """Return what changes with the content of the files, also if they are links."""
+    found: list[object] = []
+    for name in filter(None, names):
+        try:
+            status = Path(name).stat()
+        except OSError as error:
+            found.append(error.errno)
+        else:
+            found.append((status.st_ino, status.st_mtime_ns, status.st_size))
+    return tuple(found)

@@ -1,0 +1,182 @@
+"""Reads certificates and private keys, also as they come out of YAML, JSON, chats and Windows.
+
+OpenSSL refuses or skips blocks that are indented or share a line, and never says which file it
+means. So it is given what was read here, and not the file.
+"""
+
+import base64
+import contextlib
+import os
+import re
+import ssl
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+from gorilla.text import TextError, decoded
+from gorilla.values.files import FileError, bytes_in
+
+_MARKER: Final = r"-----(BEGIN|END) ([A-Z0-9 ]+)-----"
+_CERTIFICATE: Final = r"(?:X509 |TRUSTED )?CERTIFICATE"
+_KEY: Final = r"(?:[A-Z0-9]+ )?PRIVATE KEY"
+
+_SEQUENCE: Final = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"
+_BINARY: Final = {
+    "CERTIFICATE": _SEQUENCE * 2 + rb"(?:\xa0\x03|\x02(?!\x01\x00\x30))",
+    "PKCS7": _SEQUENCE + rb"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x02",
+    "PKCS12": _SEQUENCE + rb"\x02\x01\x03",
+    "PRIVATE KEY": _SEQUENCE + rb"\x02\x01\x00\x30",
+    "RSA PRIVATE KEY": _SEQUENCE + rb"\x02\x01\x00\x02",
+    "EC PRIVATE KEY": _SEQUENCE + rb"\x02\x01\x01\x04",
+}
+"""How a file in DER begins, by the label that its content would have in PEM."""
+
+_INSTEAD: Final = {
+    "PKCS7": "is PKCS#7; convert it: openssl pkcs7 -print_certs -in FILE (.p7b: add -inform DER)",
+    "PKCS12": "is PKCS#12 (.pfx, .p12); convert it: openssl pkcs12 -nodes -in FILE",
+    "(?:NEW )?CERTIFICATE REQUEST": "is a request for one; let your authority sign it",
+    "OPENSSH PRIVATE KEY": "is a key for SSH",
+    _KEY: "has a private key; are certificate and key swapped?",
+    _CERTIFICATE: "has a certificate; name the file of its key",
+    ".*PUBLIC KEY": "has only a public key",
+}
+
+
+class EncryptedKeyError(FileError):
+    """The private key has a password."""
+
+
+def certificates_in(name: str | Path) -> list[bytes]:
+    """Return the certificates of a file in their order, each in DER.
+
+    Raises:
+        FileError: It can't be read, has none, or has a damaged one.
+
+    """
+    return [der for _, der in _blocks(name, _CERTIFICATE, "certificate")]
+
+
+def pem_in(name: str | Path) -> bytes:
+    """Return the certificates of a file in plain PEM; raises as :func:`certificates_in`."""
+    return b"".join(_written(*block) for block in _blocks(name, _CERTIFICATE, "certificate"))
+
+
+def key_in(name: str | Path) -> bytes:
+    """Return the first private key of a file in plain PEM.
+
+    Raises:
+        FileError: It can't be read, has none, or a damaged or encrypted one.
+
+    """
+    return _written(*_blocks(name, f"(?!OPENSSH){_KEY}", "private key")[0])
+
+
+def trust(context: ssl.SSLContext, name: str) -> None:
+    """Add the certificates of a file to the authorities of ``context``.
+
+    Raises:
+        FileError: As :func:`certificates_in`, or OpenSSL refuses one.
+
+    """
+    try:
+        with _as_file(pem_in(name), name) as file:
+            context.load_verify_locations(file)
+    except ssl.SSLError as error:
+        raise FileError(name, "has a damaged certificate; copy it again") from error
+
+
+def load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
+    """Make ``context`` show a certificate, with those between it and its authority.
+
+    Raises:
+        FileError: A file can't be used, or the two don't belong together.
+
+    """
+    certificates, key = pem_in(cert_file), key_in(key_file)
+    try:
+        with _as_file(certificates, cert_file) as first, _as_file(key, key_file) as second:
+            context.load_cert_chain(first, second)
+    except ssl.SSLError as error:
+        if error.reason in {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
+            fault = f"is not the key of the certificate in {cert_file}, which must come first there"
+            raise FileError(key_file, fault) from error
+        why = (error.reason or "one is damaged").lower().replace("_", " ")
+        raise FileError(cert_file, f"and {key_file} can't be used: {why}; renew them") from error
+
+
+def _blocks(name: str | Path, wanted: str, what: str) -> list[tuple[str, bytes]]:
+    """Return the label and the content of each block whose label fits ``wanted``; at least one."""
+    data = bytes_in(name)
+    text = _text_of(data)
+    markers = list(re.finditer(_MARKER, text))
+    found = [
+        (begin[2], _content(name, what, text, begin, end))
+        for begin, end in pairwise([*markers, None])
+        if begin and begin[1] == "BEGIN" and re.fullmatch(wanted, begin[2])
+    ]
+    labels = [marker[2] for marker in markers]
+    if not labels:
+        labels = [label for label, start in _BINARY.items() if re.match(start, data, re.DOTALL)]
+        found = [(label, data) for label in labels if re.fullmatch(wanted, label)]
+    if found:
+        return found
+    known = (
+        told for kind, told in _INSTEAD.items() if any(re.fullmatch(kind, one) for one in labels)
+    )
+    instead = next(known, f"lacks the line -----BEGIN {what.upper()}-----")
+    raise FileError(name, f"has no {what} in PEM form: it {instead}")
+
+
+def _text_of(data: bytes) -> str:
+    try:
+        text = decoded(data)
+    except TextError:
+        text = data.replace(b"\0", b"").decode("latin-1")  # the blocks themselves are ASCII
+    if text.startswith("LS0tLS1CRUdJTi"):  # encoded once more, as in a secret of Kubernetes
+        with contextlib.suppress(ValueError):
+            text = base64.b64decode(text).decode("latin-1")
+    # An authority that is commented out must not be trusted.
+    return "\n".join(line for line in text.split("\n") if "#" not in line.partition("-----")[0])
+
+
+def _content(
+    name: str | Path, what: str, text: str, begin: re.Match[str], end: re.Match[str] | None
+) -> bytes:
+    if end is None or end.groups() != ("END", begin[2]):
+        raise FileError(name, f"has a {what} without its line -----END; copy it again")
+    body = text[begin.end() : end.start()]
+    if "ENCRYPTED" in begin[2] or "4,ENCRYPTED" in body:
+        fault = "is encrypted with a password; store the key without one: openssl pkey -in FILE"
+        raise EncryptedKeyError(name, fault)
+    try:
+        return base64.b64decode(re.sub(r"\\[nr]|\\(?=/)|\s", "", body), validate=True)
+    except ValueError:
+        raise FileError(name, f"has a damaged {what}; copy it again") from None
+
+
+def _written(label: str, der: bytes) -> bytes:
+    lines = re.findall(".{1,64}", base64.b64encode(der).decode())
+    return "\n".join([f"-----BEGIN {label}-----", *lines, f"-----END {label}-----\n"]).encode()
+
+
+@contextlib.contextmanager
+def _as_file(content: bytes, original: str) -> Iterator[str]:
+    """Yield a name under which OpenSSL reads ``content``, which is never written to a disk.
+
+    A system that has no such names gets the original file.
+    """
+    with contextlib.ExitStack() as stack:
+        name = original
+        with contextlib.suppress(OSError):
+            if hasattr(os, "memfd_create"):
+                handle = writer = os.memfd_create("pem")
+            else:
+                handle, writer = os.pipe()
+            stack.callback(os.close, handle)
+            with os.fdopen(writer, "wb", buffering=0, closefd=writer != handle) as file:
+                os.set_blocking(writer, False)  # a pipe may be too small
+                is_whole = file.write(content) == len(content)
+            if is_whole and Path(f"/dev/fd/{handle}").exists():
+                name = f"/dev/fd/{handle}"
+        yield name
