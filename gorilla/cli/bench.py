@@ -27,7 +27,7 @@ from typing_extensions import override
 
 from gorilla.cli.failures import CommandError, code_of
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import YES, Seconds, Verb, option
+from gorilla.cli.options import YES, Seconds, Verb, Words, all_words, option
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, counted
 from gorilla.client.calls import Call, locks, sessions
 from gorilla.client.core.ports import Io, run_now
@@ -36,6 +36,8 @@ from gorilla.client.errors import GorillaError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import with_tokens
+from gorilla.values.lists import items_of
+from gorilla.values.numbers import whole_of
 from gorilla.wire.lock_requests import AcquireBody
 
 if TYPE_CHECKING:
@@ -498,7 +500,7 @@ SECONDS_MAX: Final = 3_600
 
 def _counts(_ctx: click.Context, _param: click.Parameter, value: str) -> tuple[int, ...]:
     try:
-        found = tuple(int(part) for part in value.split(","))
+        found = tuple(map(whole_of, items_of(value) or ("",)))
     except ValueError:
         raise click.BadParameter(f"{value!r} must be numbers, like 1,8,64") from None
     if not all(1 <= count <= CONNECTIONS_MAX for count in found):
@@ -537,7 +539,8 @@ def _seconds(_ctx: click.Context, _param: click.Parameter, value: float) -> floa
 @option(
     "--workload",
     "What each client does; repeat for several.",
-    click.Choice(tuple(WORKLOADS)),
+    Words(tuple(WORKLOADS)),
+    callback=all_words,
     to="workloads",
     multiple=True,
     default=("acquire-release",),

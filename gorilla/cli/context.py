@@ -12,6 +12,7 @@ import msgspec
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
+    FILE,
     Noun,
     context_names,
     flag,
@@ -23,14 +24,13 @@ from gorilla.cli.settings import (
     GlobalOptions,
     Sourced,
     config_path,
-    file_name,
     no_context,
     parsed_config,
     read_config,
 )
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
 from gorilla.client.settings import endpoint_of, endpoints_of
-from gorilla.text import text_in
+from gorilla.values.files import text_in
 
 NAME_CHARS_MAX: Final = 100
 _TOKEN_CHARS_SHOWN: Final = 4
@@ -129,7 +129,7 @@ def show(cli: Cli, /, name: str | None) -> None:
     ],
 )
 @_NAME
-@option("--token-file", "File with the token; only you should have access.", click.Path())
+@option("--token-file FILE", "File with the token; only you should have access.", FILE)
 @flag("--use", "Make it the current context.", to="make_current")
 @flag("--replace", "Replace an existing context of that name.")
 @click.pass_obj
@@ -185,19 +185,17 @@ def _context_of(given: GlobalOptions, token_file: str | None) -> Context:
     return Context(
         endpoints=endpoints,
         token=given.token,
-        token_file=_absolute(token_file, "--token-file"),
-        ca_file=_absolute(given.ca_file, "--ca-file"),
-        cert_file=_absolute(given.cert_file, "--cert-file"),
-        key_file=_absolute(given.key_file, "--key-file"),
+        token_file=_absolute(token_file),
+        ca_file=_absolute(given.ca_file),
+        cert_file=_absolute(given.cert_file),
+        key_file=_absolute(given.key_file),
         deadline=given.deadline,
         output=given.output,
     )
 
 
-def _absolute(file: str | None, option: str) -> str | None:
-    if file is None:
-        return None
-    return str(Path(file_name(file, option)).expanduser().absolute())
+def _absolute(file: str | None) -> str | None:
+    return None if file is None else str(Path(file).absolute())
 
 
 def _read() -> tuple[Path, ConfigFile]:
@@ -263,10 +261,10 @@ def edited(text: str, wanted: ConfigFile, path: Path) -> str:
 
     """
     anew = _changed("", ConfigFile(), wanted)
-    parsed_config(anew.encode(), path)
+    parsed_config(anew, path)
     try:
-        text = _changed(text, parsed_config(text.encode(), path), wanted)
-        return text if parsed_config(text.encode(), path) == wanted else anew
+        text = _changed(text, parsed_config(text, path), wanted)
+        return text if parsed_config(text, path) == wanted else anew
     except (CommandError, ValueError):  # tomlkit refuses, too, with a ValueError
         return anew
 

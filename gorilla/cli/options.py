@@ -15,9 +15,14 @@ from typing_extensions import override
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli
 from gorilla.cli.settings import FORMATS, GlobalOptions, config_path, read_config
-from gorilla.cli.terminal.output import terminal_width
+from gorilla.cli.terminal.output import Output, terminal_width
 from gorilla.text import trimmed
+from gorilla.values.files import file_of, path_of
 from gorilla.values.lengths import seconds_of
+from gorilla.values.lists import items_of
+from gorilla.values.numbers import whole_of
+from gorilla.values.prefixes import list_doubt, owner_fault, prefix_fault
+from gorilla.values.secrets import token_of
 from gorilla.wire.bodies import HOLDERS_MAX
 from gorilla.wire.fields import TOKEN_CHARS_MAX
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED
@@ -25,7 +30,9 @@ from gorilla.wire.lock_requests import EXCLUSIVE, SHARED
 if TYPE_CHECKING:
     _NumberType = click.ParamType[float | int]
     _TextType = click.ParamType[str]
+    _WordsType = click.Choice[str]
 else:
+    _WordsType = click.Choice
     _NumberType = _TextType = click.ParamType  # older versions of click take no parameter
 
 _F = TypeVar("_F", bound=Callable[..., Any])
@@ -41,12 +48,15 @@ _GLOBAL: Final = "given_"
 _DASHED: Final = re.compile(r"-[A-Za-z0-9_.-]{15,}")
 """Matches a secret that begins with a dash. No option is that long."""
 
+LONG_DASHES: Final = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
+"""What chats and word processors make of ``--``."""
+
 _SHIELD: Final = "\0"
 """Precedes such a secret so that click does not read it as options. No argument can contain this
 character."""
 
-_AROUND_SECRET_CHARS: Final = 3
-"""Room for a byte-order mark and the end of the line."""
+_AROUND_SECRET_CHARS: Final = 5
+"""Room for a byte-order mark, quotes and the end of the line."""
 
 
 # -- types of values
@@ -83,6 +93,94 @@ WAIT: Final = Seconds()
 """The longest time of a wait; 0 means not to wait."""
 
 
+class Whole(click.IntRange):
+    """A whole number within bounds. ``hint`` follows the message about anything else."""
+
+    def __init__(self, least: int, most: int | None = None, *, hint: str = "") -> None:
+        super().__init__(least, most)
+        self._hint = hint
+
+    @override
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Any:
+        try:
+            number = whole_of(str(value))
+        except ValueError as error:
+            self.fail(f"{error}. {self._hint}".rstrip(), param, ctx)
+        return super().convert(number, param, ctx)
+
+
+class _Path(click.Path):
+    """A path, which shells complete. Whoever opens it says if it is missing."""
+
+    def __init__(self, reader: Callable[[str], str]) -> None:
+        super().__init__()
+        self._reader = reader
+
+    @override
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> str:
+        try:
+            return self._reader(str(value))
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+
+
+FILE: Final = _Path(file_of)
+DIRECTORY: Final = _Path(path_of)
+
+
+class _Selector(_TextType):
+    """Text that selects locks or owners. It is used as it is, or refused; never corrected."""
+
+    def __init__(self, name: str, fault: Callable[[str], str | None], *, is_rule: bool) -> None:
+        self.name = name
+        self._fault = fault
+        self._is_rule = is_rule
+
+    @override
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> str:
+        text = str(value)
+        fault = self._fault(text)
+        if fault and self._is_rule:
+            self.fail(f"{text!r}: {fault}", param, ctx)
+        note = fault or list_doubt(text, self.name)
+        if note and not (ctx and ctx.resilient_parsing):
+            Output().warn(f"the {self.name} {text!r} may fit nothing: {note}")
+        return text
+
+
+RULE_PREFIX: Final = _Selector("prefix", prefix_fault, is_rule=True)
+RULE_OWNER: Final = _Selector("owner", owner_fault, is_rule=True)
+"""The prefix and the owner of a policy or a token."""
+
+SOUGHT_PREFIX: Final = _Selector("prefix", prefix_fault, is_rule=False)
+"""A prefix by which locks are found: there may be one with an odd name."""
+
+
+class Words(_WordsType):
+    """Several of some words, in one value or by repeating the option; see :func:`all_words`."""
+
+    @override
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> str:
+        for word in items_of(str(value)) or ("",):
+            super().convert(word, param, ctx)
+        return str(value)
+
+
+def all_words(
+    _ctx: click.Context, _param: click.Parameter, given: Sequence[str]
+) -> tuple[str, ...]:
+    """Return the single words of an option of the type :class:`Words`, as its callback."""
+    return items_of(*given)
+
+
 class _Secret(_TextType):
     name = "secret"
 
@@ -105,16 +203,14 @@ def read_secret(given: str | None, variable: str, what: str) -> str:
 
     """
     text = given if given is not None else os.environ.get(variable, "")
-    if text != "-":
-        found = text.strip()
-    elif sys.stdin is None:
-        found = ""
-    else:
-        # PowerShell puts a byte-order mark before piped text.
-        found = trimmed(sys.stdin.readline(TOKEN_CHARS_MAX + _AROUND_SECRET_CHARS))
-    if not found:
+    if text == "-":
+        text = sys.stdin.readline(TOKEN_CHARS_MAX + _AROUND_SECRET_CHARS) if sys.stdin else ""
+    if not trimmed(text):
         raise CommandError(f"Give {what}: as an argument, on stdin (with `-`), or in {variable}.")
-    return found
+    try:
+        return token_of(text)
+    except ValueError as error:
+        raise CommandError(f"{what.capitalize()} {error}.") from None
 
 
 def json_or_text(text: str) -> object:
@@ -188,7 +284,7 @@ def flag(spec: str, text: str, **settings: Any) -> Decorator:
 
 def limit_option(default: int, most: int | None = None) -> Decorator:
     """Declare ``--limit`` of a command that shows a list."""
-    return option("--limit N", "Show at most this many.", click.IntRange(1, most), default=default)
+    return option("--limit N", "Show at most this many.", Whole(1, most), default=default)
 
 
 def _parsed(spec: str) -> tuple[list[str], str | None]:
@@ -199,11 +295,12 @@ def _parsed(spec: str) -> tuple[list[str], str | None]:
 
 RESOURCE: Final = click.argument("resource", shell_complete=lock_names)
 PREFIX: Final = option(
-    "--prefix TEXT", "Only locks whose names begin with this text.", shell_complete=lock_names
+    "--prefix TEXT",
+    "Only locks whose names begin with this text.",
+    SOUGHT_PREFIX,
+    shell_complete=lock_names,
 )
-HOLDERS: Final = option(
-    "--limit N", "How many may hold the lock at once.", click.IntRange(1, HOLDERS_MAX)
-)
+HOLDERS: Final = option("--limit N", "How many may hold the lock at once.", Whole(1, HOLDERS_MAX))
 REASON: Final = option("--reason TEXT", "What you need the lock for; shown to those who wait.")
 STALE: Final = flag(
     "--stale", "Read a node's own copy: fast, works without a majority, may be outdated."
@@ -243,9 +340,9 @@ GLOBAL_OPTIONS: Final = (
             "Your token; safer in a file or GORILLA_TOKEN, because `ps` shows options."),
     _global("--ca-file FILE",
             "CA certificates that verify the nodes' certificates. [GORILLA_CA_FILE]",
-            type=click.Path()),
-    _global("--cert-file FILE", "Your client certificate. [GORILLA_CERT_FILE]", type=click.Path()),
-    _global("--key-file FILE", "Its private key. [GORILLA_KEY_FILE]", type=click.Path()),
+            type=FILE),
+    _global("--cert-file FILE", "Your client certificate. [GORILLA_CERT_FILE]", type=FILE),
+    _global("--key-file FILE", "Its private key. [GORILLA_KEY_FILE]", type=FILE),
     _global(f"-o, --output {'|'.join(FORMATS)}", "Output format for data. [GORILLA_OUTPUT]",
             type=click.Choice(FORMATS, case_sensitive=False)),
     _global("--deadline SECONDS", "Longest time to try; a wait for a lock is added to it.",
@@ -307,6 +404,17 @@ class Verb(_WithGlobals):
     def __init__(self, name: str | None, *, examples: Sequence[str] = (), **settings: Any) -> None:
         super().__init__(name, **settings)
         self.examples = tuple(examples)
+
+    @override
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Refuse an option with a long dash, as chats make it; it would be taken for a name."""
+        own = list(itertools.takewhile("--".__ne__, () if ctx.resilient_parsing else args))
+        for before, arg in zip(["", *own], own, strict=False):
+            if arg.startswith(LONG_DASHES) and before != "--reason":
+                name = arg.lstrip("-" + "".join(LONG_DASHES)).partition("=")[0]
+                if any(f"--{name}" in one.opts for one in self.get_params(ctx)):
+                    raise click.UsageError(f"{arg[0]}{name} has a long dash; write --{name}.", ctx)
+        return super().parse_args(ctx, args)
 
     @override
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -9,9 +9,12 @@ from msgspec import UNSET, UnsetType
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
+    RULE_OWNER,
+    RULE_PREFIX,
     TIMEOUT,
     WAIT,
     Noun,
+    Whole,
     flag,
     option,
 )
@@ -52,11 +55,11 @@ def list_(cli: Cli, resource: str | None) -> None:
         "gorilla policy set deploy/free/ --no-rules   # exempt from the rules of deploy/",
     ],
 )
-@click.argument("prefix")
+@click.argument("prefix", type=RULE_PREFIX)
 @option("--max-timeout SECONDS", "Longer timeouts are reduced to this.", TIMEOUT)
 @option("--max-lifetime SECONDS", "No lock is held for longer than this.", TIMEOUT)
 @option("--max-wait SECONDS", "Longer waits are reduced to this.", WAIT)
-@option("--max-holders N", "How many may hold a lock at once.", click.IntRange(1, HOLDERS_MAX))
+@option("--max-holders N", "How many may hold a lock at once.", Whole(1, HOLDERS_MAX))
 @option("--min-gap SECONDS", "Minimum time from one grant to the next.", WAIT)
 @option(
     "--failed-runs-do-not-count",
@@ -69,6 +72,7 @@ def list_(cli: Cli, resource: str | None) -> None:
 @option(
     "--owner NAME",
     "Who may acquire the locks, as name or prefix*; repeat for several. Others are refused.",
+    RULE_OWNER,
     to="owners",
     multiple=True,
 )

@@ -14,6 +14,7 @@ from gorilla.cli.options import (
     TIMEOUT,
     Noun,
     SecretVerb,
+    Whole,
     flag,
     json_or_text,
     option,
@@ -113,7 +114,7 @@ def show(cli: Cli, /, session_id: str | None) -> None:
 @session.command(
     "list", examples=["gorilla session list", "gorilla session list --limit 1000 -o json"]
 )
-@option("--limit N", "The most sessions to show.", click.IntRange(1, LISTED_MAX), default=100)
+@option("--limit N", "The most sessions to show.", Whole(1, LISTED_MAX), default=100)
 @click.pass_obj
 def list_(cli: Cli, /, limit: int) -> None:
     """List the sessions that began first.

@@ -22,8 +22,10 @@ import msgspec
 from gorilla.cli.failures import CommandError
 from gorilla.client.settings import DEADLINE_S, ENDPOINT_DEFAULT, endpoints_of, root_of
 from gorilla.shell import quoted
-from gorilla.text import NOT_A_NAME, TextError, bytes_in, decoded, is_content, text_in, trimmed
+from gorilla.text import trimmed
+from gorilla.values.files import FileError, file_of, text_in
 from gorilla.values.lengths import seconds_of
+from gorilla.values.secrets import token_in, token_of
 
 FORMATS: Final = ("table", "json", "yaml")
 """Formats of data; the first one is for people."""
@@ -103,12 +105,13 @@ class Settings(NamedTuple):
 
 def config_path(environ: Mapping[str, str]) -> Path:
     """Return the path of the config file, which need not exist."""
-    if named := environ.get("GORILLA_CONFIG_FILE"):
-        return Path(_expanded(file_name(named, "GORILLA_CONFIG_FILE")))
+    if named := trimmed(environ.get("GORILLA_CONFIG_FILE", "")):
+        return Path(file_name(named, "GORILLA_CONFIG_FILE"))
     base = environ.get("XDG_CONFIG_HOME", "")
     # The XDG specification says that relative paths must be ignored.
     if not base.startswith("/"):
-        base = _expanded("~/.config")
+        # Unlike Path, this leaves the sign if the user has no home, as in some containers.
+        base = os.path.expanduser("~/.config")  # noqa: PTH111
     return Path(base) / "gorilla" / "config.toml"
 
 
@@ -120,22 +123,20 @@ def read_config(path: Path) -> ConfigFile:
 
     """
     try:
-        data = bytes_in(path)
-    except FileNotFoundError:
-        return ConfigFile()
-    except OSError as error:
-        raise CommandError(f"{path} can't be read: {error.strerror}.") from error
-    return parsed_config(data, path)
+        text = text_in(path)
+    except FileError as error:
+        if error.is_missing:
+            return ConfigFile()
+        raise CommandError(f"{error}.") from error
+    return parsed_config(text, path)
 
 
-def parsed_config(data: bytes, path: Path) -> ConfigFile:
+def parsed_config(text: str, path: Path) -> ConfigFile:
     """Parse the config file; raises the same as :func:`read_config`."""
     import tomllib  # noqa: PLC0415 - most jobs have no config file
 
     try:
-        document = tomllib.loads(decoded(data))
-    except TextError as error:
-        raise CommandError(f"{path} is {error}.") from error
+        document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
         raise CommandError(f"{path} is not valid TOML: {error}.") from error
     tables = document.get("contexts", {})
@@ -158,8 +159,9 @@ def _with_texts_parsed(path: Path, name: str, table: object) -> object:
     if not isinstance(table, dict):
         return table
     meant = dict(table)
-    if isinstance(urls := table.get("endpoints"), str):
-        meant["endpoints"] = endpoints_of(urls)
+    urls = [given] if isinstance(given := table.get("endpoints"), str) else given
+    if isinstance(urls, list) and all(isinstance(one, str) for one in urls):
+        meant["endpoints"] = endpoints_of(*urls)
     if isinstance(length := table.get("deadline"), str):
         try:
             meant["deadline"] = seconds_of(length)
@@ -231,24 +233,24 @@ def resolved(given: GlobalOptions, environ: Mapping[str, str]) -> Settings:
         variable = f"GORILLA_{field.upper()}"
         if value := getattr(given, field):
             return Sourced(value, f"option --{field.replace('_', '-')}")
-        if value := environ.get(variable, "").strip():
+        if value := trimmed(environ.get(variable, "")):
             return Sourced(value, f"environment {variable}")
         if (value := getattr(context, field)) is not None:
-            return Sourced(_expanded(value) if field.endswith("_file") else value, in_context)
+            return Sourced(value, in_context)
         return Sourced(default, "default")
 
     token, token_file = first("token"), None
     if token.source in {in_context, "default"}:
-        if named := environ.get("GORILLA_TOKEN_FILE"):
-            token_file = _expanded(file_name(named, "GORILLA_TOKEN_FILE"))
+        if named := trimmed(environ.get("GORILLA_TOKEN_FILE", "")):
+            token_file = file_name(named, "GORILLA_TOKEN_FILE")
             token = Sourced(_token_in(token_file), f"environment GORILLA_TOKEN_FILE ({named})")
         elif context.token_file is not None:
-            token_file = _expanded(file_name(context.token_file, f"{path}: token_file"))
+            token_file = file_name(context.token_file, f"{path}: token_file")
             token = Sourced(_token_in(token_file), f"{in_context} ({token_file})")
     secret = Path(token_file) if token_file else path if token.source == in_context else None
     values = {
         "endpoints": endpoints,
-        "token": token,
+        "token": _token(token),
         **{field: _file(field, first(field)) for field in ("ca_file", "cert_file", "key_file")},
         "output": _format(first("output", FORMATS[0])),
         "deadline": _deadline(first("deadline", DEADLINE_S)),
@@ -277,7 +279,7 @@ def _endpoints(
     if given.endpoints:
         return Sourced(endpoints_of(*given.endpoints), "option --endpoint")
     for variable in ("GORILLA_ENDPOINTS", "GORILLA_ENDPOINT"):
-        if text := environ.get(variable, "").strip():
+        if text := trimmed(environ.get(variable, "")):
             return Sourced(endpoints_of(text), f"environment {variable}")
     if context.endpoints:
         return Sourced(context.endpoints, in_context)
@@ -290,9 +292,16 @@ def _are_own(endpoints: Sourced, context: Context) -> bool:
 
 
 def _file(field: str, found: Sourced) -> Sourced:
-    if found.value is not None:
-        file_name(str(found.value), f"{field} ({found.source})")
-    return found
+    if found.value is None:
+        return found
+    return found._replace(value=file_name(str(found.value), f"{field} ({found.source})"))
+
+
+def _token(found: Sourced) -> Sourced:
+    try:
+        return found._replace(value=token_of(str(found.value))) if found.value else found
+    except ValueError as error:
+        raise CommandError(f"The token ({found.source}) {error}.") from None
 
 
 def _format(found: Sourced) -> Sourced:
@@ -315,15 +324,10 @@ def _deadline(found: Sourced) -> Sourced:
 
 
 def _token_in(file: str) -> str:
-    path = Path(file)
     try:
-        token = trimmed(text_in(path))
-    except (OSError, TextError) as error:
-        why = getattr(error, "strerror", None) or f"it is {error}"
-        raise CommandError(f"The token file {path} can't be read: {why}.") from error
-    if not token or len(token.split()) != 1:
-        raise CommandError(f"The token file {path} must contain one word, the token.")
-    return token
+        return token_in(file)
+    except FileError as error:
+        raise CommandError(f"The token file {error}.") from error
 
 
 def _warnings(secret: Path | None) -> tuple[str, ...]:
@@ -343,18 +347,11 @@ def is_readable_by_others(path: Path) -> bool:
 
 
 def file_name(text: str, source: str) -> str:
-    """Return the name of a file; raise CommandError, without the value, if it is its content."""
-    if is_content(text):
-        raise CommandError(f"{source} {NOT_A_NAME}.")
-    return text
-
-
-def _expanded(file: str) -> str:
+    """Read the path of a file; raise CommandError, which names the source, if that fails."""
     try:
-        return str(Path(file).expanduser())
-    except RuntimeError:
-        # There is no such user, or the current user has no name, as in some containers.
-        return file
+        return file_of(text)
+    except ValueError as error:
+        raise CommandError(f"{source} {error}.") from None
 
 
 def no_context(path: Path, name: str, source: str, file: ConfigFile) -> str:

@@ -18,6 +18,8 @@ import click
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
+    DIRECTORY,
+    FILE,
     WAIT,
     YES,
     Noun,
@@ -122,8 +124,8 @@ def _size(count: int) -> str:
 
 # -- through gorillad
 
-_CONFIG = option("--config FILE", "The nodes' TOML file (default $GORILLA_CONFIG).")
-_ENV_FILE = option("--env-file FILE", "File with NAME=value lines for gorillad.")
+_CONFIG = option("--config FILE", "The nodes' TOML file (default $GORILLA_CONFIG).", FILE)
+_ENV_FILE = option("--env-file FILE", "File with NAME=value lines for gorillad.", FILE)
 _CLUSTER = option(
     "--cluster ID|NAME",
     "The cluster whose latest snapshot is meant; by default, the one of cluster.name.",
@@ -171,6 +173,7 @@ def verify(snapshot_id: str, **source: str | None) -> None:
 @option(
     "--scratch DIR",
     "Where they keep their data until the end; by default, the directory for temporary files.",
+    DIRECTORY,
 )
 @option("--timeout SECONDS", "Give up after this time.", WAIT, default="30m")
 @click.pass_obj

@@ -9,11 +9,13 @@ from msgspec import UNSET
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import TIMEOUT, WAIT, Noun, option
+from gorilla.cli.options import RULE_OWNER, RULE_PREFIX, TIMEOUT, WAIT, Noun, option
 from gorilla.cli.terminal.tables import Cell, Column, Styled
+from gorilla.cli.terminal.times import shown
 from gorilla.cli.token_audit import audit
 from gorilla.client import Grant
 from gorilla.client.errors import GorillaError, NotFound
+from gorilla.values.lists import items_of
 from gorilla.wire.access import RIGHTS, GrantBody, TokenBody, TokenListBody
 
 _T = TypeVar("_T")
@@ -48,12 +50,14 @@ def token() -> None:
     "--prefix TEXT",
     "The beginning of the names of the locks, for each --may without its own; repeat it. "
     "Default: all locks.",
+    RULE_PREFIX,
     to="prefixes",
     multiple=True,
 )
 @option(
     "--owner NAME",
     "The owner as which it may acquire locks, by name or beginning*; repeat it. Default: any.",
+    RULE_OWNER,
     to="owners",
     multiple=True,
 )
@@ -153,16 +157,13 @@ def grants_of(rights: Sequence[str], prefixes: Sequence[str], owners: Sequence[s
     """Return the grants that the options describe: one for each set of prefixes."""
     by_prefixes: dict[tuple[str, ...], list[str]] = {}
     for text in rights:
-        right, colon, prefix = text.partition(":")
-        if right not in RIGHTS:
+        listed, colon, prefix = text.partition(":")
+        words = items_of(listed.lower())
+        if not words or not set(words) <= set(RIGHTS):
             known = ", ".join(RIGHTS)
             raise click.UsageError(f"--may {text}: the rights are {known}, like lock:deploy/")
-        where = (prefix,) if colon else tuple(prefixes) or ("",)
-        if starred := [one for one in where if one.endswith("*")]:
-            raise click.UsageError(
-                f"{starred[0]}: leave out the *. A prefix means all locks whose names begin with it"
-            )
-        by_prefixes.setdefault(where, []).append(right)
+        where = (RULE_PREFIX.convert(prefix, None, None),) if colon else tuple(prefixes) or ("",)
+        by_prefixes.setdefault(where, []).extend(words)
     grants: list[Grant] = []
     for where, may in by_prefixes.items():
         grant: Grant = {"may": tuple(dict.fromkeys(may)), "prefixes": where}
@@ -194,7 +195,9 @@ def created_by(name: str, tokens: Iterable[TokenBody]) -> list[str]:
 
 def _show_new(cli: Cli, made: TokenBody) -> None:
     """Print a new token alone, so that a script can take it."""
-    cli.out.say(f"{made.name!r} may {_grants_text(made.grants)}. Its token is not shown again:")
+    until = "" if made.expire_at is UNSET else f", valid until {shown(made.expire_at)} UTC"
+    rights = _grants_text(made.grants)
+    cli.out.say(f"{made.name!r} may {rights}{until}. Its token is not shown again:")
     cli.out.show(made, str(made.token))
     _warn_of_other(cli, made)
 

@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from gorilla.cli.cluster.probe import ClusterProbe, in_parallel, open_probe, query_members
 from gorilla.cli.invocation import Cli
-from gorilla.cli.options import Verb, flag, option
+from gorilla.cli.options import Verb, Whole, flag, option
 from gorilla.cli.terminal.instants import INSTANT, Moment
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
 from gorilla.cli.terminal.times import wire_time
@@ -52,9 +52,7 @@ class _Answer(msgspec.Struct, kw_only=True):
 @option("--since TIME", "What happened at this time or later.", INSTANT)
 @option("--identity NAME", "Of this identity; '' is who proves none.")
 @flag("--acts", "Uses of the rights break and operate, instead.")
-@option(
-    "--limit N", "At most so many callers, or acts.", click.IntRange(min=1), default=LIMIT_DEFAULT
-)
+@option("--limit N", "At most so many callers, or acts.", Whole(1), default=LIMIT_DEFAULT)
 @click.pass_obj
 def audit(
     cli: Cli, /, since: Moment | None, identity: str | None, *, acts: bool, limit: int

@@ -1,6 +1,5 @@
 """The settings of a client, from arguments or from the environment."""
 
-import contextlib
 import os
 import re
 import socket
@@ -13,8 +12,11 @@ from urllib.parse import urlsplit
 
 from typing_extensions import override
 
-from gorilla.text import NOT_A_NAME, is_content, trimmed
+from gorilla.text import trimmed
+from gorilla.values.files import file_of, is_content
 from gorilla.values.lengths import seconds_of
+from gorilla.values.lists import items_of
+from gorilla.values.secrets import shown_url, token_of
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:4000"
@@ -32,7 +34,6 @@ _TOKENS: Final = frozenset({"token", "token_file"})
 """Fields of which only one may be set."""
 
 _API: Final = re.compile(r"/+api/v1(?:/.*)?$")
-_BETWEEN: Final = re.compile(r"[\s,]+(?=https?://)", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,11 +85,14 @@ class ClientSettings:
         endpoints = tuple(dict.fromkeys(map(endpoint_of, self.endpoints)))
         object.__setattr__(self, "endpoints", endpoints)
         object.__setattr__(self, "name", _name_of(self.name))
-        _check_token(self.token)
+        for field, read in _READERS.items():
+            if (value := getattr(self, field)) is not None:
+                try:
+                    object.__setattr__(self, field, read(value))
+                except ValueError as error:
+                    raise ValueError(f"{field}: {error}") from None
         if self.token is not None and self.token_file is not None:
             raise ValueError("token_file: is of no use with token")
-        for field in ("ca_file", "cert_file", "key_file"):
-            object.__setattr__(self, field, _file_of(field, getattr(self, field)))
         if self.key_file is not None and self.cert_file is None:
             raise ValueError("key_file: requires cert_file")
         for field in ("deadline_s", "attempt_s", "wait_slice_s"):
@@ -129,7 +133,7 @@ class ClientSettings:
         """
         fields = {name: value for name, value in given.items() if value is not None}
         for variable, (field, read) in VARIABLES.items():
-            text = environment.get(variable, "").strip()
+            text = trimmed(environment.get(variable, ""))
             taken = _TOKENS if field in _TOKENS else {field}
             if text and not taken & fields.keys():
                 try:
@@ -147,17 +151,22 @@ def endpoint_of(text: str) -> str:
 
     """
     url = root_of(text)
+    shown = f"endpoints: {shown_url(text)!r}"
+    if re.match(r"(?i)https?://[^/@]*[,;][^@]*\Z", url):
+        raise ValueError(f"{shown}: begin each URL of a list with http:// or https://")
     try:
         parts = urlsplit(url)
         port = parts.port
     except ValueError as error:
-        raise ValueError(f"endpoints: {text!r} is not a URL: {error}") from error
-    if parts.scheme not in {"http", "https"} or not parts.hostname or "," in parts.hostname:
-        raise ValueError(f"endpoints: {text!r} must be a URL like {ENDPOINT_DEFAULT}")
+        # With a / in a password, the beginning of the password is taken for the port.
+        why = "check its host and port" if "@" in url else error
+        raise ValueError(f"{shown} is not a URL: {why}") from None
+    if parts.scheme not in {"http", "https"} or not parts.hostname:
+        raise ValueError(f"{shown} must be a URL like {ENDPOINT_DEFAULT}")
     if parts.username is not None or parts.query or parts.fragment:
-        raise ValueError(f"endpoints: {text!r} must have no user, query or fragment")
+        raise ValueError(f"{shown} must have no user, query or fragment")
     if not url.isascii() or not url.isprintable() or " " in url or port == 0:
-        raise ValueError(f"endpoints: {text!r} has an invalid character or port")
+        raise ValueError(f"{shown} has an invalid character or port")
     return url
 
 
@@ -167,8 +176,9 @@ def root_of(text: str) -> str:
 
 
 def endpoints_of(*texts: str) -> tuple[str, ...]:
-    """Return the URLs in ``texts``; one text may have several, with commas or spaces between."""
-    return tuple(url for text in texts for url in _BETWEEN.split(text.strip(", \t\r\n")))
+    """Return the URLs in ``texts``; one text may have several."""
+    # An empty text stays, and is refused: it must not stand for the default endpoint.
+    return tuple(url for text in texts for url in items_of(text, beginning="https?://") or ("",))
 
 
 def own_name() -> str:
@@ -183,25 +193,25 @@ def _name_of(name: str) -> str:
     return name
 
 
-def _check_token(token: str | None) -> None:
-    # A header can carry only these characters; any other would be cut off, or end the header.
-    if token is not None and not (token and token.isascii() and token.isprintable()):
-        raise ValueError("token: must be printable ASCII characters")
+def _existing_file(written: str) -> str:
+    path = file_of(written)
+    if not Path(path).is_file():
+        raise ValueError(f"there is no file {written}")
+    return path
 
 
-def _file_of(field: str, path: str | None) -> str | None:
-    """Return the path of an existing file; ``~`` at its beginning is the home directory."""
-    # First: the error for a name that is too long would repeat it.
-    if path is not None and is_content(path):
-        raise ValueError(f"{field}: {NOT_A_NAME}")
-    if path is None or Path(path).is_file():
-        return path
-    with contextlib.suppress(RuntimeError):  # there is no such home
-        at_home = Path(path).expanduser()
-        if at_home.is_file():
-            return str(at_home)
-    raise ValueError(f"{field}: there is no file {path}")
+def _later_file(written: str) -> str:
+    """Read the path of a file that may be written later, under any name."""
+    return written if is_content(written) else file_of(written)
 
+
+_READERS: Final[dict[str, Callable[[str], str]]] = {
+    "token": token_of,
+    "token_file": _later_file,
+    "ca_file": _existing_file,
+    "cert_file": _existing_file,
+    "key_file": _existing_file,
+}
 
 VARIABLES: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
     "GORILLA_ENDPOINTS": ("endpoints", endpoints_of),

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from gorilla.config.values import PREFIX, ConfigError, Problem
-from gorilla.text import TextError, text_in
+from gorilla.values.files import FileError, text_in
 
 _BEGIN: Final = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?([^\s=#][^\s=]*)[^\S\n]*=([^\S\n]*)")
 _REST: Final = re.compile(r"[^\n]*")
@@ -73,9 +73,8 @@ def read_env_file(path: Path, environ: Mapping[str, str] | None = None) -> EnvFi
     """
     try:
         text = text_in(path)
-    except (OSError, TextError) as error:
-        reason = getattr(error, "strerror", None) or f"it is {error}"
-        raise ConfigError([Problem(str(path), "", f"can't be read: {reason}")]) from error
+    except FileError as error:
+        raise ConfigError([Problem(str(path), "", error.fault)]) from error
     parser = _Parser(text, environ or {})
     parser.run()
     if parser.problems:

@@ -4,19 +4,22 @@ import difflib
 import re
 import tomllib
 from collections.abc import Collection, Iterator, Mapping
+from operator import itemgetter
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 import msgspec
 
-from gorilla.config.relations import relation_problems, rule_problems
+from gorilla.config.relations import grants_in, relation_problems, rule_problems
 from gorilla.config.sections import (
+    RULES_MAX,
     SECTIONS,
     AccessRules,
     CertificateConfig,
     ClusterConfig,
     ClusterSection,
     IssuerConfig,
+    IssuerRule,
     MemberConfig,
     TokenConfig,
 )
@@ -31,7 +34,10 @@ from gorilla.config.values import (
     settings_of,
     unknown_key,
 )
-from gorilla.text import TextError, text_in, trimmed
+from gorilla.text import trimmed
+from gorilla.values.files import FileError, text_in
+from gorilla.values.lists import items_of
+from gorilla.values.secrets import note_on_file, secret_in
 
 MEMBERS_VARIABLE: Final = "GORILLA_MEMBERS"
 OTHER_VARIABLES: Final = ("GORILLA_CONFIG", "GORILLA_NODE", MEMBERS_VARIABLE)
@@ -58,6 +64,8 @@ class LoadedConfig(msgspec.Struct, frozen=True):
     """In the order of the example file."""
     ignored: tuple[str, ...]
     """Variables that begin with ``GORILLA_`` and are not settings of a node."""
+    notes: tuple[str, ...]
+    """On files of secrets that seem to hold more than those."""
 
 
 def load_config(path: Path | None, environ: Mapping[str, str]) -> ClusterConfig:
@@ -87,42 +95,48 @@ def load_with_sources(
     if problems:
         raise ConfigError(problems, str(path or ""))
     overrides = _overrides(config, loader.sources)
-    return LoadedConfig(config, tuple(overrides), tuple(loader.ignored))
+    return LoadedConfig(config, tuple(overrides), tuple(loader.ignored), tuple(loader.notes))
 
 
 def _overrides(config: ClusterConfig, sources: Mapping[str, str]) -> Iterator[Override]:
     """Yield the settings that are not the default; ``sources`` has the source of each given key."""
-    for section, struct in SECTIONS.items():
-        yield from _overrides_in(section, struct, getattr(config, section), sources)
+    for section in SECTIONS:
+        yield from _overrides_in(section, getattr(config, section), sources)
         if section == "cluster":
             for member in config.members:
-                yield from _overrides_in(f"member {member.name}", MemberConfig, member, sources)
+                yield from _overrides_in(f"member {member.name}", member, sources)
+        if section == "access":
+            issuers = [(f"access.issuer {one.name}", one) for one in config.rules.issuer]
+            for where, table in sorted([*issuers, *grants_in(config.rules)], key=itemgetter(0)):
+                yield from _overrides_in(where, table, sources)
 
 
 def _overrides_in(
-    where: str, struct: type[msgspec.Struct], values: msgspec.Struct, sources: Mapping[str, str]
+    where: str, values: msgspec.Struct, sources: Mapping[str, str]
 ) -> Iterator[Override]:
-    for setting in settings_of(where, struct):
+    for setting in settings_of(where, type(values)):
         value, key = getattr(values, setting.name), f"{where}.{setting.name}"
-        # A member's name is already part of the key.
-        if value != setting.default and key != f"member {value}.name":
+        # The name of a table is already part of the key, and its rules have keys of their own.
+        if (
+            value != setting.default
+            and setting.name != "rule"
+            and not key.endswith(f" {value}.name")
+        ):
             yield Override(key, value, sources[key])
 
 
 def _read_file(path: Path) -> dict[str, Any]:
     try:
         return tomllib.loads(text_in(path))
-    except FileNotFoundError:
-        remedy = (
-            "there is no such file; copy cluster.example.toml (gorillad example-config prints "
-            "it), or name another file with --config"
-        )
-    except OSError as error:
-        remedy = f"can't be read: {error.strerror}"
+    except FileError as error:
+        remedy = error.fault
+        if error.is_missing:
+            remedy = (
+                "there is no such file; copy cluster.example.toml (gorillad example-config prints "
+                "it), or name another file with --config"
+            )
     except tomllib.TOMLDecodeError as error:
         remedy = f"is not valid TOML: {error}"
-    except TextError as error:
-        remedy = f"can't be read: it is {error}"
     raise ConfigError([Problem(str(path), "", remedy)])
 
 
@@ -145,6 +159,7 @@ class _Loader:
         self.sources: dict[str, str] = {}
         """For each key that is set, the file, or the variable and where that was set."""
         self.ignored: list[str] = []
+        self.notes: list[str] = []
 
     def config(self) -> ClusterConfig:
         # Problems are listed in this order.
@@ -169,35 +184,57 @@ class _Loader:
         if not isinstance(self.document.get(name, {}), dict):
             self.problems.append(Problem(name, "", f"must be a table: [{name}]"))
         struct, lists = SECTIONS[name], _RULES if name == "access" else ()
-        table = {key: value for key, value in self._table(name).items() if key not in lists}
-        return struct(**self._values(settings_of(name, struct), table, name))
+        return struct(**self._values(settings_of(name, struct), self._table(name), name, lists))
 
     def _rules(self) -> AccessRules:
-        found: dict[str, Any] = dict.fromkeys(_RULES, ())
-        for key, kind in _RULES.items():
-            given = self._table("access").get(key, [])
-            if not _are_tables(given):
-                remedy = f"must be tables: [[access.{key}]]"
-                self.problems.append(Problem(f"access.{key}", "", remedy))
-                continue
-            for number, table in enumerate(given, start=1):
-                try:
-                    found[key] += (msgspec.convert(table, kind),)
-                except msgspec.ValidationError as error:
-                    where = f"access.{key} {table.get('name', number)}"
-                    self.problems.append(Problem(where, "", str(error)))
+        access = self._table("access")
+        found: dict[str, Any] = {
+            key: self._tables(kind, access.get(key, []), f"access.{key}", f"access.{key}")
+            for key, kind in _RULES.items()
+        }
         rules = AccessRules(**found)
         self.problems += rule_problems(rules)
         return rules
 
+    def _tables(
+        self, kind: type[msgspec.Struct], given: object, key: str, header: str
+    ) -> tuple[msgspec.Struct, ...]:
+        """Return the tables ``[[header]]`` that have no problem; no variable sets their keys."""
+        if not _are_tables(given):
+            self.problems.append(Problem(key, "", f"must be tables: [[{header}]]"))
+            return ()
+        settings = [one for one in settings_of("", kind) if one.name != "rule"]
+        lists = ["rule"] if kind is IssuerConfig else []
+        found = []
+        for number, table in enumerate(given, start=1):
+            where, before = f"{key} {trimmed(str(table.get('name', number)))}", len(self.problems)
+            values = self._values(settings, table, where, lists)
+            if lists:
+                rules = table.get("rule", [])
+                values["rule"] = self._tables(IssuerRule, rules, f"{where}.rule", f"{header}.rule")
+                if rules == [] or len(values["rule"]) > RULES_MAX:
+                    remedy = (
+                        f"needs 1 to {RULES_MAX} tables [[{header}.rule]], which give the rights"
+                    )
+                    self.problems.append(Problem(where, "", remedy))
+            if len(self.problems) == before:
+                found.append(kind(**values))
+        return tuple(found)
+
     def _values(
-        self, settings: list[Setting], table: dict[str, Any], where: str
-    ) -> dict[str, object]:
-        known = {setting.name for setting in settings}
+        self,
+        settings: list[Setting],
+        table: dict[str, Any],
+        where: str,
+        lists: Collection[str] = (),
+    ) -> dict[str, Any]:
+        """Return the values that are set; ``lists`` are the keys of tables within the table."""
+        known = {*lists, *(setting.name for setting in settings)}
         self.problems += [unknown_key(f"{where}.{k}", k, known) for k in table if k not in known]
         values: dict[str, object] = {}
         for setting in settings:
-            self.known_variables.add(setting.variable)
+            if setting.section:
+                self.known_variables.add(setting.variable)
             try:
                 value = self._value(setting, table, where)
             except ValueProblemError as error:
@@ -210,14 +247,14 @@ class _Loader:
     def _value(self, setting: Setting, table: dict[str, Any], where: str) -> object:
         """Return the value that is set, or NODEFAULT, for which the class has the default."""
         key = f"{where}.{setting.name}"
-        if setting.variable in self.variables:
+        if setting.section and setting.variable in self.variables:
             raw = self.variables[setting.variable]
             self.sources[key] = self._source_of(setting.variable)
-            return read_value(setting, raw, setting.variable, from_text=True)
+            return read_value(setting, raw, setting.variable)
         if setting.name in table:
             by_variable = where.startswith("member ") and MEMBERS_VARIABLE in self.variables
             self.sources[key] = self._source_of(MEMBERS_VARIABLE) if by_variable else self.file
-            return read_value(setting, table[setting.name], key, from_text=False)
+            return read_value(setting, table[setting.name], key)
         if setting.default is msgspec.NODEFAULT:
             raise ValueProblemError(Problem(key, "", "is missing"))
         return msgspec.NODEFAULT
@@ -237,7 +274,7 @@ class _Loader:
         return tuple(member for member in found if member is not None)
 
     def _members_of_variable(self, text: str) -> Iterator[dict[str, Any]]:
-        for part in filter(None, re.split(r"[\s,;]+", text)):
+        for part in items_of(text):
             name, equals, addresses = part.partition("=")
             http, slash, peer = addresses.partition("/")
             if "://" in addresses:
@@ -288,20 +325,19 @@ class _Loader:
             self.problems.append(Problem(key, "", remedy))
             return section
         try:
-            text = trimmed(text_in(Path(file)))
-        except (OSError, TextError) as error:
-            reason = getattr(error, "strerror", None) or f"it is {error}"
+            text = secret_in(file)
+        except FileError as error:
             # A secret that somebody chose may look like a name.
             shown = repr(file) if "/" in file or "." in file else ""
-            self.problems.append(Problem(key, shown, f"can't be read: {reason}"))
+            self.problems.append(Problem(key, shown, error.fault))
             return section
-        if not text:
-            self.problems.append(Problem(key, repr(file), "the file is empty"))
+        if note := note_on_file(file, text):
+            self.notes.append(f"{key}: {note}; keep it the same on every node")
         self.sources[f"cluster.{name}"] = file
         return msgspec.structs.replace(section, **{name: Secret(text)})
 
 
-def _are_tables(value: object) -> bool:
+def _are_tables(value: object) -> TypeGuard[list[dict[str, Any]]]:
     return isinstance(value, list) and all(isinstance(one, dict) for one in value)
 
 
@@ -336,6 +372,11 @@ _OF_PEERS: Final = frozenset({"PEER", "RAFT"})
 _OF_DATABASES: Final = frozenset({"DATABASE", "DB", "PG", "POSTGRES", "POSTGRESQL"})
 _OF_IMAGES: Final = frozenset({"HOME", "REVISION", "SHA256", "VERSION"})
 _LIKENESS_MIN: Final = 0.6
+_MEANT: Final = {
+    "TLS_ENABLED": f"{PREFIX}TLS_CERT_FILE, which turns TLS on",
+    "TLS_CA_FILE": f"{PREFIX}TLS_CLIENT_CA_FILE or {PREFIX}TLS_PEER_CA_FILE",
+}
+"""Names that other programs have, and for which the most similar setting is the wrong one."""
 
 
 def _unread(
@@ -379,10 +420,13 @@ def _resembled_setting(name: str, known: Collection[str]) -> str:
         return ""
     if _OF_ADDRESSES.intersection(words):
         return _address_meant(set(words) - _OF_ADDRESSES, known)
+    if meant := _MEANT.get(bare):
+        return meant
     settings = sorted(one.removeprefix(PREFIX) for one in known)
     near = difflib.get_close_matches(bare, settings, n=1, cutoff=_LIKENESS_MIN)
-    if not near:
-        section = [one for one in settings if one.startswith(f"{words[0]}_")]
+    # A setting of the section that it names goes before a more similar one of another section.
+    section = [one for one in settings if one.startswith(f"{words[0]}_")]
+    if section and not (near and near[0].endswith(f"_{bare}")):
         near = difflib.get_close_matches(bare, section, n=1, cutoff=0.0)
     return f"{PREFIX}{near[0]}" if near else ""
 

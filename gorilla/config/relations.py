@@ -10,11 +10,14 @@ from gorilla.config.sections import (
     OF_CERTIFICATES,
     AccessRules,
     ClusterConfig,
+    GrantConfig,
     IssuerConfig,
     MemberConfig,
 )
-from gorilla.config.values import Problem
+from gorilla.config.values import Problem, is_url
 from gorilla.values.addresses import Address, check_written
+from gorilla.values.prefixes import prefix_fault
+from gorilla.values.secrets import shown_url
 
 MEMBERS_MAX: Final = 9
 SECRET_CHARS_MIN: Final = 16
@@ -206,15 +209,20 @@ def rule_problems(rules: AccessRules) -> Iterator[Problem]:
         yield Problem("access.issuer", repr(OF_CERTIFICATES), remedy)
     for name in sorted({name for name in names if names.count(name) > 1}):
         yield Problem("access.issuer", repr(name), "each issuer needs a name of its own")
-    # Prefixes that are written like patterns would fit no lock.
-    of_issuers = [(f"access.issuer {one.name}", rule) for one in rules.issuer for rule in one.rule]
-    tokens = [(f"access.token {one.name}", one) for one in rules.token]
-    certificates = [(f"access.certificate {one.name}", one) for one in rules.certificate]
-    for where, grant in (*tokens, *of_issuers, *certificates):
+    for where, grant in grants_in(rules):
         for prefix in grant.prefixes:
-            if prefix.endswith("*"):
-                remedy = "leave out the *: a prefix means all locks whose names begin with it"
-                yield Problem(f"{where}.prefixes", repr(prefix), remedy)
+            # Other faults only get a note: a node that started with them must start again.
+            if prefix.endswith("*") and (fault := prefix_fault(prefix)):
+                yield Problem(f"{where}.prefixes", repr(prefix), fault)
+
+
+def grants_in(rules: AccessRules) -> Iterator[tuple[str, GrantConfig]]:
+    """Yield every table that gives rights, with its name in messages."""
+    yield from ((f"access.token {one.name}", one) for one in rules.token)
+    for issuer in rules.issuer:
+        for number, rule in enumerate(issuer.rule, start=1):
+            yield f"access.issuer {issuer.name}.rule {number}", rule
+    yield from ((f"access.certificate {one.name}", one) for one in rules.certificate)
 
 
 def _issuers(config: ClusterConfig) -> Iterator[Problem]:
@@ -233,7 +241,7 @@ def _key_source(issuer: IssuerConfig, key: str) -> Iterator[Problem]:
     if issuer.keys:
         if is_url(issuer.keys) and not is_fetchable(issuer.keys):
             remedy = "must begin with https://, or others on the way could replace the keys"
-            yield Problem(f"{key}.keys", repr(issuer.keys), remedy)
+            yield Problem(f"{key}.keys", repr(shown_url(issuer.keys)), remedy)
     elif not is_fetchable(issuer.issuer):
         remedy = "is no https:// URL to find its keys by; set keys to their URL or file"
         yield Problem(f"{key}.issuer", repr(issuer.issuer), remedy)
@@ -259,11 +267,6 @@ def _names_owner(value: object) -> bool:
         return value is not None
     # All names of an owner have a / behind it, so octo/* does not match octopus/x.
     return "/" in value.lstrip("/")
-
-
-def is_url(text: str) -> bool:
-    """Return whether this is a URL and not the name of a file."""
-    return "://" in text
 
 
 def is_loopback(url: str) -> bool:

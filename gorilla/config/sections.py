@@ -1,7 +1,8 @@
 """Every setting: its name, type, bounds, default and meaning. The one place for each.
 
 ``cluster.example.toml``, ``.env.example`` and ``docs/reference/configuration.md`` are written from
-these classes (``make docs``), and a test compares them. Units are part of the names.
+these classes (``make docs``), and a test compares them. Units are part of the names, and a
+name that ends in ``_file`` or ``_dir`` is that of a path; the reader of a value follows from this.
 """
 
 from pathlib import Path
@@ -16,6 +17,9 @@ from gorilla.values.addresses import Address, parse_address
 RightName = Literal["look", "lock", "break", "operate"]
 
 NAME_PATTERN: Final = r"^[A-Za-z0-9]([A-Za-z0-9_-]{0,61}[A-Za-z0-9])?$"
+
+RULES_MAX: Final = 256
+"""Most rules of one issuer."""
 
 OF_CERTIFICATES: Final = "cert"
 """The first part of the identities that client certificates prove; no issuer may have this name."""
@@ -52,7 +56,6 @@ class ClusterSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw
     secret_file: Annotated[
         str,
         Meta(
-            extra={"path": True},
             description="File that contains the secret, as an alternative to secret.",
         ),
     ] = ""
@@ -63,9 +66,7 @@ class ClusterSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw
             "the secret node by node (docs/operations/tls.md). Empty otherwise."
         ),
     ] = Secret()
-    secret_previous_file: Annotated[
-        str, Meta(extra={"path": True}, description="A file that holds it, instead.")
-    ] = ""
+    secret_previous_file: Annotated[str, Meta(description="A file that holds it, instead.")] = ""
     finalise_level: Annotated[
         int,
         Meta(
@@ -128,7 +129,6 @@ class NodeSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     data_dir: Annotated[
         str,
         Meta(
-            extra={"path": True},
             min_length=1,
             description="Each node keeps its journal in <data_dir>/<name of the node>, which must "
             "be on a local disk. A relative path starts at the directory in which gorillad is "
@@ -365,7 +365,13 @@ class IssuerRule(GrantConfig, frozen=True, forbid_unknown_fields=True, kw_only=T
 class IssuerConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """An identity provider whose JSON Web Tokens are accepted."""
 
-    name: Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9-]{0,31}$")]
+    name: Annotated[
+        str,
+        Meta(
+            pattern=r"^[a-z0-9][a-z0-9-]{0,31}$",
+            extra={"form": "a name of 1 to 32 small letters, digits and -"},
+        ),
+    ]
     """Short name, with which the identities of its tokens begin."""
     issuer: Annotated[str, Meta(min_length=1, max_length=1_024)]
     """The ``iss`` of its tokens."""
@@ -373,7 +379,7 @@ class IssuerConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     """The ``aud`` that its tokens must have."""
     keys: Annotated[str, Meta(max_length=1_024)] = ""
     """URL or file of its keys (a JWK set); empty: found by OpenID discovery."""
-    rule: Annotated[tuple[IssuerRule, ...], Meta(min_length=1, max_length=256)]
+    rule: Annotated[tuple[IssuerRule, ...], Meta(min_length=1, max_length=RULES_MAX)]
 
 
 class CertificateConfig(GrantConfig, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -387,9 +393,21 @@ class CertificateConfig(GrantConfig, frozen=True, forbid_unknown_fields=True, kw
 class TokenConfig(GrantConfig, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """An access token that nodes accept by their configuration, such as an operator's first one."""
 
-    name: Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._@/+-]{0,99}$")]
+    name: Annotated[
+        str,
+        Meta(
+            pattern=r"^[A-Za-z0-9][A-Za-z0-9._@/+-]{0,99}$",
+            extra={"form": "a name of 1 to 100 letters, digits, and . _ @ / + -"},
+        ),
+    ]
     """Its name, which is also the identity of whoever shows it."""
-    sha256: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$")]
+    sha256: Annotated[
+        str,
+        Meta(
+            pattern=r"^[0-9a-f]{64}$",
+            extra={"form": "the 64 hex digits of: printf %s TOKEN | sha256sum"},
+        ),
+    ]
     """SHA-256 of the token, which begins with ``gorilla_``."""
 
 
@@ -407,18 +425,14 @@ class TlsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
     cert_file: Annotated[
         str,
         Meta(
-            extra={"path": True},
             description="The certificate of this node, with those between it and its authority "
             "(PEM). Empty: no TLS. A renewed file is used without a restart.",
         ),
     ] = ""
-    key_file: Annotated[
-        str, Meta(extra={"path": True}, description="The private key of the certificate (PEM).")
-    ] = ""
+    key_file: Annotated[str, Meta(description="The private key of the certificate (PEM).")] = ""
     client_ca_file: Annotated[
         str,
         Meta(
-            extra={"path": True},
             description="The authorities of client certificates (PEM). Empty: clients are not "
             "asked for one.",
         ),
@@ -426,7 +440,6 @@ class TlsSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
     peer_ca_file: Annotated[
         str,
         Meta(
-            extra={"path": True},
             description="The authorities of the nodes' certificates (PEM). Empty: the links "
             "between the nodes are not encrypted.",
         ),

@@ -1,20 +1,29 @@
 """One setting: its declaration, how its value is read and kept secret, and what can be wrong."""
 
+import contextlib
 import difflib
-from collections.abc import Iterable, Sequence
-from pathlib import Path
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Annotated, Any, Final, Literal, final, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Meta
 from typing_extensions import override
 
-from gorilla.text import NOT_A_NAME, is_content, trimmed
+from gorilla.text import trimmed
+from gorilla.values.files import file_of, path_of
+from gorilla.values.lengths import seconds_of
+from gorilla.values.lists import items_of
+from gorilla.values.numbers import whole_of
 
 PREFIX: Final = "GORILLA_"
 """Of all variables that are settings."""
 
 VALUE_CHARS_MAX: Final = 60
+
+NAME_FORM: Final = "a name of 1 to 63 letters, digits, - and _"
+
+_UNITS_S: Final = {"s": 1, "ms": 0.001, "days": 86_400}
 
 
 @final
@@ -99,6 +108,7 @@ class Setting(msgspec.Struct, frozen=True):
     """A field of a section, with its type and its constraints."""
 
     section: str
+    """Empty for a key of the tables of access, which no variable sets."""
     name: str
     type: Any
     meta: Meta
@@ -116,9 +126,10 @@ class Setting(msgspec.Struct, frozen=True):
         return f"{PREFIX}{self.section}_{self.name}".upper()
 
     @property
-    def is_path(self) -> bool:
-        """Whether it names a file or a directory, so that ``~`` is the home directory."""
-        return bool((self.meta.extra or {}).get("path"))
+    def unit_s(self) -> float | None:
+        """The unit of a length of time, in seconds; None for any other setting."""
+        units = (size for unit, size in _UNITS_S.items() if f"_{unit}_" in f"{self.name}_")
+        return None if "_per_" in self.name else next(units, None)
 
     @property
     def is_secret(self) -> bool:
@@ -137,58 +148,99 @@ def settings_of(section: str, struct: type[msgspec.Struct]) -> list[Setting]:
     return found
 
 
-def read_value(setting: Setting, raw: object, source: str, *, from_text: bool) -> object:
-    """Convert ``raw`` without surrounding white space; text from the environment may be a number.
+def read_value(setting: Setting, raw: object, source: str) -> object:
+    """Convert what a file or a variable has for a setting; a number or truth value may be text.
 
-    The cluster secret is kept as it is: nodes of 0.1.0 do the same, and all nodes must agree.
+    Raises:
+        ValueProblemError: It can't be read, or is out of bounds.
+
     """
-    if isinstance(raw, str) and not (setting.is_secret and setting.section == "cluster"):
-        raw = trimmed(raw)
     if setting.is_secret and isinstance(raw, str):
-        return Secret(raw)
-    if get_origin(setting.type) is Literal and isinstance(raw, str):
-        raw = next((one for one in get_args(setting.type) if one == raw.lower()), raw)
+        # The cluster secret is kept as it is: nodes of 0.1.0 do the same, and all must agree.
+        return Secret(raw if setting.section == "cluster" else trimmed(raw))
+    # A token may stand where its digest belongs.
+    shown = "" if setting.is_secret or setting.name == "sha256" else _short(raw)
+    is_path = setting.name.endswith(("_file", "_dir")) or setting.name == "keys"
     try:
-        value: object = msgspec.convert(
-            raw, Annotated[setting.type, setting.meta], strict=not from_text
-        )
+        kind = Annotated[setting.type, setting.meta]
+        return msgspec.convert(_meant(setting, raw), kind, strict=not isinstance(raw, str))
     except msgspec.ValidationError as error:
-        shown = "" if setting.is_secret else _short(raw)
         raise ValueProblemError(Problem(source, shown, _expectation(setting))) from error
-    if setting.name.endswith("_file") and is_content(str(value)):
-        raise ValueProblemError(Problem(source, "", NOT_A_NAME))
-    return _path(str(value), source) if setting.is_path else value
+    except ValueError as error:
+        raise ValueProblemError(Problem(source, "" if is_path else shown, str(error))) from None
 
 
-def _path(text: str, source: str) -> str:
-    if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'":
-        remedy = "the quotes are part of the path (docker run --env-file keeps them)"
-        raise ValueProblemError(Problem(source, text, f"{remedy}; remove them"))
-    if not text.startswith("~"):
-        return text
-    try:
-        path = str(Path(text).expanduser())
-    except RuntimeError:
-        remedy = "there is no such home directory; write the full path"
-        raise ValueProblemError(Problem(source, repr(text), remedy)) from None
-    if Path(text).exists():
-        # 0.1.0 took the sign for a name; a node that starts without its data has lost it.
-        remedy = f"means {path}, but ./{text} exists too: move it there, or write ./{text}"
-        raise ValueProblemError(Problem(source, repr(text), remedy))
-    return path
+def _meant(setting: Setting, raw: object) -> object:
+    """Return a value as the reader of its kind takes it."""
+    if get_origin(setting.type) is tuple:
+        return _items(setting, raw)
+    if isinstance(raw, dict) and get_origin(setting.type) is dict:
+        return dict(_flat(raw))
+    if not isinstance(raw, str):
+        return raw
+    raw = trimmed(raw)
+    if setting.name.endswith("_file") or (setting.name == "keys" and not is_url(raw)):
+        return file_of(raw)
+    if setting.name.endswith("_dir"):
+        return path_of(raw)
+    if setting.name == "sha256":
+        return raw.lower().removesuffix("-").rstrip(" *")  # sha256sum names its input
+    if get_origin(setting.type) is Literal:
+        return raw.lower() if raw.lower() in get_args(setting.type) else raw
+    if setting.unit_s is not None:
+        # A number without a unit has that of the setting.
+        has_unit = re.search(r"[a-df-z:]", raw, re.IGNORECASE)
+        length = round(seconds_of(raw) / (setting.unit_s if has_unit else 1), 9)
+        return int(length) if length.is_integer() else length
+    if setting.type is int:
+        with contextlib.suppress(ValueError):
+            return whole_of(raw)
+    return raw
+
+
+def _items(setting: Setting, raw: object) -> object:
+    """Return a list. Words of a choice may share one text; other texts stay as they are."""
+    items = [raw] if isinstance(raw, str) and raw else raw  # an empty prefix means all locks
+    is_choice = get_origin(get_args(setting.type)[0]) is Literal
+    if is_choice and isinstance(items, list) and all(isinstance(one, str) for one in items):
+        return [word.lower() for word in items_of(*items)]
+    return items
+
+
+def _flat(table: Mapping[str, object], before: str = "") -> Iterator[tuple[str, object]]:
+    """Yield the values of a table by dotted keys: TOML makes a table of ``a.b`` without quotes."""
+    for key, value in table.items():
+        if isinstance(value, dict) and value:
+            yield from _flat(value, f"{before}{key}.")
+        else:
+            yield before + trimmed(key), trimmed(value) if isinstance(value, str) else value
+
+
+def is_url(text: str) -> bool:
+    """Return whether this is a URL and not the name of a file."""
+    return "://" in text
 
 
 def _expectation(setting: Setting) -> str:
     """Return a description of the valid values, with the default as the example."""
+    meta = setting.meta
     if get_origin(setting.type) is Literal:
         return f"write one of {', '.join(get_args(setting.type))}"
+    if get_origin(setting.type) is tuple:
+        if words := get_args(get_args(setting.type)[0]):
+            return f'write a list of one or more of {", ".join(words)}, like ["{words[0]}"]'
+        return f'write a list of {meta.min_length or 0} to {meta.max_length} strings, like ["a"]'
+    if get_origin(setting.type) is dict:
+        return 'write at least one name with one value, like { groups = "ops" }'
     if setting.type is bool:
         return f"write true or false, like {plain(setting.default)}"
     if setting.type in {int, float}:
         kind = "a whole number" if setting.type is int else "a number"
-        return f"write {kind} {bounds(setting.meta)}, like {plain(setting.default)}"
-    if setting.meta.pattern:
-        return "write a name of 1 to 63 letters, digits, - and _"
+        return f"write {kind} {bounds(meta)}, like {plain(setting.default)}"
+    if meta.pattern:
+        return f"write {(meta.extra or {}).get('form', NAME_FORM)}"
+    if meta.max_length:
+        return f"write a string of {meta.min_length or 0} to {meta.max_length} characters"
     return "write a string in quotes"
 
 

@@ -20,7 +20,8 @@ from gorilla.daemon.failures import CommandError, Exit
 from gorilla.extras import install_command
 from gorilla.logs import is_json
 from gorilla.service.errors import GorillaError
-from gorilla.text import NOT_A_NAME, is_content, visible
+from gorilla.text import visible
+from gorilla.values.files import FileError
 
 _log = logging.getLogger(__name__)
 
@@ -82,8 +83,6 @@ COMMANDS: Final = {
 _SERVER_PACKAGES: Final = ("aiohttp", "cryptography")
 """Without these, the extra ``server`` is not installed."""
 
-_FILE_OPTIONS: Final = ("config", "env_file", "ca_cert", "ca_key")
-
 
 def main(argv: Sequence[str] | None = None) -> int:
     for package in _SERVER_PACKAGES:
@@ -100,13 +99,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.exit(Exit.USAGE)
     _prepare_output()
     try:
-        _check_file_names(arguments)
         return int(arguments.run(arguments))
     except ConfigError as error:
         return _fail(error, Exit.USAGE)
     except CommandError as error:
         return _fail(error, error.code)
-    except (GorillaError, OSError) as error:
+    except (GorillaError, FileError, OSError) as error:
         return _fail(error, Exit.FAILED)
     except KeyboardInterrupt:
         return _fail("interrupted", Exit.FAILED)
@@ -162,12 +160,6 @@ class _Version(argparse.Action):
     def __call__(self, parser: argparse.ArgumentParser, *_: object) -> None:
         print_version()
         parser.exit()
-
-
-def _check_file_names(arguments: argparse.Namespace) -> None:
-    for name in _FILE_OPTIONS:
-        if is_content(getattr(arguments, name, None) or ""):
-            raise CommandError(f"--{name.replace('_', '-')} {NOT_A_NAME}", Exit.USAGE)
 
 
 def _prepare_output() -> None:

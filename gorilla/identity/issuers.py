@@ -173,10 +173,17 @@ class TrustedIssuers(Verifier):
         issuer = self._issuers.get(named) if isinstance(named, str) else None
         if issuer is None:
             raise UnauthenticatedError(
-                f"The issuer {named!r:.200} of the token is not trusted here. An operator can add"
-                " it as [[access.issuer]]."
+                f"The issuer {named!r:.200} of the token is not trusted here. {self._remedy(named)}"
             )
         return await issuer.verify(proof, unverified["header"], unverified["payload"].get("iat"))
+
+    def _remedy(self, named: object) -> str:
+        if any(one.rstrip("/").lower() == str(named).rstrip("/").lower() for one in self._issuers):
+            return (
+                "One that is trusted differs only in capitals or a / at its end: an operator must"
+                " write it in [[access.issuer]] exactly as the token has it."
+            )
+        return "An operator can add it as [[access.issuer]]."
 
     async def run(self, stop: asyncio.Event) -> None:
         """Read the keys at once, and again in time, until ``stop`` is set."""
@@ -191,8 +198,18 @@ def grants_for(rules: Iterable[IssuerRule], claims: Mapping[str, Any]) -> tuple[
     return tuple(
         AccessGrant(rights_of(rule.may), rule.prefixes, rule.owners)
         for rule in rules
-        if all(fits(claims.get(name), wanted) for name, wanted in rule.claims.items())
+        if all(fits(_claim(claims, name), wanted) for name, wanted in rule.claims.items())
     )
+
+
+def _claim(claims: Mapping[str, Any], name: str) -> object:
+    """Return the claim of this name, or else that within others: ``realm_access.roles``."""
+    if name in claims:
+        return claims[name]
+    for outer, inner in claims.items():
+        if isinstance(inner, dict) and name.startswith(f"{outer}."):
+            return _claim(inner, name.removeprefix(f"{outer}."))
+    return None
 
 
 def fits(value: object, wanted: str | int | bool) -> bool:  # noqa: FBT001  a value of any kind
@@ -221,6 +238,8 @@ def _shown(rules: Sequence[IssuerRule], claims: Mapping[str, Any]) -> str:
     """Return those claims that the rules ask for, as text. Others may say more about a person."""
     names = sorted({name for rule in rules for name in rule.claims})
     return ", ".join(
-        f"{name} = {claims[name]!r:.{_SHOWN_CHARS}}" if name in claims else f"no {name}"
+        f"no {name}"
+        if (value := _claim(claims, name)) is None
+        else f"{name} = {value!r:.{_SHOWN_CHARS}}"
         for name in names
     )

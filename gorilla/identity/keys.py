@@ -5,7 +5,6 @@ import contextlib
 import json
 import logging
 from collections.abc import Iterable, Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from aiohttp import ClientError, ClientResponseError, ClientSession, ClientTimeout, DummyCookieJar
@@ -13,9 +12,12 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from jwt import PyJWK, PyJWTError
 from yarl import URL
 
-from gorilla.config.relations import is_fetchable, is_loopback, is_url
+from gorilla.config.relations import is_fetchable, is_loopback
 from gorilla.config.sections import IssuerConfig
+from gorilla.config.values import is_url
 from gorilla.service.ports import Clock
+from gorilla.values.files import FileError, text_in
+from gorilla.values.secrets import shown_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -107,7 +109,7 @@ def _is_same(one: PyJWK, other: PyJWK) -> bool:
 # -- sources: a file, a URL, or OpenID discovery
 
 BYTES_MAX: Final = 512 * 1024
-"""Largest document that is read."""
+"""Largest document that is fetched."""
 
 FETCH_S_MAX: Final = 10.0
 """Longest time for one document (seconds)."""
@@ -144,20 +146,13 @@ class KeyFile:
     retry_s = 1.0
 
     def __init__(self, path: str) -> None:
-        self._path = Path(path)
+        self._path = path
 
     async def read(self) -> bytes:
         try:
-            return await asyncio.to_thread(self._read)
-        except OSError as error:
-            raise KeysUnavailableError(f"{self._path}: {error.strerror or error}") from error
-
-    def _read(self) -> bytes:
-        with self._path.open("rb") as opened:
-            content = opened.read(BYTES_MAX + 1)
-        if len(content) > BYTES_MAX:
-            raise OSError(f"it has more than {BYTES_MAX} bytes")
-        return content
+            return (await asyncio.to_thread(text_in, self._path)).encode()
+        except FileError as error:
+            raise KeysUnavailableError(str(error)) from error
 
 
 class KeyUrl:
@@ -210,7 +205,7 @@ async def _fetch(url: str) -> bytes:
         KeysUnavailableError: It can't be fetched, or is too large.
 
     """
-    shown = _without_secrets(url)
+    shown = shown_url(url)
     if not is_fetchable(url):
         raise KeysUnavailableError(f"{shown!r:.200}: it must begin with https://")
     try:
@@ -237,14 +232,6 @@ async def _fetch(url: str) -> bytes:
         raise KeysUnavailableError(f"{shown}: {error.message}") from None
     except (ClientError, OSError, ValueError) as error:
         raise KeysUnavailableError(f"{shown}: {str(error) or type(error).__name__}") from error
-
-
-def _without_secrets(url: str) -> str:
-    """Return a URL without its password and its query."""
-    before, separator, rest = url.partition("://")
-    authority, slash, path = rest.partition("/")
-    place = f"{authority.rpartition('@')[2]}{slash}{path}".partition("?")[0]
-    return f"{before}{separator}{place}"
 
 
 # -- the cache

@@ -116,15 +116,16 @@ class Authority:
         """
         key = ec.generate_private_key(ec.SECP256R1())
         days = (self.ends_at(now, days) - now).days
-        certificate = (
+        builder = (
             _builder(_named(name), self._certificate.subject, key.public_key(), now, days)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs=False), critical=True)
             .add_extension(_SERVER_AND_CLIENT, critical=False)
-            .add_extension(_names(name, hosts), critical=False)
             .add_extension(self._identifier(), critical=False)
-            .sign(self._key, _hash(self._key))
         )
+        if names := _names(name, hosts):
+            builder = builder.add_extension(names, critical=False)
+        certificate = builder.sign(self._key, _hash(self._key))
         return _pem([certificate, *self._chain[:-1]]), _key_bytes(key)
 
     def _identifier(self) -> x509.AuthorityKeyIdentifier:
@@ -188,9 +189,9 @@ def _up_to_root(
 
 
 def _names(name: str, hosts: tuple[str, ...]) -> x509.SubjectAlternativeName:
-    return x509.SubjectAlternativeName(
-        [x509.DNSName(name), *(_host(host) for host in hosts if host != name)]
-    )
+    """Return the alternative names; they are ASCII, which a person's name need not be."""
+    names = dict.fromkeys(one for one in (name, *hosts) if one.isascii())
+    return x509.SubjectAlternativeName(map(_host, names))
 
 
 def _hash(key: CertificateIssuerPrivateKeyTypes) -> hashes.SHA256 | None:

@@ -9,13 +9,12 @@ import logging
 import ssl
 from collections.abc import Callable
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Final, TypeAlias
 
 from cryptography import x509
-from cryptography.hazmat.primitives.serialization import Encoding
 
-from gorilla.text import bytes_in
+from gorilla.values.files import FileError, state_of
+from gorilla.values.pem import load_pair, pem_in, trust
 
 log = logging.getLogger(__name__)
 
@@ -122,16 +121,7 @@ class CertificateFiles:
         return True
 
     def _present_state(self) -> tuple[object, ...]:
-        """Return what changes with the content of the files, also if they are links."""
-        found: list[object] = []
-        for name in filter(None, (self._cert_file, self._key_file, self._ca_file)):
-            try:
-                status = Path(name).stat()
-            except OSError as error:
-                found.append(error.errno)
-            else:
-                found.append((status.st_ino, status.st_mtime_ns, status.st_size))
-        return tuple(found)
+        return state_of(self._cert_file, self._key_file, self._ca_file)
 
     def _read(self) -> tuple[Certificates, Certificates]:
         """Return the certificate, after a check of it, and the authorities."""
@@ -153,12 +143,12 @@ class CertificateFiles:
         context.minimum_version = TLS_VERSION_MIN
         context.check_hostname = False  # the names of certificates are checked by rules of our own
         try:
-            bytes_in(Path(self._key_file))  # OpenSSL would read an endless file for ever
-            context.load_cert_chain(self._cert_file, self._key_file, password=_no_password)
-        except (OSError, ssl.SSLError, ValueError) as error:
-            raise CertificateError(_pair_fault(self._cert_file, self._key_file, error)) from error
+            load_pair(context, self._cert_file, self._key_file)
+            if self._ca_file:
+                trust(context, self._ca_file)
+        except FileError as error:
+            raise CertificateError(str(error)) from error
         if self._ca_file:
-            trust(context, self._ca_file)
             context.verify_mode = ssl.CERT_OPTIONAL
             if protocol == ssl.PROTOCOL_TLS_CLIENT:
                 context.verify_mode = ssl.CERT_REQUIRED
@@ -175,31 +165,11 @@ def read_certificates(name: str) -> Certificates:
 
     """
     try:
-        found = x509.load_pem_x509_certificates(bytes_in(Path(name)))
-    except OSError as error:
-        raise CertificateError(f"{name} can't be read: {error.strerror}") from error
+        return x509.load_pem_x509_certificates(pem_in(name))
+    except FileError as error:
+        raise CertificateError(str(error)) from error
     except (ValueError, x509.InvalidVersion) as error:
-        raise CertificateError(
-            f"{name} has no certificate in PEM form (-----BEGIN CERTIFICATE-----)"
-        ) from error
-    return found
-
-
-def trust(context: ssl.SSLContext, name: str) -> None:
-    """Add the certificates of a PEM file to the authorities of ``context``.
-
-    OpenSSL is not given the file: it refuses or skips certificates that are indented or share a
-    line, so it would trust others than those that were checked.
-
-    Raises:
-        CertificateError: There are none, or they can't be used.
-
-    """
-    found = b"".join(one.public_bytes(Encoding.DER) for one in read_certificates(name))
-    try:
-        context.load_verify_locations(cadata=found)
-    except ssl.SSLError as error:
-        raise CertificateError(f"{name} has a certificate that can't be used: {error}") from error
+        raise CertificateError(f"{name} has a damaged certificate; copy it again") from error
 
 
 def untimely(name: str, certificates: Certificates, now: datetime) -> str | None:
@@ -213,19 +183,3 @@ def untimely(name: str, certificates: Certificates, now: datetime) -> str | None
         return f"{name} is valid only from {min(begins):%Y-%m-%d %H:%M} UTC: is the clock right?"
     ended = max(one.not_valid_after_utc for one in certificates)
     return f"{name} expired on {ended:%Y-%m-%d}: renew it"
-
-
-def _no_password() -> str:
-    raise ValueError("the key is encrypted")
-
-
-def _pair_fault(cert_file: str, key_file: str, error: Exception) -> str:
-    if isinstance(error, ssl.SSLError) and error.reason == "KEY_VALUES_MISMATCH":
-        return f"{key_file} is not the key of the certificate in {cert_file}"
-    if isinstance(error, PermissionError) and error.filename == str(Path(key_file)):
-        return f"{key_file} can't be read: does the user that runs gorillad own it?"
-    if isinstance(error, OSError) and error.filename is not None:
-        return f"{error.filename} can't be read: {error.strerror}"
-    if isinstance(error, ValueError) and "encrypted" in str(error):
-        return f"{key_file} is encrypted: store it without a password, readable by gorillad only"
-    return f"{cert_file} and {key_file} can't be used: {error}"

@@ -28,12 +28,14 @@ class FileError(ValueError):
     """A file can't be used; the message names it, the cause and the remedy.
 
     Attributes:
+        file: Its name.
         fault: The message without the name of the file.
 
     """
 
     def __init__(self, name: str | Path, fault: str) -> None:
         super().__init__(f"{name} {fault}")
+        self.file = name
         self.fault = fault
 
     @property

@@ -43,7 +43,7 @@ _INSTEAD: Final = {
 }
 
 
-class EncryptedKeyError(FileError):
+class _EncryptedKeyError(FileError):
     """The private key has a password."""
 
 
@@ -72,8 +72,9 @@ def key_in(name: str | Path) -> bytes:
     return _written(*_blocks(name, f"(?!OPENSSH){_KEY}", "private key")[0])
 
 
-def trust(context: ssl.SSLContext, name: str) -> None:
-    """Add the certificates of a file to the authorities of ``context``.
+@contextlib.contextmanager
+def authorities_in(name: str) -> Iterator[str]:
+    """Yield the name from which OpenSSL is to load the certificates of a file.
 
     Raises:
         FileError: As :func:`certificates_in`, or OpenSSL refuses one.
@@ -81,27 +82,47 @@ def trust(context: ssl.SSLContext, name: str) -> None:
     """
     try:
         with _as_file(pem_in(name), name) as file:
-            context.load_verify_locations(file)
-    except ssl.SSLError as error:
+            yield file
+    except OSError as error:
         raise FileError(name, "has a damaged certificate; copy it again") from error
 
 
-def load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
+def trust(context: ssl.SSLContext, name: str) -> None:
+    """Add the certificates of a file to the authorities of ``context``."""
+    with authorities_in(name) as file:
+        context.load_verify_locations(file)
+
+
+def load_pair(
+    context: ssl.SSLContext, cert_file: str, key_file: str, *, may_ask: bool = False
+) -> None:
     """Make ``context`` show a certificate, with those between it and its authority.
+
+    With ``may_ask``, OpenSSL asks at the terminal for the password of an encrypted key.
 
     Raises:
         FileError: A file can't be used, or the two don't belong together.
 
     """
-    certificates, key = pem_in(cert_file), key_in(key_file)
+    certificates = pem_in(cert_file)
+    try:
+        key = key_in(key_file)
+    except _EncryptedKeyError as error:
+        if not may_ask:
+            raise
+        try:
+            return context.load_cert_chain(cert_file, key_file)
+        except OSError:
+            raise error from None
     try:
         with _as_file(certificates, cert_file) as first, _as_file(key, key_file) as second:
-            context.load_cert_chain(first, second)
-    except ssl.SSLError as error:
-        if error.reason in {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
+            return context.load_cert_chain(first, second)
+    except OSError as error:
+        reason = getattr(error, "reason", None) or "one is damaged"
+        if reason in {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
             fault = f"is not the key of the certificate in {cert_file}, which must come first there"
             raise FileError(key_file, fault) from error
-        why = (error.reason or "one is damaged").lower().replace("_", " ")
+        why = reason.lower().replace("_", " ")
         raise FileError(cert_file, f"and {key_file} can't be used: {why}; renew them") from error
 
 
@@ -148,7 +169,7 @@ def _content(
     body = text[begin.end() : end.start()]
     if "ENCRYPTED" in begin[2] or "4,ENCRYPTED" in body:
         fault = "is encrypted with a password; store the key without one: openssl pkey -in FILE"
-        raise EncryptedKeyError(name, fault)
+        raise _EncryptedKeyError(name, fault)
     try:
         return base64.b64decode(re.sub(r"\\[nr]|\\(?=/)|\s", "", body), validate=True)
     except ValueError:

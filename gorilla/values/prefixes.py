@@ -10,7 +10,7 @@ from typing import Final
 from gorilla.text import trimmed
 
 _QUOTED: Final = r"([\"']).*\1|[“„‘‚«].*[”“’‘»]"  # noqa: RUF001 - quotes of word processors
-_SEVERAL: Final = "a comma or semicolon is part of the name; give each {} on its own"
+_SEVERAL: Final = "a comma or semicolon separates nothing here; give only one {} at a time"
 
 
 def prefix_fault(prefix: str) -> str | None:

@@ -18,7 +18,7 @@ def secret_in(name: str | Path) -> str:
     """
     secret = trimmed(text_in(name))
     if not secret:
-        raise FileError(name, "is empty")
+        raise FileError(name, "is empty; write the secret into it")
     return secret
 
 
@@ -77,4 +77,4 @@ def note_on_file(name: str | Path, secret: str) -> str:
 
 def shown_url(url: str) -> str:
     """Return a URL without its password and its query."""
-    return re.sub(r"\A([^/@]*//)?[^/]*@", r"\1", url).partition("?")[0]
+    return re.sub(r"(?s)\A([^/@]*//)?.*@", r"\1", url).partition("?")[0]

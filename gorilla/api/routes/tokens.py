@@ -26,6 +26,8 @@ from gorilla.service.access.authentication import AccessControl, ConfiguredRule,
 from gorilla.service.access.rights import as_operate
 from gorilla.service.access.tokens import NewToken, TokenService
 from gorilla.service.audit.records import without_tokens
+from gorilla.service.locks.names import prefix_fault_of
+from gorilla.values.prefixes import owner_fault
 from gorilla.wire.access import (
     CallerBody,
     ConfiguredRuleBody,
@@ -35,7 +37,7 @@ from gorilla.wire.access import (
     TokenBody,
     TokenListBody,
 )
-from gorilla.wire.fields import NAME_CHARS_MAX
+from gorilla.wire.fields import NAME_CHARS_MAX, Errors
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 from gorilla.wire.times import seconds, timestamp
 
@@ -178,6 +180,7 @@ class TokenRoutes(Routes):
             The token.
         """
         caller, given = call.caller, tuple(map(_grant, grants))
+        _check_new(given, call.errors)
         caller.require_grants(given)
         # The new token has the same identity as one of its name in the settings, or an expired one.
         caller.require_grants(self._configured_grants(name), are_stored=True)
@@ -300,6 +303,16 @@ class TokenRoutes(Routes):
 
 def _grant(body: GrantBody) -> AccessGrant:
     return AccessGrant(rights_of(body.may), body.prefixes, body.owners or ())
+
+
+def _check_new(grants: tuple[AccessGrant, ...], errors: Errors) -> None:
+    """Refuse prefixes and owners that would fit nothing. Stored tokens may have them."""
+    for grant in grants:
+        for texts, fault_of in ((grant.prefixes, prefix_fault_of), (grant.owners, owner_fault)):
+            for text in texts:
+                if fault := fault_of(text):
+                    errors.add("grants", f"has {text!r}: {fault}")
+    errors.raise_if_any()
 
 
 def _grant_body(grant: AccessGrant) -> GrantBody:

@@ -3,19 +3,17 @@
 Python's standard library shows it only for a server's certificate that was accepted.
 """
 
-import binascii
-import re
 import socket
 import ssl
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Final
 
 from gorilla.cli.cluster.evidence import Certificate
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import split_endpoint
 from gorilla.client.transports.tls import tls_of
-from gorilla.text import bytes_in
+from gorilla.values.files import FileError
+from gorilla.values.pem import certificates_in
 
 _SEQUENCE: Final = 0x30
 _VERSION: Final = 0xA0
@@ -24,9 +22,6 @@ _GENERALIZED_TIME: Final = 0x18
 _LONG_FORM: Final = 0x80
 _LENGTH_OCTETS_MAX: Final = 4
 _CENTURY_TURN: Final = 50
-_PEM: Final = re.compile(
-    r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL | re.ASCII
-)
 
 
 class CertificateError(ValueError):
@@ -86,22 +81,6 @@ def end_of(der: bytes) -> datetime:
     return _moment(kind, validity.take(_UTC_TIME, _GENERALIZED_TIME))
 
 
-def end_of_pem(text: str) -> datetime:
-    """Return the end of validity of the first certificate in a PEM file.
-
-    Raises:
-        CertificateError: There is no certificate, or it can't be read.
-
-    """
-    found = _PEM.search(text)
-    if found is None:
-        raise CertificateError("there is no certificate in it")
-    try:
-        return end_of(ssl.PEM_cert_to_DER_cert(found[0]))
-    except (binascii.Error, UnicodeError) as error:
-        raise CertificateError("it is no base64") from error
-
-
 def _moment(kind: int, content: bytes) -> datetime:
     text = content.decode("ascii", "replace")
     if kind == _UTC_TIME:
@@ -116,8 +95,8 @@ def _moment(kind: int, content: bytes) -> datetime:
 def certificate_of_file(name: str) -> Certificate:
     """Return the data of the client's own certificate."""
     try:
-        return Certificate(ends=end_of_pem(bytes_in(Path(name)).decode("latin-1")))
-    except (OSError, CertificateError):
+        return Certificate(ends=end_of(certificates_in(name)[0]))
+    except (FileError, CertificateError):
         return Certificate(ends=None)
 
 

@@ -26,6 +26,7 @@ from gorilla.cli.options import (
     YES,
     Noun,
     SecretVerb,
+    Whole,
     flag,
     json_or_text,
     limit_option,
@@ -481,7 +482,7 @@ def request_release(cli: Cli, /, resource: str, owner: str | None, reason: str |
 @option(
     "--fencing-token N",
     "End only the hold with this fencing token; if it has ended, nothing is done.",
-    click.IntRange(1, (1 << 53) - 1),
+    Whole(1, (1 << 53) - 1),
 )
 @YES
 @click.pass_obj

@@ -10,7 +10,7 @@ from msgspec import UNSET, UnsetType
 from gorilla.cli.failures import Exit, explained
 from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.views import WAIT_ENDINGS, ending, or_none
-from gorilla.cli.options import PREFIX, Verb, option
+from gorilla.cli.options import PREFIX, Verb, Whole, Words, all_words, option
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import GAP, Styled, counted, joined, row_lines, shown_safely
 from gorilla.client import Events
@@ -78,16 +78,17 @@ _WIDE: Final = 100
 @option(
     "--type TYPE",
     f"Only events of this type; repeat for several: {', '.join(EVENT_BODIES)}.",
-    click.Choice(list(EVENT_BODIES)),
+    Words(list(EVENT_BODIES)),
+    callback=all_words,
     to="types",
     multiple=True,
 )
 @option(
     "--since ID",
     "Begin after the event with this ID. 0: with the oldest stored event.",
-    click.IntRange(0, EVENT_NUMBER_MAX),
+    Whole(0, EVENT_NUMBER_MAX, hint="For a time, use `gorilla history --since`."),
 )
-@option("--count N", "Exit after this many events.", click.IntRange(min=1))
+@option("--count N", "Exit after this many events.", Whole(1))
 @click.pass_obj
 def watch(
     cli: Cli,

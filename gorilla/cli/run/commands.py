@@ -15,6 +15,7 @@ from gorilla.cli.options import (
     RESOURCE,
     TIMEOUT,
     WAIT,
+    Whole,
     flag,
     lock_names,
     mode_of,
@@ -114,7 +115,7 @@ _kill_after: Final = partial(
 @option(
     "--conflict-exit-code N",
     "Exit code when somebody else holds the lock.",
-    click.IntRange(0, CODE_MAX),
+    Whole(0, CODE_MAX),
     default=int(Exit.CONFLICT),
 )
 @flag("-q, --quiet", "Don't report who holds the lock while waiting, or who has done the label.")

@@ -9,7 +9,7 @@ from typing_extensions import override
 
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import PROGRAM, Cli
-from gorilla.cli.options import Verb
+from gorilla.cli.options import LONG_DASHES, Verb
 from gorilla.shell import command
 
 if TYPE_CHECKING:
@@ -25,9 +25,6 @@ PROTECTING: Final = frozenset({"--max-runtime", "--once-for", "--once-per"})
 
 _FREE_TEXT: Final = frozenset({"--reason", "--owner"})
 """Options whose value may be ``--``."""
-
-_LONG_DASHES: Final = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
-"""What chats and word processors make of ``--``."""
 
 _PASSED_ON: Final = f"{__name__}.passed_on"
 _TYPED: Final = f"{__name__}.typed"
@@ -121,8 +118,8 @@ class CommandVerb(Verb):
         """Return what a line may have meant, if its command does not exist."""
         options, words = self._named(ctx), ctx.params["command"]
         before = typed[: len(typed) - len(words) + 1]
-        if dashed := [word for word in before if word.startswith(_LONG_DASHES)]:
-            meant = END + dashed[0].lstrip("".join(_LONG_DASHES) + "-")
+        if dashed := [word for word in before if word.startswith(LONG_DASHES)]:
+            meant = END + dashed[0].lstrip("".join(LONG_DASHES) + "-")
             return f"{dashed[0]} has a long dash; write: {meant}"
         names = [typed[word.at] for word in _read(typed, options) if not word.name]
         if not names:

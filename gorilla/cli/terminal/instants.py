@@ -38,6 +38,19 @@ _OFFSETS: Final = (timedelta(hours=-12), timedelta(hours=14))
 _EPOCH: Final = re.compile(r"@?(1[0-9]{9})([0-9]{3})?", re.ASCII)
 _AGO: Final = re.compile(r"-(.*[a-z])|(.*[a-z]) ago|(.*[a-z])", _FLAGS)
 
+_MONTHS: Final = (
+    "january", "february", "march", "april", "may", "june", "july", "august", "september",
+    "october", "november", "december",
+)  # fmt: skip
+_WEEKDAYS: Final = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+_NAMED_MONTH: Final = (
+    r"(?P<day>\d{1,2})\.?[ /-](?P<month>[a-z]{3,})\.?[ /-](?P<year>\d{4})(?:,?[ :](?P<rest>.+))?",
+    r"(?P<month>[a-z]{3,}) (?P<day>\d{1,2}),? (?P<year>\d{4})(?:,? (?P<rest>.+))?",
+    r"(?P<month>[a-z]{3,}) (?P<day>\d{1,2}) (?P<rest>\d+:.+?)(?: (?P<year>\d{4}))?",
+)
+"""Dates as HTTP, web servers, ``date`` and syslog print them."""
+_COMPACT: Final = r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)"
+
 _YEAR_LAST: Final = re.compile(r"([0-9]{1,2})([-/. ])([0-9]{1,2})\2([0-9]{4})(?![0-9]).*", re.ASCII)
 _ZONE_NAMED: Final = re.compile(r"[0-9][0-9T :./-]*:[0-9]{2} ?(?![ap]m)[a-z]{2,}[a-z/_]*", _FLAGS)
 
@@ -66,11 +79,35 @@ def moment_of(text: str, now: datetime) -> Moment:
     """
     typed = plain(text)
     try:
+        typed = _in_numbers(typed, now)
         return _moment_of(typed, now)
     except (ValueError, OverflowError) as error:
         remedy = _remedy_for(typed)
         advice = f": {remedy}" if remedy else f"; {EXAMPLES}"
         raise ValueError(f"{text!r} is not a time{advice}") from error
+
+
+def _in_numbers(typed: str, now: datetime) -> str:
+    """Return a time that another program printed with its date as ``2025-05-04``."""
+    first, _, after = typed.partition(" ")
+    weekday = _number_of(first.removesuffix(","), _WEEKDAYS)
+    text = re.sub(rf"\A{_COMPACT}", r"\1-\2-\3T\4:\5:\6", after if weekday else typed)
+    found = next(filter(None, (re.fullmatch(form, text, _FLAGS) for form in _NAMED_MONTH)), None)
+    if found and (month := _number_of(found["month"], _MONTHS)):
+        day = int(found["day"])
+        tomorrow = now + _DAY  # it has begun in some time zones
+        year = found["year"] or tomorrow.year - ((month, day) > (tomorrow.month, tomorrow.day))
+        text = f"{year}-{month}-{day} {found['rest'] or ''}".rstrip()
+    if weekday:
+        dated = re.match(r"\d{4}-\d+-\d+", text)
+        if dated is None or _date_of(dated[0], now).isoweekday() != weekday:
+            raise ValueError(typed)
+    return text
+
+
+def _number_of(word: str, names: tuple[str, ...]) -> int:
+    """Return which of the names, or their first three letters, it is, from 1; 0: none."""
+    return next((at for at, name in enumerate(names, 1) if word.lower() in {name, name[:3]}), 0)
 
 
 def _moment_of(typed: str, now: datetime) -> Moment:

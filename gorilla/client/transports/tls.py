@@ -4,14 +4,14 @@ A program that holds a lock for weeks outlives certificates and authorities. It 
 lock because others have replaced them.
 """
 
+import os
 import ssl
 import threading
 from http import HTTPStatus
-from pathlib import Path
 
 from gorilla.client.core.ports import HttpAnswer, NotSent
 from gorilla.client.settings import ClientSettings
-from gorilla.text import bytes_in
+from gorilla.values.files import FileError, state_of
 
 
 class TlsFiles:
@@ -73,16 +73,8 @@ class TlsFiles:
                 raise NotSent("its connection had an earlier certificate of this client")
 
     def _present_state(self) -> tuple[object, ...]:
-        """Return what changes with the content of the files, also if they are links."""
-        settings, found = self._settings, list[object]()
-        for name in filter(None, (settings.ca_file, settings.cert_file, settings.key_file)):
-            try:
-                status = Path(name).stat()
-            except OSError as error:
-                found.append(error.errno)
-            else:
-                found.append((status.st_ino, status.st_mtime_ns, status.st_size))
-        return tuple(found)
+        settings = self._settings
+        return state_of(settings.ca_file, settings.cert_file, settings.key_file)
 
 
 def tls_of(settings: ClientSettings) -> ssl.SSLContext:
@@ -92,23 +84,24 @@ def tls_of(settings: ClientSettings) -> ssl.SSLContext:
         ValueError: A file can't be used; the message begins with the field's name.
 
     """
-    for field in ("ca_file", "cert_file", "key_file"):
-        if (name := getattr(settings, field)) is not None:
-            try:
-                bytes_in(Path(name))  # OpenSSL would read a file of any size
-            except OSError as error:
-                raise ValueError(f"{field}: {name} can't be read: {error.strerror}") from error
-    try:
-        context = ssl.create_default_context(cafile=settings.ca_file)
-    except (ssl.SSLError, OSError) as error:
-        raise ValueError(
-            f"ca_file: {settings.ca_file} has no usable certificates: {error}"
-        ) from error
-    if settings.cert_file is not None:
+    from gorilla.values import pem  # noqa: PLC0415 - only with TLS
+
+    if settings.ca_file is None:
+        context = ssl.create_default_context()
+    else:
         try:
-            context.load_cert_chain(settings.cert_file, settings.key_file)
-        except (ssl.SSLError, OSError) as error:
-            where = f"{settings.cert_file}, key_file: {settings.key_file}"
-            raise ValueError(f"cert_file: {where} can't be used: {error}") from error
+            with pem.authorities_in(settings.ca_file) as file:
+                context = ssl.create_default_context(cafile=file)
+        except FileError as error:
+            raise ValueError(f"ca_file: {error}") from error
+    if settings.cert_file is not None:
+        # OpenSSL asks for the password of a key; without a terminal, it would read it from stdin.
+        may_ask = os.isatty(0) or os.isatty(2)
+        key_file = settings.key_file or settings.cert_file
+        try:
+            pem.load_pair(context, settings.cert_file, key_file, may_ask=may_ask)
+        except FileError as error:
+            field = "cert_file" if error.file == settings.cert_file else "key_file"
+            raise ValueError(f"{field}: {error}") from error
     context.set_alpn_protocols(["http/1.1"])
     return context

@@ -28,7 +28,8 @@ from gorilla.client.core.ports import HttpAnswer, Io, NotSent, Opened, Wakeup
 from gorilla.client.core.refusals import refusal_of
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import split_endpoint
-from gorilla.text import NOT_A_NAME, is_content
+from gorilla.values.files import NOT_A_NAME, FileError, is_content
+from gorilla.values.secrets import note_on_file, token_in
 from gorilla.wire.problems import ProblemCode
 
 T = TypeVar("T")
@@ -46,7 +47,6 @@ TOKEN_VARIABLE: Final = "ACTIONS_ID_TOKEN_REQUEST_TOKEN"  # noqa: S105  the name
 MOUNTED_FILE: Final = "/var/run/secrets/gorilla/token"
 """Where a token is looked for that Kubernetes puts into a container."""
 
-FILE_BYTES_MAX: Final = 64 * 1024
 ANSWER_BYTES_MAX: Final = 64 * 1024
 
 LOOK_EVERY_S: Final = 5.0
@@ -237,14 +237,21 @@ class FileTokens(TokenSource):
         self._path = path
         self._token: str | None = None
         self._read_again_s = float("-inf")
+        self._said = ""
 
     @override
     def present(self) -> str | None:
         if clock.now_s() >= self._read_again_s:
             self._read_again_s = clock.now_s() + LOOK_EVERY_S
-            # What was read before may still be valid.
-            with contextlib.suppress(TokenUnavailable):
+            try:
                 self._token = self._read()
+                note = note_on_file(self._path, self._token)
+            except TokenUnavailable as error:
+                # What was read before may still be valid.
+                note = "" if self._token else f"requests are sent without a token: {error}"
+            if note and note != self._said:
+                self._said = note
+                log.warning("%s", note)
         return self._token
 
     @override
@@ -254,17 +261,10 @@ class FileTokens(TokenSource):
 
     def _read(self) -> str:
         try:
-            with Path(self._path).expanduser().open("rb") as opened:
-                content = opened.read(FILE_BYTES_MAX)
-        except (OSError, RuntimeError) as error:
-            if is_content(self._path):
-                raise TokenUnavailable(f"token_file {NOT_A_NAME}") from None
-            why = getattr(error, "strerror", None) or error
-            raise TokenUnavailable(f"{self._path} can't be read: {why}") from error
-        words = content.decode("ascii", "replace").split()
-        if len(words) != 1 or not (words[0].isascii() and words[0].isprintable()):
-            raise TokenUnavailable(f"{self._path} must hold one word, the token")
-        return words[0]
+            return token_in(self._path)
+        except FileError as error:
+            why = f"token_file {NOT_A_NAME}" if is_content(self._path) else str(error)
+            raise TokenUnavailable(why) from None
 
 
 class _Fetched(NamedTuple):

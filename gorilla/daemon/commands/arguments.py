@@ -1,6 +1,16 @@
 """Options and types of arguments that several commands have."""
 
 import argparse
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final, TypeVar
+
+from gorilla.text import visible
+from gorilla.values.files import file_of, path_of
+from gorilla.values.lengths import seconds_of
+from gorilla.values.numbers import whole_of
+
+T = TypeVar("T")
 
 
 def add_output_option(command: argparse.ArgumentParser) -> None:
@@ -13,17 +23,32 @@ def add_output_option(command: argparse.ArgumentParser) -> None:
     )
 
 
-def count(text: str) -> int:
-    value = int(text)
+def read_by(reader: Callable[[str], T]) -> Callable[[str], T]:
+    """Return the type of an argument; argparse itself would drop the remedy, and show the value."""
+
+    def read(text: str) -> T:
+        try:
+            return reader(text)
+        except ValueError as error:
+            raise argparse.ArgumentTypeError(visible(str(error))) from None
+
+    return read
+
+
+def count_of(text: str) -> int:
+    value = whole_of(text)
     if value < 1:
-        raise argparse.ArgumentTypeError("must be 1 or more")
+        raise ValueError("must be 1 or more")
     return value
 
 
-def seconds(text: str) -> float:
-    from gorilla.values.lengths import seconds_of  # noqa: PLC0415 - loads the client
+def as_path(text: str) -> Path:
+    """Return a path that was read; ``./~`` must not become ``~``, which is read another way."""
+    path = Path(text)
+    return path.absolute() if str(path).startswith("~") else path
 
-    try:
-        return seconds_of(text)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from None
+
+count: Final = read_by(count_of)
+seconds: Final = read_by(seconds_of)
+file_path: Final = read_by(lambda text: as_path(file_of(text)))
+directory_path: Final = read_by(lambda text: as_path(path_of(text)))

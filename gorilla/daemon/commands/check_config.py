@@ -10,17 +10,17 @@ import msgspec
 
 from gorilla.config import ClusterConfig, ConfigError, Problem, Secret
 from gorilla.config.loader import Override
-from gorilla.config.relations import is_url
-from gorilla.config.values import plain
+from gorilla.config.values import is_url, plain
 from gorilla.daemon.commands.arguments import add_output_option
 from gorilla.daemon.commands.settings import Settings, add_config_options
 from gorilla.daemon.failures import Exit
 from gorilla.daemon.node.tls import peer_tls
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.time import SystemClock, wall_time
-from gorilla.text import visible_json
+from gorilla.text import visible, visible_json
 from gorilla.tls.files import CertificateError, CertificateFiles, read_certificates, untimely
 from gorilla.tls.strict import warnings_of_node
+from gorilla.values.secrets import shown_url
 
 
 def declare(command: argparse.ArgumentParser) -> None:
@@ -62,7 +62,7 @@ def check_config(arguments: argparse.Namespace) -> int:
         "",
         *_table([("not the default", "value", "from"), *rows]),
     ]
-    sys.stdout.write("".join(f"{line}\n" for line in lines))
+    sys.stdout.write("".join(f"{visible(line)}\n" for line in lines))
     return Exit.DONE
 
 
@@ -102,13 +102,24 @@ def _write_document(file: str, **found: object) -> None:
 
 
 def _table(rows: Sequence[tuple[str, object, str]]) -> list[str]:
-    texts = [(key, plain(value), source) for key, value, source in rows]
+    texts = [(key, _written(value), source) for key, value, source in rows]
     key_width, value_width = (max(len(row[column]) for row in texts) for column in (0, 1))
     return [f"  {key:{key_width}}  {value:{value_width}}  {source}" for key, value, source in texts]
 
 
+def _written(value: object) -> str:
+    """Return a value as text; in a list or table, quotes show where each item ends."""
+    return (
+        json.dumps(value, ensure_ascii=False) if isinstance(value, tuple | dict) else plain(value)
+    )
+
+
 def _displayed(override: Override) -> object:
     """Return a value as it may be shown. A secret's length reveals stray text in it."""
+    if override.key.endswith(".sha256"):
+        return f"{str(override.value)[:8]}…"
+    if override.key.endswith(".keys") and is_url(str(override.value)):
+        return shown_url(str(override.value))
     if not isinstance(override.value, Secret):
         return override.value
     stars = f"*** ({len(override.value.reveal())} characters)"

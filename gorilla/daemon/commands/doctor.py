@@ -22,6 +22,7 @@ from gorilla.consensus.identity import IDENTITY_FILE, IdentityError, load
 from gorilla.consensus.journal.records import FRAME_BYTES_MAX
 from gorilla.consensus.ports import Readable
 from gorilla.consensus.remedies import remedy_for
+from gorilla.daemon.commands.arguments import directory_path
 from gorilla.daemon.commands.database import embedded_directory
 from gorilla.daemon.commands.local_client import LocalClient
 from gorilla.daemon.commands.settings import Local, Settings, add_config_options, add_node_option
@@ -68,7 +69,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     add_node_option(command, "member whose data directory is examined")
     command.add_argument(
         "directory",
-        type=Path,
+        type=directory_path,
         nargs="?",
         metavar="DIRECTORY",
         help="data directory to examine, instead of that of a member",

@@ -6,10 +6,11 @@ the first operator token, and a README that says what to copy where. Nothing is 
 
 import argparse
 import os
+import re
 import secrets
 import shutil
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from hashlib import sha256
 from pathlib import Path
@@ -18,16 +19,22 @@ from typing import Final
 import msgspec
 
 from gorilla.config import ConfigError, load_config
-from gorilla.daemon.commands.arguments import count
+from gorilla.config.sections import NAME_PATTERN
+from gorilla.config.values import NAME_FORM
+from gorilla.daemon.commands.arguments import count_of, directory_path, file_path, read_by
 from gorilla.daemon.commands.examples import EXAMPLES, file_of
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.service.access.tokens import new_token
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.shell import command, quoted
-from gorilla.text import bytes_in
+from gorilla.text import trimmed
 from gorilla.tls.authority import Authority, request, roots
 from gorilla.tls.strict import warnings_of_authorities
-from gorilla.values.addresses import check_written
+from gorilla.values.addresses import Address, host_of
+from gorilla.values.lengths import seconds_of
+from gorilla.values.lists import items_of
+from gorilla.values.pem import key_in, pem_in
+from gorilla.values.secrets import shown_url
 
 INSTALLED: Final = "/etc/gorilla"
 """The directory on a machine that the files are for."""
@@ -36,6 +43,11 @@ DATA: Final = "/var/lib/gorilla"
 HTTP_PORT: Final = 4_000
 PEER_PORT: Final = 4_100
 SECRET_BYTES: Final = 32
+DAYS_MAX: Final = 1_000_000
+NAME_BYTES_MAX: Final = 64
+"""Longest common name of a certificate."""
+
+_DAY_S: Final = 86_400
 
 _FILE_MODE: Final = 0o600
 _DIRECTORY_MODE: Final = 0o700
@@ -112,7 +124,7 @@ def declare_init(command: argparse.ArgumentParser) -> None:
     command.add_argument("--name", default="gorilla", help="name of the cluster (default gorilla)")
     command.add_argument(
         "--directory",
-        type=Path,
+        type=directory_path,
         metavar="DIR",
         help="a new directory for the files (default gorilla-NAME)",
     )
@@ -120,7 +132,7 @@ def declare_init(command: argparse.ArgumentParser) -> None:
         "--host",
         action="append",
         default=[],
-        metavar="NAME",
+        metavar="HOST",
         help="another name for the certificates, such as the load balancer's; repeat it",
     )
     text = (
@@ -133,14 +145,15 @@ def declare_init(command: argparse.ArgumentParser) -> None:
 
 def init(arguments: argparse.Namespace) -> int:
     """Write the files, all of them or none."""
-    directory: Path = arguments.directory or Path(f"gorilla-{arguments.name}")
+    name = _name(arguments.name, "--name")
+    directory: Path = arguments.directory or Path(f"gorilla-{name}")
     if directory.exists():
         raise CommandError(f"{directory} exists already: name another one with --directory")
     cluster = NewCluster(
-        name=arguments.name,
+        name=name,
         directory=directory,
-        machines=tuple(_machine(text) for text in arguments.member),
-        hosts=tuple(arguments.host),
+        machines=tuple(map(_machine, items_of(*arguments.member) or ("",))),
+        hosts=_hosts(arguments.host),
         ca_cert=arguments.ca_cert,
         ca_key=arguments.ca_key,
     )
@@ -162,11 +175,15 @@ def declare_certificate(command: argparse.ArgumentParser) -> None:
     command.add_argument("name", help="its name; for a node that of the member")
     command.add_argument("host", nargs="*", help="an address or name at which it is reached")
     command.add_argument(
-        "--days", type=count, default=825, metavar="N", help="how long it is valid (default 825)"
+        "--days",
+        type=read_by(_days_of),
+        default=825,
+        metavar="DAYS",
+        help="how long it is valid (default 825)",
     )
     command.add_argument(
         "--directory",
-        type=Path,
+        type=directory_path,
         default=Path(),
         metavar="DIR",
         help="where to write NAME.pem and NAME.key (default: here)",
@@ -177,25 +194,24 @@ def declare_certificate(command: argparse.ArgumentParser) -> None:
 
 def certificate(arguments: argparse.Namespace) -> int:
     """Issue one certificate, in two new files."""
+    name, hosts = _common_name(arguments.name), _hosts(arguments.host)
     authority = _authority(arguments.ca_cert, arguments.ca_key)
     directory: Path = arguments.directory
-    cert, key = authority.issue(
-        arguments.name, tuple(arguments.host), wall_time(SystemClock()), arguments.days
-    )
-    files = {f"{arguments.name}.key": key, f"{arguments.name}.pem": cert}
-    there = [name for name in files if (directory / name).exists()]
+    cert, key = authority.issue(name, hosts, wall_time(SystemClock()), arguments.days)
+    files = {f"{name}.key": key, f"{name}.pem": cert}
+    there = [file for file in files if (directory / file).exists()]
     if there:
         raise CommandError(f"{directory / there[0]} exists already: move it away first")
     _write(directory, files)
-    sys.stdout.write(f"{directory / arguments.name}.pem and .key are written\n")
+    sys.stdout.write(f"{directory / name}.pem and .key are written\n")
     _warn_of(authority.certificates)
     return Exit.DONE
 
 
 def _add_authority(command: argparse.ArgumentParser, text: str, *, required: bool) -> None:
-    command.add_argument("--ca-cert", type=Path, required=required, metavar="FILE", help=text)
+    command.add_argument("--ca-cert", type=file_path, required=required, metavar="FILE", help=text)
     command.add_argument(
-        "--ca-key", type=Path, required=required, metavar="FILE", help="its private key"
+        "--ca-key", type=file_path, required=required, metavar="FILE", help="its private key"
     )
 
 
@@ -204,46 +220,83 @@ def _warn_of(authorities: bytes) -> None:
     sys.stderr.writelines(f"warning: {text}\n" for text in warnings_of_authorities(authorities))
 
 
+def _name(written: str, what: str) -> str:
+    name = trimmed(written)
+    if not re.fullmatch(NAME_PATTERN, name):
+        raise CommandError(f"{what} {written!r}: write {NAME_FORM}", Exit.USAGE)
+    return name
+
+
+def _common_name(written: str) -> str:
+    name = trimmed(written)
+    if "=" in name:
+        remedy = "write the name, then a space, then the hosts, like n1 10.0.0.1"
+    elif re.search(r"/|\.\w+:[0-9]+\Z", name):
+        remedy = "write a name without a / or a port, like n1 or locks.example"
+    elif not (name.isprintable() and 0 < len(name.encode()) <= NAME_BYTES_MAX):
+        remedy = f"write a name of 1 to {NAME_BYTES_MAX} printable characters; hosts may be longer"
+    else:
+        return name
+    raise CommandError(f"{shown_url(written)!r}: {remedy}", Exit.USAGE)
+
+
+def _days_of(text: str) -> int:
+    """Read a number of days, or a length of time with its unit."""
+    if not re.search("[A-Za-z:]", text):
+        return min(count_of(text), DAYS_MAX)
+    days, rest = divmod(seconds_of(text), _DAY_S)
+    if rest or not days:
+        raise ValueError("must be whole days, like 90 or 90d")
+    return min(int(days), DAYS_MAX)
+
+
+def _host(text: str, *, may_be_pattern: bool) -> str:
+    try:
+        return host_of(text, may_be_pattern=may_be_pattern)
+    except ValueError as error:
+        raise CommandError(f"{shown_url(text)!r}: {error}", Exit.USAGE) from error
+
+
+def _hosts(texts: Sequence[str]) -> tuple[str, ...]:
+    return tuple(_host(text, may_be_pattern=True) for text in items_of(*texts))
+
+
 def _machine(text: str) -> Machine:
     """Read ``name=host``; the ports are those that everybody expects."""
-    name, equals, host = text.partition("=")
-    bracketed = f"[{host}]" if ":" in host and not host.startswith("[") else host
-    if not equals or not host:
+    name, equals, written = text.partition("=")
+    if not equals or not written:
         raise CommandError(
             f"{text!r}: write each member as name=host, like n1=10.0.0.1", Exit.USAGE
         )
-    http, peer = f"{bracketed}:{HTTP_PORT}", f"{bracketed}:{PEER_PORT}"
     try:
-        address = check_written(http)
-    except ValueError as error:
-        raise CommandError(f"{text!r}: {error}", Exit.USAGE) from error
-    if address.is_wildcard:
+        host = _host(written, may_be_pattern=False)
+    except CommandError as error:
+        if "the port" not in str(error):
+            raise
+        ports = f"nodes get {HTTP_PORT} and {PEER_PORT}, which you can change in cluster.toml"
+        raise CommandError(f"{error} ({ports})", Exit.USAGE) from error
+    http, peer = Address(host, HTTP_PORT), Address(host, PEER_PORT)
+    if http.is_wildcard:
         raise CommandError(f"{text!r}: write the address that the others reach", Exit.USAGE)
-    return Machine(name, address.host, http, peer)
+    return Machine(_name(name, "the member"), host, str(http), str(peer))
 
 
 def _authority(certificates: Path, key: Path) -> Authority:
+    found = pem_in(certificates), key_in(key)
     try:
-        return Authority.load(_read(certificates), _read(key))
+        return Authority.load(*found)
     except ValueError as error:
         raise CommandError(f"{certificates} and {key} can't be used: {error}") from error
 
 
 def _chain(certificates: Path) -> bytes:
     """Return the certificates of an authority whose key others have; a root is among them."""
-    chain = _read(certificates)
+    chain = pem_in(certificates)
     try:
         roots(chain)
     except ValueError as error:
         raise CommandError(f"{certificates} can't be used: {error}") from error
     return chain
-
-
-def _read(file: Path) -> bytes:
-    try:
-        return bytes_in(file)
-    except OSError as error:
-        raise CommandError(f"{file} can't be read: {error.strerror}") from error
 
 
 def _write_all(

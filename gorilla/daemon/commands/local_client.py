@@ -10,7 +10,8 @@ from gorilla.config import Address, ClusterConfig, MemberConfig
 from gorilla.daemon.failures import CommandError
 from gorilla.daemon.node.local_operator import load_key, proof_with
 from gorilla.service.time import SystemClock
-from gorilla.tls.files import CertificateError, trust
+from gorilla.values.files import FileError
+from gorilla.values.pem import trust
 
 CONNECT_TIMEOUT_S: Final = 3.0
 
@@ -110,7 +111,7 @@ class LocalClient:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         try:
             trust(context, trusted)
-        except CertificateError as error:
+        except FileError as error:
             raise CommandError(str(error)) from error
         if is_local:
             context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

@@ -3,16 +3,21 @@
 import argparse
 import os
 import sys
+from collections.abc import Callable
 from enum import Enum, auto
 from pathlib import Path
 
-from gorilla.config import ClusterConfig, MemberConfig, Secret
+from gorilla.config import ClusterConfig, ConfigError, MemberConfig, Problem, Secret
 from gorilla.config.dotenv import EnvFile, read_env_file
 from gorilla.config.loader import load_with_sources
 from gorilla.config.sections import NodeSection
+from gorilla.daemon.commands.arguments import as_path, file_path
 from gorilla.daemon.commands.examples import EXAMPLES, file_of
+from gorilla.daemon.commands.notes import rule_notes
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.daemon.node.tracing import tracing_notes
+from gorilla.text import trimmed
+from gorilla.values import files
 
 DEFAULT_CONFIG = Path("cluster.toml")
 
@@ -25,17 +30,15 @@ LOCAL_NODES = ("n1", "n2", "n3")
 
 def add_config_options(command: argparse.ArgumentParser) -> None:
     """Add the options that :class:`Settings` reads."""
-    named = os.environ.get("GORILLA_CONFIG", "").strip()
     command.add_argument(
         "--config",
-        type=Path,
-        default=Path(named) if named else None,
+        type=file_path,
         metavar="FILE",
         help="TOML configuration file (default $GORILLA_CONFIG, otherwise cluster.toml)",
     )
     command.add_argument(
         "--env-file",
-        type=Path,
+        type=file_path,
         metavar="FILE",
         help="file with NAME=value lines, which are read like environment variables",
     )
@@ -67,7 +70,7 @@ class Settings:
         path: The configuration file; None if there is only the environment.
         environment: The variables of the process, which override those of the ``--env-file``.
         overrides: The settings that are not the default.
-        notes: Remarks on unusual variables, which are no reason to refuse them.
+        notes: Remarks on unusual values, which are no reason to refuse them.
         altered: The notes on secrets in the env file, which only this process can report.
         has_members: Whether the cluster's members are known.
         is_local: Whether nothing names the members, so that they are those of the local cluster.
@@ -94,7 +97,7 @@ class Settings:
 
         """
         env_file: Path | None = arguments.env_file
-        given = EnvFile({}) if env_file is None else read_env_file(_at_home(env_file), os.environ)
+        given = EnvFile({}) if env_file is None else read_env_file(env_file, os.environ)
         self.environment = {**given, **{k: v for k, v in os.environ.items() if v or k not in given}}
         is_configured = self._is_configured(arguments)
         self.is_local = not is_configured and self._may_be_local(local)
@@ -115,7 +118,13 @@ class Settings:
             if isinstance(one.value, Secret) and one.source in altered
         ]
         ignored = [f"{name} is not a setting of gorillad and is ignored" for name in found.ignored]
-        self.notes = [*ignored, *self.altered, *tracing_notes(self.environment)]
+        self.notes = [
+            *ignored,
+            *self.altered,
+            *found.notes,
+            *rule_notes(self.config.rules),
+            *tracing_notes(self.environment),
+        ]
 
     def _is_configured(self, arguments: argparse.Namespace) -> bool:
         """Return whether a file or a variable is to name the members."""
@@ -127,20 +136,23 @@ class Settings:
     def _may_be_local(self, local: Local) -> bool:
         if local is not Local.IF_CREATED:
             return local is Local.ALWAYS
-        named = self.environment.get("GORILLA_NODE_DATA_DIR", "").strip()
-        data = _at_home(Path(named or NodeSection().data_dir))
+        data = self._path("GORILLA_NODE_DATA_DIR", files.path_of) or Path(NodeSection().data_dir)
         return all((data / name).is_dir() for name in LOCAL_NODES)
 
     def _config_path(self, arguments: argparse.Namespace) -> Path | None:
-        chosen: Path | None = arguments.config
+        chosen: Path | None = arguments.config or self._path("GORILLA_CONFIG", files.file_of)
         if chosen is not None:
-            return _at_home(chosen)
-        named = self.environment.get("GORILLA_CONFIG", "").strip()
-        if named:
-            return _at_home(Path(named))
+            return chosen
         if self.environment.get("GORILLA_MEMBERS") and not DEFAULT_CONFIG.exists():
             return None
         return DEFAULT_CONFIG
+
+    def _path(self, variable: str, reader: Callable[[str], str]) -> Path | None:
+        text = trimmed(self.environment.get(variable, ""))
+        try:
+            return as_path(reader(text)) if text else None
+        except ValueError as error:
+            raise ConfigError([Problem(variable, "", str(error))]) from None
 
     def print_altered(self) -> None:
         """Print the notes on altered secrets, for a command that has no log."""
@@ -167,11 +179,3 @@ class Settings:
             raise CommandError(
                 f"there is no member {chosen}; the members are {names}", Exit.USAGE
             ) from None
-
-
-def _at_home(path: Path) -> Path:
-    """Return the path with ``~`` expanded, or unchanged if there is no such home directory."""
-    try:
-        return path.expanduser()
-    except RuntimeError:
-        return path

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 
 from gorilla.config import ClusterConfig, MemberConfig
-from gorilla.daemon.commands.arguments import count
+from gorilla.daemon.commands.arguments import count, count_of
 from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.local_client import LocalClient, UnreachableError
 from gorilla.daemon.commands.settings import Local, Settings, add_config_options
@@ -69,7 +69,7 @@ def snapshot_id(text: str) -> int | str:
     if text == "latest":
         return text
     try:
-        return count(text)
+        return count_of(text)
     except ValueError:
         raise argparse.ArgumentTypeError("must be a number or latest") from None
 

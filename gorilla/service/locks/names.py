@@ -20,6 +20,7 @@ from gorilla.domain.commands import Acquire, AcquireAll, Release, ReleaseAll
 from gorilla.domain.limits import LOCK_NAME_CHARS_MAX
 from gorilla.domain.outcomes import Granted, GrantedAll, Lease
 from gorilla.domain.table import TableReader
+from gorilla.values.prefixes import prefix_fault
 from gorilla.wire.fields import NAME_CHARS_MAX
 from gorilla.wire.names import composed, spellings
 
@@ -62,8 +63,8 @@ def fault_of(name: str) -> str | None:
 
 
 def prefix_fault_of(prefix: str) -> str | None:
-    """Return why a new lock's name can't begin like this, or None; it may end with a space."""
-    return fault_of(prefix.rstrip(" ") or prefix)
+    """Return why a new rule can't have this prefix, or None; it may end with a space."""
+    return fault_of(prefix.rstrip(" ") or prefix) or prefix_fault(prefix)
 
 
 def _character_fault(name: str, at: int) -> str:

@@ -10,7 +10,8 @@ Of the history, what began after its end is not asked for: two good times that a
 order change places, which no schema can ask for.
 
 The schema of a name says what all names have in common. What is refused in those of new locks,
-because nobody could see it, is left out of good names here.
+because nobody could see it, is left out of good names here. So is what makes a new prefix or owner
+look like a pattern or a list.
 
 Nodes take null for no field, which the schemas do not say (docs/reference/openapi.md): something
 that they refuse stands for it.
@@ -24,10 +25,12 @@ from urllib.parse import quote, unquote
 
 import schemathesis
 
-from gorilla.service.locks.names import fault_of
+from gorilla.service.locks.names import fault_of, prefix_fault_of
+from gorilla.values.prefixes import owner_fault
 from gorilla.wire.fields import FieldRuleError, name_of
 from gorilla.wire.history import instant_of
 from gorilla.wire.names import composed
+from gorilla.wire.policies import owner_or_prefix_of
 
 TIMEOUT_S_MIN = 60.0
 WAIT_S_MAX = 0.02
@@ -43,7 +46,7 @@ NOBODY_ASKS_FOR = "\ufdd0"
 @schemathesis.hook
 def before_call(context, case, **kwargs):
     if isinstance(case.body, dict):
-        case.body = without_null(patient(case.body))
+        case.body = without_null(patient(fitting(case.body)))
     resource = unquote(str((case.path_parameters or {}).get("resource", "")))
     if case.method == "POST" and readable(resource) != composed(resource):
         case.path_parameters["resource"] = quote(str(readable(resource)), safe="")
@@ -56,7 +59,7 @@ def before_call(context, case, **kwargs):
         case.query = {**query, "from": query["to"], "to": query["from"]}
     prefix = query.get("prefix")
     if case.path == POLICIES and isinstance(prefix, str) and len(prefix) < 255:
-        case.query = {**query, "prefix": readable(NOBODY_ASKS_FOR + prefix)}
+        case.query = {**query, "prefix": plain(readable(NOBODY_ASKS_FOR + prefix), prefix_fault_of)}
 
 
 def patient(body: dict) -> dict:
@@ -80,6 +83,25 @@ def readable(name: object) -> object:
         return name
     seen = "".join(one for one in name if fault_of(f"a{one}b") is None)[:255].strip()
     return seen or "x"
+
+
+def fitting(body: dict) -> dict:
+    """Return a policy, token or grant whose good prefixes and owners may fit something."""
+    rules = {
+        "grants": lambda one: fitting(one) if isinstance(one, dict) else one,
+        "prefixes": lambda one: plain(one, prefix_fault_of),
+        "owners": lambda one: plain(one, owner_fault, owner_or_prefix_of),
+    }
+    lists = (name for name in rules if isinstance(body.get(name), list))
+    return {**body, **{name: list(map(rules[name], body[name])) for name in lists}}
+
+
+def plain(text: object, fault, rule=name_of) -> object:
+    """Return a plain text in place of one that the schema allows and a new rule does not."""
+    try:
+        return NOBODY_ASKS_FOR if isinstance(text, str) and fault(rule(text)) else text
+    except FieldRuleError:
+        return text
 
 
 def without_null(body: dict) -> dict:

@@ -160,7 +160,7 @@ def test_a_token_on_a_read_only_volume_is_not_warned_of(home, tmp_path, monkeypa
 
 @pytest.mark.parametrize(
     ("content", "why"),
-    [(b"", "contain one word"), (b"two words", "contain one word"), (b"\xff", "not UTF-8")],
+    [(b"", "is empty"), (b"two words", "hold one word"), (b"\xff", "not UTF-8")],
 )
 def test_a_file_that_holds_no_token_is_refused(home, tmp_path, content, why):
     file = tmp_path / "token"
@@ -272,7 +272,7 @@ def test_a_home_that_is_nowhere_is_no_traceback(home):
 
     ran = gorilla("lock", "list", home=home)
 
-    assert (ran.code, "~nobody-of-that-name/token can't be read" in ran.err) == (2, True)
+    assert (ran.code, "there is no such home directory" in ran.err) == (2, True)
 
 
 def test_contexts_are_added_used_and_removed_and_comments_stay(home):
@@ -314,7 +314,7 @@ def test_files_of_a_context_are_remembered_wherever_one_stands(tmp_path):
         "context", "add", "a", "--endpoint", "http://a", "--ca-file", "ca.pem", home=tmp_path
     )  # fmt: skip
 
-    file = parsed_config((tmp_path / "gorilla" / "config.toml").read_bytes(), tmp_path)
+    file = parsed_config((tmp_path / "gorilla" / "config.toml").read_text(), tmp_path)
 
     assert file.contexts["a"].ca_file == str(Path("ca.pem").absolute())
 
@@ -400,7 +400,7 @@ def test_whatever_is_edited_says_what_was_meant(contexts, name, context):
     for wanted in (file, added, removed):
         text = edited(text, wanted, place)
 
-        assert parsed_config(text.encode(), place) == wanted
+        assert parsed_config(text, place) == wanted
         assert "# ours\n" in text
 
 
@@ -433,7 +433,7 @@ def test_a_file_of_any_form_can_be_edited(text):
     place = Path("config.toml")
     wanted = ConfigFile("c", {"b": Context(deadline=60), "c": Context(token="y")})
 
-    assert parsed_config(edited(text, wanted, place).encode(), place) == wanted
+    assert parsed_config(edited(text, wanted, place), place) == wanted
 
 
 def test_only_writing_needs_tomlkit_and_says_how_to_install_it(home, monkeypatch):

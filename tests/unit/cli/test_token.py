@@ -2,8 +2,6 @@
 
 import shlex
 
-import click
-import pytest
 from msgspec import UNSET
 
 from gorilla.cli.token import grants_of
@@ -92,9 +90,3 @@ def test_a_right_applies_to_its_own_prefix_or_to_those_for_all():
         {"may": ("lock",), "prefixes": ("deploy/",), "owners": ("ci-*",)},
         {"may": ("look", "break"), "prefixes": ("cron/", "db"), "owners": ("ci-*",)},
     ]
-
-
-@pytest.mark.parametrize("given", [(("lock:deploy/*",), ()), (("lock",), ("deploy/*",))])
-def test_a_prefix_that_is_written_like_a_pattern_is_refused(given):
-    with pytest.raises(click.UsageError, match=r"deploy/\*: leave out the \*"):
-        grants_of(*given, ())

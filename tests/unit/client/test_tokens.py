@@ -125,7 +125,9 @@ def test_a_file_without_a_token_is_named_and_its_content_is_not(tmp_path, conten
     path = tmp_path / "token"
     path.write_bytes(content)
 
-    with pytest.raises(TokenUnavailable, match="must hold one word") as caught:
+    with pytest.raises(
+        TokenUnavailable, match=r"token (must hold one word|is empty|.*not text)"
+    ) as caught:
         FileTokens(str(path)).other_than(None, 1)
     assert "two" not in str(caught.value)
 

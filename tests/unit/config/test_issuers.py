@@ -5,6 +5,7 @@ import re
 import pytest
 
 from gorilla.config import ConfigError, load_config
+from gorilla.identity.issuers import grants_for
 from gorilla.wire.access import TOKEN_NAME_PATTERN
 
 MEMBER = '\n[[member]]\nname = "n1"\nhttp = "127.0.0.1:1"\npeer = "127.0.0.1:2"\n'
@@ -56,6 +57,21 @@ def test_a_provider_that_would_let_strangers_in_is_refused(tmp_path, text, expec
 )
 def test_a_provider_is_accepted(tmp_path, text):
     assert len(loaded(tmp_path, text)) == 1
+
+
+def test_white_space_around_a_value_of_a_provider_is_no_part_of_it(tmp_path):
+    [found] = loaded(tmp_path, issuer("https://login.example ", 'groups = " ops "', " one"))
+
+    assert (found.name, found.issuer) == ("one", "https://login.example")
+    assert found.rule[0].claims == {"groups": "ops"}
+
+
+@pytest.mark.parametrize("name", ["realm_access.roles", '"realm_access.roles"'])
+def test_a_rule_may_ask_for_a_claim_within_another(tmp_path, name):
+    [found] = loaded(tmp_path, issuer(claims=f'{name} = "ops"'))
+
+    assert grants_for(found.rule, {"realm_access": {"roles": ["dev", "ops"]}})
+    assert not grants_for(found.rule, {"realm_access": {"roles": ["dev"]}, "roles": "ops"})
 
 
 def test_no_access_token_has_the_name_of_an_identity_of_a_provider():

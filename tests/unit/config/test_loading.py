@@ -158,6 +158,8 @@ def test_variables_of_the_command_line_and_the_client_are_left_alone(tmp_path):
         ("GORILLA_POSTGRES_HOST", "GORILLA_DATABASE_URL"),
         ("GORILLA_SECRET", "GORILLA_CLUSTER_SECRET"),
         ("GORILLA_DATA_DIR", "GORILLA_NODE_DATA_DIR"),
+        ("GORILLA_TLS_ENABLED", "GORILLA_TLS_CERT_FILE, which turns TLS on"),
+        ("GORILLA_TLS_CA_FILE", "GORILLA_TLS_CLIENT_CA_FILE or GORILLA_TLS_PEER_CA_FILE"),
         ("GORILLA_LOGLEVEL", "GORILLA_LOG_LEVEL"),
         ("GORILLA_LOG_VERBOSITY", "GORILLA_LOG_LEVEL"),
     ],
@@ -240,6 +242,14 @@ def test_the_secret_of_a_variable_is_what_nodes_of_the_first_release_take_it_for
     config = load(tmp_path, ONE_MEMBER, GORILLA_CLUSTER_SECRET=f"{SECRET}\n")
 
     assert config.cluster.secret.reveal() == f"{SECRET}\n"
+
+
+def test_a_number_or_truth_value_may_be_in_quotes(tmp_path):
+    config = load(
+        tmp_path, ONE_MEMBER + "[locks]\nmax_wait_s = '120'\n[history]\nenabled = 'false'"
+    )
+
+    assert (config.locks.max_wait_s, config.history.enabled) == (120, False)
 
 
 def test_a_choice_may_be_written_in_capitals(tmp_path):

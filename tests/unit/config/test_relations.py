@@ -168,8 +168,8 @@ def test_a_peer_port_on_this_machine_needs_no_secret(host):
             '[[access.issuer.rule]]\nclaims={a="b"}\nmay=["look"]',
             "identities of client certificates begin with it",
         ),
-        ('[[access.certificate]]\nname = "ci"\nmay = ["dig"]', "access.certificate ci: Invalid"),
-        ('[[access.certificate]]\nname = "ci"', "missing required field `may`"),
+        ('[[access.certificate]]\nname = "ci"\nmay = ["dig"]', "of look, lock, break, operate"),
+        ('[[access.certificate]]\nname = "ci"', "access.certificate ci.may: is missing"),
         (
             '[[access.certificate]]\nname = "ci"\nmay = ["lock"]\nprefixes = ["deploy/*"]',
             r"access.certificate ci.prefixes = 'deploy/\*': leave out the \*",

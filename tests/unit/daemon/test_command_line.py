@@ -97,7 +97,74 @@ def test_check_config_refuses_a_certificate_that_the_node_would_refuse(
     key.write_bytes(cert.read_bytes())
     assert main(["check-config", "--config", EXAMPLE]) == 2
 
-    assert f"tls: {cert} and {key} can't be used" in capsys.readouterr().err
+    assert f"tls: {key} has no private key" in capsys.readouterr().err
+
+
+ACCESS = f"""
+[[access.token]]
+name = "ci"
+sha256 = "{"2C26B46B" * 8}  -"
+may = "Lock"
+
+[[access.certificate]]
+name = "CN=build-7"
+may = ["lock"]
+
+[[access.certificate]]
+name = "*.CI.Example"
+may = ["lock"]
+
+[[access.certificate]]
+name = "build-*.ci.example"
+may = ["lock"]
+
+[[access.issuer]]
+name = "login"
+issuer = "https://login.example"
+audience = "gorilla"
+keys = "https://anna:hush@login.example/keys?key=hush"
+
+[[access.issuer.rule]]
+claims = {{ groups = "ops,dev", team = "*-ops", dn = "cn=a,dc=b" }}
+may = ["lock"]
+"""
+
+
+def check_access(tmp_path, text):
+    (tmp_path / "c.toml").write_text(
+        f'[[member]]\nname = "a"\nhttp = "a:1"\npeer = "localhost:2"{text}'
+    )
+    return main(["check-config", "--config", str(tmp_path / "c.toml")])
+
+
+def test_check_config_shows_the_rules_of_access_and_notes_those_that_fit_nobody(capsys, tmp_path):
+    assert check_access(tmp_path, ACCESS) == 0
+
+    out = " ".join(capsys.readouterr().out.split())
+    assert 'access.token ci.may ["lock"]' in out
+    assert "access.token ci.sha256 2c26b46b…" in out
+    assert "access.issuer login.keys https://login.example/keys " in out
+    assert re.findall(r"has '(\S+)', which may fit nothing", out) == [
+        "ops,dev", "*-ops", "CN=build-7", "*.CI.Example", "build-*.ci.example",
+    ]  # fmt: skip
+    assert "hush" not in out
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "told"),
+    [
+        ("2C26B46B" * 8, "gorilla_hush", "ci.sha256: write the 64 hex digits of"),
+        ("access.certificate]", "access.certificates]", "did you mean certificate?"),
+        ("access.issuer.rule]", "access.issuer.rules]", "did you mean rule?"),
+        ('may = "Lock"', 'may = "lock"\nprefixes = ""', "ci.prefixes = '': write a list"),
+    ],
+)
+def test_a_mistake_in_the_rules_of_access_is_told_with_its_remedy(capsys, tmp_path, old, new, told):
+    assert check_access(tmp_path, ACCESS.replace(old, new)) == 2
+
+    said = capsys.readouterr().err
+    assert told in said
+    assert "hush" not in said
 
 
 def test_check_config_notes_a_secret_of_which_a_part_was_replaced(capsys, tmp_path):
@@ -330,7 +397,7 @@ def test_a_wrong_command_line_ends_with_exit_code_2_and_the_usage(capsys, argume
     ("arguments", "loaded"),
     [
         (["--help"], {"version"}),
-        (["run", "-h"], {"version", "run", "ports", "settings", "examples"}),
+        (["run", "-h"], {"version", "run", "ports", "settings", "examples", "arguments", "notes"}),
     ],
 )
 def test_only_the_command_that_is_called_is_loaded(arguments, loaded):

@@ -157,7 +157,7 @@ def test_authorities_that_have_all_expired_never_replace_valid_ones(tmp_path):
         ("n1.key", "n1.key", "n1.key has no certificate in PEM form"),
         ("n1.pem", "n2.key", "n2.key is not the key of the certificate"),
         ("n1.pem", "missing.key", "missing.key can't be read"),
-        ("n1.pem", "n1.pem", "can't be used"),
+        ("n1.pem", "n1.pem", "n1.pem has no private key"),
         ("/dev/zero", "n1.key", "/dev/zero can't be read: it is larger than 1 MiB"),
         ("n1.pem", "/dev/zero", "/dev/zero can't be read: it is larger than 1 MiB"),
     ],

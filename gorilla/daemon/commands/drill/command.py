@@ -20,7 +20,7 @@ import msgspec
 
 from gorilla.api.presentation import held_lock_body
 from gorilla.config import ClusterConfig
-from gorilla.daemon.commands.arguments import add_output_option, seconds
+from gorilla.daemon.commands.arguments import add_output_option, count, directory_path, seconds
 from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.drill.report import (
     LISTED_MAX,
@@ -136,7 +136,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument(
         "--nodes",
-        type=int,
+        type=count,
         choices=(1, 3, 5),
         default=3,
         metavar="N",
@@ -144,7 +144,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument(
         "--scratch",
-        type=Path,
+        type=directory_path,
         metavar="DIR",
         help="where the scratch cluster keeps its data until the end (default: the directory for "
         "temporary files)",

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 
-from gorilla.cli.cluster.certificates import CertificateError, end_of, end_of_pem
+from gorilla.cli.cluster.certificates import CertificateError, certificate_of_file, end_of
 from gorilla.cli.cluster.doctor import (
     _description,
     _detail,
@@ -110,6 +110,11 @@ def made(directory, *more, name="cert", days=9):
     return path.read_text()
 
 
+def end_in_file(place, text):
+    (place / "shown.pem").write_text(text)
+    return certificate_of_file(str(place / "shown.pem")).ends
+
+
 def told_by_openssl(text):
     shown = subprocess.run(
         ["openssl", "x509", "-noout", "-enddate"],
@@ -125,15 +130,15 @@ def told_by_openssl(text):
 def test_the_end_is_what_openssl_says(tmp_path, days):
     text = made(tmp_path, days=days)
 
-    assert end_of_pem(text) == told_by_openssl(text)
+    assert end_in_file(tmp_path, text) == told_by_openssl(text)
 
 
 def test_of_several_in_a_file_the_first_counts_and_a_key_before_it_does_not(tmp_path):
     first, second = made(tmp_path, days=3), made(tmp_path, name="other", days=30)
     key = (tmp_path / "cert.key").read_text()
 
-    assert end_of_pem(key + first + second) == told_by_openssl(first)
-    assert end_of_pem(second) - end_of_pem(first) >= timedelta(days=26)
+    assert end_in_file(tmp_path, key + first + second) == told_by_openssl(first)
+    assert end_in_file(tmp_path, second) - end_in_file(tmp_path, first) >= timedelta(days=26)
 
 
 @pytest.mark.parametrize(
@@ -146,9 +151,8 @@ def test_of_several_in_a_file_the_first_counts_and_a_key_before_it_does_not(tmp_
         "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n",
     ],
 )
-def test_what_is_no_certificate_is_told_as_that(text):
-    with pytest.raises(CertificateError):
-        end_of_pem(text)
+def test_what_is_no_certificate_is_told_as_that(tmp_path, text):
+    assert end_in_file(tmp_path, text) is None
 
 
 def test_a_certificate_that_is_cut_off_or_changed_anywhere_is_read_or_refused(tmp_path):

@@ -2,6 +2,7 @@
 
 import stat
 from hashlib import sha256
+from ipaddress import ip_address
 
 import pytest
 from cryptography.x509 import SubjectAlternativeName
@@ -65,10 +66,10 @@ def test_nobody_else_can_read_the_files(made):
     [
         (["n1"], "write each member as name=host"),
         (["n1=0.0.0.0"], "write the address that the others reach"),
-        (["n1=10.0.0.1:4000"], "10.0.0.1:4000"),
+        (["n1=10.0.0.1:4000"], "which you can change in cluster.toml"),
         (["n_=10.0.0.1"], "write a name of 1 to 63 letters"),
         (["n1=10.0.0.1", "n1=10.0.0.2"], "choose another one"),
-        (["n1=10.0.0.1", "--name", 'x"\n'], "valid TOML"),
+        (["n1=10.0.0.1", "--name", 'x"\n'], "write a name of 1 to 63 letters"),
         (["n1=10.0.0.1", "--ca-key", "ca.key"], "--ca-key needs --ca-cert"),
         (["n1=10.0.0.1", "--ca-cert", "ca.pem", "--ca-key", "ca.key"], "can't be read"),
     ],
@@ -107,3 +108,31 @@ def test_the_commands_of_the_readme_are_quoted(tmp_path, monkeypatch, capsys):
     readme = capsys.readouterr().out
     assert "scp -r './a:b $(c)'/n1/. 'root@[fd00::1]:/etc/gorilla'/\n" in readme
     assert "export GORILLA_ENDPOINTS='https://[fd00::1]:4000'\n" in readme
+
+
+def issued(made, *arguments):
+    authority = [f"--ca-cert={made}/authority/ca.pem", f"--ca-key={made}/authority/ca.key"]
+    return main(["certificate", *arguments, *authority])
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("n1=10.0.0.1", "like n1 10.0.0.1"),
+        ("https://locks.example", "without a / or a port"),
+        ("locks.example:4000", "without a / or a port"),
+        ("ü" * 33, "1 to 64 printable characters"),
+    ],
+)
+def test_a_certificate_is_not_issued_for_what_is_no_name(made, capsys, name, expected):
+    assert issued(made, name) == 2
+    assert expected in capsys.readouterr().err
+
+
+def test_a_certificate_may_be_named_after_a_person_or_an_address(made):
+    assert issued(made, "Anna Müller") == issued(made, "10.0.0.4", "10.0.0.4") == 0
+
+    [anna], [node] = read_certificates("Anna Müller.pem"), read_certificates("10.0.0.4.pem")
+    [address] = node.extensions.get_extension_for_class(SubjectAlternativeName).value
+    assert anna.subject.rfc4514_string() == "CN=Anna Müller"
+    assert address.value == ip_address("10.0.0.4")

@@ -31,6 +31,7 @@ def _levels_restored():
         ({"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "http://127.0.0.1:4318/v1/traces"}, True),
         ({"OTEL_EXPORTER_OTLP_ENDPOINT": " "}, False),
         ({"OTEL_TRACES_EXPORTER": "otlp"}, True),
+        ({"OTEL_TRACES_EXPORTER": "console, otlp"}, True),
         ({**ENDPOINT, "OTEL_TRACES_EXPORTER": "none"}, False),
         ({**ENDPOINT, "OTEL_SDK_DISABLED": "true"}, False),
     ],
@@ -67,6 +68,29 @@ def test_traces_that_come_without_traceparent_are_noted(propagators, expected):
     notes = tracing_notes({**ENDPOINT, "OTEL_PROPAGATORS": propagators})
 
     assert ["traceparent" in note for note in notes] == expected
+
+
+@pytest.mark.parametrize(
+    ("variables", "expected"),
+    [
+        *(
+            ({"TRACES_SAMPLER": "traceidratio", "TRACES_SAMPLER_ARG": share}, "like 0.1")
+            for share in ("10%", "10", "0,1", "")
+        ),
+        ({"TRACES_SAMPLER": "parentbased_traceidratio", "TRACES_SAMPLER_ARG": "0.1"}, None),
+        ({"TRACES_SAMPLER": "always"}, "write one of always_on"),
+        ({"TRACES_SAMPLER_ARG": "0.1"}, "is ignored"),
+        ({"EXPORTER_OTLP_HEADERS": "Authorization: Bearer hush=="}, "write name=value"),
+        ({"EXPORTER_OTLP_HEADERS": "Authorization=Bearer hush==, x-team=a"}, None),
+        ({"EXPORTER_OTLP_ENDPOINT": "http://127.0.0.1:4318/v1/traces"}, "leave /v1/traces out"),
+        ({"EXPORTER_OTLP_TRACES_ENDPOINT": "http://127.0.0.1:4318"}, "need /v1/traces"),
+    ],
+)
+def test_what_opentelemetry_would_pass_over_is_noted(variables, expected):
+    notes = list(tracing_notes(ENDPOINT | {f"OTEL_{k}": v for k, v in variables.items()}))
+
+    assert [expected in note for note in notes] == [True] * (expected is not None)
+    assert "hush" not in str(notes)
 
 
 @pytest.mark.usefixtures("_levels_restored")

@@ -1,0 +1,48 @@
+"""Notes on rules of access that seem to fit no lock or caller.
+
+They are not refused, because a node that started with them must start again after an upgrade. Nor
+are they corrected: that would give rights by a guess.
+"""
+
+import re
+from collections.abc import Iterator
+
+from gorilla.config.relations import grants_in
+from gorilla.config.sections import AccessRules, CertificateConfig, GrantConfig, IssuerRule
+from gorilla.service.locks.names import prefix_fault_of
+from gorilla.values.prefixes import list_doubt, owner_fault
+
+
+def rule_notes(rules: AccessRules) -> Iterator[str]:
+    for where, grant in grants_in(rules):
+        for key, text, why in _doubts(grant):
+            if why:
+                yield f"{where}.{key} has {text!r}, which may fit nothing: {why}"
+
+
+def _doubts(grant: GrantConfig) -> Iterator[tuple[str, str, str | None]]:
+    for prefix in grant.prefixes:
+        yield "prefixes", prefix, prefix_fault_of(prefix) or list_doubt(prefix, "prefix")
+    for owner in grant.owners:
+        yield "owners", owner, owner_fault(owner) or list_doubt(owner, "owner")
+    if isinstance(grant, CertificateConfig):
+        yield "name", grant.name, _name_doubt(grant.name)
+    if isinstance(grant, IssuerRule):
+        for name, value in grant.claims.items():
+            yield f"claims.{name}", str(value), _claim_doubt(str(value))
+
+
+def _name_doubt(name: str) -> str | None:
+    if label := re.match(r"(?i)/?CN ?= ?|(?:DNS|URI|email):", name):
+        return f"leave out {label[0].strip()} and write only the name"
+    if "*" in (name[:-1] if name.endswith("*") else name.removeprefix("*.")):
+        return "a * works either as the last character, or as *. at the beginning"
+    if re.fullmatch(r"[\w*-]+(?:\.[\w*-]+)+", name) and name != name.lower():
+        return f"the DNS names of certificates are compared in small letters; write {name.lower()}"
+    return list_doubt(name, "name")
+
+
+def _claim_doubt(value: str) -> str | None:
+    if "*" in value[:-1]:
+        return "a * works only as the last character"
+    return list_doubt(value, "value")
