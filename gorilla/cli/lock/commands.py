@@ -113,7 +113,7 @@ def lock() -> None:
 @option(
     "--while-pid PID",
     "Keep it alive only while this process runs, such as the runner of a pipeline.",
-    click.IntRange(1, _PID_MAX),
+    Whole(1, _PID_MAX),
 )
 @once_options
 @option("--wait SECONDS", "Longest time to wait for the lock. [0: don't wait]", WAIT, default=0)
@@ -309,7 +309,7 @@ def _shortest(granted: LockBody | GroupBody) -> LockBody:
 @option(
     "--exit-code N",
     "The exit code of the work; 0 means succeeded, any other failed.",
-    click.IntRange(0, EXIT_CODE_MAX),
+    Whole(0, EXIT_CODE_MAX),
 )
 @click.pass_obj
 def release(

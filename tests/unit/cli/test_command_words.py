@@ -91,7 +91,7 @@ def test_who_surely_means_an_option_of_ours_behind_the_command_is_told(words, na
         ("-- python no-such.py", 127, "write: gorilla run NAME -- python no-such.py"),
         ("x --wait -- true", 2, "--wait needs a value before --"),
         ("x \u2014no-wait -- true", 127, "\u2014no-wait has a long dash; write: --no-wait"),
-        ("\u2013no-wait no-such -- true", 127, "write: --no-wait"),
+        ("\u2013no-wait no-such -- true", 2, "write --no-wait"),
         ("x \u2014 true", 127, "\u2014 has a long dash; write: --"),
     ],
 )

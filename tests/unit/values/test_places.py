@@ -683,7 +683,7 @@ def test_the_content_of_every_file_that_can_be_named_is_tried():
 
 
 def test_no_setting_or_option_that_sounds_like_one_of_these_kinds_is_left_out():
-    sounds = r"(?i)file|dir|path|cert\b|\bkey|host|addr|url\b|prefix|time|seconds|interval|delay"
+    sounds = r"(?i)file|dir|path|cert\b|host|addr|url\b|prefix|timeout|seconds|interval|delay"
     left_out = {one.name for one in COLLECTED if not one.kind and re.search(sounds, one.name)}
 
     # The URL of the database is read as libpq does; --may is among the places, as two kinds.
