@@ -113,3 +113,42 @@ async def test_operations_of_a_batch_are_counted_like_requests_and_extensions_ar
     assert statuses[-1] == 200
     assert kept.status == 200
     assert kept.json["results"][0]["status"] == 200
+
+
+async def test_a_repeated_request_gets_its_first_answer_at_the_limit():
+    async with guarded_api(limits={"locks": 1, "sessions": 1}) as api:
+        for name in ("one", "two"):
+            await api.allow(name, grant(Right.LOCK))
+
+        async def ask(who, key, path, **body):
+            asked = {"json": {"owner": "w", **body}, "headers": {"Idempotency-Key": key}}
+            return await api.ask(who, "POST", f"/api/v1/{path}", **asked)
+
+        requests = [
+            ("k1", "sessions", {"ttl": 30}),
+            ("k2", "locks/a", {"timeout": 30}),
+            ("k3", "locks/b", {"timeout": 30, "wait": 5}),
+        ]
+        first = []
+        for key, path, body in requests:
+            first.append((await ask("one", key, path, **body)).json)
+            if "token" in first[-1]:
+                await api.ask("one", "DELETE", f"/api/v1/{path}/{first[-1]['token']}")
+        for name in ("one", "two"):
+            await api.acquire(name, f"of-{name}")
+
+        again = [await ask("one", key, path, **body) for key, path, body in requests]
+        new = await ask("one", "k4", "locks/a", timeout=30)
+        of_another = await ask("two", "k2", "locks/a", timeout=30)
+
+    assert [one.json.get("id") for one in again] == [one["id"] for one in first]
+    assert (new.status, of_another.status) == (429, 429)
+
+
+async def test_a_request_that_continues_from_a_kept_place_is_no_further_wait():
+    async with guarded_api(limits={"waits": 1}) as api:
+        await api.allow("one", grant(Right.LOCK))
+        await api.acquire("root", "busy")
+        asked = [await api.acquire("one", "busy", owner, wait=0.01, keepPlace=5) for owner in "wwx"]
+
+    assert [one.json["code"] for one in asked] == ["wait_timeout", "wait_timeout", "quota_exceeded"]
