@@ -68,6 +68,8 @@ def lock_body(
 
     """
     holder, expires_wall_ms = lease.holder, expires_wall_ms or lease.expires_wall_ms
+    created_ms, updated_ms = lease.created_wall_ms, lease.updated_wall_ms
+    created_at = timestamp(created_ms)
     body = LockBody(
         id=lease.fencing_token,
         owner=owner_of(holder) if SEPARATOR in holder else holder,
@@ -75,10 +77,10 @@ def lock_body(
         token=lease.secret,
         timeout=seconds(max(0 if may_be_over else 1, remaining_ms)),
         metadata=_metadata(lease.metadata),
-        created_at=timestamp(lease.created_wall_ms),
-        created_at_ms=lease.created_wall_ms,
-        updated_at=timestamp(lease.updated_wall_ms),
-        updated_at_ms=lease.updated_wall_ms,
+        created_at=created_at,
+        created_at_ms=created_ms,
+        updated_at=created_at if updated_ms == created_ms else timestamp(updated_ms),
+        updated_at_ms=updated_ms,
         expire_at=timestamp(expires_wall_ms),
         expire_at_ms=expires_wall_ms,
         fencing_token=lease.fencing_token,

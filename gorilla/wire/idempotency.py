@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Final
 
@@ -16,6 +17,11 @@ KEY_CHARS_MAX: Final = 255
 KEY_PATTERN: Final = r"^[ -~]*$"
 
 _FINGERPRINT_BYTES: Final = 16
+
+REPEATED_BYTES_MAX: Final = 1_024
+REPEATED_BODIES_MAX: Final = 1_024
+"""A job sends the same body again and again. A node remembers what it has made of so many bodies of
+at most so many bytes."""
 
 INSTANCE_PREFIX: Final = "instance="
 """The beginning of a key that names an instance (see :func:`key_in`)."""
@@ -66,7 +72,7 @@ def fingerprint_of(
     """
     what = [method, list(path), {name: list(values) for name, values in query.items()}]
     digest = blake2b(_encode_sorted(what), digest_size=_FINGERPRINT_BYTES)
-    digest.update(_canonical(body))
+    digest.update(_canonical(body) if len(body) > REPEATED_BYTES_MAX else _known_canonical(body))
     if not identity:
         return digest.digest()
     return digest.digest() + blake2b(identity.encode(), digest_size=_FINGERPRINT_BYTES).digest()
@@ -78,6 +84,9 @@ def _canonical(body: bytes) -> bytes:
         return _encode_sorted(json.loads(body, parse_int=_as_written, parse_float=_as_written))
     except (ValueError, RecursionError):
         return body
+
+
+_known_canonical: Final = lru_cache(maxsize=REPEATED_BODIES_MAX)(_canonical)
 
 
 def _as_written(number: str) -> msgspec.Raw:

@@ -39,5 +39,4 @@ def timestamp_of(moment: datetime) -> str:
 
 def seconds(length_ms: int) -> int | float:
     """Turn milliseconds into seconds: an integer when whole, else at most three decimals."""
-    whole, rest = divmod(length_ms, 1_000)
-    return whole if rest == 0 else length_ms / 1_000
+    return length_ms / 1_000 if length_ms % 1_000 else length_ms // 1_000

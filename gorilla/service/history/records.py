@@ -30,7 +30,7 @@ from gorilla.domain.events import (
     ReleasedEvent,
     WaitEndReason,
 )
-from gorilla.domain.holders import parts_of
+from gorilla.domain.holders import SEPARATOR, parts_of
 from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Lease
 
@@ -326,7 +326,10 @@ def fold(events: Sequence[Event]) -> HistoryChanges:
             case Extended():
                 _extend(_earlier_hold(holds, event, event.wall_ms), event)
             case ReleasedEvent() | Expired() | Forced():
-                _end(_earlier_hold(holds, event, max(0, event.wall_ms - event.held_ms)), event)
+                hold = holds.get(event.fencing_token)
+                if hold is None or not hold.is_grant_known:
+                    hold = _earlier_hold(holds, event, max(0, event.wall_ms - event.held_ms))
+                _end(hold, event)
             case LeftEvent():
                 # A wait that got another lock has its record in that hold.
                 if event.why is not WaitEndReason.GOT_ANOTHER:
@@ -375,10 +378,13 @@ def _storable(text: str) -> str:
 
 
 def _grant(event: Acquired) -> Hold:
-    owner, identity = parts_of(_storable(event.holder))
+    lock, holder, reason = event.lock, event.holder, event.reason
+    if "\0" in lock + holder + reason:
+        lock, holder, reason = map(_storable, (lock, holder, reason))
+    owner, identity = parts_of(holder) if SEPARATOR in holder else (holder, "")
     return Hold(
         fencing_token=event.fencing_token,
-        resource=_storable(event.lock),
+        resource=lock,
         owner=owner,
         granted_ms=event.wall_ms,
         is_grant_known=True,
@@ -386,7 +392,7 @@ def _grant(event: Acquired) -> Hold:
         slots=event.slots,
         session=event.session,
         waited_ms=event.waited_ms,
-        reason=_storable(event.reason),
+        reason=reason,
         until_ms=_until_ms(event),
         extensions=0,
         once_for=_storable(event.label) if type(event) is AcquiredOnce else None,
@@ -428,16 +434,18 @@ def _end(hold: Hold, event: _End) -> None:
         hold.outcome = "succeeded" if event.succeeded else "failed"
         hold.exit_code, hold.signal = event.exit_code, _storable(event.signal) or None
         hold.once_for = _storable(event.label) or None
-    if isinstance(event, Forced):
-        hold.ended_by = EndedBy.FORCED
-        hold.end_reason, hold.forced_by = _storable(event.reason), _storable(event.by)
-    elif event.session:
-        is_release = isinstance(event, ReleasedEvent)
-        hold.ended_by = EndedBy.SESSION
-        hold.end_reason = SESSION_ENDED if is_release else SESSION_RAN_OUT
-    else:
-        is_release = isinstance(event, ReleasedEvent)
-        hold.ended_by = EndedBy.RELEASED if is_release else EndedBy.EXPIRED
+    match event:
+        case ReleasedEvent() if not event.session:
+            hold.ended_by = EndedBy.RELEASED
+        case ReleasedEvent():
+            hold.ended_by, hold.end_reason = EndedBy.SESSION, SESSION_ENDED
+        case Expired() if not event.session:
+            hold.ended_by = EndedBy.EXPIRED
+        case Expired():
+            hold.ended_by, hold.end_reason = EndedBy.SESSION, SESSION_RAN_OUT
+        case Forced():
+            hold.ended_by = EndedBy.FORCED
+            hold.end_reason, hold.forced_by = _storable(event.reason), _storable(event.by)
 
 
 def _earlier_hold(

@@ -2,7 +2,7 @@
 
 import math
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final, TypeVar
 
 import msgspec
@@ -29,10 +29,9 @@ from gorilla.service.time import SLEWED_MAX, EventLoop
 SECRET_BYTES: Final = 18
 """Random bytes of a secret: 144 bits, 24 characters that need no escaping in a path."""
 SECRET_CHARS: Final = SECRET_BYTES * 4 // 3
+_SECRETS_AT_ONCE: Final = 64
 
 T = TypeVar("T")
-
-_WithTimeLeft = Granted | GrantedAll | Renewed | RenewedAll | SessionAlive
 
 
 class Key(msgspec.Struct, frozen=True):
@@ -49,9 +48,11 @@ def once(command: Plain, key: Key | None) -> Command:
     return command if key is None else Once(key.key, key.fingerprint, command)
 
 
-def new_secret() -> str:
-    """Return a new secret that can't be guessed."""
-    return secrets.token_urlsafe(SECRET_BYTES)
+def new_secrets() -> Iterator[str]:
+    """Yield secrets that can't be guessed; one call of the system gives the bytes for many."""
+    while True:
+        text = secrets.token_urlsafe(_SECRETS_AT_ONCE * SECRET_BYTES)
+        yield from [text[at : at + SECRET_CHARS] for at in range(0, len(text), SECRET_CHARS)]
 
 
 def may_be_secret(secret: str) -> bool:
@@ -68,14 +69,14 @@ class Submitter:
         replica: LockReplica,
         loop: EventLoop,
         settings: LockSettings,
-        make_secret: Callable[[], str] = new_secret,
+        make_secret: Callable[[], str] | None = None,
     ) -> None:
         """Submit through ``proposals``; services find the other parts they need here."""
         self.proposals = proposals
         self.replica = replica
         self.loop = loop
         self.settings = settings
-        self.make_secret = make_secret
+        self.make_secret = make_secret or new_secrets().__next__
 
     async def submit(
         self, command: Plain, key: Key | None, is_gone: IsGone | None = None
@@ -94,7 +95,8 @@ class Submitter:
         """
         asked_s = self.loop.time()
         deadline_s = asked_s + self.settings.request_deadline_s
-        outcome = await self.proposals.submit(once(command, key), deadline_s, is_gone)
+        proposed = command if key is None else once(command, key)
+        outcome = await self.proposals.submit(proposed, deadline_s, is_gone)
         return aged(outcome, self.loop.time() - asked_s)
 
     async def submit_if_supported(
@@ -112,12 +114,13 @@ class Submitter:
 
 def aged(outcome: T, passed_s: float) -> T:
     """Return an outcome with the time that its lease or session has left ``passed_s`` later."""
-    if isinstance(outcome, _WithTimeLeft):
-        left_ms = _left_ms(outcome.remaining_ms, passed_s)
-        if left_ms != outcome.remaining_ms:
-            return replace(outcome, remaining_ms=left_ms)
-    elif isinstance(outcome, Replayed):
-        return replace(outcome, outcome=aged(outcome.outcome, passed_s))
+    match outcome:
+        case Granted() | Renewed() | GrantedAll() | RenewedAll() | SessionAlive():
+            left_ms = _left_ms(outcome.remaining_ms, passed_s)
+            if left_ms != outcome.remaining_ms:
+                return replace(outcome, remaining_ms=left_ms)
+        case Replayed():
+            return replace(outcome, outcome=aged(outcome.outcome, passed_s))
     return outcome
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from itertools import islice
 
 import pytest
 
@@ -20,7 +21,7 @@ from gorilla.domain.table import LockTable
 from gorilla.service.errors import NoLeaderError, OutcomeUnknownError, StartingError
 from gorilla.service.locks.reads import PAGE_MAX
 from gorilla.service.ports import MemberProgress
-from gorilla.service.replication.submission import new_secret
+from gorilla.service.replication.submission import new_secrets
 from gorilla.service.settings import LockSettings
 from gorilla.service.time import SLEWED_MAX
 from tests.support.service.node import WALL_START_MS, Fate, Node, member, on_virtual_time
@@ -171,7 +172,7 @@ async def test_what_an_answer_says_is_left_counts_from_the_answer_and_not_from_t
 
 
 def test_secrets_have_at_least_128_random_bits_and_need_no_escaping():
-    made = {new_secret() for _ in range(1_000)}
+    made = set(islice(new_secrets(), 1_000))
 
     assert len(made) == 1_000
     assert all(re.fullmatch(r"[A-Za-z0-9_-]{24}", secret) for secret in made)
