@@ -113,10 +113,9 @@ SCHEDULING = {"call_at", "call_later", "call_soon", "create_task", "ensure_futur
 MAY_SCHEDULE = {
     "the mechanism itself": {"service/background.py": "start"},
     "an error stops the node": {
-        "consensus/driver.py": "wake _run",
+        "consensus/driver.py": "_schedule _set_timer",
         "daemon/node/services.py": "call_soon call_at",
-        "service/replication/proposals.py": "_schedule_flush",
-        "service/time.py": "_arm",
+        "service/replication/proposals.py": "_schedule_flush _set_timer",
     },
     "awaited, so its error is raised where somebody waits": {
         "api/routes/batch.py": "run",

@@ -1,2 +1,2 @@
 from pysyncobj.config import SyncObjConf as SyncObjConf
-from pysyncobj.syncobj import SyncObj as SyncObj, replicated as replicated
+from pysyncobj.syncobj import SyncObj as SyncObj

@@ -1,11 +1,9 @@
-from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from collections.abc import Iterable
+from typing import Any
 
 from pysyncobj.config import SyncObjConf
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 createJournal: Any
 createPoller: Any
@@ -14,8 +12,6 @@ pickle: Any
 Serializer: Any
 PIPE_NOTIFIER_ENABLED: bool
 
-def replicated(func: F) -> F: ...
-
 class SyncObj:
     # Private state that gorilla/consensus/library.py names; the contract test watches it.
     _SyncObj__raftState: int
@@ -23,11 +19,15 @@ class SyncObj:
     _SyncObj__raftNextIndex: dict[Node, int]
     _SyncObj__raftLog: Any
     _SyncObj__raftCommitIndex: int
+    _SyncObj__raftLastApplied: int
+    _SyncObj__raftCurrentTerm: int
+    _SyncObj__raftLeader: Node | None
     _SyncObj__newAppendEntriesTime: float
     _SyncObj__needLoadDumpFile: bool
     def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None: ...
     def _SyncObj__applyLogEntries(self) -> bool: ...
-    def _SyncObj__doApplyCommand(self, command: bytes) -> object: ...
+    def _SyncObj__sendAppendEntries(self) -> None: ...
+    def _checkCommandsToApply(self) -> None: ...
     _SyncObj__readonlyNodes: set[Node]
     def _SyncObj__onReadonlyNodeConnected(self, node: Node) -> None: ...
     def _SyncObj__onReadonlyNodeDisconnected(self, node: Node) -> None: ...
@@ -58,5 +58,4 @@ class SyncObj:
     def transferLeadership(self, node: Node | None = None, callback: Any = None) -> None: ...
     def _onTick(self, timeToWait: float = 0.0) -> None: ...
     def _applyCommand(self, command: bytes, callback: Any, commandType: int | None = None) -> None: ...
-    def _isLeader(self) -> bool: ...
     def _getLeader(self) -> Node | None: ...

@@ -1,15 +1,14 @@
 """The encoding of log entries, in place of PySyncObj's pickle: nothing is ever unpickled.
 
-The library pickles through one module-level name, which ``library`` replaces by :class:`LogCodec`.
-Of what it pickles, Gorilla uses two kinds: calls of replicated methods (there is one, which takes
-bytes) and membership changes. The first byte of an entry is the library's command type.
+The first byte of an entry is the library's command type. Gorilla writes two kinds: payloads, which
+the library never looks into, and membership changes. Those the library unpickles through one
+module-level name, which ``library`` replaces by :class:`LogCodec`.
 """
 
 from typing import Final
 
 import msgspec
 from pysyncobj.node import Node
-from typing_extensions import override
 
 from gorilla.service.ports import Member
 
@@ -18,7 +17,10 @@ NO_OP: Final = 1
 MEMBERSHIP: Final = 2
 KNOWN_TYPES: Final = frozenset((REGULAR, NO_OP, MEMBERSHIP))
 
-_PAYLOAD: Final = b"P"
+PAYLOAD_HEAD: Final = bytes((REGULAR,)) + b"P"
+"""What stands before the payload in a regular entry."""
+
+_MEMBERSHIP_HEAD: Final = bytes((MEMBERSHIP,))
 _ROSTER: Final = b"R"
 _FORMAT: Final = 1
 CHANGE_KINDS: Final = ("add", "rem", "set")
@@ -31,23 +33,24 @@ class UnreadableEntryError(Exception):
     """A log entry is of a kind that this version doesn't know."""
 
 
-class MemberNode(Node):
-    """A member as a node of the library; its hash is the same in every process."""
+class MemberNode(int, Node):
+    """A member as a node of the library.
+
+    The library looks nodes up several times for each message. As the number that its id spells, a
+    node is hashed and compared without running Python, and alike in every process: sets of nodes
+    have the same order everywhere.
+    """
+
+    id = ""  # in place of the library's property
+    member: Member
+
+    def __new__(cls, member: Member) -> "MemberNode":
+        return super().__new__(cls, int.from_bytes(b"\x01" + member.id.encode(), "big"))
 
     def __init__(self, member: Member) -> None:
-        super().__init__(member.id)
-        self.member = member
-        self._hash = int.from_bytes(member.id.encode()[:8], "big")
+        vars(self).update(id=member.id, member=member)
 
-    @override
-    def __hash__(self) -> int:
-        """Return a hash that doesn't depend on PYTHONHASHSEED: sets iterate alike everywhere."""
-        return self._hash
-
-    @override
-    def __eq__(self, other: object) -> bool:
-        """Compare by member id."""
-        return isinstance(other, Node) and other.id == self.id
+    __repr__ = __str__ = Node.__str__
 
 
 class RosterChange(msgspec.Struct, frozen=True, array_like=True):
@@ -68,10 +71,8 @@ class LogCodec:
 
     @staticmethod
     def dumps(value: object, protocol: int | None = None) -> bytes:  # noqa: ARG004  pickle's signature
-        """Encode a call of the one replicated method, or a membership change."""
+        """Encode a membership change."""
         match value:
-            case (0, (bytes() as payload,)):
-                return _PAYLOAD + payload
             case [str() as kind, str(), MemberNode() as node]:
                 return _ROSTER + _encoder.encode(RosterChange(_FORMAT, kind, node.member))
             case _:
@@ -82,8 +83,6 @@ class LogCodec:
     @staticmethod
     def loads(data: bytes) -> object:
         """Decode the output of :meth:`dumps` into the shape that the library expects."""
-        if data[:1] == _PAYLOAD:
-            return (0, (data[1:],))
         if data[:1] == _ROSTER:
             change = _decode_change(data[1:])
             return [change.kind, change.member.id, MemberNode(change.member)]
@@ -105,7 +104,7 @@ def _decode_change(data: bytes) -> RosterChange:
 
 def roster_change(command: bytes) -> RosterChange | None:
     """Return the membership change that a log command holds, None when it is another kind."""
-    if command[:1] != bytes((MEMBERSHIP,)):
+    if command[:1] != _MEMBERSHIP_HEAD:
         return None
     return _decode_change(command[2:])
 
@@ -119,4 +118,6 @@ def check_command(command: bytes) -> None:
     """
     if not command or command[0] not in KNOWN_TYPES:
         raise UnreadableEntryError(f"unknown log command type {command[:1]!r}")
+    if command[0] == REGULAR and command[:2] != PAYLOAD_HEAD:
+        raise UnreadableEntryError(f"unknown kind of log entry {command[1:2]!r}")
     roster_change(command)

@@ -98,9 +98,13 @@ def _placed(path: Path, doing: str) -> Iterator[None]:
         yield
     except OSError as error:
         if error.filename is None:
-            why = os.strerror(error.errno) if error.errno else str(error)
-            raise OSError(error.errno, f"{why} ({doing})", str(path)) from error
+            raise _with_place(error, path, doing) from error
         raise
+
+
+def _with_place(error: OSError, path: Path, doing: str) -> OSError:
+    why = os.strerror(error.errno) if error.errno else str(error)
+    return OSError(error.errno, f"{why} ({doing})", str(path))
 
 
 class _DirectoryFile:
@@ -111,21 +115,27 @@ class _DirectoryFile:
         self._size = os.fstat(self._fd).st_size
 
     def write(self, data: bytes) -> None:
-        self._check_open()
-        rest = memoryview(data)
-        with _placed(self._path, f"writing {len(data)} bytes at byte {self._size}"):
-            while rest:
-                written = os.write(self._fd, rest)
-                self._size += written
-                rest = rest[written:]
+        start = self._size
+        try:
+            self._size += os.write(self._fd, data)
+            while self._size - start < len(data):
+                self._size += os.write(self._fd, memoryview(data)[self._size - start :])
+        except OSError as error:
+            doing = f"writing {len(data)} bytes at byte {start}"
+            raise _with_place(error, self._path, doing) from error
 
     def sync(self) -> None:
-        self._check_open()
-        with _placed(self._path, f"syncing all up to byte {self._size}"):
+        if self._fd < 0:
+            raise _closed()
+        try:
             _datasync(self._fd)
+        except OSError as error:
+            doing = f"syncing all up to byte {self._size}"
+            raise _with_place(error, self._path, doing) from error
 
     def size(self) -> int:
-        self._check_open()
+        if self._fd < 0:
+            raise _closed()
         return self._size
 
     def close(self) -> None:
@@ -135,9 +145,9 @@ class _DirectoryFile:
         if fd >= 0:
             os.close(fd)
 
-    def _check_open(self) -> None:
-        if self._fd < 0:
-            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+
+def _closed() -> OSError:
+    return OSError(errno.EBADF, os.strerror(errno.EBADF))
 
 
 class DirectoryDisk:

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -30,6 +31,9 @@ REST_S: Final = 0.001
 
 A request takes several iterations of the loop. With a portion of the log in each, it would be slow.
 """
+
+TIMER_S_MIN: Final = 0.001
+"""Shortest delay of the timer (seconds): event loops count whole milliseconds."""
 
 Condition = tuple[Callable[[], bool], "asyncio.Future[None]"]
 
@@ -61,6 +65,8 @@ class Driver:
         self._heard_s = heard_s
         self._soon: asyncio.Handle | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._timer_s = math.inf
+        """When the timer fires (the engine's clock, seconds)."""
         self._is_behind = False
         self._has_changed = False
         self._seen: tuple[int, str | None] = (-1, None)
@@ -100,6 +106,11 @@ class Driver:
                 handle.cancel()
 
     def wake(self) -> None:
+        """Schedule a turn that includes the upkeep."""
+        self.engine.unsettle()
+        self._schedule()
+
+    def _schedule(self) -> None:
         """Schedule a turn for the next iteration of the loop; it covers all events of this one."""
         self._view = None
         if self._soon is not None or self._is_stopped:
@@ -113,28 +124,42 @@ class Driver:
         self._soon = None
         if self._is_stopped:
             return
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        engine = self.engine
         try:
-            more = self.engine.turn()
+            more = engine.turn()
             self._view = None
-            self._report_changes()
-            self._is_behind = more and self.engine.is_behind
+            if self._conditions or self._has_changed or engine.leadership != self._seen:
+                self._report_changes()
+            self._is_behind = more and engine.is_behind
             if more:
-                self.wake()
-            elif not self._is_stopped:
-                delay = self.engine.next_due() - self.engine.now()
-                self._timer = self._loop.call_later(delay, self.wake)
+                self._schedule()
+            elif engine.due_s < self._timer_s:
+                self._set_timer(engine.due_s)
         except Exception as error:
             # Without its next turn, the node would neither send heartbeats nor miss them.
             self._fail(error)
+
+    def _set_timer(self, due_s: float) -> None:
+        """Set the timer. Turns only bring it forward; if it fires too early, it is set again."""
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._is_stopped:
+            delay_s = max(TIMER_S_MIN, due_s - self.engine.now())
+            self._timer, self._timer_s = self._loop.call_later(delay_s, self._on_timer), due_s
+
+    def _on_timer(self) -> None:
+        is_put_off = self.engine.due_s > self._timer_s
+        self._timer, self._timer_s = None, math.inf
+        if is_put_off:
+            self._set_timer(self.engine.due_s)
+        else:
+            self._schedule()
 
     def _report_changes(self) -> None:
         for holds, met in self._conditions:
             if not met.done() and holds():
                 met.set_result(None)
-        seen = self.engine.leadership()
+        seen = self.engine.leadership
         if seen != self._seen:
             self._log_leader(seen)
         if seen != self._seen or self._has_changed:
@@ -157,7 +182,7 @@ class Driver:
             log.info("follows %s in term %d", leader.name, term)
 
     def _warn(self) -> None:
-        term, _ = self.engine.leadership()
+        term, _ = self.engine.leadership
         log.warning("no leader with a majority is known for %g s (term %d)", LEADERLESS_S, term)
 
     def _fail(self, error: BaseException) -> None:
@@ -253,7 +278,7 @@ class Driver:
             return
         try:
             if self.engine.received(peer_id, message):
-                self.wake()
+                self._schedule()
         except Exception as error:
             self._fail(error)
 
@@ -277,7 +302,7 @@ class Driver:
     def offer(self, offer: int, batch: bytes) -> bool:
         taken = not self._is_stopped and self.engine.offer(offer, batch)
         if taken and not self.engine.is_patient():
-            self.wake()
+            self._schedule()
         return taken
 
     async def read_point(self, deadline_s: float) -> ReadPoint:

@@ -1,9 +1,8 @@
-"""Time for the use cases: the machine's clocks, cluster time, and one timer for many due times."""
+"""Time for the use cases: the machine's clocks, cluster time, and the event loop's timers."""
 
 import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from heapq import heapify, heappop, heappush
 from typing import Final, Protocol
 
 from gorilla.service.ports import Clock
@@ -78,74 +77,3 @@ class EventLoop(Protocol):
     def call_at(self, when: float, callback: Callable[[], object], /) -> TimerHandle:
         """Call when loop time has reached ``when`` (seconds)."""
         ...
-
-
-class TimerQueue:
-    """The due times of many numbers, with a single timer for all of them.
-
-    A number has one due time; setting it again replaces the old one. Replaced times stay in the
-    heap until they come up or outnumber the valid ones, so its size is bounded by theirs.
-    """
-
-    _STALE_MIN: Final = 1_024
-
-    def __init__(self, loop: EventLoop, on_due: Callable[[], None]) -> None:
-        """Call ``on_due`` whenever a number is due; ``on_due`` then calls :meth:`take_due`."""
-        self._loop = loop
-        self._on_due = on_due
-        self._due_s: dict[int, float] = {}
-        self._heap: list[tuple[float, int]] = []
-        self._timer: TimerHandle | None = None
-        self._timer_s = 0.0
-
-    def __len__(self) -> int:
-        return len(self._due_s)
-
-    def set(self, number: int, due_s: float) -> None:
-        """Set the due time of ``number`` to ``due_s`` (loop time, seconds)."""
-        if self._due_s.get(number) == due_s:
-            return
-        self._due_s[number] = due_s
-        heappush(self._heap, (due_s, number))
-        if len(self._heap) > 2 * len(self._due_s) + self._STALE_MIN:
-            self._heap = [(due, key) for key, due in self._due_s.items()]
-            heapify(self._heap)
-        self._arm(due_s)
-
-    def discard(self, number: int) -> None:
-        self._due_s.pop(number, None)
-
-    def take_due(self, now_s: float) -> list[int]:
-        """Remove and return the numbers that are due, the earliest first."""
-        taken: list[int] = []
-        while self._heap and self._heap[0][0] <= now_s:
-            due_s, number = heappop(self._heap)
-            if self._due_s.get(number) == due_s:
-                del self._due_s[number]
-                taken.append(number)
-        return taken
-
-    def close(self) -> None:
-        """Remove all due times and cancel the timer."""
-        self._due_s.clear()
-        self._heap.clear()
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
-    def _arm(self, due_s: float) -> None:
-        """Set the timer to ``due_s``, unless it is set for an earlier time."""
-        if self._timer is not None:
-            if self._timer_s <= due_s:
-                return
-            self._timer.cancel()
-        self._timer_s = due_s
-        self._timer = self._loop.call_at(due_s, self._on_timer)
-
-    def _on_timer(self) -> None:
-        self._timer = None
-        self._on_due()
-        while self._heap and self._due_s.get(self._heap[0][1]) != self._heap[0][0]:
-            heappop(self._heap)
-        if self._heap:
-            self._arm(self._heap[0][0])

@@ -23,11 +23,11 @@ from gorilla.consensus.journal.records import (
     JournalEntry,
     Record,
     Reset,
-    SetCommit,
     SetTerm,
     Truncate,
+    encode_commit,
+    encode_entry,
     encode_record,
-    entry_head,
 )
 from gorilla.consensus.journal.recovery import RecoveryReport, recover
 from gorilla.consensus.journal.segments import Segments
@@ -44,6 +44,7 @@ class Journal(LibraryJournal):
     Attributes:
         before_forget: Called before entries are dropped in favour of a snapshot, which must be
             durable by then.
+        log: What is in memory, for reading only; that stays possible after a failure.
         recovered: Report of what was found at opening.
         frames: How far it is durable, and what its disk lost.
         retain_bytes: Maximum bytes of commands that stay in the view behind a snapshot.
@@ -59,13 +60,13 @@ class Journal(LibraryJournal):
         retain_bytes: int,
     ) -> None:
         """Use :meth:`open`."""
-        self._log: Final = log
+        self.log: Final = log
         self._entries: Final = log.entries
         self._segments: Final = segments
         self._retain_entries: Final = retain_entries
         self.retain_bytes: Final = retain_bytes
-        self._pending: list[bytes] = []
-        self._pending_bytes = 0
+        self._pending = bytearray()
+        """The records of the next frame."""
         self._commit_written = log.commit
         self._durable_index = log.last_index
         self._failure: str | None = None
@@ -127,20 +128,21 @@ class Journal(LibraryJournal):
         """Add an entry at the end."""
         if self._failure is not None:
             self._refuse()
-        if self._pending_bytes + len(command) > FRAME_BYTES_MAX - 4096:
-            self._make_room(len(command))
-        self._log.add(command, idx, term)
-        head = entry_head(command, idx, term)
-        self._pending += (head, command)
-        self._pending_bytes += len(head) + len(command)
+        record = encode_entry(command, idx, term)
+        if self._pending and len(self._pending) + len(record) > FRAME_BYTES_MAX - 4096:
+            self.sync()  # a frame stays within its bound
+        if len(command) > FRAME_BYTES_MAX // 2:
+            raise JournalInvariantError(f"a command of {len(command)} bytes is too large")
+        self.log.add(command, idx, term)
+        self._pending += record
 
     def clear(self) -> None:
         """Drop all entries, in favour of a snapshot."""
         self._before_forgetting()
-        self._log.reset()
+        self.log.reset()
         self._durable_index = 0
         self._record(Reset())
-        self._commit_written = self._log.commit  # replay forgets it with the entries
+        self._commit_written = self.log.commit  # replay forgets it with the entries
 
     def deleteEntriesFrom(self, position: int) -> None:
         """Drop the entries from a position on, in favour of a leader's. The first one stays."""
@@ -149,7 +151,7 @@ class Journal(LibraryJournal):
         if position < 1:
             raise JournalInvariantError("the first entry of the log can't be dropped")
         first = self._entries[position][1]
-        self._log.truncate(first)
+        self.log.truncate(first)
         self._durable_index = min(self._durable_index, first - 1)
         self._record(Truncate(first))
         self._commit_written = min(self._commit_written, first - 1)
@@ -193,7 +195,10 @@ class Journal(LibraryJournal):
 
     def setRaftCommitIndex(self, index: int) -> None:
         """Note the commit index. It goes to disk with the next frame, and causes none itself."""
-        self._usable.set_commit(index)
+        if self._failure is not None:
+            self._refuse()
+        if index != self.log.commit:
+            self.log.set_commit(index)
 
     def getRaftCommitIndex(self) -> int:
         """Return the noted commit index, never beyond the log; at least 1, as the library wants."""
@@ -218,6 +223,7 @@ class Journal(LibraryJournal):
 
     def onOneSecondTimer(self) -> None:
         """Queue the commit index for the next sync, if it changed: restarts catch up sooner."""
+        self._check()
         self._record_commit()
 
     # -- ours
@@ -247,8 +253,7 @@ class Journal(LibraryJournal):
     @property
     def last_term(self) -> int:
         """Term of the last entry; 0 when there is none."""
-        entries = self._usable.entries
-        return entries[-1][2] if entries else 0
+        return self._usable.last_term
 
     @property
     def bytes_held(self) -> int:
@@ -263,10 +268,7 @@ class Journal(LibraryJournal):
 
     def term_at(self, index: int) -> int | None:
         """Return the term of the entry with this index; None when the view has none."""
-        if self._failure is not None:
-            self._refuse()
-        position = index - self._log.first_index
-        return self._entries[position][2] if 0 <= position < len(self._entries) else None
+        return self._usable.term_at(index)
 
     def entries_from(self, index: int) -> list[JournalEntry]:
         """Return the entries from ``index`` on.
@@ -291,16 +293,15 @@ class Journal(LibraryJournal):
         if not self._pending:
             return
         self._record_commit()
-        payload = b"".join(self._pending)
-        segments, log = self._segments, self._log
+        segments, log = self._segments, self.log
         try:
-            segments.append(payload)
-            self._pending.clear()
-            self._pending_bytes = 0
+            segments.append(self._pending)
+            self._pending = bytearray()
             self._durable_index = log.last_index
-            if segments.full:
+            if segments.is_full:
                 segments.rotate(log.checkpoint())
-            segments.remove_below(log.first_index)
+            if segments.closed:
+                segments.remove_below(log.first_index)
         except OSError as error:
             self._failure = f"writing failed: {error}"
             raise JournalFailedError(
@@ -320,7 +321,7 @@ class Journal(LibraryJournal):
         """
         self._refuse_misfit((prev, last))
         position = prev[1] - self.first_index
-        if self._log.holds(prev, last):
+        if self.log.holds(prev, last):
             if position > 0:
                 self._before_forgetting()
                 self._forget_below(prev[1])
@@ -328,9 +329,9 @@ class Journal(LibraryJournal):
             self.clear()
             self.add(*prev)
             self.add(*last)
-        if self._log.commit < last[1]:
-            self._log.set_commit(last[1])
-        if self._log.term < last[2]:
+        if self.log.commit < last[1]:
+            self.log.set_commit(last[1])
+        if self.log.term < last[2]:
             # Only a power loss between snapshot and term leaves this; no vote was given then.
             self.setCurrentTerm(last[2], None)
 
@@ -348,7 +349,7 @@ class Journal(LibraryJournal):
     def _usable(self) -> Log:
         """The log, unless it was closed or has failed."""
         self._check()
-        return self._log
+        return self.log
 
     def _check(self) -> None:
         if self._failure is not None:
@@ -363,21 +364,12 @@ class Journal(LibraryJournal):
             raise CorruptJournalError(self._segments.oldest, 0, problem)
 
     def _record(self, record: Record) -> None:
-        data = encode_record(record)
-        self._pending.append(data)
-        self._pending_bytes += len(data)
+        self._pending += encode_record(record)
 
     def _record_commit(self) -> None:
-        commit = self._usable.commit
-        if commit != self._commit_written:
-            self._commit_written = commit
-            self._record(SetCommit(self._commit_written))
-
-    def _make_room(self, size: int) -> None:
-        """Sync what is pending, so that the frame stays within its bound."""
-        if size > FRAME_BYTES_MAX // 2:
-            raise JournalInvariantError(f"a command of {size} bytes is too large")
-        self.sync()
+        if self.log.commit != self._commit_written:
+            self._commit_written = self.log.commit
+            self._pending += encode_commit(self._commit_written)
 
     def _before_forgetting(self) -> None:
         self._check()
@@ -385,7 +377,7 @@ class Journal(LibraryJournal):
             self.before_forget()
 
     def _forget_below(self, first: int) -> None:
-        self._log.forget(first)
+        self.log.forget(first)
         self._record(Forget(first))
 
     def _retained_from(self, position: int) -> int:

@@ -21,6 +21,10 @@ from gorilla.consensus.journal.records import (
 )
 
 
+class Entries(list[JournalEntry]):
+    """A list that can be given further methods: PySyncObj reads it in place of the journal."""
+
+
 class Log:
     """Entries with consecutive indexes.
 
@@ -29,21 +33,24 @@ class Log:
     forgotten by the end of the replay, otherwise a segment is gone that is still needed.
     """
 
-    __slots__ = ("bytes_held", "commit", "entries", "first_index", "missing_to", "term", "vote")
-
     def __init__(self) -> None:
-        self.entries: Final[list[JournalEntry]] = []
+        self.entries: Final = Entries()
         self.first_index = 0
+        self.last_index = 0
+        """The largest index; 0 when there is none."""
+        self.last_term = 0
+        """Term of the last entry; 0 when there is none."""
         self.missing_to = 0
         self.term = 0
         self.vote: str | None = None
         self.commit = 0
         self.bytes_held = 0
 
-    @property
-    def last_index(self) -> int:
-        """The largest index; 0 when there is none."""
-        return self.entries[-1][1] if self.entries else self.missing_to
+    def term_at(self, index: int) -> int | None:
+        """Return the term of the entry with this index; None when there is none."""
+        if self.entries and self.first_index <= index <= self.last_index:
+            return self.entries[index - self.first_index][2]
+        return None
 
     def holds(self, prev: JournalEntry, last: JournalEntry) -> bool:
         """Return whether two consecutive entries are in it, by index and term."""
@@ -79,13 +86,14 @@ class Log:
         """Start from the checkpoint of a segment: the state before it, without the entries."""
         self.reset()
         self.first_index, self.missing_to = checkpoint.first, checkpoint.last
+        self.last_index = checkpoint.last
         self.term, self.vote, self.commit = checkpoint.term, checkpoint.vote, checkpoint.commit
 
     def add(self, command: bytes, index: int, term: int) -> None:
         """Add an entry at the end; an empty log takes any index."""
         entries = self.entries
         if entries:
-            _, last, last_term = entries[-1]
+            last, last_term = self.last_index, self.last_term
             if index != last + 1 or term < last_term:
                 raise JournalInvariantError(
                     f"entry {index} of term {term} can't follow entry {last} of term {last_term}"
@@ -96,6 +104,7 @@ class Log:
         else:
             self.first_index = index
         entries.append((command, index, term))
+        self.last_index, self.last_term = index, term
         self.bytes_held += len(command)
 
     def truncate(self, first: int) -> None:
@@ -111,6 +120,7 @@ class Log:
         del entries[keep:]
         if not entries:
             self.missing_to = first - 1
+        self.last_index, self.last_term = first - 1, entries[-1][2] if entries else 0
         self.commit = min(self.commit, first - 1)
 
     def forget(self, first: int) -> None:
@@ -131,7 +141,8 @@ class Log:
 
     def reset(self) -> None:
         """Drop all entries. The commit hint spoke of them and goes too; term and vote stay."""
-        self.entries.clear()
+        del self.entries[:]
+        self.last_index = self.last_term = 0
         self.first_index = self.missing_to = self.commit = self.bytes_held = 0
 
     def set_term(self, term: int, vote: str | None) -> bool:
@@ -151,7 +162,7 @@ class Log:
 
         With a larger one, entries that come later would look committed after a restart.
         """
-        self.commit = min(index, self.last_index)
+        self.commit = min(self.last_index, index)
 
     def replay(self, record: Record) -> None:
         """Make the change of a record again."""

@@ -122,6 +122,8 @@ class SyncedFrames:
         self.losses = Losses() if disk is None else load_losses(disk)
         self.frame = 0
         """The last frame of this member's journal that is durable."""
+        self.stamp = self.losses.life << _LIFE_SHIFT
+        """The stamp of this member: how far its journal is durable."""
 
     # -- called by the journal
 
@@ -130,13 +132,14 @@ class SyncedFrames:
 
         The marks stay as they are until the first turn: the start may yet be refused.
         """
-        self.frame = frame
+        self.synced(frame)
         if self._disk is not None:
             self._compare(last_mark(self._disk, self._node))
 
     def synced(self, frame: int) -> None:
         """Note that ``frame`` is durable."""
         self.frame = frame
+        self.stamp = self.losses.life << _LIFE_SHIFT | frame
 
     def mark(self) -> None:
         """Write down how far the journal is durable. The mark itself is not synced.
@@ -150,7 +153,7 @@ class SyncedFrames:
         try:
             if self._marks is None or self._marks.size() >= _MARKS_BYTES_MAX:
                 self._marks = self._begin_marks(self._marks_where)
-            self._marks.write(_encoded(self.stamp, self._seed))
+            self._marks.write(_MARK.pack(self.stamp, _check(self.stamp, self._seed)))
         except OSError as error:
             self._marks_where = None
             self._close_marks()
@@ -166,11 +169,6 @@ class SyncedFrames:
     def is_lossy(self) -> bool:
         """Whether this member lacks something that it had made durable: it gives no votes."""
         return is_lossy(self.losses.life)
-
-    @property
-    def stamp(self) -> int:
-        """The stamp of this member: how far its journal is durable."""
-        return self.losses.life << _LIFE_SHIFT | self.frame
 
     def losses_of(self, member: str) -> int:
         """Return how often the disk of another member lost frames, as far as known."""
@@ -193,12 +191,13 @@ class SyncedFrames:
             elif member in members and stamp > others.get(member, 0):
                 others[member] = stamp
 
-    def heard(self, member: str, stamp: int) -> bool:
-        """Take a member's own stamp; returns whether it is of the newest life known."""
+    def heard(self, member: str, stamp: int) -> int | None:
+        """Take a member's own stamp; returns its life, None if a later life is known."""
         known = self._others.get(member, 0)
         if stamp > known:
             self._others[member] = stamp
-        return life_of(stamp) >= life_of(known)
+        life = stamp >> _LIFE_SHIFT
+        return life if life >= known >> _LIFE_SHIFT else None
 
     def keep(self, members: Collection[str]) -> None:
         """Forget all but these: the others are no longer members."""
@@ -228,6 +227,7 @@ class SyncedFrames:
 
     def _save(self, losses: Losses) -> None:
         self.losses = losses
+        self.synced(self.frame)
         disk = self._disk
         if disk is None:
             return
@@ -249,10 +249,6 @@ class SyncedFrames:
         marks, self._marks = self._marks, None
         if marks is not None:
             marks.close()
-
-
-def _encoded(stamp: int, seed: int) -> bytes:
-    return _MARK.pack(stamp, _check(stamp, seed))
 
 
 def _seed(node: str) -> int:

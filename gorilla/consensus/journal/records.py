@@ -31,9 +31,11 @@ FRAME_MAGIC: Final = b"\xf7gjf"
 
 FRAME: Final = struct.Struct("<4sQII")
 _CHECKED: Final = struct.Struct("<QI")
+_CRC: Final = struct.Struct("<I")
 _HEADER: Final = struct.Struct("<HQQQQQ?HH")
 _RECORD: Final = struct.Struct("<IB")
 _ENTRY_HEAD: Final = struct.Struct("<IBQQ")
+_COMMIT: Final = struct.Struct("<IBQ")
 _TWO: Final = struct.Struct("<QQ")
 _ONE: Final = struct.Struct("<Q")
 _TERM: Final = struct.Struct("<Q?")
@@ -133,9 +135,9 @@ def frame_seed(node: str) -> int:
     return zlib.crc32(node.encode())
 
 
-def encode_frame(magic: bytes, sequence: int, payload: bytes, seed: int = 0) -> bytes:
-    crc = zlib.crc32(payload, zlib.crc32(_CHECKED.pack(sequence, len(payload)), seed))
-    return FRAME.pack(magic, sequence, len(payload), crc) + payload
+def encode_frame(magic: bytes, sequence: int, payload: bytes | bytearray, seed: int = 0) -> bytes:
+    checked = _CHECKED.pack(sequence, len(payload))
+    return magic + checked + _CRC.pack(zlib.crc32(checked + payload, seed)) + payload
 
 
 def decode_frame(magic: bytes, data: bytes, offset: int, seed: int = 0) -> Frame | None:
@@ -202,30 +204,30 @@ def decode_header(payload: bytes) -> Header:
     return Header(version, segment, checkpoint, node)
 
 
-def entry_head(command: bytes, index: int, term: int) -> bytes:
-    """Return the bytes before ``command`` in the record of an entry."""
-    return _ENTRY_HEAD.pack(len(command) + _TWO.size, _KIND_ENTRY, index, term)
+def encode_entry(command: bytes, index: int, term: int) -> bytes:
+    """Return the record of an entry. Nearly every frame has one, and one of the commit index."""
+    return _ENTRY_HEAD.pack(len(command) + _TWO.size, _KIND_ENTRY, index, term) + command
+
+
+def encode_commit(index: int) -> bytes:
+    return _COMMIT.pack(_ONE.size, _KIND_COMMIT, index)
 
 
 def encode_record(record: Record) -> bytes:
-    kind, body = _encode_body(record)
-    return _RECORD.pack(len(body), kind) + body
-
-
-def _encode_body(record: Record) -> tuple[int, bytes]:
     match record:
         case Append(command, index, term):
-            return _KIND_ENTRY, _TWO.pack(index, term) + command
-        case Truncate(first):
-            return _KIND_TRUNCATE, _ONE.pack(first)
-        case SetTerm(term, vote):
-            return _KIND_TERM, _TERM.pack(term, vote is not None) + (vote or "").encode()
+            return encode_entry(command, index, term)
         case SetCommit(index):
-            return _KIND_COMMIT, _ONE.pack(index)
+            return encode_commit(index)
+        case Truncate(first):
+            kind, body = _KIND_TRUNCATE, _ONE.pack(first)
+        case SetTerm(term, vote):
+            kind, body = _KIND_TERM, _TERM.pack(term, vote is not None) + (vote or "").encode()
         case Forget(first):
-            return _KIND_FORGET, _ONE.pack(first)
-        case Reset() | Close():
-            return _KIND_RESET if isinstance(record, Reset) else _KIND_CLOSE, b""
+            kind, body = _KIND_FORGET, _ONE.pack(first)
+        case _:
+            kind, body = _KIND_RESET if isinstance(record, Reset) else _KIND_CLOSE, b""
+    return _RECORD.pack(len(body), kind) + body
 
 
 def _decode_append(body: bytes) -> Record:

@@ -79,7 +79,10 @@ class Segments:
         self._node = node
         self._seed = frame_seed(node)
         self._segment_bytes = segment_bytes
-        self._closed: list[ClosedSegment] = []
+        self.closed: list[ClosedSegment] = []
+        """The segments before the active one, oldest first."""
+        self.is_full = False
+        """Whether the last frame brought the active segment to its size: it is time to rotate."""
         self._number = 0
         self._sequence = 0
         self._active: AppendFile | None = None
@@ -103,7 +106,7 @@ class Segments:
             close_sequence: Sequence of the closing frame that the last of ``closed`` lacks,
                 because the crash came before it; None when it has one.
         """
-        self._number, self._sequence, self._closed = number, sequence, closed
+        self._number, self._sequence, self.closed = number, sequence, closed
         self._active = self._disk.append(segment_name(number))
         self._active.sync()
         self._disk.sync_directory()
@@ -114,24 +117,19 @@ class Segments:
     @property
     def oldest(self) -> str:
         """Name of the oldest file."""
-        return segment_name(self._closed[0].number if self._closed else self._number)
+        return segment_name(self.closed[0].number if self.closed else self._number)
 
     @property
     def size(self) -> int:
         """Bytes of all segments."""
-        return sum(segment.size for segment in self._closed) + self._file.size()
-
-    @property
-    def full(self) -> bool:
-        """Whether the active segment has reached its size: it is time to rotate."""
-        return self._file.size() > self._segment_bytes
+        return sum(segment.size for segment in self.closed) + self._file.size()
 
     @property
     def _file(self) -> AppendFile:
         assert self._active is not None, "the journal's files are not open"
         return self._active
 
-    def append(self, payload: bytes) -> None:
+    def append(self, payload: bytes | bytearray) -> None:
         """Write one frame and make it durable."""
         active = self._file
         active.write(encode_frame(FRAME_MAGIC, self._sequence + 1, payload, self._seed))
@@ -139,6 +137,7 @@ class Segments:
         active.sync()
         self._sequence += 1
         self.frames.synced(self._sequence)
+        self.is_full = active.size() > self._segment_bytes
         if self._on_sync is not None:
             self._on_sync(time.perf_counter() - started_s)
 
@@ -147,7 +146,7 @@ class Segments:
         old, old_number, sequence = self._file, self._number, self._sequence + 1
         self._start_segment(old_number + 1, sequence, checkpoint)
         size = self._write_close(old, sequence)
-        self._closed.append(ClosedSegment(old_number, checkpoint.last, size))
+        self.closed.append(ClosedSegment(old_number, checkpoint.last, size))
 
     def remove_below(self, first_index: int) -> None:
         """Remove the segments without entries from ``first_index`` on.
@@ -155,9 +154,9 @@ class Segments:
         The directory needs no sync for it: recovery takes the newest unbroken run of segments,
         and removes again what a power loss brought back.
         """
-        while self._closed and self._closed[0].last_index < first_index:
-            self._disk.remove(segment_name(self._closed[0].number))
-            del self._closed[0]
+        while self.closed and self.closed[0].last_index < first_index:
+            self._disk.remove(segment_name(self.closed[0].number))
+            del self.closed[0]
 
     def close(self) -> None:
         """Close the active file without syncing; a second call does nothing."""

@@ -50,9 +50,10 @@ def encode_frame(message: Message) -> bytes:
 
     """
     body = _encoder.encode(message)
-    if len(body) > FRAME_BYTES_MAX:
-        raise FrameError(f"a message of {len(body)} bytes exceeds the {FRAME_BYTES_MAX} of a frame")
-    return _HEADER.pack(len(body), zlib.crc32(body)) + body
+    length = len(body)
+    if length > FRAME_BYTES_MAX:
+        raise FrameError(f"a message of {length} bytes exceeds the {FRAME_BYTES_MAX} of a frame")
+    return _HEADER.pack(length, zlib.crc32(body)) + body
 
 
 class FrameDecoder:
@@ -81,29 +82,25 @@ class FrameDecoder:
             FrameError: Too long, damaged, or not a message. The decoder is of no use any more.
 
         """
-        self._buffer += data
-        start = 0
-        while len(self._buffer) - start >= _HEADER.size:
-            length, checksum = _HEADER.unpack_from(self._buffer, start)
+        buffer = self._buffer
+        buffer += data
+        start, size = 0, len(buffer)
+        while size - start >= _HEADER.size:
+            length, checksum = _HEADER.unpack_from(buffer, start)
             if length > self.bytes_max:
                 raise FrameError(f"a frame of {length} bytes exceeds the bound of {self.bytes_max}")
             end = start + _HEADER.size + length
-            if len(self._buffer) < end:
+            if size < end:
                 break
-            with memoryview(self._buffer) as view:
-                body = bytes(view[start + _HEADER.size : end])
-            start = end
-            yield _decode(body, checksum)
-        del self._buffer[:start]
-
-
-def _decode(body: bytes, checksum: int) -> Message:
-    if zlib.crc32(body) != checksum:
-        raise FrameError("a frame is damaged: its checksum does not match")
-    try:
-        return _decoder.decode(body)
-    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        raise FrameError(f"a frame does not hold a message: {error}") from error
+            body, start = buffer[start + _HEADER.size : end], end
+            if zlib.crc32(body) != checksum:
+                raise FrameError("a frame is damaged: its checksum does not match")
+            try:
+                message = _decoder.decode(body)
+            except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+                raise FrameError(f"a frame does not hold a message: {error}") from error
+            yield message
+        del buffer[:start]
 
 
 PING: Final[Message] = {"type": "peer.ping"}
@@ -162,6 +159,8 @@ class Link(asyncio.Protocol):
         self.dialled = dialled
         self.info: PeerInfo | None = None
         """Set once the link is established."""
+        self.formation = False
+        """Whether either side said that it belongs to no cluster yet; set with ``info``."""
         self.remote = "?"
         self.certificate_names: frozenset[str] | None = None
         """Names in the certificate of the other side; None without TLS."""
@@ -169,9 +168,10 @@ class Link(asyncio.Protocol):
         """Set if one side refused the other."""
         self.is_closed = False
         self.why = ""
-        self.settled: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._loop = asyncio.get_running_loop()
+        self.settled: asyncio.Future[None] = self._loop.create_future()
         """Resolves when the handshake has ended, one way or the other."""
-        self.gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.gone: asyncio.Future[None] = self._loop.create_future()
         """Resolves when nothing of the connection is left."""
         self.heard_at = 0.0
         """Event loop time (seconds) of the last byte."""
@@ -182,8 +182,7 @@ class Link(asyncio.Protocol):
         self._decoder = FrameDecoder()
         self._transport: asyncio.Transport | None = None
         self._deadline: asyncio.TimerHandle | None = None
-        self._outbox: list[bytes] = []
-        self._outbox_bytes = 0
+        self._outbox = bytearray()
         self._silent_beats = 0
         self._sent_since_beat = False
 
@@ -191,13 +190,12 @@ class Link(asyncio.Protocol):
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        loop = asyncio.get_running_loop()
         # uvloop's transports are none of asyncio's classes.
         self._transport = cast("asyncio.Transport", transport)
         self.remote = _remote(self._transport)
-        self.heard_at = loop.time()
+        self.heard_at = self._loop.time()
         _send_at_once(self._transport)
-        self._deadline = loop.call_later(self._handshake_s, self._time_out)
+        self._deadline = self._loop.call_later(self._handshake_s, self._time_out)
         self._owner.opened(self)
         if not self.is_closed and isinstance(self._handshake, DialerHandshake):
             self._write([self._handshake.start()])
@@ -207,11 +205,15 @@ class Link(asyncio.Protocol):
         if self.is_closed:
             return
         self._silent_beats = 0
-        self.heard_at = asyncio.get_running_loop().time()
+        self.heard_at = self._loop.time()
         try:
             for message in self._decoder.messages(data):
-                if not self._take(message):
-                    return
+                if self.info is None:
+                    self._shake_hands(message)
+                elif message != PING:
+                    self._owner.received(self, message)
+                if self.is_closed:
+                    return  # type: ignore[unreachable]  # the message may have closed it
         except (FrameError, HandshakeError) as error:
             self.close(str(error))
 
@@ -227,18 +229,6 @@ class Link(asyncio.Protocol):
         _resolve(self.gone)
 
     # The owner's side.
-
-    @property
-    def formation(self) -> bool:
-        """Whether either side said that it belongs to no cluster yet."""
-        assert self.info is not None
-        return self._handshake.me.cluster_id is None or self.info.cluster_id is None
-
-    @property
-    def unsent_bytes(self) -> int:
-        """Bytes that the socket has not taken yet."""
-        assert self._transport is not None
-        return self._outbox_bytes + self._transport.get_write_buffer_size()
 
     def write_to(self, transport: asyncio.Transport) -> None:
         """Write to this transport from now on: it adds TLS to the connection."""
@@ -257,23 +247,18 @@ class Link(asyncio.Protocol):
             FrameError: It is too big for a frame; nothing is sent.
 
         """
-        frame = encode_frame(message)
-        self._outbox.append(frame)
-        self._outbox_bytes += len(frame)
+        self._outbox += encode_frame(message)
 
     def flush(self) -> None:
         """Write everything that was sent in one piece; cut a link that is too slow."""
         if self.is_closed or not self._outbox:
             return
         assert self._transport is not None
-        if self.unsent_bytes > self._unsent_bytes_max:
-            self.close(
-                f"it is too slow: {self.unsent_bytes} bytes are waiting to be sent", abort=True
-            )
+        data, self._outbox = bytes(self._outbox), bytearray()
+        unsent = len(data) + self._transport.get_write_buffer_size()
+        if unsent > self._unsent_bytes_max:
+            self.close(f"it is too slow: {unsent} bytes are waiting to be sent", abort=True)
             return
-        data = self._outbox[0] if len(self._outbox) == 1 else b"".join(self._outbox)
-        self._outbox.clear()
-        self._outbox_bytes = 0
         self._sent_since_beat = True
         self._transport.write(data)
 
@@ -309,14 +294,6 @@ class Link(asyncio.Protocol):
 
     # Inside.
 
-    def _take(self, message: Message) -> bool:
-        """Act on one message and return whether there may be another."""
-        if self.info is None:
-            self._shake_hands(message)
-        elif message != PING:
-            self._owner.received(self, message)
-        return not self.is_closed
-
     def _shake_hands(self, message: Message) -> None:
         answers = self._handshake.receive(message)
         self._write(answers)
@@ -325,6 +302,7 @@ class Link(asyncio.Protocol):
             self._cancel_deadline()
             self._decoder.bytes_max = FRAME_BYTES_MAX
             self.info = outcome.info
+            self.formation = None in (self._handshake.me.cluster_id, outcome.info.cluster_id)
             self._owner.established(self)
             _resolve(self.settled)
         elif outcome is not None:

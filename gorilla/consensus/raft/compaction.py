@@ -127,6 +127,8 @@ class Compactor:
         store: SnapshotStore,
         offload: Offload,
         *,
+        journal: Journal,
+        settings: EngineSettings,
         cluster_id: str,
         freeze: Callable[[], FrozenState],
         roster: RosterLog,
@@ -135,6 +137,8 @@ class Compactor:
         """Write to ``store``; ``freeze`` and ``roster`` give what a snapshot holds."""
         self._store = store
         self._offload = offload
+        self._journal = journal
+        self._settings = settings
         self._cluster_id = cluster_id
         self._freeze = freeze
         self._roster = roster
@@ -144,19 +148,17 @@ class Compactor:
         self._not_before = float("-inf")
         self._prepared: Position | None = None
         self.snapshot_index = 0
+        self.replays_to = 0
+        """The commit index at the start: no snapshot is made of a state that is still replayed."""
         self.commands = 0
         """Commands applied since the newest snapshot: a restart applies them again."""
         self.failures = 0
 
-    def is_due(self, applied: int, fresh_bytes: int, settings: EngineSettings) -> bool:
-        """Return whether to make a new snapshot now.
-
-        Args:
-            applied: Index of the last entry applied.
-            fresh_bytes: Bytes of the log, without those retained behind a snapshot.
-            settings: The limits.
-
-        """
+    def is_due(self, applied: int) -> bool:
+        """Return whether to make a new snapshot now, with the entry at ``applied`` as its last."""
+        settings = self._settings
+        # What the journal retains behind a snapshot doesn't count towards the next one.
+        fresh_bytes = self._journal.log.bytes_held - self._journal.retain_bytes
         since = applied - self.snapshot_index
         is_long = since >= settings.compact_entries or (
             since > 1
@@ -164,7 +166,7 @@ class Compactor:
                 self.commands >= settings.compact_commands or fresh_bytes >= settings.compact_bytes
             )
         )
-        return is_long and self.may_start()
+        return is_long and applied >= self.replays_to and self.may_start()
 
     def may_start(self) -> bool:
         """Return whether a snapshot may begin: none is running, and no pause after a failure."""

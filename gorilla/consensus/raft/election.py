@@ -9,13 +9,14 @@ All times are those of a :class:`RunningClock`: a pause of this node is not take
 the others.
 """
 
+import math
 import random
 from collections.abc import Mapping, Sequence
 from typing import Final
 
 from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.clock import RunningClock
-from gorilla.consensus.raft.guards import LogView, heard_since, is_majority, is_up_to_date
+from gorilla.consensus.raft.guards import LogView, is_majority, is_up_to_date
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.settings import EngineSettings
 
@@ -47,9 +48,9 @@ class Election:
         self._rng = rng
         self._timeout_s = settings.election_s_min
         self._send = send
-        self._leader_heard_at = float("-inf")
+        self._leader_heard_at = -math.inf
         self._leader_lost = False
-        self._again_at = float("inf")
+        self._again_at = math.inf
         self._acked_at: dict[str, float] = {}
         self._acked_really: dict[str, float] = {}
         self._round = rng.getrandbits(48)
@@ -67,7 +68,7 @@ class Election:
         """Note an append of the present leader."""
         self._leader_heard_at = now
         self._leader_lost = False
-        self._again_at = float("inf")
+        self._again_at = math.inf
         self._granted = None
 
     def heard_ack(self, peer: str, now: float) -> None:
@@ -95,7 +96,10 @@ class Election:
 
     @staticmethod
     def _is_majority_since(heard: Mapping[str, float], peers: Sequence[str], since: float) -> bool:
-        return is_majority(heard_since(heard, peers, since) + 1, len(peers) + 1)
+        ahead = 1  # of those who were heard, this node among them, over the others
+        for peer in peers:
+            ahead += 1 if peer in heard and heard[peer] > since else -1
+        return ahead > 0
 
     def leader_alive(self, now: float, peers: Sequence[str]) -> bool:
         """Return whether there is a leader that must not be deposed."""

@@ -1,15 +1,20 @@
 """One node of the consensus, without I/O: messages and time in, messages and applied entries out.
 
-A turn does everything that is due, in an order that makes every promise durable before it leaves
-(docs/architecture.md): sync what arrived, decide, apply, send appends, sync what was decided, send
-the rest. The driver calls it when something has arrived or is due; the simulation does the same.
+A turn does what is due, in an order that makes every promise durable before it leaves
+(docs/architecture.md): sync what arrived, commit, answer, apply, write, sync what was written. The
+driver calls it when something has arrived or is due; the simulation does the same.
+
+That is all that entries need. Everything else is *upkeep*: elections, heartbeats, reads, the
+roster, compaction, snapshots for followers, the hand-over. A turn includes it only when its time
+has come, or while the node is not *steady*.
 """
 
 import math
 import random
 from collections.abc import Callable, Mapping, Sequence
+from typing import Final
 
-from gorilla.consensus.codec import RosterChange
+from gorilla.consensus.codec import MemberNode, RosterChange
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import is_lossy
 from gorilla.consensus.ports import Message, Offload, Wire
@@ -35,6 +40,9 @@ from gorilla.consensus.raft.settings import EngineSettings
 from gorilla.consensus.snapshots.shipping import Shipper
 from gorilla.consensus.snapshots.store import SnapshotStore
 from gorilla.service.ports import ConsensusView, Member, MemberProgress, Replica, Role
+
+_ROUTINE: Final = frozenset(("append_entries", "next_node_idx", "offer"))
+"""The messages that leave a node steady, unless they change its role, leader or roster."""
 
 
 class Engine:
@@ -82,18 +90,27 @@ class Engine:
         self._settings, self._replica = settings, replica
         self.now = self._now = RunningClock(monotonic)
         self._rng, self._cluster_id = random, cluster_id
+        self._wire = wire
         self._outbox = Outbox(wire, journal)
         self.send = self._send = self._outbox.put
         self._subscribed: dict[str, Callable[[str, Message], None]] = {}
         self._links = Links(monotonic)
         self._reads = PendingReads(random.getrandbits(48))
-        self._was_leader = self._more = False
+        self._was_leader = self._is_steady = False
+        self._upkeep_s = -math.inf
+        self.due_s = -math.inf
+        """When the next turn is due if nothing arrives (this node's clock, seconds)."""
+        self.leadership: tuple[int, str | None] = (-1, None)
+        """The term and the known leader's id, as of the last upkeep."""
+        self._standing: object = None
         self._seen: tuple[int, str | None] = (-1, None)
         self._role_seen: tuple[Role, int] = (Role.FOLLOWER, -1)
         self._log_roster = RosterLog(Roster.of(members), 0, lambda: journal[:])
         self._compactor = Compactor(
             snapshots,
             offload,
+            journal=journal,
+            settings=settings,
             cluster_id=cluster_id,
             freeze=replica.freeze,
             roster=self._log_roster,
@@ -107,7 +124,7 @@ class Engine:
     def _start_core(self, me: str, found: LocalState | None, joining: Member | None) -> None:
         # Before the library looks at the journal: it would drop one that does not fit (H2).
         position = load_local(found, self._replica, self.journal, self._log_roster)
-        committed = self._replays_to = self.journal.getRaftCommitIndex()
+        committed = self._compactor.replays_to = self.journal.getRaftCommitIndex()
         self._voters = Voters(self._log_roster, me, joining, committed, self.journal.frames)
         others = tuple(self._voters.members.values())
         self._transport = GuardedTransport(self._library_sends)
@@ -168,7 +185,6 @@ class Engine:
             self._leading,
             self._following,
             self._reads,
-            now=self._now,
             voters=self._voters,
             learners=self.roster.learners,
             others=self._subscribed,
@@ -183,15 +199,19 @@ class Engine:
 
     # -- inputs
 
+    def unsettle(self) -> None:
+        """Have the next turn include the upkeep: something other than entries has happened."""
+        self._is_steady = False
+
     def connected(self, peer: str, version: str | None = None, level: int = 1) -> None:
         """Note a new connection to ``peer``, with its version and feature level."""
-        self._core.enter(self._now)
+        self.unsettle()
         self._links.up(peer, version, level)
         self._outbox.greet(peer)
         self._transport.linked(self._voters.node_of(peer))
 
     def disconnected(self, peer: str) -> None:
-        self._core.enter(self._now)
+        self.unsettle()
         self._links.down(peer)
         self._leading.lost_link(peer)
         self._transport.unlinked(self._voters.node_of(peer))
@@ -202,16 +222,25 @@ class Engine:
 
     def unreachable(self, peer: str) -> None:
         """Note that nobody listens at the address of ``peer``: its process is dead."""
-        self._core.enter(self._now)
+        self.unsettle()
         self._election.lost_link(peer, self._now())
 
     def received(self, peer: str, message: Message) -> bool:
         """Take a message of an authenticated peer; returns whether a turn is due for it."""
-        self._core.enter(self._now)
-        self._links.touch(peer)
+        core, kind = self._core, message["type"]
+        now = core.enter(self._now)
+        self._links.touch(peer, now + self.now.missed)
         self._inbox.handle(self._voters.node_of(peer), message)
-        self._follow_role()
-        return bool(self._outbox) or self._leading.is_news(message, self._now())
+        # An idle follower does its upkeep with the heartbeat, and needs no other turn.
+        is_heartbeat = kind == "append_entries" and not (message["entries"] or "quiet" in message)
+        if self._notice_changes() or is_heartbeat or kind not in _ROUTINE:
+            self.unsettle()
+        if not self._is_steady or self._outbox.messages or not core.leads:
+            return True
+        if kind == "offer":
+            return not self._leading.is_patient(now)
+        # The second of two followers to acknowledge an entry changes nothing: it is committed.
+        return kind != "next_node_idx" or int(message["next_node_idx"]) > core.raftCommitIndex + 1
 
     def offer(self, offer: int, batch: bytes) -> bool:
         """Hand a batch to the leader: see ``service.ports.Consensus.offer``."""
@@ -221,19 +250,23 @@ class Engine:
         leader = self.known_leader(now)
         if leader is None or leader not in self._links:
             return False
-        self._send(leader, {"type": "offer", "id": offer, "batch": batch})
+        # It promises nothing, so it waits for no turn.
+        self._wire.send(leader, {"type": "offer", "id": offer, "batch": batch})
+        self._wire.flush()
         return True
 
     def is_patient(self) -> bool:
         """Return whether the offer that was just taken needs no turn of its own."""
-        return not self._outbox and self._leading.is_patient(self._now())
+        return not self._core.leads or self._leading.is_patient(self._now())
 
     def read(self, done: OnReadPoint, deadline: float) -> None:
         """Ask for a linearizable read; ``done`` gets the point, or None at the deadline."""
+        self.unsettle()
         self._reads.add(done, deadline)
 
     def leave(self) -> None:
         """Take no more offers, and hand leadership over: this node is going to stop."""
+        self.unsettle()
         self._leading.is_leaving = True
 
     def stay(self) -> None:
@@ -249,33 +282,63 @@ class Engine:
             Exception: Any exception means that the node must stop (fail-stop).
 
         """
-        core, now = self._core, self._now()
-        core.enter(self._now)
-        self._more = False
+        core, leading, outbox = self._core, self._leading, self._outbox
+        now = core.enter(self._now)
         self.journal.sync()  # the commit rule may count only what is on disk (H7)
-        if self._voters.counts_me:
-            self._election.before_tick(now, self._voters.ids)
-        self._ask_reads(now)
-        self._leading.propose(now)
+        has_upkeep = not self._is_steady or now >= self._upkeep_s or core.is_changing_roster
+        if has_upkeep:
+            self._begin_upkeep(now)
+        if has_upkeep or (core.leads and core.raftCommitIndex < core.log.last_index):
+            core.tick()
+            has_upkeep |= self._notice_changes()
+            if core.leads and not leading.offers:
+                leading.tell(now)
+        if outbox.messages:
+            outbox.flush()  # the others need not wait while this node applies
+        more = self._apply_committed(now, has_upkeep=has_upkeep)
+        due_s = leading.step(now) if core.leads else math.inf
+        if has_upkeep:
+            more |= self._end_upkeep(now)
+        if outbox.messages:
+            outbox.flush()
+        elif core.leads or has_upkeep:
+            self.journal.sync()
+        self.journal.frames.mark()
+        self.due_s = min(self._upkeep_s, due_s)
+        if core.leads and not self._voters.ids:
+            more |= core.raftCommitIndex < core.log.last_index  # nobody will acknowledge it
+        return more or (due_s <= now and bool(leading.offers))
+
+    def _apply_committed(self, now: float, *, has_upkeep: bool) -> bool:
+        """Apply a portion of what is committed; returns whether there is more to do at once."""
+        core, leading = self._core, self._leading
+        applies = core.raftLastApplied < core.raftCommitIndex
         # A leader that serves applies all that is committed: no read shows a lease that is over.
-        core.tick(math.inf if self._leading.is_open else self._settings.turn_commands)
-        self._election.forced = False
+        room = math.inf if leading.is_open else self._settings.turn_commands
+        is_behind = applies and core.apply(room)
+        if not core.leads:
+            self._following.compare_chain()
+        elif applies or has_upkeep:
+            term = core.raftCurrentTerm
+            if not leading.is_open and core.log.term_at(core.raftLastApplied) == term:
+                leading.open(term)
+            leading.plan_pulse(now)
+        # A snapshot is due now, or what reads waited for is applied.
+        if applies and (self._compactor.is_due(core.raftLastApplied) or leading.rounds.waiting):
+            self.unsettle()
+            return True
+        return is_behind
+
+    def _notice_changes(self) -> bool:
+        """Follow a change of role, leader or roster; returns whether there was one."""
+        standing = (self._core.standing(), self._log_roster.version, self.journal.frames.losses)
+        if standing == self._standing:
+            return False
+        self._standing = standing
         self._follow_role()
-        self._close_reads(now)
-        self._compact()
-        if self._was_leader:
-            self._leading.shipper.step(now, core.raftCurrentTerm)
-            self._leading.hand_over(self._voters.ids, self._links, self._voters.node_of)
-        self._leading.resume()
-        self._following.compare_chain()
-        self._outbox.flush()
-        alone = self._was_leader and not self._voters.ids
-        uncommitted = alone and core.raftCommitIndex < self.journal.last_index
-        offered = bool(self._leading.offers) and not self._leading.is_gathering(now)
-        return self._more or offered or core.is_behind or uncommitted
+        return True
 
     def _follow_role(self) -> None:
-        """Notice a change of role or leader, whichever call caused it."""
         core, term = self._core, self._core.raftCurrentTerm
         if self._voters.is_stale or core.peer_ids() != self._voters.members.keys():
             self.roster.follow(leads=core.leads)
@@ -287,9 +350,6 @@ class Engine:
         if is_leader and not self._was_leader:
             self._was_leader = True
             self._leading.begin(term, self._now(), self._voters.ids, self._voters.node_of)
-        opens = is_leader and not self._leading.is_open
-        if opens and self.journal.term_at(core.raftLastApplied) == term:
-            self._leading.open(term)
         seen = (term, core.leader_id)
         if seen != self._seen:
             self._seen = seen
@@ -300,28 +360,36 @@ class Engine:
             self._role_seen = role
             self._on_role(*role)
 
-    def _compact(self) -> None:
-        core, compactor = self._core, self._compactor
-        # What the journal retains behind a snapshot doesn't count towards the next one.
-        fresh_bytes = self.journal.bytes_held - self.journal.retain_bytes
-        applied = core.raftLastApplied
-        if applied >= self._replays_to and compactor.is_due(applied, fresh_bytes, self._settings):
-            core.forceLogCompaction()
-        self._more |= compactor.step()
+    # -- upkeep
 
-    def next_due(self) -> float:
-        """Return when the next turn is due if nothing arrives (this node's clock, seconds)."""
-        now = self._now()
-        if self._was_leader:
-            due = self._leading.next_due()
-            pulse = self._replica.next_pulse_in_s()
-            if pulse is not None:
-                due = min(due, now + pulse)
+    def _begin_upkeep(self, now: float) -> None:
+        """Tell the library what its tick is to do."""
+        core = self._core
+        self._notice_changes()
+        if self._voters.counts_me:
+            self._election.before_tick(now, self._voters.ids)
+        self._ask_reads(now)
+        if self._compactor.is_due(core.raftLastApplied):
+            core.forceLogCompaction()
+
+    def _end_upkeep(self, now: float) -> bool:
+        """Do the rest of the upkeep, and plan the next; returns whether that is due at once."""
+        core, leading, settings = self._core, self._leading, self._settings
+        self._election.forced = False
+        self._close_reads(now)
+        more = self._compactor.step()
+        if core.leads:
+            leading.shipper.step(now, core.raftCurrentTerm)
+            leading.hand_over(self._voters.ids, self._links, self._voters.node_of)
+            due_s = core.next_append_at()
         else:
-            due = self._election.due if self._voters.counts_me else math.inf
-        if self._reads.any:
-            due = min(due, now + self._settings.heartbeat_s / 4)
-        return max(now + 0.001, min(due, now + self._settings.turn_s))
+            due_s = self._election.due if self._voters.counts_me else math.inf
+        pause_s = settings.heartbeat_s / 4 if self._reads.any else settings.turn_s
+        self._upkeep_s = min(due_s, now + pause_s, now + settings.turn_s)
+        self.leadership = (core.raftCurrentTerm, self.known_leader(now))
+        is_busy = more or self._reads.any or (core.leads and not leading.is_steady)
+        self._is_steady = self.leadership[1] is not None and not is_busy
+        return more
 
     # -- reads
 
@@ -336,7 +404,7 @@ class Engine:
                 self._leading.rounds.ask(lambda point: reads.answered(number, point))
             elif leader is not None and leader in self._links and leader != self.me.id:
                 self._send(leader, {"type": "read", "id": reads.take(now)})
-        self._leading.send_soon(now)
+        self._leading.open_round()
 
     def _close_reads(self, now: float) -> None:
         if self._leading.rounds.running:
@@ -347,11 +415,11 @@ class Engine:
 
     # -- callbacks of the library
 
-    def _library_sends(self, peer: str, message: Message) -> None:
-        """Stamp a message of the library, and queue it until the end of the turn."""
+    def _library_sends(self, peer: MemberNode, message: Message) -> None:
+        """Stamp a message of the library, and queue it for the turn to send."""
         kind = message["type"]
         if kind == "append_entries":
-            stamped = self._leading.prepare_append(self._voters.node_of(peer), message, self._now())
+            stamped = self._leading.prepare_append(peer, message)
         elif kind == "next_node_idx":
             stamped = self._following.stamp_ack(message)
         elif kind == "request_vote":
@@ -361,16 +429,14 @@ class Engine:
         else:
             return  # the library's own forwarding is not used (H17, H28)
         if stamped is not None:
-            self._send(peer, stamped)
+            self._send(peer.id, stamped)
 
-    def _apply(self, index: int, payload: bytes) -> None:
+    def _apply(self, index: int, payload: bytes) -> int:
         commands = self._replica.apply(index, payload)
         if self._replica.gave_turns:
-            self._leading.notes.concerns_all(index)
-        if self._leading.rounds.waiting:
-            self._more = True  # what was due is applied now, or more of it may follow at once
-        self._core.room -= commands
+            self._leading.tell_all(index)
         self._compactor.commands += commands
+        return commands
 
     def _apply_roster(self, index: int, change: RosterChange) -> None:
         self.roster.committed(index, change)
@@ -386,10 +452,6 @@ class Engine:
     def is_behind(self) -> bool:
         """Whether committed entries wait to be applied: a long log takes many turns."""
         return self._core.is_behind
-
-    def leadership(self) -> tuple[int, str | None]:
-        """Return (term, leader id), cheap enough for every turn."""
-        return self._core.raftCurrentTerm, self.known_leader(self._now())
 
     def known_leader(self, now: float) -> str | None:
         """Return the id of a leader believed to have its majority, None if there is none."""

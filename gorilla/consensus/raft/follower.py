@@ -3,7 +3,13 @@
 import logging
 from collections.abc import Callable
 
-from gorilla.consensus.codec import MEMBERSHIP, MemberNode, UnreadableEntryError, check_command
+from gorilla.consensus.codec import (
+    MEMBERSHIP,
+    PAYLOAD_HEAD,
+    MemberNode,
+    UnreadableEntryError,
+    check_command,
+)
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.ports import Message, Offload, SendMessage
 from gorilla.consensus.raft.compaction import Compactor, Position
@@ -43,7 +49,7 @@ class FollowerSide:
         to_library: ToLibrary,
     ) -> None:
         self._core = core
-        self._journal = journal
+        self._log = journal.log
         self._compactor = compactor
         self._replica = replica
         self._roster = roster
@@ -61,23 +67,30 @@ class FollowerSide:
     @property
     def committed(self) -> int:
         """Largest index known to be committed here."""
-        return max(self._core.raftCommitIndex, self._core.raftLastApplied)
+        committed, applied = self._core.raftCommitIndex, self._core.raftLastApplied
+        return max(applied, committed)
 
     # -- appends
 
     def append(self, peer: MemberNode, message: Message) -> None:
         """Take an append of a leader whose term is not behind ours."""
-        self._note_leader(peer.id, message)
+        if peer.id != self._leader:
+            self._leader, self._catch_up_to = peer.id, message["commit_index"]
+        if message["chain"][1] is not None:
+            self._leader_chain = message["chain"]
         self._echo = message["seq"]
-        plan = rewrite_append(message, self._journal, self.committed)
+        plan = rewrite_append(message, self._log, self.committed)
         if isinstance(plan, Conflict):
             raise FailStopError(
                 f"leader {peer.id} contradicts entry {plan.index}, which is committed here"
                 f" (commit index {self.committed}): the data of one of the two is damaged"
             )
         for command, _, _ in plan.message["entries"]:
-            _check(command)
-        self._note_changes(plan.message)
+            if command[:2] != PAYLOAD_HEAD:
+                self._check_unusual(command)
+        previous = plan.message["prevLogIdx"]
+        if previous is not None and previous < self._log.last_index:
+            self._roster.touch()  # the log may lose a membership change
         self._ack_cap, self._is_gap = plan.ack_cap, plan.is_gap
         self._is_quiet = "quiet" in message
         try:
@@ -85,11 +98,13 @@ class FollowerSide:
         finally:
             self._echo, self._ack_cap, self._is_gap, self._is_quiet = 0, None, False, False
 
-    def _note_changes(self, message: Message) -> None:
-        """Mark the roster as changed if the log is about to gain or lose a membership change."""
-        previous = message["prevLogIdx"]
-        loses = previous is not None and previous < self._journal.last_index
-        if loses or any(command[0] == MEMBERSHIP for command, _, _ in message["entries"]):
+    def _check_unusual(self, command: bytes) -> None:
+        """Refuse an entry of an unknown kind, and note a membership change."""
+        try:
+            check_command(command)
+        except UnreadableEntryError as error:
+            raise FailStopError(f"the leader sent {error}: upgrade this node first") from error
+        if command[0] == MEMBERSHIP:
             self._roster.touch()
 
     def stamp_ack(self, message: Message) -> Message | None:
@@ -106,17 +121,9 @@ class FollowerSide:
                 message["next_node_idx"] = min(message["next_node_idx"], self._ack_cap)
         elif message["reset"] and not self._is_gap:
             message["next_node_idx"] = start_of_conflict(
-                self._journal, message["next_node_idx"], self.committed
+                self._log, message["next_node_idx"], self.committed
             )
         return message
-
-    def _note_leader(self, leader: str, message: Message) -> None:
-        if leader != self._leader:
-            self._leader = leader
-            self._catch_up_to = message["commit_index"]
-        index, chain = message["chain"]
-        if chain is not None:
-            self._leader_chain = (index, chain)
 
     def forget_leader(self) -> None:
         """Forget the leader, which changed or is unknown: the next one starts a new catch-up."""
@@ -167,7 +174,7 @@ class FollowerSide:
 
     def _install(self, meta: SnapshotMeta, receiver: SnapshotReceiver, state: object) -> None:
         """Install a decoded snapshot in one short step, unless the log has passed it meanwhile."""
-        is_known = self._journal.term_at(meta.index) == meta.term
+        is_known = self._log.term_at(meta.index) == meta.term
         if meta.index <= self.committed or is_known:
             receiver.abort()
         else:
@@ -194,10 +201,3 @@ class FollowerSide:
 def _freed(error: BaseException | None) -> None:
     if error is not None:
         raise error
-
-
-def _check(command: bytes) -> None:
-    try:
-        check_command(command)
-    except UnreadableEntryError as error:
-        raise FailStopError(f"the leader sent {error}: upgrade this node first") from error

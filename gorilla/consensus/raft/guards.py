@@ -5,7 +5,7 @@ functions correct its edge cases. The simulation switches each one off in turn, 
 the violation that it prevents. Hazard numbers refer to HAZARDS.md.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final, Protocol
 
 import msgspec
@@ -69,6 +69,8 @@ def rewrite_append(message: Message, log: LogView, committed: int) -> Append | C
 
     """
     previous, entries = message["prevLogIdx"], message["entries"]
+    if previous == log.last_index and message["prevLogTerm"] == log.last_term:
+        return Append(message)  # it continues the log: all of it is new
     if previous is None or previous > log.last_index:
         return Append(message, is_gap=True)
     if previous < log.first_index:
@@ -189,8 +191,10 @@ class AckLedger:
             return None
         match = self._match.get(peer, 0)
         if ack["success"]:
-            self._match[peer] = max(match, ack["next_node_idx"] - 1)
-            self._refused.discard(peer)
+            if ack["next_node_idx"] > match:
+                self._match[peer] = ack["next_node_idx"] - 1
+            if self._refused:
+                self._refused.discard(peer)
         elif ack["reset"]:
             if ack["echo"] <= self._rewound_at.get(peer, 0):
                 return ack | {"reset": False}
@@ -236,36 +240,3 @@ def learn_term(term: int) -> Message:
 def is_majority(count: int, members: int) -> bool:
     """Return whether ``count`` of ``members`` is more than half."""
     return 2 * count > members
-
-
-def heard_since(heard: Mapping[str, float], peers: Sequence[str], since: float) -> int:
-    """Count the peers that were heard after ``since``."""
-    return sum(heard.get(peer, float("-inf")) > since for peer in peers)
-
-
-def coalesce(outbox: Sequence[tuple[str, Message]]) -> list[tuple[str, Message]]:
-    """Drop every empty append that a later one to the same peer makes superfluous.
-
-    The library sends one append when it has applied entries and another when it adds some, in one
-    tick; both carry the same commit index.
-    """
-    kept: list[tuple[str, Message]] = []
-    later: dict[str, Message] = {}
-    for peer, message in reversed(outbox):
-        if message["type"] == "append_entries" and "prevLogIdx" in message:
-            follow_up = later.get(peer)
-            if follow_up is not None and _covers(follow_up, message):
-                continue
-            later[peer] = message
-        kept.append((peer, message))
-    kept.reverse()
-    return kept
-
-
-def _covers(later: Message, earlier: Message) -> bool:
-    return (
-        not earlier["entries"]
-        and later["prevLogIdx"] == earlier["prevLogIdx"]
-        and later["term"] == earlier["term"]
-        and later["commit_index"] >= earlier["commit_index"]
-    )

@@ -33,7 +33,6 @@ class Inbox:
         following: FollowerSide,
         reads: PendingReads,
         *,
-        now: Callable[[], float],
         voters: Voters,
         learners: Mapping[str, Member],
         others: Mapping[str, Callable[[str, Message], None]],
@@ -47,7 +46,6 @@ class Inbox:
         self._leading = leading
         self._following = following
         self._reads = reads
-        self._now = now
         self._voters = voters
         self._learners = learners
         self._others = others
@@ -79,13 +77,13 @@ class Inbox:
     def handle(self, peer: MemberNode, message: Message) -> None:
         if "stamps" in message:
             self._hear_stamps(message)
-        handler = self._handlers.get(message["type"])
-        if handler is not None:
-            handler(peer, message)
-        elif (other := self._others.get(message["type"])) is not None:
-            other(peer.id, message)
+        kind = message["type"]
+        if kind in self._handlers:
+            self._handlers[kind](peer, message)
+        elif kind in self._others:
+            self._others[kind](peer.id, message)
         else:
-            log.warning("%s sent a message of unknown type %r", peer.id, message["type"])
+            log.warning("%s sent a message of unknown type %r", peer.id, kind)
 
     def _hear_stamps(self, message: Message) -> None:
         """Compare what others remember of this node's disk with what is there."""
@@ -104,14 +102,14 @@ class Inbox:
         return True
 
     def _from_leader(self, peer: MemberNode, message: Message) -> bool:
-        if self._is_behind(peer, message):
-            return False
         same_term = message["term"] == self._core.raftCurrentTerm
+        if not same_term and self._is_behind(peer, message):
+            return False
         if same_term and self._core.leads:
             raise FailStopError(
                 f"{peer.id} also leads term {message['term']}: there are two leaders in one term"
             )
-        self._election.heard_leader(self._now())
+        self._election.heard_leader(self._core.now)
         return True
 
     def _append(self, peer: MemberNode, message: Message) -> None:
@@ -164,23 +162,24 @@ class Inbox:
         if lacks:
             self._relearning.begin(peer, life)
         counts = peer.id in self._voters.members and not lacks
-        ack = self._leading.judge_ack(peer, message, self._now(), counts=counts, lacks=lacks)
+        ack = self._leading.judge_ack(peer, message, self._core.now, counts=counts, lacks=lacks)
         if ack is not None and lacks:
             ack = self._relearning.weakened(peer, ack)
         if ack is not None:
-            self._to_library(peer, ack)
+            self._core.take_ack(peer, ack)
 
     def _installing(self, peer: MemberNode, message: Message) -> None:
         life = self._relearning.life(peer, message)
         if life is not None and self._is_served(peer.id):
             counts = not is_lossy(life)
-            sign = self._leading.installing(peer.id, message, self._now(), counts=counts)
+            sign = self._leading.installing(peer.id, message, self._core.now, counts=counts)
             if sign is not None:
                 self._to_library(peer, sign)
 
     def _offer(self, peer: MemberNode, message: Message) -> None:
         offer = Offer(peer.id, message["id"], message["batch"])
-        self._leading.answer_offer(offer, self._now(), self._voters.ids)
+        if not self._leading.take_offer(offer, self._core.now, self._voters.ids):
+            self._leading.refuse(offer)
 
     def _read(self, peer: MemberNode, message: Message) -> None:
         number = message["id"]
@@ -211,7 +210,7 @@ class Inbox:
     def _vote_request(self, peer: MemberNode, message: Message) -> None:
         if self._is_behind(peer, message):
             return
-        alive = self._election.leader_alive(self._now(), self._voters.ids)
+        alive = self._election.leader_alive(self._core.now, self._voters.ids)
         if alive and not message["forced"]:
             return
         if self._frames.is_lossy:
@@ -229,7 +228,7 @@ class Inbox:
     def _prevote(self, peer: MemberNode, message: Message) -> None:
         may_vote = not self._frames.is_lossy
         self._election.answer_pre_vote(
-            peer.id, message, self._now(), self._voters.ids, may_vote=may_vote
+            peer.id, message, self._core.now, self._voters.ids, may_vote=may_vote
         )
 
     def _prevoted(self, peer: MemberNode, message: Message) -> None:

@@ -1,7 +1,7 @@
 """The leader: offers, acknowledgements, rounds of reads, and snapshots for followers."""
 
 import logging
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Container, Sequence
 from typing import Final
 
@@ -29,41 +29,35 @@ class Offer(msgspec.Struct, frozen=True):
     batch: bytes
 
 
-class OfferQueue:
+class OfferQueue(deque[Offer]):
     """First in, first out, bounded by bytes."""
 
-    def __init__(self) -> None:
-        self._queue: deque[Offer] = deque()
-        self._bytes = 0
-
-    def __len__(self) -> int:
-        return len(self._queue)
+    _bytes = 0
 
     def put(self, offer: Offer) -> bool:
         """Queue an offer; False when the queue is full or the batch is too large."""
         size = len(offer.batch)
         if size > ENTRY_BATCH_BYTES or self._bytes + size > QUEUE_BYTES_MAX:
             return False
-        self._queue.append(offer)
+        self.append(offer)
         self._bytes += size
         return True
 
     def take(self) -> list[Offer]:
         """Remove and return as many offers as fit in one entry, in order."""
+        if self._bytes <= ENTRY_BATCH_BYTES:
+            return self.take_all()
         taken: list[Offer] = []
         size = 0
-        while self._queue and size + len(self._queue[0].batch) <= ENTRY_BATCH_BYTES:
-            offer = self._queue.popleft()
-            taken.append(offer)
-            size += len(offer.batch)
+        while size + len(self[0].batch) <= ENTRY_BATCH_BYTES:
+            taken.append(self.popleft())
+            size += len(taken[-1].batch)
         self._bytes -= size
         return taken
 
-    def clear(self) -> list[Offer]:
-        """Remove and return all offers, to be refused."""
-        offers = list(self._queue)
-        self._queue.clear()
-        self._bytes = 0
+    def take_all(self) -> list[Offer]:
+        offers, self._bytes = list(self), 0
+        self.clear()
         return offers
 
 
@@ -128,8 +122,8 @@ class _Follower(msgspec.Struct):
     """The largest commit index that it was told."""
     asked_s: float = float("-inf")
     """Time of the last append to it that wanted an answer (the leader's clock)."""
-    late_s: float | None = None
-    """Deadline for a deferred note (the leader's clock); None if there is none."""
+    late_s: float = NEVER
+    """Deadline for a deferred note (the leader's clock)."""
 
 
 class CommitNotes:
@@ -144,64 +138,58 @@ class CommitNotes:
     def __init__(self, heartbeat_s: float) -> None:
         """Ask each follower for an answer at least once per ``heartbeat_s``, and at most twice."""
         self._answer_s = heartbeat_s / 2
-        self._followers: dict[str, _Follower] = {}
+        self._followers: defaultdict[str, _Follower] = defaultdict(_Follower)
         self._urgent = 0
+        self.due_s = NEVER
+        """Time of the next deferred note (the leader's clock)."""
 
     def clear(self) -> None:
         """Forget everything: the term is another, or this node no longer leads."""
         self._followers.clear()
-        self._urgent = 0
+        self._urgent, self.due_s = 0, NEVER
 
     def forget(self, peer: str) -> None:
         """Forget what ``peer`` was told: its connection is a new one."""
         self._followers.pop(peer, None)
+        self._find_due()
 
     def awaits(self, peer: str, index: int) -> None:
         """Note that callers at ``peer`` wait for the entry at ``index`` or soon after it."""
-        self._followers.setdefault(peer, _Follower()).awaited.append(index)
+        self._followers[peer].awaited.append(index)
 
     def concerns_all(self, index: int) -> None:
         """Note that a caller, at whichever node, waits for an effect of the entry at ``index``."""
         self._urgent = index
-
-    @property
-    def due_s(self) -> float:
-        """Time of the next deferred note (the leader's clock); infinity if there is none."""
-        late = (one.late_s for one in self._followers.values() if one.late_s is not None)
-        return min(late, default=float("inf"))
 
     def passes(self, peer: str, append: Message, now: float, *, is_asked: bool = False) -> bool:
         """Return whether ``append`` is to be sent, and mark it ``quiet`` if it wants no answer.
 
         With ``is_asked`` it is always sent, and wants an answer.
         """
-        one = self._followers.get(peer)
-        if one is None:
-            one = self._followers[peer] = _Follower()
-        commit = append["commit_index"]
-        if not (is_asked or append["entries"]) and now - one.asked_s < self._answer_s:
-            if commit <= one.notified:
-                return False
-            if not self._is_urgent(one, commit):
-                if one.late_s is None:
-                    one.late_s = now + LATE_S
-                if now < one.late_s:
-                    return False
+        one, commit = self._followers[peer], append["commit_index"]
+        is_urgent = one.notified < self._urgent <= commit
+        while one.awaited and one.awaited[0] <= commit:
+            is_urgent = True
+            del one.awaited[0]
+        if is_asked or append["entries"] or now - one.asked_s >= self._answer_s:
+            one.asked_s = now
+        elif commit <= one.notified:
+            return False
+        elif is_urgent or now >= one.late_s:
             append["quiet"] = True
         else:
-            one.asked_s = now
-        self._send(one, commit)
+            if one.late_s == NEVER:
+                one.late_s = now + LATE_S
+                self.due_s = min(self.due_s, one.late_s)
+            return False
+        one.notified = commit
+        if one.late_s != NEVER:
+            one.late_s = NEVER
+            self._find_due()
         return True
 
-    def _is_urgent(self, one: _Follower, commit: int) -> bool:
-        is_awaited = bool(one.awaited) and one.awaited[0] <= commit
-        return is_awaited or one.notified < self._urgent <= commit
-
-    def _send(self, one: _Follower, commit: int) -> None:
-        one.notified = max(one.notified, commit)
-        one.late_s = None
-        while one.awaited and one.awaited[0] <= commit:
-            one.awaited.popleft()
+    def _find_due(self) -> None:
+        self.due_s = min([one.late_s for one in self._followers.values()], default=NEVER)
 
 
 log = logging.getLogger(__name__)
@@ -226,6 +214,7 @@ class LeaderSide:
         notes: CommitNotes,
     ) -> None:
         self._core = core
+        self._log = core.log
         self._transport = transport
         self._election = election
         self._replica = replica
@@ -239,6 +228,10 @@ class LeaderSide:
         self.rounds = LeaderRounds()
         self.offers = OfferQueue()
         self._gathering = Gathering()
+        self._told = 0
+        """The commit index of the last appends, whether ``notes`` let them pass or not."""
+        self._pulse_s = NEVER
+        """When the next pulse is due (this node's clock, seconds)."""
         self.sent = 0
         """Number of the newest append that was sent."""
         self.is_open = False
@@ -253,6 +246,12 @@ class LeaderSide:
     @property
     def _hands_over(self) -> bool:
         return self.is_leaving or self.successor is not None
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether it serves, and has nothing under way but entries."""
+        is_busy = self._parked or self.rounds.waiting or self.rounds.running or self._hands_over
+        return self.is_open and not is_busy
 
     # -- role
 
@@ -277,15 +276,17 @@ class LeaderSide:
         self.successor = self._asked = None
         self._replica.follow()
         self._gathering = Gathering()
-        for offer in self.offers.clear():
-            self._refuse(offer.source, offer.number)
+        self._pulse_s = NEVER
+        for offer in self.offers.take_all():
+            self.refuse(offer)
         self.rounds.abandon()
         self.notes.clear()
         self._unpark_all(node_of)
+        self._resume()
 
     # -- appends to followers
 
-    def prepare_append(self, peer: MemberNode, message: Message, now: float) -> Message | None:
+    def prepare_append(self, peer: MemberNode, message: Message) -> Message | None:
         """Number an append; None when it is not worth sending now (see ``notes``).
 
         A follower that needs what the log no longer has gets a snapshot instead (H1, H36).
@@ -293,14 +294,27 @@ class LeaderSide:
         if "prevLogIdx" not in message:
             self.switch_to_snapshot(peer)
             return None
-        if not self.notes.passes(peer.id, message, now, is_asked=self.rounds.running):
+        self._told = message["commit_index"]
+        is_asked = bool(self.rounds.running)
+        if not self.notes.passes(peer.id, message, self._core.now, is_asked=is_asked):
             return None
         applied = self._core.raftLastApplied
         self.sent += 1
         message["seq"] = self.sent
         message["chain"] = [applied, self._replica.chain_at(applied)]
-        self._limit(peer, message)
+        if message["entries"][1:]:  # a single entry is small, and ends the library's loop
+            self._limit(peer, message)
         return message
+
+    def tell(self, now: float) -> None:
+        """Send the commit index to the followers that have to hear of it now."""
+        if self._told < self._core.raftCommitIndex or self.notes.due_s <= now:
+            self._core.send_appends()
+
+    def tell_all(self, index: int) -> None:
+        """Note that a caller, at whichever node, waits for an effect of the entry at ``index``."""
+        self.notes.concerns_all(index)
+        self._told = 0
 
     def _limit(self, peer: MemberNode, message: Message) -> None:
         """Pause a follower that has had enough in this turn: the rest follows in later ones.
@@ -313,7 +327,7 @@ class LeaderSide:
             self._paused[peer.id] = peer
             self._transport.unlinked(peer)  # ends the library's loop
 
-    def resume(self) -> None:
+    def _resume(self) -> None:
         """End the turn: paused followers may get more in the next one."""
         self._turn_bytes.clear()
         while self._paused:
@@ -327,7 +341,7 @@ class LeaderSide:
         self.notes.forget(peer.id)
         self._transport.unlinked(peer)
         if not self.shipper.start_transfer(peer.id):
-            raise FailStopError(f"the log starts at {self._core.first_kept_index}, no snapshot")
+            raise FailStopError(f"the log starts at {self._log.first_index}, no snapshot")
 
     def unpark(self, peer: MemberNode) -> None:
         """End the snapshot transfer: the library serves ``peer`` from its log again."""
@@ -369,35 +383,23 @@ class LeaderSide:
         If its sender doesn't count, it only decides what that node is sent next. A learner still
         counts as heard, since the next entry may make it a voter; one that ``lacks`` data doesn't.
         """
-        judged = self.ledger.judge(peer.id, ack, self._core.last_index, self.sent)
+        judged = self.ledger.judge(peer.id, ack, self._log.last_index, self.sent)
         if judged is None:
             return None
         if judged["reset"] and not self.ledger.match(peer.id):
             self._core.forget_match(peer)
         if not lacks:
             self._election.heard_ack(peer.id, now)
-        if counts:
+        if counts and self.rounds.running:
             self.rounds.acked(peer.id, ack["term"], ack["echo"])
         if peer.id in self._parked:
             return self._acked_while_parked(peer, judged)
         return judged
 
-    def is_news(self, message: Message, now: float) -> bool:
-        """Return whether a turn may have something to do after this message.
-
-        The second of two followers to acknowledge an entry changes nothing: it is committed.
-        """
-        if message["type"] == "offer":
-            return not self.is_patient(now)
-        if message["type"] != "next_node_idx" or not message["success"]:
-            return True
-        is_idle = not (self.rounds.running or self._parked or self._hands_over)
-        return not (is_idle and message["next_node_idx"] <= self._core.raftCommitIndex + 1)
-
     def _acked_while_parked(self, peer: MemberNode, ack: Message) -> Message:
         if not ack["success"]:
             return sign_of_life()
-        if ack["next_node_idx"] > self._core.first_kept_index:
+        if ack["next_node_idx"] > self._log.first_index:
             self.unpark(peer)
             return ack
         self.shipper.passed(peer.id, ack["next_node_idx"] - 1)
@@ -425,65 +427,77 @@ class LeaderSide:
         self._gathering.came(self._replica.commands_in(offer.batch), now)
         return True
 
-    def answer_offer(self, offer: Offer, now: float, peers: Sequence[str]) -> None:
-        """Take a batch, or tell its source that nothing of it was done."""
-        if not self.take_offer(offer, now, peers):
-            self._refuse(offer.source, offer.number)
-
-    def _refuse(self, source: str | None, number: int) -> None:
-        if source is None:
-            self._replica.refused(number)
+    def refuse(self, offer: Offer) -> None:
+        """Tell the source of an offer that nothing of it was done."""
+        if offer.source is None:
+            self._replica.refused(offer.number)
         else:
-            self._send(source, {"type": "refused", "id": number})
+            self._send(offer.source, {"type": "refused", "id": offer.number})
 
-    @property
-    def _is_under_way(self) -> bool:
-        return self._core.raftCommitIndex < self._core.last_index
-
-    def is_gathering(self, now: float) -> bool:
-        """Return whether offers wait for others, to go into one entry with them."""
-        return now < self._gathering.due_s(is_under_way=self._is_under_way)
+    def _gathered_s(self) -> float:
+        """Return when the waiting offers go into the log (this node's clock, seconds)."""
+        is_under_way = self._core.raftCommitIndex < self._log.last_index
+        return self._gathering.due_s(is_under_way=is_under_way)
 
     def is_patient(self, now: float) -> bool:
         """Return whether an offer that was just taken needs no turn of its own.
 
         The turn after the first waiting offer has already scheduled the one that writes them.
         """
-        return len(self.offers) > 1 and self.is_gathering(now)
+        return len(self.offers) > 1 and now < self._gathered_s()
 
-    def next_due(self) -> float:
-        """Return when a turn is due if nothing arrives (this node's clock, seconds)."""
-        gathered_s = NEVER
+    def plan_pulse(self, now: float) -> None:
+        """Look when the next pulse is due: the state has changed, or may have."""
+        pulse_in_s = self._replica.next_pulse_in_s()
+        self._pulse_s = NEVER if pulse_in_s is None else now + pulse_in_s
+
+    def step(self, now: float) -> float:
+        """Write an entry and tell of commits, as far as either is due; returns when more is.
+
+        At most one entry is written in a turn: the waiting offers, or a pulse for an expiry.
+        """
         if self.offers:
-            gathered_s = self._gathering.due_s(is_under_way=self._is_under_way)
-        return min(self._core.next_append_at(), self.notes.due_s, gathered_s)
+            if now >= self._gathered_s():
+                self._propose(now)
+        elif now >= self._pulse_s:
+            self._propose(now)
+        self.tell(now)
+        if self._turn_bytes:
+            self._resume()
+        due_s = self._gathered_s() if self.offers else self._pulse_s
+        return min(self.notes.due_s, due_s)
 
-    def propose(self, now: float) -> None:
-        """Write the waiting offers, or a pulse when an expiry is due: at most one entry a turn."""
+    def _propose(self, now: float) -> None:
         if self._asked is not None and self._hands_over and not self.offers:
+            self._pulse_s = NEVER
             return
         self._asked = None
-        if self.is_open and not (self.offers and self.is_gathering(now)):
-            offers = self.offers.take()
-            if offers:
-                self._gathering.went(are_all=not self.offers)
-            payload = self._replica.compose([offer.batch for offer in offers])
-            if payload is not None:
-                self._gathering.proposed(now)
-                for source in {offer.source for offer in offers if offer.source is not None}:
-                    self.notes.awaits(source, self._core.last_index + 1)
-                self._core.commit(payload)
+        offers = self.offers.take()
+        if offers:
+            self._gathering.went(are_all=not self.offers)
+        payload = self._replica.compose([offer.batch for offer in offers])
+        if payload is not None:
+            self._gathering.proposed(now)
+            for offer in offers:
+                if offer.source is not None:
+                    self.notes.awaits(offer.source, self._log.last_index + 1)
+            self._core.write(payload)
+        if now >= self._pulse_s:
+            self.plan_pulse(now)
 
     def hand_over(self, peers: Sequence[str], linked: Container[str], node_of: NodeOf) -> None:
         """Ask the successor to take over, once no offer waits and every entry is committed.
 
         The same member is asked again while it is linked: two candidates would split the votes.
         """
-        if not (self._hands_over and self.is_open) or self.offers or self._is_under_way:
-            return
         core = self._core
+        if not self._hands_over:
+            self._asked = None
+            return
+        if not self.is_open or self.offers or core.raftCommitIndex < self._log.last_index:
+            return
         wanted = peers if self.successor is None else [self.successor.id]
-        able = [p for p in wanted if p in linked and core.match_index(p) == core.last_index]
+        able = [p for p in wanted if p in linked and core.match_index(p) == self._log.last_index]
         if self._asked not in able:
             self._asked = max(able, default=None)
         if self._asked is not None:
@@ -491,13 +505,11 @@ class LeaderSide:
 
     # -- reads
 
-    def send_soon(self, now: float) -> None:
-        """Send appends soon if a follower must hear of a commit, or if reads wait.
+    def open_round(self) -> None:
+        """Start a round for the reads that wait; its appends leave with the next tick.
 
-        A read round starts only when no pulse is due: the state then shows every due expiry.
+        A round starts only when no pulse is due: the state then shows every due expiry.
         """
-        if self.notes.due_s <= now:
-            self._core.append_soon()
         if self.is_open and self.rounds.waiting and not self._replica.pulse_due():
             self.rounds.open(self.ledger.term, self.sent, self._core.raftCommitIndex)
             self._core.append_soon()

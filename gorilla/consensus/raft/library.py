@@ -13,7 +13,7 @@ from collections.abc import Callable
 from importlib import metadata, resources
 from typing import Any, Final, NamedTuple, Protocol
 
-from pysyncobj import SyncObj, SyncObjConf, replicated, syncobj
+from pysyncobj import SyncObj, SyncObjConf, syncobj
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 from typing_extensions import override
@@ -21,16 +21,22 @@ from typing_extensions import override
 from gorilla.consensus.codec import (
     MEMBERSHIP,
     NO_OP,
+    PAYLOAD_HEAD,
     LogCodec,
     LogEntry,
     MemberNode,
     RosterChange,
+    check_command,
     roster_change,
 )
 from gorilla.consensus.journal import Journal
+from gorilla.consensus.journal.log import Entries
+from gorilla.consensus.ports import Message
 from gorilla.service.ports import Member
 
 NEVER: Final = 1 << 60
+_CANDIDATE: Final = 1
+_LEADER: Final = 2
 
 
 class Timing(NamedTuple):
@@ -67,7 +73,11 @@ class LibrarySnapshots(Protocol):
 
 
 def library_settings(
-    timing: Timing, journal: Journal, snapshots: LibrarySnapshots, append_bytes_max: int
+    timing: Timing,
+    journal: Journal,
+    snapshots: LibrarySnapshots,
+    append_bytes_max: int,
+    on_state: Callable[[int, int], None],
 ) -> SyncObjConf:
     return SyncObjConf(
         autoTick=False,  # H45: its thread starts inside the constructor
@@ -87,6 +97,7 @@ def library_settings(
         fullDumpFile=None,
         serializeChecker=snapshots,
         tcp_keepalive=None,
+        onStateChanged=on_state,
     )
 
 
@@ -131,14 +142,29 @@ def check_library() -> None:
             )
 
 
-class _LibraryClock:
-    """The library's module-level clock; each node sets its own before it calls the library."""
+_JOURNAL_METHODS: Final = (
+    "add",
+    "clear",
+    "deleteEntriesFrom",
+    "deleteEntriesTo",
+    "setRaftCommitIndex",
+    "getRaftCommitIndex",
+    "setCurrentTerm",
+    "getCurrentTerm",
+    "getVotedForNodeId",
+    "onOneSecondTimer",
+    "_destroy",
+)
 
-    def __init__(self) -> None:
-        self.now: Callable[[], float] = lambda: 0.0
 
-    def __call__(self) -> float:
-        return self.now()
+def _library_log(journal: Journal) -> Entries:
+    """Return the journal's own list of entries, with the journal's methods for every change.
+
+    The library looks at its log some forty times for each entry; in a list, that runs no Python.
+    """
+    entries = journal.log.entries
+    vars(entries).update({name: getattr(journal, name) for name in _JOURNAL_METHODS})
+    return entries
 
 
 class _NoPoller:
@@ -148,11 +174,10 @@ class _NoPoller:
         """Return at once."""
 
 
-_clock = _LibraryClock()
-syncobj.createJournal = lambda journal: journal
+syncobj.createJournal = _library_log
 syncobj.Serializer = lambda *arguments: arguments[-1]
 syncobj.createPoller = lambda _kind: _NoPoller()
-syncobj.monotonicTime = _clock
+syncobj.monotonicTime = lambda: 0.0  # see ``RaftCore.enter``
 syncobj.pickle = LogCodec
 syncobj.PIPE_NOTIFIER_ENABLED = False
 
@@ -162,17 +187,11 @@ class GuardedTransport(Transport):
 
     ready = True
 
-    def __init__(self, send: Callable[[str, dict[str, Any]], None]) -> None:
+    def __init__(self, send: Callable[[MemberNode, Message], None]) -> None:
         super().__init__(None, None, [])
-        self._send = send
-
-    def send(self, node: Node, message: dict[str, Any]) -> bool:
-        self._send(node.id, message)
-        return True
-
-    def deliver(self, node: Node, message: dict[str, Any]) -> None:
-        """Hand a message to the library: it has passed the guards."""
-        self._onMessageReceived(node, message)
+        self.send = send
+        self.deliver: Callable[[Node, Message], None] = self._onMessageReceived
+        """Hands a message to the library: it has passed the guards."""
 
     def linked(self, node: Node) -> None:
         """Report ``node`` as connected: the library may send to it."""
@@ -190,7 +209,7 @@ class GuardedTransport(Transport):
 
 
 class RaftCore(SyncObj):
-    """PySyncObj with one replicated method, and its private state behind named methods."""
+    """PySyncObj for entries of bytes, with its private state behind named methods."""
 
     def __init__(
         self,
@@ -203,11 +222,15 @@ class RaftCore(SyncObj):
         transport: GuardedTransport,
         now: Callable[[], float],
         rng: random.Random,
-        on_apply: Callable[[int, bytes], None],
+        on_apply: Callable[[int, bytes], int],
         on_roster: Callable[[int, RosterChange], None],
         on_change: Callable[[], None],
     ) -> None:
-        self.enter(now)
+        self.now = self.enter(now)
+        """This node's clock when the present turn or message began (seconds)."""
+        self.leads = False
+        """Whether this node believes that it leads its term."""
+        self.log: Final = journal.log
         self.election_deadline = math.inf
         """Time of the next election (this node's clock, seconds); the library sets it."""
         self._rng = rng
@@ -215,37 +238,72 @@ class RaftCore(SyncObj):
         self._on_roster = on_roster
         self.on_change = on_change
         """Called when this leader writes a membership change."""
-        self._may_change_roster = False
+        self.is_changing_roster = False
+        """Whether a membership change waits to be written at the next tick."""
         self.may_campaign = False
         """Whether the library may start an election at this tick: ``election`` decides (H32)."""
         self._timing = timing
-        self.room = math.inf
-        """Number of commands that may still be applied in this tick; the engine counts it down."""
+        self._transport = transport
         self._snapshots = snapshots
         super().__init__(
             MemberNode(me),
             [MemberNode(member) for member in others],
-            library_settings(timing, journal, snapshots, APPEND_BYTES_MAX),
+            library_settings(timing, journal, snapshots, APPEND_BYTES_MAX, self._note_state),
             nodeClass=MemberNode,
             transport=transport,
         )
         self._SyncObj__needLoadDumpFile = False
 
-    def tick(self, room: float) -> None:
-        """Run the library's tick, without polling or waiting; apply about ``room`` commands."""
-        self.room = room
+    def _note_state(self, _before: int, state: int) -> None:
+        self.leads = state == _LEADER
+
+    def tick(self) -> None:
+        """Run the library's tick: it campaigns, commits, sends heartbeats and compacts."""
         self._onTick(0.0)
         self.may_campaign = False
-        self._may_change_roster = False  # what was not written now is not written later
+        self.is_changing_roster = False  # what was not written now is not written later
 
-    @property
-    def is_changing_roster(self) -> bool:
-        """Whether a membership change waits to be written at the next tick."""
-        return self._may_change_roster
+    def write(self, payload: bytes) -> None:
+        """Add an entry to this leader's log, and send it to the followers."""
+        self._applyCommand(PAYLOAD_HEAD + payload, None)
+        self._checkCommandsToApply()
+
+    def send_appends(self) -> None:
+        """Send each follower what it lacks, and the commit index."""
+        self._SyncObj__sendAppendEntries()
+
+    def take_ack(self, node: MemberNode, ack: Message) -> None:
+        """Hand over an acknowledgement; what is under way to ``node`` is not sent again (H51)."""
+        indices: dict[Node, int] = self._SyncObj__raftNextIndex
+        sent_to = indices[node]
+        self._transport.deliver(node, ack)
+        if not ack["reset"] and indices[node] < sent_to:
+            indices[node] = sent_to
+
+    def apply(self, room: float) -> bool:
+        """Apply committed entries, about ``room`` commands; returns whether some are left.
+
+        A membership change took effect when it entered the log, once (H13). The library would
+        make it again, and bring back a member that a later entry has removed.
+        """
+        log, index = self.log, self.raftLastApplied + 1
+        while index <= self._SyncObj__raftCommitIndex:
+            if room <= 0:
+                return True
+            command = log.entries[index - log.first_index][0]
+            if command[:2] == PAYLOAD_HEAD:
+                room -= self._on_apply(index, command[2:])
+            elif (change := roster_change(command)) is not None:
+                self._on_roster(index, change)
+            else:
+                check_command(command)
+            self._SyncObj__raftLastApplied = index
+            index += 1
+        return False
 
     def change_roster(self, kind: str, member: Member) -> None:
         """Propose one membership change; ``roster.check_change`` has allowed it (H12)."""
-        self._may_change_roster = True
+        self.is_changing_roster = True
         node = MemberNode(member)
         command = LogCodec.dumps([kind, member.id, node])
         self._applyCommand(command, None, MEMBERSHIP)
@@ -285,11 +343,6 @@ class RaftCore(SyncObj):
         """Return the ids of the other members that the library counts."""
         return {node.id for node in self.otherNodes}
 
-    @replicated
-    def commit(self, payload: bytes) -> None:
-        """Apply one entry: the only replicated method there will ever be (H20)."""
-        self._on_apply(self.raftLastApplied + 1, payload)
-
     # -- the library's private methods, overridden
 
     def _SyncObj__generateRaftTimeout(self) -> float:
@@ -299,10 +352,7 @@ class RaftCore(SyncObj):
 
     @property
     def _SyncObj__raftElectionDeadline(self) -> float:
-        """Return when the library may campaign: never, unless it is allowed to at this tick (H32).
-
-        It looks slightly later than ``election`` did: a deadline alone could pass in between.
-        """
+        """Return when the library may campaign: never, unless this tick allows it (H32)."""
         return self.election_deadline if self.may_campaign else math.inf
 
     @_SyncObj__raftElectionDeadline.setter
@@ -311,35 +361,14 @@ class RaftCore(SyncObj):
 
     @override
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Apply committed entries, at least one, while there is room; later ticks do the rest."""
-        committed, first = self.raftCommitIndex, self.raftLastApplied + 1
-        try:
-            for index in range(first, committed + 1):
-                self._SyncObj__raftCommitIndex = index
-                super()._SyncObj__applyLogEntries()
-                if self.room <= 0:
-                    break
-        finally:
-            self._SyncObj__raftCommitIndex = committed
-        return committed >= first
-
-    @override
-    def _SyncObj__doApplyCommand(self, command: bytes) -> object:
-        """Apply an entry; a membership change took effect when it entered the log, once (H13).
-
-        The library would make it again, and bring back a member that a later entry has removed.
-        """
-        change = roster_change(command)
-        if change is not None:
-            self._on_roster(self.raftLastApplied + 1, change)
-            return None
-        return super()._SyncObj__doApplyCommand(command)
+        """Apply nothing within a tick: :meth:`apply` does it, in portions (H39)."""
+        return False
 
     def _SyncObj__changeCluster(self, request: list[Any]) -> bool:
         """Accept a membership change only from our own admin path, one at a time (H12)."""
-        if not self._may_change_roster:
+        if not self.is_changing_roster:
             return False
-        self._may_change_roster = False
+        self.is_changing_roster = False
         self.on_change()
         kind, _, node = request
         if kind == "set":
@@ -349,15 +378,24 @@ class RaftCore(SyncObj):
 
     @override
     def _applyCommand(self, command: bytes, callback: Any, commandType: int | None = None) -> None:
-        if commandType == MEMBERSHIP and not self._may_change_roster:
+        if commandType == MEMBERSHIP and not self.is_changing_roster:
             raise FailStopError("a membership change came in beside the membership procedure")
         super()._applyCommand(command, callback, commandType)
 
     # -- its private state, named
 
-    def enter(self, now: Callable[[], float]) -> None:
-        """Make this node's clock the library's: call before anything else of the library."""
-        _clock.now = now
+    def enter(self, clock: Callable[[], float]) -> float:
+        """Read this node's clock, and show the library that time until the next call.
+
+        Call it before anything else of the library, whose clock belongs to its module.
+        """
+        self.now = now = clock()
+        syncobj.monotonicTime = now.__float__
+        return now
+
+    def standing(self) -> object:
+        """Return a value that changes with this node's role, its term, or the leader it knows."""
+        return self._SyncObj__raftState, self._SyncObj__raftCurrentTerm, self._SyncObj__raftLeader
 
     @property
     def is_behind(self) -> bool:
@@ -365,13 +403,8 @@ class RaftCore(SyncObj):
         return self.raftLastApplied < self.raftCommitIndex
 
     @property
-    def leads(self) -> bool:
-        """Whether this node believes that it leads its term."""
-        return self._isLeader()
-
-    @property
     def is_candidate(self) -> bool:
-        return self._SyncObj__raftState == 1
+        return self._SyncObj__raftState == _CANDIDATE
 
     @property
     def leader_id(self) -> str | None:
@@ -386,15 +419,6 @@ class RaftCore(SyncObj):
         """Return the largest index that ``peer`` acknowledged to this leader."""
         matches: dict[Node, int] = self._SyncObj__raftMatchIndex
         return next((index for node, index in matches.items() if node.id == peer), 0)
-
-    @property
-    def first_kept_index(self) -> int:
-        """Index of the first entry of its log: earlier ones are in a snapshot."""
-        return int(self._SyncObj__raftLog.first_index)
-
-    @property
-    def last_index(self) -> int:
-        return int(self._SyncObj__raftLog.last_index)
 
     def next_append_at(self) -> float:
         """Return when the next heartbeat is due (this node's clock, seconds)."""

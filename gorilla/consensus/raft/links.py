@@ -25,9 +25,9 @@ class Links:
         self._heard.pop(peer, None)
         self.drained.discard(peer)
 
-    def touch(self, peer: str) -> None:
+    def touch(self, peer: str, now: float) -> None:
         if peer in self._heard:
-            self._heard[peer] = self._clock()
+            self._heard[peer] = now
 
     def heard_s(self, peer: str) -> float | None:
         """Return how long ago (seconds) ``peer`` was heard, None when it isn't connected."""

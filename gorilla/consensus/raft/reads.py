@@ -34,61 +34,53 @@ class LeaderRounds:
     """The leader's side: rounds of reads, each confirmed by a majority."""
 
     def __init__(self) -> None:
-        self._waiting: list[Confirm] = []
-        self._rounds: list[_Round] = []
+        self.waiting: list[Confirm] = []
+        """The reads that wait for a round."""
+        self.running: list[_Round] = []
+        """The rounds that wait for acknowledgements."""
 
     def ask(self, confirm: Confirm) -> None:
         """Add a read to the next round.
 
         ``confirm`` gets the read point, or None when leadership is lost or too many reads wait.
         """
-        if len(self._waiting) >= WAITING_MAX:
+        if len(self.waiting) >= WAITING_MAX:
             confirm(None)
         else:
-            self._waiting.append(confirm)
-
-    @property
-    def waiting(self) -> bool:
-        """Whether reads wait for a round."""
-        return bool(self._waiting)
-
-    @property
-    def running(self) -> bool:
-        """Whether rounds wait for acknowledgements."""
-        return bool(self._rounds)
+            self.waiting.append(confirm)
 
     def open(self, term: int, sent: int, index: int) -> None:
         """Start a round for all waiting reads; ``sent`` is the number of the newest append."""
-        self._rounds.append(_Round(term, sent, index, self._waiting))
-        self._waiting = []
+        self.running.append(_Round(term, sent, index, self.waiting))
+        self.waiting = []
 
     def acked(self, peer: str, term: int, echo: int) -> None:
         """Record that ``peer`` answered append number ``echo``."""
-        for round_ in self._rounds:
+        for round_ in self.running:
             if round_.term == term and echo > round_.sent:
                 round_.acked.add(peer)
 
     def forget(self, peer: str) -> None:
         """Discard the answers of ``peer``: it is no longer a voter."""
-        for round_ in self._rounds:
+        for round_ in self.running:
             round_.acked.discard(peer)
 
     def close(self, members: int, now_ms: Callable[[], int]) -> None:
         """Confirm the rounds that a majority has answered."""
         left = []
-        for round_ in self._rounds:
+        for round_ in self.running:
             if not is_majority(len(round_.acked) + 1, members):
                 left.append(round_)
                 continue
             point = ReadPoint(round_.index, now_ms())
             for confirm in round_.confirms:
                 confirm(point)
-        self._rounds = left
+        self.running = left
 
     def abandon(self) -> None:
         """End all waiting reads unconfirmed: leadership is lost."""
-        confirms = [*self._waiting, *(c for round_ in self._rounds for c in round_.confirms)]
-        self._waiting, self._rounds = [], []
+        confirms = [*self.waiting, *(c for round_ in self.running for c in round_.confirms)]
+        self.waiting, self.running = [], []
         for confirm in confirms:
             confirm(None)
 

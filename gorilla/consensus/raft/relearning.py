@@ -9,7 +9,7 @@ import logging
 from typing import Final
 
 from gorilla.consensus.codec import MemberNode
-from gorilla.consensus.journal.losses import SyncedFrames, life_of
+from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import RaftCore
@@ -35,17 +35,14 @@ class Relearning:
 
         A release that sends none is taken to have a journal without a loss.
         """
-        stamp = message.get("stamp")
-        if stamp is None:
-            return 0
-        return life_of(stamp) if self._frames.heard(peer.id, stamp) else None
+        return self._frames.heard(peer.id, message["stamp"]) if "stamp" in message else 0
 
     def begin(self, peer: MemberNode, life: int) -> None:
         """Discard what ``peer`` acknowledged, and write the entry that it needs to count again."""
         term = self._leading.ledger.term
         if self._begun.get(peer.id, (0, 0, 0))[:2] == (term, life):
             return
-        self._begun[peer.id] = (term, life, self._core.last_index)
+        self._begun[peer.id] = (term, life, self._core.log.last_index)
         self._leading.ledger.forget(peer.id)
         self._core.forget_match(peer)
         self._core.write_no_op()

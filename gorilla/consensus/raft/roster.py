@@ -274,8 +274,9 @@ class Voters:
 
     def node_of(self, peer: str) -> MemberNode:
         """Return the library's node for a peer; for one that is no voter, one without addresses."""
-        node = self._nodes.get(peer)
-        return node or MemberNode(Member(id=peer, name=peer, peer="", http=""))
+        if peer in self._nodes:
+            return self._nodes[peer]
+        return MemberNode(Member(id=peer, name=peer, peer="", http=""))
 
 
 def _in(roster: Roster, me: str) -> Member | None:

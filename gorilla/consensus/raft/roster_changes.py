@@ -143,7 +143,7 @@ class RosterSide:
     def has_nearly_all(self, peer: str, behind_max: int) -> bool:
         """Return whether a linked node has acknowledged all but the last ``behind_max`` entries."""
         match = self._core.match_index(peer)
-        return peer in self._links and 0 < match >= self._core.last_index - behind_max
+        return peer in self._links and 0 < match >= self._journal.last_index - behind_max
 
     # -- on every node
 

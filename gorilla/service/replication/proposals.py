@@ -22,6 +22,7 @@ whose caller was never answered.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from functools import partial
 from hashlib import blake2b
@@ -34,6 +35,7 @@ import msgspec
 from gorilla.domain import codec, limits
 from gorilla.domain.commands import Batch, Command
 from gorilla.domain.outcomes import Forgotten, Outcome
+from gorilla.domain.validation import fault_of
 from gorilla.service.errors import (
     DrainingError,
     GorillaError,
@@ -44,7 +46,7 @@ from gorilla.service.errors import (
 )
 from gorilla.service.ports import Consensus, ConsensusView
 from gorilla.service.replication.admission import Admission
-from gorilla.service.time import EventLoop, TimerQueue
+from gorilla.service.time import EventLoop, TimerHandle
 
 REOPEN_AFTER_S: Final = limits.ORIGIN_IDLE_MS_MAX / 2_000
 """Seconds without an outcome after which the table may soon forget the origin. It is half of the
@@ -63,8 +65,12 @@ LeaderKey = tuple[int, str]
 BATCH_BYTES_MAX: Final = 192 * 1024
 """Encoded size of one batch; several of them fit one log entry."""
 
-_RETRY: Final = 0
-"""The timer for the queue as a whole; commands are numbered from 1."""
+SWEEP_REST_S: Final = 2e-6
+"""Pause between two looks at all due times, for each pending command (seconds). Nearly all commands
+are resolved long before they are due, so their times are not kept in order."""
+
+_NUMBER: Final = attrgetter("number")
+_NUMBERED: Final = attrgetter("number", "command")
 
 
 class ProposalLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -111,6 +117,7 @@ class Proposal:
         "command",
         "deadline_s",
         "done",
+        "due_s",
         "grace_ends_s",
         "is_gone",
         "number",
@@ -125,6 +132,7 @@ class Proposal:
         command: Command,
         submitted_s: float,
         deadline_s: float,
+        grace_ends_s: float,
         done: OnOutcome,
         is_gone: IsGone | None,
     ) -> None:
@@ -134,7 +142,9 @@ class Proposal:
         self.deadline_s = deadline_s
         self.done = done
         self.is_gone = is_gone
-        self.grace_ends_s = submitted_s
+        self.grace_ends_s = grace_ends_s
+        self.due_s = min(grace_ends_s, deadline_s)
+        """When it is offered again, or given up."""
         self.offers: list[int] = []
         """Offers that carried it and were not refused. While there is one, it may be applied."""
         self.sent_to: LeaderKey | None = None
@@ -143,10 +153,6 @@ class Proposal:
     def is_exposed(self) -> bool:
         """Whether a copy of it may be under way."""
         return bool(self.offers)
-
-    def is_unwanted(self) -> bool:
-        """Return whether its caller hung up before any copy of it was sent."""
-        return self.is_gone is not None and not self.offers and self.is_gone()
 
     @property
     def give_up_s(self) -> float:
@@ -181,7 +187,9 @@ class Proposals:
         self._loop = loop
         self._bounds = bounds or ProposalLimits()
         self.admission = Admission(self._bounds.pending_max)
-        self._timers = TimerQueue(loop, self._on_due)
+        self._timer: TimerHandle | None = None
+        self._timer_s = math.inf
+        self._rests_until_s = -math.inf
         self._next_number = 1
         self._confirmed = 0
         self._pending: dict[int, Proposal] = {}
@@ -230,8 +238,9 @@ class Proposals:
         pending = self.propose(command, deadline_s, partial(_set_future, future), is_gone)
         try:
             return await future
-        finally:
+        except BaseException:
             self.abandon(pending)
+            raise
 
     def propose(
         self, command: Command, deadline_s: float, done: OnOutcome, is_gone: IsGone | None = None
@@ -240,12 +249,13 @@ class Proposals:
         now_s = self._loop.time()
         self._admit(command, now_s, deadline_s)
         number, self._next_number = self._next_number, self._next_number + 1
-        pending = Proposal(number, command, now_s, deadline_s, done, is_gone)
-        pending.grace_ends_s = now_s + self._bounds.leader_grace_s
-        self._pending[number] = pending
-        self._enqueue(pending)
+        grace_ends_s = now_s + self._bounds.leader_grace_s
+        pending = Proposal(number, command, now_s, deadline_s, grace_ends_s, done, is_gone)
+        self._pending[number] = self._queue[number] = pending
+        if pending.due_s < self._timer_s:
+            self._set_timer(pending.due_s)
         self.counts.submitted += 1
-        if not self._blocked:
+        if not (self._blocked or self._flush_is_scheduled):
             self._schedule_flush()
         return pending
 
@@ -305,8 +315,7 @@ class Proposals:
                 self._exposed -= 1
                 pending.grace_ends_s = now_s + self._bounds.leader_grace_s
             if pending.number not in self._queue:
-                again_s = min(now_s + self._bounds.retry_s, pending.give_up_s)
-                self._timers.set(pending.number, again_s)
+                self._set_due(pending, min(now_s + self._bounds.retry_s, pending.give_up_s))
 
     async def drain(self, timeout_s: float) -> int:
         """Refuse new commands and wait for the pending ones, at most ``timeout_s`` seconds.
@@ -326,24 +335,28 @@ class Proposals:
         self._draining = True
         for pending in list(self._pending.values()):
             self._give_up(pending)
-        self._timers.close()
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._timer_s = None, math.inf
 
     def _admit(self, command: Command, now_s: float, deadline_s: float) -> None:
-        _require_valid(self.origin, command)
+        if (fault := fault_of(command)) is not None:
+            raise ValueError(fault)  # the leader would leave its whole batch out
         if self._draining:
             raise DrainingError("this node is stopping: ask another one")
         if deadline_s <= now_s:
             raise OverloadedError("the deadline passed before the command could be proposed")
         if len(self._pending) >= self._bounds.pending_max:
             raise OverloadedError(f"{len(self._pending)} commands are waiting for their outcome")
-        if self._next_number - self._advance_confirmed() > self._bounds.ahead_max:
+        lowest = self._next_number - self._bounds.ahead_max
+        if self._confirmed < lowest and self._advance_confirmed() < lowest:
             raise OverloadedError("an earlier command is still waiting for its outcome")
 
     # Sending
 
     def _enqueue(self, pending: Proposal) -> None:
         self._queue[pending.number] = pending
-        self._timers.set(pending.number, pending.give_up_s)
+        self._set_due(pending, pending.give_up_s)
 
     def _schedule_flush(self) -> None:
         if self._queue and not self._flush_is_scheduled:
@@ -360,16 +373,18 @@ class Proposals:
         self._blocked = self._forgotten
         while self._queue and not self._blocked:
             commands = list(islice(self._queue.values(), limits.COMMANDS_PER_BATCH_MAX))
-            for pending in (unwanted := [one for one in commands if one.is_unwanted()]):
+            # A caller who hung up before any copy was sent wants nothing done.
+            unwanted = [one for one in commands if one.is_gone and not one.offers and one.is_gone()]
+            for pending in unwanted:
                 self._give_up(pending)
             self._blocked = not unwanted and not self._offer(commands)
         if self._blocked:
-            self._timers.set(_RETRY, self._loop.time() + self._bounds.retry_s)
+            self._set_timer(self._loop.time() + self._bounds.retry_s)
 
     def _offer(self, commands: Sequence[Proposal]) -> bool:
         """Offer ``commands`` in one batch, or in halves if it is too large; return if all went."""
-        commands = sorted(commands, key=attrgetter("number"))
-        numbered = tuple((pending.number, pending.command) for pending in commands)
+        commands = sorted(commands, key=_NUMBER)
+        numbered = tuple(map(_NUMBERED, commands))
         batch = Batch(self.origin, self._advance_confirmed(), self._opening, numbered)
         payload = codec.encode_batch(batch)
         if len(payload) > BATCH_BYTES_MAX and len(commands) > 1:
@@ -385,20 +400,23 @@ class Proposals:
         return True
 
     def _expose(self, offer: int, commands: Sequence[Proposal]) -> None:
-        now_s = self._loop.time()
+        now_s, bounds = self._loop.time(), self._bounds
         self._offers[offer] = _OpenOffer(commands)
         for pending in commands:
             del self._queue[pending.number]
+            silence_s = bounds.resend_after_s
             if pending.offers:
                 self.counts.offered_again += 1
+                # Doubled with each copy that may be under way.
+                silence_s = min(silence_s * 2 ** len(pending.offers), bounds.resend_after_s_max)
             else:
                 self._exposed += 1
             pending.offers.append(offer)
             pending.sent_to = self._leader
-            # Doubled with each copy that may be under way.
-            silence_s = self._bounds.resend_after_s * 2 ** (len(pending.offers) - 1)
-            resend_s = now_s + min(silence_s, self._bounds.resend_after_s_max)
-            self._timers.set(pending.number, min(resend_s, pending.deadline_s))
+            resend_s = now_s + silence_s
+            pending.due_s = min(pending.deadline_s, resend_s)
+            if pending.due_s < self._timer_s:
+                self._set_timer(pending.due_s)
 
     def _take_back(self, offer: int) -> None:
         """Undo :meth:`_expose` for an offer that was not sent."""
@@ -424,7 +442,7 @@ class Proposals:
         if len(pending.offers) < self._bounds.copies_max:
             self._enqueue(pending)
         else:
-            self._timers.set(pending.number, pending.give_up_s)
+            self._set_due(pending, pending.give_up_s)
 
     def _advance_confirmed(self) -> int:
         while self._confirmed + 1 < self._next_number and self._confirmed + 1 not in self._pending:
@@ -445,17 +463,14 @@ class Proposals:
         self._enqueue(pending)
         self._schedule_flush()
 
-    def _open_anew_is_due(self) -> bool:
-        return self._loop.time() - self._resolved_s > REOPEN_AFTER_S
-
     def _open_anew_if_due(self) -> None:
-        if self._exposed or not (self._forgotten or self._open_anew_is_due()):
+        is_due = self._forgotten or self._loop.time() - self._resolved_s > REOPEN_AFTER_S
+        if self._exposed or not is_due:
             return
         renumbered = list(self._pending.values())
         self._pending.clear()
         self._queue.clear()
         for pending in renumbered:
-            self._timers.discard(pending.number)
             pending.number, self._next_number = self._next_number, self._next_number + 1
             self._pending[pending.number] = pending
             self._enqueue(pending)
@@ -466,18 +481,33 @@ class Proposals:
 
     # Ending
 
+    def _set_due(self, pending: Proposal, due_s: float) -> None:
+        pending.due_s = due_s
+        self._set_timer(due_s)
+
+    def _set_timer(self, due_s: float) -> None:
+        """Have the one timer fire at ``due_s`` (loop time, seconds), unless it does so earlier."""
+        if due_s >= self._timer_s:
+            return
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_s = due_s
+        self._timer = self._loop.call_at(max(due_s, self._rests_until_s), self._on_due)
+
     def _on_due(self) -> None:
         now_s = self._loop.time()
-        for number in self._timers.take_due(now_s):
-            pending = self._pending.get(number)
-            if pending is None:
-                continue
+        self._timer, self._timer_s = None, math.inf
+        self._rests_until_s = now_s + SWEEP_REST_S * len(self._pending)
+        for pending in [one for one in self._pending.values() if one.due_s <= now_s]:
+            if self._pending.get(pending.number) is not pending:
+                continue  # the caller of an earlier one has abandoned it
             if now_s >= pending.give_up_s:
                 self._give_up(pending)
             else:
                 self._offer_again(pending)
         self._queue_for_new_leader()
         self._flush()
+        self._set_timer(min([one.due_s for one in self._pending.values()], default=math.inf))
 
     def _give_up(self, pending: Proposal) -> None:
         """Fail a command: as undone if no copy can be under way, otherwise as unknown."""
@@ -494,8 +524,8 @@ class Proposals:
         """Forget a command that nobody waits for; its number may be confirmed from now on."""
         self._leave_offers(pending)
         del self._pending[pending.number]
-        self._queue.pop(pending.number, None)
-        self._timers.discard(pending.number)
+        if pending.number in self._queue:
+            del self._queue[pending.number]
         if self._drained is not None and not self._pending and not self._drained.done():
             self._drained.set_result(None)
 
@@ -507,7 +537,7 @@ class Proposals:
             offer.unresolved -= 1
             if not offer.unresolved:
                 del self._offers[number]
-        pending.offers.clear()
+        pending.offers = []
 
 
 def first_offer_of(origin: str) -> int:
@@ -516,18 +546,6 @@ def first_offer_of(origin: str) -> int:
     The leader may still answer an offer of the process that ran here before.
     """
     return int.from_bytes(blake2b(origin.encode(), digest_size=6).digest(), "big")
-
-
-def _require_valid(origin: str, command: Command) -> None:
-    """Refuse an invalid command, since it would make its whole batch invalid.
-
-    Raises:
-        ValueError: The command is not within ``limits``.
-
-    """
-    fault = codec.validate_batch(Batch(origin, 0, opens=False, commands=((1, command),)))
-    if fault is not None:
-        raise ValueError(fault)
 
 
 def _why_undone(view: ConsensusView) -> NotServedError:

@@ -133,9 +133,10 @@ class LockReplica:
         """
         stamp = Stamp(self._term, self._cluster_clock.now_ms(), self._clock.wall_ms())
         accepted = [batch for batch in batches if self._accepts(batch)]
-        due_ms = self._next_due_ms()
-        if not (accepted or self._raises_to) and (due_ms is None or due_ms > stamp.now_ms):
-            return None
+        if not (accepted or self._raises_to):
+            due_ms = self._next_due_ms()
+            if due_ms is None or due_ms > stamp.now_ms:
+                return None
         self._composed_ms = stamp.now_ms
         raises_to, self._raises_to = self._raises_to, 0
         return codec.join_entry(stamp, accepted, raises_to)
@@ -225,7 +226,8 @@ class LockReplica:
         """
         assert index > self.applied_index
         entry = codec.decode_entry(payload)
-        require_support(entry.raises_to, self.supported)
+        if entry.raises_to:
+            require_support(entry.raises_to, self.supported)
         before = self.table.cluster_version
         applied = self.table.apply(entry)
         self._note_applied(index)

@@ -4,6 +4,7 @@ import random
 
 import msgspec
 
+from gorilla.consensus.driver import TIMER_S_MIN
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.raft.engine import Engine
@@ -121,6 +122,7 @@ class Node:
             done(error)
         else:
             done(None)
+        self.engine.unsettle()
 
     def kill(self, *, power=False, seed=1):
         self.disk.crash(random.Random(seed), power=power)
@@ -128,6 +130,11 @@ class Node:
     def turn(self):
         while self.engine.turn():
             pass
+
+    @property
+    def due_in_s(self):
+        """After how long its driver would run the next turn."""
+        return max(TIMER_S_MIN, self.engine.due_s - self.engine.now())
 
     @property
     def role(self):

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from gorilla.api.events.frames import Frames
+from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.outbox import Outbox
 from gorilla.domain.events import Event
@@ -14,13 +15,13 @@ from tests.support.sim.patching import replaced
 
 def second_entry() -> AbstractContextManager[None]:
     """Write everything into the log twice."""
-    original = RaftCore.commit
+    original = RaftCore.write
 
-    def commit(self: RaftCore, payload: bytes) -> None:
+    def write(self: RaftCore, payload: bytes) -> None:
         original(self, payload)
         original(self, payload)
 
-    return replaced(RaftCore, commit=commit)
+    return replaced(RaftCore, write=write)
 
 
 def second_acknowledgement() -> AbstractContextManager[None]:
@@ -33,6 +34,18 @@ def second_acknowledgement() -> AbstractContextManager[None]:
             original(self, peer, dict(message))
 
     return replaced(Outbox, put=put)
+
+
+def upkeep_in_every_turn() -> AbstractContextManager[None]:
+    """Never be steady."""
+    original = Engine._end_upkeep
+
+    def end_upkeep(self: Engine, now: float) -> bool:
+        more = original(self, now)
+        self.unsettle()
+        return more
+
+    return replaced(Engine, _end_upkeep=end_upkeep)
 
 
 def unwatched_event() -> AbstractContextManager[None]:
@@ -50,6 +63,7 @@ def unwatched_event() -> AbstractContextManager[None]:
 LOSSES: dict[Callable[[], AbstractContextManager[None]], tuple[str, str]] = {
     second_entry: ("one client", "log entries"),
     second_acknowledgement: ("one client", "messages between nodes"),
+    upkeep_in_every_turn: ("one client", "calls of functions"),
     unwatched_event: ("64 clients at once", "calls of functions"),
 }
 """Each with the load and the figure that must tell of it."""

@@ -66,6 +66,7 @@ _CONSENSUS = (
     Mutant(consensus.snapshot_not_synced, ("power",)),
     Mutant(consensus.reads_without_majority, ("reads",), 300),
     Mutant(consensus.stale_reads, ("calm", "partition")),
+    Mutant(consensus.reset_ignored, ("crash", "links")),
 )
 _LOCKS = (
     Mutant(locks.double_apply, ("handover",)),

@@ -33,6 +33,8 @@ class Profile:
     slow_s: float = 0.6
     append_bytes: int = 2_500
     """Size of one append between peers; an entry is at most half as large."""
+    resends: bool = False
+    """Whether leaders send again what is under way, as those of release 0.2.0 do (H51)."""
     patience_s: tuple[float, float] = (0.6, 2.5)
     """How long a client waits for an answer before it gives up on it, shortest and longest."""
     calm_s: float = 0.0
@@ -215,6 +217,7 @@ _BASE = (
         is_searched=False,
         slow=0.04,
         slow_s=1.5,
+        resends=True,
         append_bytes=800,
     ),
     Profile(

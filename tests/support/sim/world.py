@@ -116,6 +116,7 @@ class World(Counter):
             replaced(leader, ENTRY_BATCH_BYTES=append // 2),
             replaced(proposals, BATCH_BYTES_MAX=append // 2 - 50),
             replaced(replica, LockTable=ObservedTable),
+            replaced(library.RaftCore, **({"take_ack": _rewind} if self.profile.resends else {})),
             upgrades.commands_of(is_upgraded=self.profile.is_upgraded),
             self.recording.hastened(),
             self.audience.gathered(),
@@ -394,3 +395,7 @@ def _ending(error: Exception | None, *, is_power_loss: bool) -> str:
     if error is not None:
         return f"stopped itself: {type(error).__name__}"
     return "power lost at a disk operation" if is_power_loss else "killed at a disk operation"
+
+
+def _rewind(core: library.RaftCore, node: Any, ack: dict[str, Any]) -> None:
+    core._transport.deliver(node, ack)

@@ -69,7 +69,8 @@ def test_a_leader_writes_no_entry_before_as_many_ask_as_the_last_time() -> None:
 
     cluster.settle()
     assert cluster.acquire(leader, 7, lock="l7")
-    assert leader.engine.next_due() - leader.engine.now() <= 1.01 * EXPECTED_S
+    leader.turn()
+    assert leader.due_in_s <= 1.01 * EXPECTED_S
     cluster.clock.now += EXPECTED_S
     leader.turn()
     assert leader.journal.last_index == before + 2

@@ -1,7 +1,5 @@
 """The guards between peers and PySyncObj, one by one. Hazard numbers: consensus/HAZARDS.md."""
 
-import random
-
 import pytest
 from hypothesis import given, strategies as st
 
@@ -10,7 +8,6 @@ from gorilla.consensus.raft.guards import (
     Append,
     Conflict,
     VoteBox,
-    coalesce,
     heartbeat_only,
     is_majority,
     is_up_to_date,
@@ -226,28 +223,3 @@ def test_learning_a_term_never_asks_for_a_vote_that_could_be_granted():  # H33
     message = learn_term(8)
     assert message["term"] == 8
     assert not is_up_to_date(ListLog([0]), message["last_log_term"], message["last_log_index"])
-
-
-def test_an_empty_append_before_a_fuller_one_is_left_out():
-    empty, full = append(4, 2, [], commit=3), append(4, 2, [2], commit=3)
-    other = append(4, 2, [], commit=3)
-    vote = {"type": "request_vote"}
-    assert coalesce([("b", empty), ("c", other), ("b", vote), ("b", full)]) == [
-        ("c", other),
-        ("b", vote),
-        ("b", full),
-    ]
-
-
-@given(st.integers(0, 2**32))
-def test_coalescing_keeps_every_entry_and_the_last_commit_index(seed):
-    rng = random.Random(seed)
-    outbox, at = [], 3
-    for _ in range(rng.randint(1, 8)):
-        terms = [1] * rng.randint(0, 2)
-        outbox.append(("b", append(at, 1, terms, commit=rng.randint(0, 9))))
-        at += len(terms)
-    kept = [message for _, message in coalesce(outbox)]
-    all_entries = [e for _, m in outbox for e in m["entries"]]
-    assert [e for m in kept for e in m["entries"]] == all_entries
-    assert kept[-1] == outbox[-1][1]

@@ -45,5 +45,5 @@ def test_every_mutant_that_it_names_exists():
 
 def test_every_hazard_has_one_row_with_a_test():
     assert len(NAMED) >= len(ROWS)
-    assert [int(number[1:]) for number, _ in ROWS] == list(range(1, 51))
+    assert [int(number[1:]) for number, _ in ROWS] == list(range(1, 52))
     assert [number for number, row in ROWS if "test_" not in row] == []

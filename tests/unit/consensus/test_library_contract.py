@@ -55,17 +55,16 @@ def test_every_private_name_that_is_used_exists_in_the_library(name):
     ["createJournal", "Serializer", "createPoller", "monotonicTime", "pickle"],
 )
 def test_every_seam_of_the_module_is_replaced_by_ours(name):
-    assert getattr(syncobj, name).__module__ != f"pysyncobj.{name}"
     assert "pysyncobj" not in getattr(getattr(syncobj, name), "__module__", "")
 
 
-def test_there_is_exactly_one_replicated_method():  # H20
+def test_there_is_no_replicated_method():  # H20
     replicated = {
         attribute.origName
         for _, attribute in inspect.getmembers(library.RaftCore)
         if getattr(attribute, "replicated", False)
     }
-    assert replicated == {"commit"}
+    assert replicated == set()
 
 
 def test_the_library_is_set_to_do_nothing_by_itself():  # H22, H29, H38, H45
@@ -77,7 +76,8 @@ def test_the_library_is_set_to_do_nothing_by_itself():  # H22, H29, H38, H45
     assert conf.commandsWaitLeader is False
     assert conf.useFork is False
     assert conf.fullDumpFile is None
-    assert core._SyncObj__raftLog is node.journal
+    assert core._SyncObj__raftLog is node.journal.log.entries
+    assert core._SyncObj__raftLog.add == node.journal.add
     assert core._SyncObj__serializer is node.engine._compactor
 
 
@@ -97,12 +97,11 @@ PAIRS = pytest.mark.parametrize(
             {
                 "_SyncObj__generateRaftTimeout",
                 "_SyncObj__applyLogEntries",
-                "_SyncObj__doApplyCommand",
                 "_SyncObj__changeCluster",
                 "_applyCommand",
             },
         ),
-        (library.GuardedTransport, Transport, {"ready", "send", "addNode", "dropNode"}),
+        (library.GuardedTransport, Transport, {"ready", "addNode", "dropNode"}),
     ],
 )
 
@@ -139,7 +138,7 @@ def own_calls(our_class):
         receiver = ast.unparse(node.func.value)
         if receiver in ("self", "super()") and not is_common(node.func.attr):
             keywords = {keyword.arg: None for keyword in node.keywords}
-            if node.func.attr not in ("_on_apply", "_on_roster", "on_change", "_send"):
+            if node.func.attr not in ("_on_apply", "_on_roster", "on_change"):
                 yield node.func.attr, node.args, keywords
 
 
@@ -162,10 +161,15 @@ def test_no_other_module_reaches_into_the_library():
 MEMBER = Member(id="ab" * 16, name="n4", peer="h:1", http="h:2")
 
 
-def test_a_call_of_the_replicated_method_travels_as_plain_bytes():
-    data = LogCodec.dumps((0, (b"payload",)))
-    assert LogCodec.loads(data) == (0, (b"payload",))
-    assert b"payload" in data
+def test_every_method_that_the_library_calls_on_its_log_is_the_journals():
+    text = resources.files("pysyncobj").joinpath("syncobj.py").read_text()
+    assert set(re.findall(r"self\.__raftLog\.(\w+)", text)) == set(library._JOURNAL_METHODS)
+
+
+def test_an_entry_is_its_payload_behind_two_bytes():
+    node = Cluster(1).elect()
+    node.engine._core.write(b"payload")
+    assert node.journal[-1][0] == b"\x00Ppayload"
 
 
 def test_a_membership_change_round_trips_with_the_member():
@@ -187,12 +191,12 @@ def test_nothing_is_ever_unpickled(data):  # H31, H50
         LogCodec.loads(data)
 
 
-@pytest.mark.parametrize("command", [b"", b"\x03v", b"\x04", b"\xff"])
+@pytest.mark.parametrize("command", [b"", b"\x00Q", b"\x03v", b"\x04", b"\xff"])
 def test_a_log_command_of_an_unknown_type_is_refused(command):  # H19
     with pytest.raises(UnreadableEntryError):
         check_command(command)
 
 
 def test_member_nodes_hash_alike_in_every_process():
-    assert hash(MemberNode(MEMBER)) == 7017278244565180770
+    assert hash(MemberNode(MEMBER)) == hash(int.from_bytes(b"\x01" + b"ab" * 16))
     assert MemberNode(MEMBER) == MemberNode(MEMBER)

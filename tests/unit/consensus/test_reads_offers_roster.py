@@ -29,7 +29,7 @@ def change(kind, who, index, term=1):
 
 
 def plain(index, term=1):
-    return (b"\x00" + LogCodec.dumps((0, (b"x",))), index, term)
+    return (b"\x00Px", index, term)
 
 
 def test_the_newest_roster_of_the_log_counts_committed_or_not():  # H13
@@ -163,5 +163,5 @@ def test_a_full_queue_and_an_oversized_batch_are_refused():
     while queue.put(Offer("b", taken, batch)):
         taken += 1
     assert taken == QUEUE_BYTES_MAX // ENTRY_BATCH_BYTES
-    assert len(queue.clear()) == taken
+    assert len(queue.take_all()) == taken
     assert queue.put(Offer("b", 0, batch))

@@ -203,9 +203,10 @@ class _ObservedEngine(Engine):
     on_apply: Callable[[int, int, bytes], None]
 
     @override
-    def _apply(self, index: int, payload: bytes) -> None:
-        super()._apply(index, payload)
+    def _apply(self, index: int, payload: bytes) -> int:
+        commands = super()._apply(index, payload)
         self.on_apply(index, self.journal.term_at(index) or 0, payload)
+        return commands
 
     @override
     def _apply_roster(self, index: int, change: RosterChange) -> None:

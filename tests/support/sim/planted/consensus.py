@@ -10,6 +10,7 @@ from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.journal.records import Checkpoint
 from gorilla.consensus.raft import follower, guards, inbox
 from gorilla.consensus.raft.guards import AckLedger, Append, Conflict, rewrite_append
+from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.outbox import Outbox
 from gorilla.consensus.raft.reads import LeaderRounds
 from gorilla.consensus.snapshots.store import SnapshotWriter
@@ -21,7 +22,7 @@ def no_sync_before_promises() -> AbstractContextManager[None]:
     """Acknowledge and vote first, write to disk some turns later."""
 
     def flush(self: Any) -> None:
-        messages, self._messages = self._messages, []
+        messages, self.messages = self.messages, []
         for peer, message in messages:
             self._wire.send(peer, message)
         self._wire.flush()
@@ -157,3 +158,13 @@ def stale_reads() -> AbstractContextManager[None]:
         return ReadPoint(self.view().applied_index, 0)
 
     return replaced(Driver, read_point=read_point)
+
+
+def reset_ignored() -> AbstractContextManager[None]:
+    """Never go back for a follower, even if it says that it lacks entries (H51)."""
+
+    def take_ack(self: Any, node: Any, ack: Any) -> None:
+        original(self, node, ack | {"reset": False})
+
+    original = RaftCore.take_ack
+    return replaced(RaftCore, take_ack=take_ack)

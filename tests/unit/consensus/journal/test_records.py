@@ -23,10 +23,10 @@ from gorilla.consensus.journal.records import (
     decode_frame,
     decode_header,
     decode_records,
+    encode_entry,
     encode_frame,
     encode_header,
     encode_record,
-    entry_head,
     find_frame,
     frame_seed,
 )
@@ -66,7 +66,9 @@ def test_records_come_back_as_they_were(written):
 
 @given(st.binary(max_size=50), u64, u64)
 def test_the_short_way_to_write_an_entry_gives_the_same_bytes(command, index, term):
-    assert entry_head(command, index, term) + command == encode_record(Append(command, index, term))
+    assert list(decode_records(encode_entry(command, index, term))) == [
+        Append(command, index, term)
+    ]
 
 
 @given(st.builds(Header, st.integers(0, 65535), u64, st.builds(Checkpoint, u64, u64, u64, votes, u64), st.text(max_size=40)))  # fmt: skip  # noqa: E501

@@ -114,6 +114,7 @@ def test_a_vote_that_comes_twice_counts_once():  # H49
     candidate, voter, *_ = cluster.followers()
     for name in cluster.nodes:
         cluster.isolate(name)
+    candidate.engine.unsettle()
     candidate.engine._election.forced = True
     candidate.engine._core.election_deadline = 0.0
     candidate.engine.turn()
@@ -315,6 +316,7 @@ def test_an_up_to_date_node_is_elected_though_the_others_ask_first():
     cluster.remove(leader.name)
     cluster.cut.clear()
     behind.engine._core.election_deadline = 0.0
+    behind.engine.unsettle()
     cluster.run(4)
     assert cluster.leader() is ahead
     assert behind.replica.table.digest() == ahead.replica.table.digest()

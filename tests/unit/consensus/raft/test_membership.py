@@ -64,6 +64,7 @@ def test_a_snapshot_holds_the_members_as_of_its_index():  # H14
     assert "d" in rosters(cluster)[leader.name]
 
     leader.engine._core.forceLogCompaction()
+    leader.engine.unsettle()
     leader.turn()
     leader.turn()
 

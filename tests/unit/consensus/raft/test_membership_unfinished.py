@@ -76,7 +76,7 @@ def test_a_node_that_does_not_count_yet_waits_without_turning_all_the_time():
     cluster.run(1)
     cluster.isolate("d")
     cluster.run(5)
-    assert new.engine.next_due() - new.engine.now() == pytest.approx(new.settings.turn_s)
+    assert new.due_in_s == pytest.approx(new.settings.turn_s)
 
 
 def test_a_member_whose_removal_was_overwritten_gets_the_log_again():

@@ -13,7 +13,7 @@ def turns_in(cluster, leader, seconds):
         turns += 1
         leader.turn()
         leader.post.sent.clear()
-        cluster.clock.now += leader.engine.next_due() - leader.engine.now()
+        cluster.clock.now += leader.due_in_s
     return turns
 
 
@@ -64,7 +64,7 @@ def test_a_read_does_not_wait_while_much_that_is_due_is_ended_in_portions():
     leader.engine.read(lambda _: seen.append(cluster.clock.now - began), leader.engine.now() + 5)
     for _ in range(200):
         if not leader.engine.turn():
-            cluster.clock.now += leader.engine.next_due() - leader.engine.now()
+            cluster.clock.now += leader.due_in_s
         if seen:
             break
 

@@ -44,7 +44,7 @@ def test_forwarding_of_the_library_is_neither_sent_nor_answered():  # H17, H28
     for message in outgoing:
         leader.engine.received(follower.name, message)
         follower.engine.received(leader.name, message)
-    follower.engine._core.commit(b"what a follower would forward")
+    follower.engine._core.write(b"what a follower would forward")
     follower.turn()
     leader.turn()
 
@@ -66,13 +66,14 @@ def test_what_waits_when_leadership_is_lost_is_refused_and_never_written():
     assert leader.outcomes == {}
 
 
-def test_what_was_taken_in_the_turn_that_ends_the_leadership_is_left_open():
+def test_what_was_written_just_before_the_leadership_ends_is_left_open():
     cluster = Cluster(settings=EngineSettings(fallback_s=0.8))
     old = cluster.elect()
     cluster.isolate(old.name)
     cluster.run(0.6)
     assert cluster.acquire(old, 1)
-    cluster.clock.now += 0.3  # the tick that would write it finds no majority
+    old.turn()
+    cluster.clock.now += 0.3  # the next tick finds no majority
     old.turn()
     assert old.role is not Role.LEADER
     assert old.refused == []

@@ -149,7 +149,7 @@ def test_no_snapshot_is_made_of_a_state_that_is_still_replayed():
         node.engine.turn()
     node.turn()
 
-    assert node.engine.view().snapshot_index == node.applied
+    assert node.engine.view().snapshot_index >= node.replica.applied_index
 
 
 def test_what_a_snapshot_was_made_of_is_freed_beside_the_loop():

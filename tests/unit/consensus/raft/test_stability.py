@@ -302,7 +302,7 @@ def test_a_node_has_its_next_turn_soon_whatever_the_heartbeat_so_that_it_knows_a
     cluster.run(30)
     assert serving(cluster)
     for node in cluster.nodes.values():
-        assert node.engine.next_due() - node.engine.now() <= TURN_S_MAX < STOOD_STILL_S
+        assert node.due_in_s <= TURN_S_MAX < STOOD_STILL_S
 
 
 @ORDERS

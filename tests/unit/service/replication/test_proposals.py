@@ -530,7 +530,7 @@ async def test_a_caller_that_hangs_up_after_sending_leaves_no_bookkeeping():
 
     assert node.proposals.pending == 0
     assert node.proposals._offers == {}
-    assert len(node.proposals._timers) == 0
+    assert node.proposals._pending == {}
     node.consensus.deliver_delayed()
     await turns()
     assert applied(node) == [1]
@@ -835,7 +835,6 @@ class Run:
         assert not proposals._offers
         assert not proposals._queue
         assert not proposals._exposed
-        assert set(proposals._timers._due_s) <= {0}
 
 
 @settings(max_examples=examples(300))

@@ -1,0 +1,143 @@
+"""What a steady node does for an entry, and that it misses nothing by leaving the rest out."""
+
+import math
+
+import pytest
+
+from gorilla.consensus.raft.engine import Engine
+from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.library import RaftCore
+from gorilla.service.ports import Role
+from tests.support.consensus.engines import Cluster, acknowledgement
+
+
+def steady():
+    """Return a cluster whose nodes have just done their upkeep, its leader, and a follower."""
+    cluster = Cluster()
+    leader = cluster.elect()
+    cluster.clock.now += 0.11
+    cluster.settle()
+    return cluster, leader, cluster.followers()[0]
+
+
+def test_an_entry_causes_no_upkeep_on_any_node():
+    cluster, _, follower = steady()
+    upkeeps = []
+    for node in cluster.nodes.values():
+        node.engine._begin_upkeep = upkeeps.append
+
+    assert cluster.acquire(follower, 1)
+    cluster.settle()
+
+    assert {node.replica.table.held for node in cluster.nodes.values()} == {1}
+    assert upkeeps == []
+
+
+def test_an_offer_leaves_a_follower_without_a_turn():
+    cluster, _, follower = steady()
+
+    assert cluster.acquire(follower, 1)
+
+    assert len(follower.sent("offer")) == 1
+    assert follower.engine.is_patient()
+
+
+def test_a_lease_that_ends_before_the_next_upkeep_gets_its_pulse_in_time():
+    cluster, leader, _ = steady()
+    assert cluster.acquire(leader, 1, ttl_ms=130)
+    cluster.settle()
+    began = cluster.clock.now
+
+    while leader.replica.table.held and cluster.clock.now < began + 1:
+        cluster.clock.now += leader.due_in_s
+        for _ in range(2):
+            for node in cluster.nodes.values():
+                node.turn()
+                cluster.deliver()
+
+    assert cluster.clock.now - began == pytest.approx(0.125, abs=0.005)
+
+
+def test_the_others_hear_of_a_commit_before_the_leader_applies_it():
+    cluster, leader, follower = steady()
+    told = []
+    leader.watch_applying(
+        lambda index, _: told.extend(
+            one["commit_index"] == index for one in leader.sent("append_entries")
+        )
+    )
+
+    assert cluster.acquire(follower, 1)
+    cluster.settle()
+
+    assert told == [True]
+
+
+def test_steady_followers_elect_another_leader_when_theirs_falls_silent():
+    cluster, leader, _ = steady()
+
+    cluster.isolate(leader.name)
+    cluster.run(3)
+
+    assert cluster.leader() is not leader
+
+
+def test_a_routine_message_of_a_later_term_ends_the_leadership_at_once():
+    cluster, leader, follower = steady()
+    later = acknowledgement(leader, 1, term=leader.engine.view().term + 1)
+
+    assert leader.engine.received(follower.name, later)
+
+    assert leader.role is Role.FOLLOWER
+    assert not leader.replica.is_leading
+    leader.turn()
+    assert leader.engine.leadership == (later["term"], None)
+    assert not cluster.acquire(leader, 1)
+
+
+def test_an_entry_that_is_under_way_is_not_sent_again():  # H51
+    cluster, leader, follower = steady()
+    first = leader.journal.last_index + 1
+    for number in (1, 2):
+        assert cluster.acquire(leader, number, lock=f"l{number}")
+        cluster.clock.now += 0.003
+        leader.turn()
+    assert leader.journal.last_index == first + 1
+    leader.post.sent.clear()
+
+    leader.engine.received(follower.name, acknowledgement(leader, first))
+    leader.turn()
+
+    assert leader.applied == first
+    assert [one["entries"] for one in leader.sent("append_entries") if one["entries"]] == []
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "test"),
+    [
+        (
+            Engine,
+            "_upkeep_s",
+            property(lambda _: math.inf, lambda *_: None),
+            test_steady_followers_elect_another_leader_when_theirs_falls_silent,
+        ),
+        (
+            RaftCore,
+            "standing",
+            lambda core: core.raftLastApplied > 1 or core.leads,
+            test_a_routine_message_of_a_later_term_ends_the_leadership_at_once,
+        ),
+        (
+            LeaderSide,
+            "_pulse_s",
+            property(lambda _: math.inf, lambda *_: None),
+            test_a_lease_that_ends_before_the_next_upkeep_gets_its_pulse_in_time,
+        ),
+    ],
+    ids=["no upkeep by the clock", "a change is not noticed", "no pulse is planned"],
+)
+def test_a_planted_bug_in_a_short_cut_is_found(monkeypatch, owner, name, bug, test):
+    monkeypatch.setattr(owner, name, bug, raising=False)
+
+    with pytest.raises(AssertionError):
+        test()
