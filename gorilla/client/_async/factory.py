@@ -185,5 +185,7 @@ class AsyncHolds(MakesAsyncLocks):
 
     async def leader(self, name: str) -> HeldLockBody | None:
         """Return the leader of an election; None: there is none."""
+        if not isinstance(name, str):
+            raise wrong_type("name", "a string", name)
         state = await self._requester.value(locks.show(ELECTIONS + name))
         return state.holders[0] if state.holders else None

@@ -38,6 +38,7 @@ from gorilla.client.errors import (
     WaitTimeout,
 )
 from gorilla.wire.bodies import LockBody
+from gorilla.wire.fields import name_of
 from gorilla.wire.lock_requests import (
     EXCLUSIVE,
     RESOURCES_MAX,
@@ -101,6 +102,11 @@ class LockSpec(Struct, frozen=True, kw_only=True):
     def __post_init__(self) -> None:
         if not 1 <= len(self.resources) <= RESOURCES_MAX:
             raise ValueError(f"resources: must be 1 to {RESOURCES_MAX} names")
+        if self.body.once_for is not UNSET:
+            try:
+                name_of(self.body.once_for)
+            except ValueError as error:
+                raise ValueError(f"once_for: {error}") from None
         if self.timeout_s is None and self.session is None:
             raise ValueError(
                 "timeout: is missing; it says how long a lock is held after each extension"

@@ -388,7 +388,7 @@ class Extension:
             if self.has_succeeded:
                 self.outcome = {"outcome": FAILED, "failed": True}
             with suppress(GorillaError):  # the refusal is what the program must learn
-                await self._send_release(until_s)
+                await self._send_release(max(until_s, self.requester.now_s() + ANSWER_S))
             raise
 
     def _raise_lost(self, error: NotFound) -> NoReturn:

@@ -98,6 +98,9 @@ KEPT: Final = frozenset({
 KEY_BOUNDS: Final = frozenset({"idempotency_keys_max", "idempotency_keys_bytes_max"})
 """Limits on keys alone: a cluster that reached them, by very many writes, still takes writes."""
 
+LASTING_BOUNDS: Final = frozenset({"checkpoints_max", "checkpoints_bytes_max"})
+"""Limits under which only an operator makes room, so a call does not wait for that."""
+
 LASTING: Final = frozenset({ProblemCode.ARCHIVE_UNAVAILABLE, ProblemCode.NOT_LEADER})
 """Refusals that a node makes for itself, and would repeat: every node is asked once."""
 
@@ -590,7 +593,8 @@ class _Attempts(Generic[T]):
         self.is_throttled = True
         self._troubles[endpoint] = words_of(refusal)
         left_s = self.until_s - self._io.now_s() - self._last_s
-        if (refusal.retry_after_s or 0.0) > left_s:
+        is_lasting = refusal.problem is not None and refusal.problem.bound in LASTING_BOUNDS
+        if is_lasting or (refusal.retry_after_s or 0.0) > left_s:
             self.give_up()
 
     def _denied(self, endpoint: str, refusal: Refusal) -> None:

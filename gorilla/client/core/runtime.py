@@ -19,6 +19,7 @@ from gorilla.client.core.keeper import Keeper
 from gorilla.client.core.owners import Owners, Registry
 from gorilla.client.core.ports import Io
 from gorilla.client.core.retry import Endpoints, Requester
+from gorilla.client.errors import wrong_type
 from gorilla.client.settings import ClientSettings, own_name
 
 
@@ -95,6 +96,8 @@ class ClientBase(Generic[T]):
     """Entered around each call, with how long that may wait (seconds); for subclasses."""
 
     def __init__(self, settings: ClientSettings, make_runtime: MakeRuntime[T]) -> None:
+        if not isinstance(settings, ClientSettings):
+            raise wrong_type("settings", "a ClientSettings", settings)
         self._settings = settings
         self._runtimes = Runtimes(settings, make_runtime, self._watch)
 

@@ -54,8 +54,6 @@ class Response:
 
     """
 
-    __slots__ = ("_buffer", "_is_chunked", "_is_kept", "_left", "_receive", "headers", "status")
-
     def __init__(self, receive: Callable[[], bytes], received: bytes = b"") -> None:
         """``receive`` returns the next bytes, or none at the end; ``received`` came before."""
         self._receive = receive
@@ -73,9 +71,10 @@ class Response:
         self.headers = headers = {}
         for line in lines:
             name, _, value = line.partition(":")
-            headers[name.lower()] = value.strip()
+            name, value = name.lower(), value.strip()
+            headers[name] = f"{headers[name]}, {value}" if name in headers else value
         self._is_kept = found[1] == "1" and "close" not in headers.get("connection", "").lower()
-        self._is_chunked = False
+        self._is_chunked = self._had_chunk = False
         self._left: int | None = 0
         """Bytes that are left of the body, or of its present chunk; None: all until the end."""
         if self.status in _WITHOUT_BODY:
@@ -123,8 +122,9 @@ class Response:
         return piece
 
     def _next_chunk_size(self) -> int:
-        # An empty line ends the chunk before.
-        found = re.fullmatch(_CHUNK_SIZE, self._line() or self._line())
+        is_too_long = self._had_chunk and self._line()  # a line break ends the chunk before
+        self._had_chunk = True
+        found = None if is_too_long else re.fullmatch(_CHUNK_SIZE, self._line())
         if found is None:
             raise OSError("the answer has an invalid chunk")
         size = int(found[1], 16)

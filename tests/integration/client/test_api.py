@@ -16,13 +16,15 @@ from gorilla.client.calls import (
     groups,
     history,
     locks,
+    results,
     sessions,
 )
+from gorilla.client.calls.options import outcome_of
 from gorilla.client.core import events
 from gorilla.client.core.batch import Batch
 from gorilla.domain.limits import Bounds
 from gorilla.domain.table import LockTable
-from gorilla.wire.lock_requests import AcquireAllBody, AcquireBody
+from gorilla.wire.lock_requests import AcquireAllBody, AcquireAnyBody, AcquireBody
 from tests.support.api.history import running_past
 from tests.support.api.server import Snapshots, changeable_api, running_api
 from tests.support.client.faces import FACES, face_of
@@ -54,11 +56,20 @@ def calls() -> dict[str, Call]:
     when = datetime(2025, 5, 4, 10, 11, 12, tzinfo=UTC)
     past = {"resource": "a", "owner": "o", "prefix": "a", "ended": "no", "kind": "wait"}
     past |= {"at": when, "since": "2025-05-04T10:11:12", "until": when}
+    ended = outcome_of({"exit_code": 1, "signal": "SIGTERM"})
     return {
         "acquireLock": locks.acquire("a/b", one),
         "acquireLocks": groups.acquire(two),
+        "acquireAnyLock": locks.acquire_any(AcquireAnyBody(resources=("a",), owner="o")),
+        "saveCheckpoint": results.save_and_release("a", "t", msgspec.Raw(b"1"), ended),
+        "showCheckpoint": results.checkpoint("a"),
+        "listCheckpoints": results.checkpoints("a", 7, "c"),
+        "deleteCheckpoint": results.delete_checkpoint("a", "who", "why", None),
+        "showRuns": results.runs("a"),
+        "listRuns": results.all_runs("a", 7, "c", failed=True),
+        "forgetRuns": results.forget_runs("a", "night", "who", "why", None),
         "extendLock": locks.extend("a", "t", 3, "o"),
-        "releaseLock": locks.release("a", "t"),
+        "releaseLock": locks.release("a", "t", outcome=ended),
         "getLock": locks.status("a", "t"),
         "listLocks": locks.page(prefix="a", owner="o", limit=7, cursor="c", stale=True),
         "getOverview": call_of(Client.overview, "a", limit=7),
@@ -70,7 +81,7 @@ def calls() -> dict[str, Call]:
         "requestRelease": locks.request_release("a", "o", "why"),
         "checkFencingToken": locks.check_fencing("a", 7, stale=True),
         "extendGroup": groups.extend("g", 3, "o"),
-        "releaseGroup": groups.release("g"),
+        "releaseGroup": groups.release("g", outcome=ended),
         "runBatch": Batch().call(),
         "openSession": sessions.open("o", 3, ["x"]),
         "keepSession": sessions.keep("s"),

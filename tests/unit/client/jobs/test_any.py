@@ -1,0 +1,98 @@
+"""Any free one of several locks, against the real API in memory and on virtual time."""
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+from gorilla.client import AlreadyHeld, LockHeld
+from gorilla.client.outer_holds import HeldOutside, OuterHold
+from tests.support.client.memory import Fate, MemoryClient, client, holders
+from tests.support.service.node import on_virtual_time
+
+GPUS = ["gpu/0", "gpu/1"]
+
+
+@on_virtual_time
+async def test_workers_share_the_devices_and_no_two_have_the_same():
+    one, busy, used = client(), set(), Counter()
+    lock = one.lock_any(GPUS, timeout=30, wait=None)
+
+    async def worker() -> None:
+        async with lock as held:
+            assert held.resource not in busy
+            busy.add(held.resource)
+            await held.save_checkpoint((held.checkpoint or 0) + 1)
+            await asyncio.sleep(40)
+            used[held.resource] = held.checkpoint
+            busy.remove(held.resource)
+
+    await asyncio.gather(*(worker() for _ in range(8)))
+
+    assert used == {"gpu/0": 4, "gpu/1": 4}
+
+
+@pytest.mark.parametrize("in_session", [False, True])
+@on_virtual_time
+async def test_who_has_one_gets_another_and_never_waits_for_its_own(in_session):
+    one = client()
+    async with one.session(30) as session:
+        maker = session if in_session else one
+        lock = maker.lock_any(GPUS, timeout=30, wait=60)
+        async with lock as first, lock as second:
+            assert [first.resource, second.resource] == GPUS
+            with pytest.raises(AlreadyHeld):
+                await lock.acquire()
+        async with lock, maker.lock("gpu/1", timeout=30):
+            pass
+
+
+@on_virtual_time
+async def test_when_none_is_free_the_error_says_who_has_one():
+    one = client()
+    async with one.locks(GPUS, timeout=30, owner="anna"):
+        with pytest.raises(LockHeld, match="'anna'"):
+            await one.lock_any(GPUS, timeout=30).acquire()
+
+
+@on_virtual_time
+async def test_a_cancelled_request_releases_what_it_was_granted_and_nothing_else():
+    one = client()
+    async with one.lock("gpu/0", timeout=30, owner="anna"):
+        fates = [Fate.SLOW]
+        one.io.fate = lambda _call: fates.pop() if fates else Fate.SERVED
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(1):
+                await one.lock_any(GPUS, timeout=30, wait=60, owner="anna").acquire()
+        assert holders(one, "gpu/1") == ["anna"]
+        await asyncio.sleep(3)
+
+        assert [holders(one, gpu) for gpu in GPUS] == [["anna"], []]
+
+
+@on_virtual_time
+async def test_a_wait_is_refused_only_if_all_are_held_around_the_program():
+    outside = client()
+    one = MemoryClient(outside.io.node)
+    holds = [await outside.lock(gpu, timeout=30).acquire() for gpu in GPUS]
+    around = [
+        OuterHold(
+            resource=x.resource,
+            owner=x.owner,
+            fencing_token=x.fencing_token,
+            granted_at=x.granted_at,
+        )
+        for x in holds
+    ]
+    lock = one.lock_any(GPUS, timeout=30, wait=60)
+
+    one._registry.outer = tuple(around)
+    with pytest.raises(HeldOutside):
+        await lock.acquire()
+
+    one._registry.outer = tuple(around[:1])
+    waiting = asyncio.create_task(lock.acquire())
+    await asyncio.sleep(5)
+    await holds[1].release()
+    assert (await waiting).resource == "gpu/1"
+    await asyncio.gather(one.close(), outside.close())

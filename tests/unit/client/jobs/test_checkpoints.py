@@ -1,0 +1,184 @@
+"""Checkpoints of holds, against the real API in memory and on virtual time."""
+
+import asyncio
+from dataclasses import replace
+from typing import Any
+
+import msgspec
+import pytest
+
+from gorilla.client import LockLost, ModeConflict, OutcomeUnknown, QuotaExceeded
+from gorilla.client.calls import Call
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
+from tests.support.client.memory import Fate, MemoryClient, client, force, holders
+from tests.support.domain.builders import raised
+from tests.support.service.node import Node, on_virtual_time
+
+
+def saves(call: Call[Any]) -> bool:
+    return "/checkpoint" in call.path
+
+
+def extends(call: Call[Any]) -> bool:
+    return call.method == "PUT" and not saves(call)
+
+
+async def next_holder_gets(one: MemoryClient, lock: str = "db") -> object:
+    one.io.fate = lambda _call: Fate.SERVED
+    async with one.lock(lock, timeout=30, wait=60) as held:
+        return held.checkpoint
+
+
+@on_virtual_time
+async def test_the_next_holder_gets_the_checkpoint_and_who_saved_it_also_after_extensions():
+    one = client()
+    async with one.lock("db", timeout=30, owner="anna") as held:
+        assert (held.checkpoint, held.checkpoint_saved_by, held.checkpoint_json) == (None,) * 3
+        await held.save_checkpoint({"page": 1})
+        held.checkpoint["page"] += 1
+        await held.save_checkpoint(held.checkpoint)
+        saved_at = held.checkpoint_saved_at
+
+    async with one.lock("db", timeout=30, owner="bert") as held:
+        await asyncio.sleep(100)
+        assert (held.checkpoint, held.checkpoint_saved_by) == ({"page": 2}, "anna")
+        assert held.checkpoint_saved_at == saved_at is not None
+        await held.save_checkpoint(msgspec.Raw(b"[1.10, 0]"))
+        assert held.checkpoint_json == "[1.10,0]"
+        await held.save_checkpoint(None)
+        assert (held.checkpoint, held.checkpoint_saved_by) == (None, None)
+
+    assert await next_holder_gets(one) is None
+
+
+@on_virtual_time
+async def test_saves_without_a_pause_do_not_keep_the_lock_from_being_extended():
+    one, extended = client(), []
+    one.io.fate = lambda call: Fate.SLOW if saves(call) else Fate.SERVED
+    async with one.lock("db", timeout=3, on_extended=extended.append) as held:
+        for page in range(60):
+            await held.save_checkpoint(page)
+
+    assert len(extended) > 10
+    assert await next_holder_gets(one) == 59
+
+
+@on_virtual_time
+async def test_a_save_finds_the_token_that_an_extension_without_an_answer_has_made():
+    one = client()
+    async with one.lock("db", timeout=30, extend=False) as held:
+        await asyncio.sleep(1)
+        one.io.fate = lambda call: Fate.UNANSWERED if extends(call) else Fate.SERVED
+        with pytest.raises(OutcomeUnknown):
+            await held.extend()
+        one.io.fate = lambda _call: Fate.SERVED
+        await held.save_checkpoint(7)
+
+    assert await next_holder_gets(one) == 7
+
+
+@on_virtual_time
+async def test_saves_that_get_no_answer_cost_no_lock_and_never_undo_a_later_one():
+    one = client()
+    async with one.lock("db", timeout=9) as held:
+        one.io.fate = lambda call: Fate.SILENT if saves(call) else Fate.SERVED
+        for _ in range(4):
+            with pytest.raises(OutcomeUnknown):
+                await held.save_checkpoint("old")
+        assert held.checkpoint is None
+
+    async with one.lock("db", timeout=9, extend=False) as held:  # so its token stays
+        with pytest.raises(OutcomeUnknown):
+            await held.save_checkpoint("old")
+        delayed = one.io.sent[-1]
+        one.io.fate = lambda _call: Fate.SERVED
+        await held.save_checkpoint("new")
+        assert (await one.io.send("http://memory-1", delayed, 1)).status == 409
+
+    assert await next_holder_gets(one) == "new"
+
+
+@on_virtual_time
+async def test_a_holder_that_has_lost_its_lock_saves_nothing_and_learns_of_the_loss():
+    one, losses = client(), []
+    held = await one.lock("db", timeout=30, on_lost=losses.append).acquire()
+    await held.save_checkpoint(1)
+    await force(one)
+
+    for attempt in (held.save_checkpoint(2), held.release(checkpoint=3)):
+        with pytest.raises(LockLost):
+            await attempt
+
+    assert (held.checkpoint, len(losses)) == (1, 1)
+    assert await next_holder_gets(one) == 1
+
+
+@on_virtual_time
+async def test_saving_and_releasing_is_one_request_even_if_its_first_answer_is_lost():
+    one, fates = client(), [Fate.SERVED, Fate.UNANSWERED, Fate.SERVED]
+    one.io.fate = lambda _call: fates.pop(0)
+    async with one.lock("db", timeout=30) as held:
+        await held.release(checkpoint=0)
+
+    assert one.io.sent[1] == one.io.sent[2]
+    assert (holders(one), await next_holder_gets(one)) == ([], 0)
+
+
+@pytest.mark.parametrize(
+    ("value", "error"),
+    [("x" * 4_096, ValueError), (float("nan"), ValueError), (object(), TypeError)],
+    ids=["large", "nan", "object"],
+)
+@on_virtual_time
+async def test_what_is_no_checkpoint_is_refused_at_once_and_the_lock_stays_held(value, error):
+    one = client()
+    async with one.lock("db", timeout=30) as held:
+        for attempt in (held.save_checkpoint(value), held.release(checkpoint=value)):
+            with pytest.raises(error, match=r"^checkpoint: "):
+                await attempt
+        await asyncio.sleep(100)
+        held.check()
+
+
+@on_virtual_time
+async def test_at_the_bound_a_checkpoint_is_refused_at_once_and_the_lock_released_but_not_done():
+    table = LockTable(raised().freeze(), bounds=replace(Bounds(), checkpoints=1))
+    one = MemoryClient(Node(table=table))
+    async with one.lock("first", timeout=30) as held:
+        await held.save_checkpoint(1)
+    lock, began_s = one.lock("db", timeout=30, once_for="night"), one.io.now_s()
+
+    held = await lock.acquire()
+    with pytest.raises(QuotaExceeded, match="checkpoints_max"):
+        await held.release(checkpoint=1, outcome="succeeded")
+
+    assert one.io.now_s() - began_s < 1
+    assert holders(one) == []
+    async with lock as held:
+        assert held.checkpoint is None
+
+
+@on_virtual_time
+async def test_each_lock_of_a_group_in_a_session_has_its_checkpoint():
+    one = client()
+    async with one.session(30) as session, session.locks(["a", "b"]) as held:
+        await held.save_checkpoint(1)
+        await asyncio.sleep(100)
+        await held.save_checkpoint(2, resource="b")
+        with pytest.raises(ValueError, match="resource: must be one of 'a', 'b'"):
+            await held.save_checkpoint(3, resource="c")
+        with pytest.raises(ValueError, match=r"call save_checkpoint\(\) first"):
+            await held.release(checkpoint=3)
+
+    async with one.locks(["b", "a", "c"], timeout=30) as held:
+        await asyncio.sleep(100)
+        await held.save_checkpoint(3, resource="c")
+        assert (held.checkpoint, held.checkpoints) == (2, {"a": 1, "b": 2, "c": 3})
+
+
+@on_virtual_time
+async def test_one_of_several_holders_saves_no_checkpoint_and_keeps_its_lock():
+    async with client().lock("db", timeout=30, mode="shared") as held:
+        with pytest.raises(ModeConflict):
+            await held.save_checkpoint(1)

@@ -1,0 +1,177 @@
+"""Jobs that run once for a label, against the real API in memory and on virtual time."""
+
+import asyncio
+import contextlib
+from datetime import UTC, datetime
+from urllib.parse import urlsplit
+
+import pytest
+
+from gorilla.client import AlreadyDone, LockLost, Unavailable
+from gorilla.client.core import lock as locks
+from tests.support.client.memory import Fate, MemoryClient, client, force, holders
+from tests.support.service.node import on_virtual_time
+
+
+async def is_done(one: MemoryClient, label: str = "night") -> bool:
+    one.io.fate = lambda _call: Fate.SERVED
+    try:
+        held = await one.lock("db", timeout=30, once_for=label).acquire()
+    except AlreadyDone:
+        return True
+    await held.release()
+    return False
+
+
+@on_virtual_time
+async def test_of_five_machines_one_runs_the_next_if_it_fails_and_the_others_learn_who_did():
+    first, runs = client(), []
+
+    async def machine(number: int) -> object:
+        lock = MemoryClient(first.io.node).lock("db", timeout=30, once_for="night", owner="same")
+        await asyncio.sleep(number)
+        async with lock:
+            runs.append(number)
+            await asyncio.sleep(100)
+            return 1 / number
+
+    ends = await asyncio.gather(*map(machine, range(5)), return_exceptions=True)
+
+    assert runs == [0, 1]
+    assert [type(end) for end in ends] == [ZeroDivisionError, float, *[AlreadyDone] * 3]
+    assert (ends[4].done.label, ends[4].done.owner) == ("night", "same")
+    assert "'same'" in str(ends[4])
+    assert not await is_done(first, "next night")
+
+
+@pytest.mark.parametrize("end", ["release", "exit", "cancel", "lifetime", "force", "close"])
+@on_virtual_time
+async def test_only_a_block_that_ends_well_with_its_lock_records_the_label(end):
+    one = client()
+    lock = one.lock("db", timeout=30, once_for="night", max_lifetime=60)
+    with contextlib.suppress(SystemExit, asyncio.CancelledError, LockLost):
+        async with lock as held:
+            if end in {"exit", "cancel"}:
+                raise SystemExit(0) if end == "exit" else asyncio.CancelledError
+            steps = {"release": held.release, "close": one.close, "force": lambda: force(one)}
+            await steps.get(end, lambda: asyncio.sleep(60.01))()
+
+    assert not await is_done(MemoryClient(one.io.node))
+
+
+@on_virtual_time
+async def test_a_success_is_recorded_after_an_outage_that_a_plain_release_would_not_outlast():
+    one = client()
+    async with one.lock("db", timeout=30, once_for="night"):
+        back_s = one.io.now_s() + 10
+        one.io.fate = lambda _call: Fate.NOT_SENT if one.io.now_s() < back_s else Fate.SERVED
+
+    assert await is_done(one)
+
+
+@on_virtual_time
+async def test_a_success_that_can_not_be_recorded_is_logged_and_the_next_label_runs(caplog):
+    one = client()
+    async with one.lock("db", timeout=300, once_for="night"):
+        one.io.fate = lambda _call: Fate.NOT_SENT
+
+    assert "'night' may run again" in caplog.text
+    assert not await is_done(one, "next night")
+
+
+@on_virtual_time
+async def test_a_decorated_job_gets_the_label_of_each_call_and_needs_no_try(monkeypatch):
+    class Clock(datetime):
+        day = 1
+
+        @classmethod
+        def now(cls, _zone):
+            return datetime(2026, 5, cls.day, 23, tzinfo=UTC)
+
+    monkeypatch.setattr(locks, "datetime", Clock)
+    one = client()
+
+    @one.lock("db", timeout=30, once_per="1d", time_zone="Asia/Tokyo").unless_done
+    async def job() -> int:
+        return Clock.day
+
+    assert [await job(), await job()] == [1, None]
+    assert await is_done(one, "2026-05-02")
+    Clock.day = 2
+    assert [await job(), await job()] == [2, None]
+
+
+@on_virtual_time
+async def test_a_job_that_meets_the_label_of_another_lock_is_not_taken_for_done():
+    one = client()
+    inner = one.lock("inner", timeout=30, once_for="night")
+    async with inner:
+        pass
+
+    @one.lock("db", timeout=30, once_for="night").unless_done
+    async def job() -> None:
+        await inner.acquire()
+
+    with pytest.raises(AlreadyDone):
+        await job()
+    assert not await is_done(one)
+
+
+@on_virtual_time
+async def test_a_group_in_a_session_runs_once_and_resumes_from_its_checkpoint():
+    one, pages = client(), []
+    async with one.session(30) as session:
+        for _ in range(4):
+            with contextlib.suppress(ZeroDivisionError, AlreadyDone):
+                async with session.locks(["db", "b"], once_for="night") as held:
+                    pages.append(held.checkpoint or 0)
+                    await held.save_checkpoint(pages[-1] + 1)
+                    _ = 1 / pages[-1]
+
+    assert pages == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("ending", "query"),
+    [
+        ({}, ""),
+        ({"failed": True}, "failed=true"),
+        ({"outcome": "succeeded"}, "outcome=succeeded"),
+        ({"exit_code": 0}, "outcome=succeeded&exitCode=0"),
+        ({"exit_code": 3}, "failed=true&outcome=failed&exitCode=3"),
+        ({"exit_code": 3, "outcome": "succeeded"}, "outcome=succeeded&exitCode=3"),
+        ({"exit_code": -9}, "failed=true&outcome=failed&signal=SIGKILL"),
+        ({"signal": "SIGTERM"}, "failed=true&outcome=failed&signal=SIGTERM"),
+    ],
+    ids=str,
+)
+@on_virtual_time
+async def test_a_release_says_how_the_work_ended(ending, query):
+    one = client()
+    held = await one.lock("db", timeout=30, once_for="night").acquire()
+
+    await held.release(**ending)
+
+    assert urlsplit(one.io.sent[-1].path).query == query
+    assert await is_done(one) == ("succeeded" in query)
+
+
+@on_virtual_time
+async def test_an_outcome_that_can_not_be_leaves_the_lock_held_and_names_the_argument():
+    one = client()
+    async with one.lock("db", timeout=30) as held:
+        for wrong in ({"outcome": "ok"}, {"exit_code": "1"}, {"exit_code": 2**32}, {"signal": "?"}):
+            with pytest.raises((TypeError, ValueError), match=f"^{next(iter(wrong))}: "):
+                await held.release(**wrong)
+        assert holders(one) == [held.owner]
+
+    assert "?" not in one.io.sent[-1].path
+
+
+@on_virtual_time
+async def test_a_job_that_asks_for_no_wait_gets_none():
+    one = client()
+    one.io.fate = lambda _call: Fate.NOT_SENT
+
+    with pytest.raises(Unavailable):
+        await one.lock("db", timeout=30, once_per="1h", wait=0).acquire()

@@ -1,0 +1,83 @@
+"""The label of a period: the same on all machines for one scheduled time, another for the next."""
+
+import time
+from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from gorilla.client.periods import label_of, period_of, zone_of
+
+ZONES = ["Europe/Berlin", "Europe/London", "America/Santiago", "Australia/Lord_Howe"]
+"""Santiago changes its clocks at midnight, and Lord Howe by half an hour."""
+
+YEAR = datetime(2026, 1, 1, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    ("period", "moment", "label"),
+    [
+        ("1d", "2026-12-26T00:00:00+01:00", "2026-12-26"),
+        ("1d", "2026-12-26T23:59:59+01:00", "2026-12-26"),
+        ("1d", "2026-12-25T23:59:59.9+01:00", "2026-12-26"),  # a scheduler that is early
+        ("1w", "2026-12-27T23:00:00+01:00", "2026-12-21"),
+        ("1w", "2026-12-28T00:00:00+01:00", "2026-12-28"),
+        ("6h", "2026-12-26T11:59:00+01:00", "2026-12-26T06:00"),
+        ("1h", "2026-12-26T00:30:00+01:00", "2026-12-25T23:00Z"),
+        (timedelta(minutes=15), "2026-12-26T10:29:00+01:00", "2026-12-26T09:15Z"),
+        (10, "2026-12-26T10:29:19+01:00", "2026-12-26T09:29:10Z"),
+    ],
+)
+def test_a_label_says_when_the_period_began(period, moment, label):
+    assert label_of(period, datetime.fromisoformat(moment), "Europe/Berlin") == label
+
+
+@pytest.mark.parametrize("name", ZONES)
+def test_a_nightly_job_has_one_label_for_each_night_whenever_the_clocks_are_changed(name):
+    zone = ZoneInfo(name)
+    for hour, minute in [(0, 0), (1, 30), (2, 30), (23, 30)]:
+        for day in range(365):
+            wall = (YEAR + timedelta(days=day)).replace(hour=hour, minute=minute, tzinfo=zone)
+            # Cron runs a time that is left out just after the change, and may repeat a double one.
+            is_double = wall.utcoffset() > wall.replace(fold=1).utcoffset()
+            for moment in {wall.replace(fold=fold).astimezone(UTC) for fold in {0, is_double}}:
+                assert label_of(86_400, moment, zone) == wall.date().isoformat()
+
+
+def test_an_hourly_job_runs_in_both_hours_that_have_the_same_time_on_the_wall():
+    hours = [datetime(2026, 10, 25, hour, tzinfo=UTC) for hour in (0, 1)]
+
+    assert len({label_of("1h", hour, "Europe/Berlin") for hour in hours}) == 2
+
+
+def test_a_job_every_six_hours_misses_no_run_when_summer_time_begins():
+    runs = [datetime(2026, 3, 29, h, tzinfo=ZoneInfo("Europe/London")) for h in (0, 6, 12, 18)]
+
+    assert len({label_of("6h", run, "Europe/London") for run in runs}) == 4
+
+
+def test_machines_in_other_zones_with_the_same_crontab_agree(monkeypatch):
+    nightly, hourly, moment = set(), set(), datetime(2026, 12, 26, 23, tzinfo=UTC)
+    try:
+        for name in ("Asia/Tokyo", "America/Los_Angeles", "Asia/Kolkata"):
+            monkeypatch.setenv("TZ", name)
+            time.tzset()
+            nightly.add(label_of("1d", datetime(2026, 12, 26, 2, tzinfo=ZoneInfo(name))))
+            hourly.add(label_of("1h", moment))
+    finally:
+        monkeypatch.undo()
+        time.tzset()
+
+    assert (nightly, hourly) == ({"2026-12-26"}, {"2026-12-26T23:00Z"})
+
+
+@pytest.mark.parametrize("period", ["7m", "25h", "0", "0.5", "29d", -60, float("nan"), 1e400])
+def test_a_period_that_does_not_fit_the_days_is_refused(period):
+    with pytest.raises(ValueError, match="must divide a day"):
+        period_of(period)
+
+
+@pytest.mark.parametrize("name", ["Berlin", "", "Europe", "../zones", "+01:00"])
+def test_an_unknown_time_zone_is_refused_with_an_example(name):
+    with pytest.raises(ValueError, match="Europe/Berlin"):
+        zone_of(name)

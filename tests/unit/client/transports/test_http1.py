@@ -1,0 +1,89 @@
+"""Requests and answers of the blocking transport, byte by byte."""
+
+import pytest
+
+from gorilla.client.transports.common import split_endpoint
+from gorilla.client.transports.http1 import Response, host_of, request_of
+
+OK = b"HTTP/1.1 200 OK\r\n"
+CHUNKED = OK + b"Transfer-Encoding: Chunked\r\n\r\n"
+
+ANSWERS = {
+    "length": (OK + b"content-LENGTH:  4 \r\n\r\nbody", b"body", True),
+    "no reason": (b"HTTP/1.1 204\r\n\r\n", b"", True),
+    "204 with a length": (b"HTTP/1.1 204 No\r\nContent-Length: 4\r\n\r\n", b"", True),
+    "chunks": (CHUNKED + b"1;a=b\r\nb\r\nA\r\n\r\n\r\nody...\r\n0\r\nX: y\r\n\r\n", None, True),
+    "interim": (b"HTTP/1.1 103 Soon\r\n\r\n" + OK + b"Content-Length: 1\r\n\r\nb", b"b", True),
+    "close": (OK + b"Connection: TE, Close\r\nContent-Length: 0\r\n\r\n", b"", False),
+    "1.0": (b"HTTP/1.0 200 OK\r\nContent-Length: 1\r\n\r\nb", b"b", False),
+    "until the end": (OK + b"\r\nbody", b"body", False),
+}
+
+
+def answer_in(data: bytes, size: int) -> tuple[bytes, bool]:
+    pieces = iter([data[at : at + size] for at in range(0, len(data), size)])
+    response = Response(lambda: next(pieces, b""))
+    return response.read(), response.leaves_connection_usable
+
+
+@pytest.mark.parametrize("name", ANSWERS)
+def test_an_answer_is_the_same_in_whatever_pieces_it_comes(name):
+    data, body, is_usable = ANSWERS[name]
+
+    for size in range(1, len(data) + 1):
+        assert answer_in(data, size) == (b"b\r\n\r\nody..." if body is None else body, is_usable)
+
+
+@pytest.mark.parametrize("name", [name for name in ANSWERS if name != "until the end"])
+def test_an_answer_that_is_cut_off_anywhere_is_none(name):
+    data = ANSWERS[name][0]
+
+    for end in range(len(data)):
+        with pytest.raises(OSError, match=r"without an answer|cut off"):
+            answer_in(data[:end], 7)
+
+
+def test_a_connection_with_bytes_after_its_answer_is_not_used_again():
+    assert answer_in(ANSWERS["length"][0] + OK, 999) == (b"body", False)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        b"SSH-2.0",
+        b"HTTP/2 200\r\n\r\n",
+        b"HTTP/1.1 2000 OK\r\n\r\n",
+        OK + b"Content-Length: -1\r\n\r\n",
+        OK + b"Content-Length: 1, 2\r\n\r\nb",
+        OK + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nbb",
+        OK + b"Transfer-Encoding: gzip\r\n\r\n",
+        OK + b"X: " + b"y" * 70_000,
+        CHUNKED + b"-1\r\nb\r\n0\r\n\r\n",
+        CHUNKED + b"1\r\nb0\r\n\r\n",
+        CHUNKED + b"1\r\nbody\r\n0\r\n\r\n",
+    ],
+    ids=range(11),
+)
+def test_what_is_malformed_is_no_answer(data):
+    with pytest.raises(OSError, match=r"^the answer (is not|has)"):
+        answer_in(data, 4_096)
+
+
+@pytest.mark.parametrize("value", ["a\r\nX: y", "a\nb", "a\r", "日本"])
+def test_a_value_never_ends_its_header(value):
+    with pytest.raises(ValueError, match=r"line break|can't encode"):
+        request_of("GET", "/", "a", {"Idempotency-Key": value}, None)
+
+
+def test_a_change_without_a_body_says_so_as_proxies_demand():
+    assert request_of("PUT", "/a", "h", {"X": "y"}, None) == (
+        b"PUT /a HTTP/1.1\r\nHost: h\r\nX: y\r\nContent-Length: 0\r\n\r\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("url", "host"),
+    [("https://a.", "a"), ("http://a:443", "a:443"), ("http://[fe80::1%eth0]:1", "[fe80::1]:1")],
+)
+def test_the_host_is_named_as_proxies_expect_it(url, host):
+    assert host_of(split_endpoint(url)) == host
