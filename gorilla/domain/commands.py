@@ -101,6 +101,8 @@ class AcquireV3(Record, frozen=True, tag=50):
     outer: tuple[tuple[str, int, int], ...] = ()
     """The holds that the caller says are around it: each with its lock, its fencing token, and the
     second of its grant on the wall clock."""
+    once_for: str = ""
+    """A label: the request is refused if that is done. Not with a choice, or with other holders."""
 
 
 AcquireCommand = Acquire | AcquireAll | AcquireV3

@@ -200,7 +200,7 @@ def _ask_fault(command: AcquireCommand) -> str | None:
         elif len(set(command.locks)) < len(command.locks):
             fault = "locks must be different ones"
         elif isinstance(command, AcquireV3):
-            fault = fault or _outer_fault(command)
+            fault = fault or _outer_fault(command) or _label_fault(command)
     # With several locks, a suffix is added to the secret.
     fault = fault or _texts(holder=command.holder, secret=command.secret, reason=command.reason)
     fault = fault or _metadata_fault(command.metadata)
@@ -219,6 +219,12 @@ def _outer_fault(command: AcquireV3) -> str | None:
     if len(command.outer) > limits.OUTER_HOLDS_MAX:
         return f"outer holds must be at most {limits.OUTER_HOLDS_MAX}"
     return _names_fault("outer holds", (lock for lock, _, _ in command.outer))
+
+
+def _label_fault(command: AcquireV3) -> str | None:
+    if command.once_for and (command.slots != 1 or (command.locks[1:] and not command.is_group)):
+        return "a label needs an exclusive lock, or a group of them"
+    return _texts(label=command.once_for)
 
 
 def _renewal_fault(command: Renew | RenewAll) -> str | None:

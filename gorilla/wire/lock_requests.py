@@ -141,7 +141,8 @@ Reuse = Annotated[
     Meta(
         description="false: a hold or a wait of the same owner counts as somebody else's, so the "
         "request is refused or queues behind it. A retry under the same Idempotency-Key still "
-        "succeeds. Default: true, unless a policy says otherwise. Needs cluster version 3.",
+        "succeeds. Default: true, unless a policy says otherwise or onceFor is given. "
+        "Needs cluster version 3.",
     ),
     ReadBy(bool_of),
 ]

@@ -10,12 +10,14 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 
 from gorilla.domain.table import LockTable
 from tests.support.selection import long, sized
 from tests.support.sim.__main__ import main
+from tests.support.sim.clients.nightly import NIGHT_S
 from tests.support.sim.mutants import MUTANTS, hunt
 from tests.support.sim.nodes.observed_table import ObservedTable
 from tests.support.sim.profiles import PROFILES
@@ -43,6 +45,8 @@ SEEDS = {
     "queueing": 8,
     "queueing5": 3,
     "queueing_churn": 4,
+    "nightly": 4,
+    "nightly5": 2,
     "watching": 3,
     "watching5": 1,
     "recording": 4,
@@ -98,6 +102,22 @@ def test_a_cluster_keeps_its_promises(profile: str, seed: int):
     assert outcome.counts["leaderships"] > 0
 
 
+@pytest.mark.long
+def test_five_machines_do_a_job_once_in_each_of_200_nights_while_holders_and_leaders_are_killed():
+    world = World(replace(PROFILES["nightly"], duration_s=200 * NIGHT_S), 1)
+
+    outcome = world.run()
+
+    assert not outcome.violations
+    assert len(world.history.jobs.labels) == 200
+    for what in (
+        "fault: crash_leader",
+        "nightly: a holder dies",
+        "nightly: resumed from a checkpoint",
+    ):
+        assert outcome.counts[what] > 50
+
+
 def test_a_seed_gives_the_same_run_whatever_the_hash_seed_is():
     digests = {
         _trace_digest(hash_seed) for hash_seed in sized(("1", "random"), ("1", "2", "random"))
@@ -151,6 +171,10 @@ PLANTED_LONG = [
     "turn-not-told",
     "extended-past-its-lifetime",
     "policy-not-asked-at-claim",
+    "lost-holder-saves",
+    "label-not-looked-up",
+    "waiters-run-again",
+    "lost-run-counts-as-done",
     "state-not-taken-over",
     "gap-not-told",
     "missing-events-not-told",

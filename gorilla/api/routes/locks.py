@@ -99,6 +99,7 @@ _NOT_GRANTED: Final = (
     Code.DEADLOCK,
     Code.WAIT_TIMEOUT,
     Code.WAIT_REPLACED,
+    Code.ALREADY_DONE,
     Code.COOLING_DOWN,
     Code.POLICY_REFUSED,
     Code.SESSION_NOT_FOUND,
@@ -128,6 +129,7 @@ class _Acquire(msgspec.Struct):
     key: Key | None
     reuse: bool | None
     outer: tuple[tuple[str, int, int], ...] = ()
+    once_for: str = ""
 
 
 class LockRoutes(Routes):
@@ -171,6 +173,8 @@ class LockRoutes(Routes):
             key=call.key(),
             reuse=body.optional("reuse", rules["reuse"], None),
         )
+        if "onceFor" in rules and body.has("onceFor"):
+            _take_label(call, asked)
         if asked.wait_ms:
             asked.outer = call.header(OUTER_HOLDS.name, outer_holds_of, ())
         if asked.reuse is False or not self._locks.allows_reuse(locks):
@@ -213,7 +217,8 @@ class LockRoutes(Routes):
         id and token, and the lock is held until the later of the old expiry and now + timeout. So
         you can safely repeat the request after a lost answer. Such an answer says repeated. If two
         jobs may have the same owner, send reuse false. With wait, the request queues, first come,
-        first served. With keepPlace, the owner's next request continues from the same place.
+        first served. With keepPlace, the owner's next request continues from the same place. If a
+        holder has saved a checkpoint, the answer has it.
 
         Returns:
             The lock is granted.
@@ -491,6 +496,7 @@ class LockRoutes(Routes):
             session=asked.session,
             reason=asked.reason,
             is_any=asked.is_any,
+            once_for=asked.once_for,
             outer=asked.outer,
             key=asked.key,
             # Only waiting callers are watched.
@@ -580,6 +586,15 @@ class LockRoutes(Routes):
             first = first or found
         assert first is not None
         return first
+
+
+def _take_label(call: Call, asked: _Acquire) -> None:
+    asked.once_for = call.field("onceFor", "")
+    if asked.slots != 1:
+        call.errors.add("onceFor", "needs an exclusive lock: leave out mode and limit")
+    if asked.reuse is None:
+        # Machines with the same crontab line often have the same owner name, too.
+        asked.reuse = False
 
 
 def _new_leases(outcome: object) -> tuple[Lease, ...]:

@@ -16,7 +16,15 @@ from gorilla.domain.commands import (
     Leave,
     is_for_group,
 )
-from gorilla.domain.events import Acquired, HoldRecord, LeftEvent, Link, QueuedEvent, WaitEndReason
+from gorilla.domain.events import (
+    Acquired,
+    AcquiredOnce,
+    HoldRecord,
+    LeftEvent,
+    Link,
+    QueuedEvent,
+    WaitEndReason,
+)
 from gorilla.domain.holders import SEPARATOR, identity_of, instance_of, owner_of, with_instance
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
@@ -43,6 +51,7 @@ from gorilla.domain.outcomes import (
     TimedOut,
     Turn,
 )
+from gorilla.domain.rules import results
 from gorilla.domain.rules.held_locks import extended, held_refusal, is_over, with_its_session
 from gorilla.domain.state.deadlocks import SearchTooLargeError, Steps, chain, in_the_way
 from gorilla.domain.state.policies import NO_POLICY, lowered, matches
@@ -80,7 +89,7 @@ def acquire_all(
 def acquire_v3(
     state: WorkingState, command: AcquireV3, origin: str, retry: Retry = NO_RETRY
 ) -> Fresh:
-    """Do as the two above, also for any one of several locks, and inside other holds."""
+    """Do as the two above, also for any one lock, inside other holds, or for a label."""
     return _ask(state, command, command.locks, origin, retry)
 
 
@@ -121,11 +130,12 @@ def _ask(
         *retry,
     )
     if isinstance(command, AcquireV3):
-        asked = replace(asked, outer=_holds_around(state, command))
+        asked = replace(asked, outer=_holds_around(state, command), once_for=command.once_for)
         if asked.is_any:
             asked = replace(asked, locks=_usable(state, asked))
     outcome = (
         policy_refusal(state, asked)
+        or (asked.once_for and results.already_done(state, asked))
         or _renew_own(state, asked)
         or _clash(state, asked)
         or _serve(state, asked, may_wait=wait_ms > 0)
@@ -202,6 +212,8 @@ def _differs(state: WorkingState, asked: Waiter, own: list[Lease]) -> Mismatch |
     for lease in own:
         if lease.slots != asked.slots:
             return Mismatch(lease.lock, _clash_of(lease.slots, asked.slots), lease.slots)
+        if asked.once_for and asked.once_for != state.results.label_of(lease.lock):
+            return Mismatch(lease.lock, Clash.LABEL, lease.slots)
     if len(own) < len(asked.locks):
         return Mismatch(own[0].lock, Clash.PARTLY_HELD, own[0].slots)
     if asked.is_group and not _is_one_group(state, own):
@@ -508,6 +520,8 @@ def policy_refusal(state: WorkingState, asked: Waiter) -> PolicyRefused | None:
 
 def no_room(state: WorkingState, asked: Waiter) -> Recovering | Full | None:
     refusal = state.refusal(len(asked.locks))
+    if refusal is None and asked.once_for:
+        refusal = results.no_room(state, asked)
     if refusal is None and asked.session:
         most = state.bounds.session_leases - len(asked.locks)
         if state.overdue is not None and state.sessions.lease_count(asked.session) > most:
@@ -632,18 +646,12 @@ def _grant_one(state: WorkingState, asked: Waiter, lock: str, secret: str, group
     )
     state.begin(lease)
     fields = state.number(lock, asked.holder)
-    state.record(
-        Acquired(
-            *fields,
-            token,
-            ttl_ms,
-            asked.slots,
-            asked.session,
-            waited_ms,
-            asked.reason,
-            asked.ticket,
-        )
-    )
+    terms = (token, ttl_ms, asked.slots, asked.session, waited_ms, asked.reason, asked.ticket)
+    if asked.once_for:
+        results.begin(state, lock, asked.once_for)
+        state.record(AcquiredOnce(*fields, *terms, asked.once_for))
+    else:
+        state.record(Acquired(*fields, *terms))
     if policy.gap_ms:
         state.cool(lock, now_ms + policy.least_gap_ms)
     return lease

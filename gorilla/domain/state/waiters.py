@@ -100,6 +100,8 @@ class Waiter(Record, frozen=True):
     """The lock that its turn reserves, if it takes any one of several."""
     outer: tuple[tuple[str, int], ...] = ()
     """Lock and fencing token of the holds around it, which can't end before it does."""
+    once_for: str = ""
+    """Its label; empty: none."""
 
     @property
     def is_any(self) -> bool:

@@ -141,6 +141,7 @@ class LockService(LockReader):
         session: str = "",
         reason: str = "",
         is_any: bool = False,
+        once_for: str = "",
         outer: tuple[tuple[str, int, int], ...] = (),
         key: Key | None = None,
         hung_up: asyncio.Future[None] | None = None,
@@ -163,6 +164,7 @@ class LockService(LockReader):
             session: Id of the session that the lease belongs to.
             reason: Shown to others who wait for the lock.
             is_any: Whether any one of the named locks is granted (``Granted``), and not the group.
+            once_for: A label; if it is done, or once it is, the answer is ``AlreadyDone``.
             outer: The holds around the caller (see ``AcquireV3.outer``); they are ignored below
                 the cluster version that knows them.
             key: The idempotency key, if there is one.
@@ -172,7 +174,7 @@ class LockService(LockReader):
         Raises:
             NotServedError: Nothing was done, and nothing will be.
             OutcomeUnknownError: It may have been granted. The same holder can safely ask again.
-            UpgradeUnfinishedError: The cluster version has no requests for any one lock.
+            UpgradeUnfinishedError: The cluster version has no choice of locks, or no labels.
 
         """
         terms = (
@@ -189,10 +191,14 @@ class LockService(LockReader):
             return SessionNotFound()
         if is_any:
             await self._require(CHOICE_LEVEL)
+        if once_for:
+            await self._require(RESULTS_LEVEL)
         command: AcquireCommand
-        if is_any or (outer and self.replica.table.cluster_version >= CHOICE_LEVEL):
+        if is_any or once_for or (outer and self.replica.table.cluster_version >= CHOICE_LEVEL):
             locks = (lock,) if isinstance(lock, str) else lock
-            command = AcquireV3(locks, *terms, not (is_any or isinstance(lock, str)), outer)
+            command = AcquireV3(
+                locks, *terms, not (is_any or isinstance(lock, str)), outer, once_for
+            )
         else:
             command = Acquire(lock, *terms) if isinstance(lock, str) else AcquireAll(lock, *terms)
         names = lock if isinstance(lock, str) else "".join(lock)

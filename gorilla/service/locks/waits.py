@@ -20,6 +20,7 @@ import msgspec
 
 from gorilla.domain.commands import (
     AcquireCommand,
+    AcquireV3,
     Claim,
     Command,
     Leave,
@@ -29,7 +30,7 @@ from gorilla.domain.commands import (
     locks_in,
 )
 from gorilla.domain.events import WaitEndReason
-from gorilla.domain.outcomes import Gone, Granted, GrantedAll, Outcome, Queued, Turn
+from gorilla.domain.outcomes import AlreadyDone, Gone, Granted, GrantedAll, Outcome, Queued, Turn
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.background import Recurring
 from gorilla.service.errors import DrainingError, GorillaError, NotServedError
@@ -315,11 +316,22 @@ class Waits:
                     self._kept.pop(turn.secret, None)
                 elif turn.secret not in self._kept:
                     self._propose_quietly(Leave(turn.ticket, turn.secret))
+            elif turn.left is WaitEndReason.REFUSED and (done := self._already_done(call)):
+                self._decide(call, done)
             elif turn.left is not None:
                 self._end(call, turn.left)
             else:
                 call.ticket = turn.ticket
                 self._claim(call)
+
+    def _already_done(self, call: WaitingCall) -> AlreadyDone | None:
+        """Return the refusal of a call whose label is done, or None."""
+        command, results = call.command, self._replica.table.results
+        for lock in call.locks:
+            run = results.done_for(lock, command.once_for) if type(command) is AcquireV3 else None
+            if run is not None:
+                return AlreadyDone(lock, run)
+        return None
 
     def _on_adopted(self) -> None:
         """Check all calls after the state was replaced: turns may have been missed."""

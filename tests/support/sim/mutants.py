@@ -25,6 +25,7 @@ from tests.support.sim.planted import (
     members,
     policies,
     queues,
+    results,
     views,
 )
 from tests.support.sim.profiles import PROFILES
@@ -124,6 +125,16 @@ _DEADLOCKS = (
     Mutant(deadlocks.every_circle_refused, _QUEUEING, by=("deadlocks",)),
     Mutant(deadlocks.only_holders_looked_at, _QUEUEING, by=("deadlocks",)),
 )
+_NIGHTLY = ("nightly", "nightly5")
+_RESULTS = (
+    Mutant(results.lost_holder_saves, _NIGHTLY, by=("checkpoints",)),
+    Mutant(results.delayed_save_undoes, _NIGHTLY, by=("checkpoints",)),
+    Mutant(results.checkpoint_lost_at_snapshot, _NIGHTLY, by=("checkpoints",)),
+    Mutant(results.labels_lost_at_snapshot, _NIGHTLY, by=("labels", "digests")),
+    Mutant(results.label_not_looked_up, _NIGHTLY, by=("labels",)),
+    Mutant(results.waiters_run_again, _NIGHTLY, by=("labels",)),
+    Mutant(results.lost_run_counts_as_done, _NIGHTLY, by=("labels",)),
+)
 _VIEWS = (
     Mutant(views.shown_without_the_last_waiter, _QUEUEING, by=("views",)),
     Mutant(views.wish_lost_at_extension, _QUEUEING, by=("views",)),
@@ -175,6 +186,7 @@ _ALL = (
     *_QUEUES,
     *_POLICIES,
     *_DEADLOCKS,
+    *_RESULTS,
     *_VIEWS,
     *_EVENTS,
     *_HISTORY,

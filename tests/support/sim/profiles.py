@@ -42,6 +42,8 @@ class Profile:
     share and count (see ``queueing``)."""
     rulers: int = 0
     """Who set policies and drop them until the faults are over."""
+    machines: int = 0
+    """Who run a nightly job once for each night, with checkpoints (see ``nightly``)."""
     inspectors: int = 0
     """Who look at locks, and ask holders to let go, until clients stop."""
     waits_s: tuple[float, float] | None = None
@@ -180,6 +182,16 @@ _BASE = (
         | {"transfer": 2, "compact": 1},
         fault_gap_s=0.5,
         restart_s=0.5,
+    ),
+    replace(
+        _SMALL,
+        name="nightly",  # a job that is done once a night, while holders and leaders are killed
+        faults={"crash_leader": 4, "crash": 1, "power": 1, "isolate_leader": 1, "compact": 1},
+        fault_gap_s=1.5,
+        duration_s=15.0,
+        clients=0,
+        resources=1,
+        machines=5,
     ),
     _RECORDING,
     replace(

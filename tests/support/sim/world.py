@@ -12,6 +12,7 @@ from gorilla.service.ports import Member
 from gorilla.service.replication import proposals, replica
 from tests.support.sim import checkers
 from tests.support.sim.clients.inspecting import Inspector
+from tests.support.sim.clients.nightly import Cron
 from tests.support.sim.clients.policies import Ruler
 from tests.support.sim.clients.queueing import Queuer
 from tests.support.sim.clients.watching import Audience
@@ -94,6 +95,7 @@ class World(Counter):
             Inspector(self, f"inspector-{number}") for number in range(profile.inspectors)
         ]
         self.audience = Audience(self)
+        self.cron = Cron(self)
 
     def make_clock(self) -> NodeClock:
         """Return the clock of one more machine."""
@@ -141,6 +143,7 @@ class World(Counter):
             self.scheduler.after(self._rng.uniform(0, 0.1), node.start)
         self.scheduler.after(LOG_LOOK_S, self._look_at_logs)
         self.nemesis.begin()
+        self.cron.begin()
         askers = (*self.clients, *self.rulers, *self.inspectors, *self.recording.historians)
         for one in (*askers, *self.audience.watchers):
             one.begin()
@@ -157,6 +160,9 @@ class World(Counter):
         self.nemesis.end()
         if self.profile.calm_s:
             self._be_calm()
+        end = self.scheduler.now + self.profile.settle_s_max
+        while self.cron.running and self.scheduler.now < end and not self._is_hopeless():
+            self.scheduler.run(self.scheduler.now + SETTLE_STEP_S, self._is_hopeless)
         for one in (*self.clients, *self.inspectors, *self.recording.historians):
             one.stop()
         self._converge()

@@ -1,5 +1,6 @@
 """Checkpoints, labels and outcomes, as callers of the API see them."""
 
+import asyncio
 import json
 from typing import Any
 
@@ -263,3 +264,89 @@ async def test_before_the_upgrade_is_finalised_an_outcome_is_dropped_and_the_res
     assert {one["code"] for one in refused} == {"upgrade_unfinished"}
     assert await api.release(held, "outcome=succeeded") is None
     assert "outcome" not in api.last_event()
+
+
+# Labels
+
+
+async def waiting(api: Api, owner: str, label: str) -> asyncio.Future[Any]:
+    asked = asyncio.ensure_future(api.acquire(owner=owner, onceFor=label, wait=30, key=owner))
+    await asyncio.sleep(0.1)
+    return asked
+
+
+@on_virtual_time
+async def test_after_a_failure_the_next_runs_and_after_a_success_all_others_are_told_who_did_it():
+    api = Api()
+    first = await api.acquire(onceFor="monday")
+    second, other, third = [
+        await waiting(api, *one) for one in (("bob", "monday"), ("x", "sunday"), ("cy", "monday"))
+    ]
+
+    await api.release(first, "exitCode=1")
+    failed = await api.ask("GET", "runs?failed=true")
+    extended = await api.ask("PUT", f"locks/db/{(await second)['token']}", timeout=90)
+    await api.release(extended, "outcome=succeeded")
+    retried = await api.acquire(owner="cy", onceFor="monday", wait=30, key="cy")
+
+    for told in (await third, retried, await api.acquire(owner="late", onceFor="monday")):
+        assert (told["code"], told["resource"]) == ("already_done", "db")
+        assert (told["done"]["owner"], told["done"]["fencingToken"]) == ("bob", extended["id"])
+    assert (await other)["owner"] == "x"
+    assert [one["last"]["exitCode"] for one in failed["locks"]] == [1]
+    assert (await api.ask("GET", "runs?failed=true"))["locks"] == []
+    shown = await api.ask("GET", "runs/db")
+    assert (shown["running"], shown["done"]) == ("sunday", [retried["done"]])
+    assert (await api.ask("GET", "locks/db"))["lastRun"] == retried["done"]
+
+
+@on_virtual_time
+async def test_machines_with_one_owner_name_do_not_share_a_hold_for_a_label():
+    api = Api()
+    await api.acquire(onceFor="monday")
+    shared = await api.acquire("other", onceFor="monday", reuse=True)
+
+    assert (await api.acquire(onceFor="monday"))["code"] == "lock_held"
+    assert (await api.acquire("other", onceFor="monday", reuse=True))["id"] == shared["id"]
+    assert (await api.acquire("other", onceFor="sunday", reuse=True))["conflict"]["why"] == "label"
+
+
+@on_virtual_time
+async def test_a_group_records_its_label_for_all_of_its_locks_and_one_is_enough_to_refuse_it():
+    api = Api()
+
+    async def group(*locks: str) -> Any:
+        return await api.ask("POST", "locks", resources=locks, owner="a", timeout=9, onceFor="v1")
+
+    await api.ask("DELETE", f"groups/{(await group('a', 'b'))['group']}?exitCode=0")
+
+    assert (await api.acquire("a", onceFor="v1"))["code"] == "already_done"
+    assert (await group("c", "b"))["resource"] == "b"
+
+
+@on_virtual_time
+async def test_an_operator_has_a_label_run_again_however_it_is_spelled():
+    api = Api()
+    for label in ("é", "v2"):
+        await api.release(await api.acquire(onceFor=label), "exitCode=0")
+    assert (await api.acquire(onceFor="e\u0301"))["code"] == "already_done"
+
+    assert await api.ask("DELETE", "runs/db?label=e%CC%81&by=eve") is None
+
+    assert (api.last_event()["onceFor"], api.last_event()["by"]) == ("é", "eve")
+    assert (await api.ask("DELETE", "runs/db?label=v3"))["code"] == "not_found"
+    assert faults(await api.ask("DELETE", "runs/db?label=")) == ["label"]
+    assert (await api.acquire(onceFor="v2"))["code"] == "already_done"
+    assert "token" in await api.acquire(onceFor="é")
+
+
+@on_virtual_time
+async def test_a_label_needs_an_exclusive_lock_and_a_finalised_upgrade():
+    api, old = Api(), Api(at_version_2())
+
+    for more in ({"mode": "shared"}, {"limit": 2}, {"onceFor": ""}, {"onceFor": 20250504}):
+        assert faults(await api.acquire(**{"onceFor": "v1", **more})) == ["onceFor"]
+    anyone = await api.ask("POST", "any-lock", resources=["a"], owner="a", timeout=9, onceFor="v1")
+    assert faults(anyone) == ["onceFor"]
+    for reuse in (True, False):
+        assert (await old.acquire(onceFor="v1", reuse=reuse))["code"] == "upgrade_unfinished"

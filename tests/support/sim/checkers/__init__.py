@@ -12,10 +12,12 @@ from tests.support.sim.checkers.events import (
 from tests.support.sim.checkers.history import past, prompt, record, record_settled, record_writes
 from tests.support.sim.checkers.locks import (
     acknowledged,
+    checkpoints,
     definite,
     fencing,
     forcing,
     keys,
+    labels,
     linearizable,
     modes,
     overlap,
@@ -61,6 +63,8 @@ ALL: dict[str, Callable[[History], Iterator[str]]] = {
     "several": several.check,
     "policies": policies.check,
     "forcing": forcing.check,
+    "checkpoints": checkpoints.check,
+    "labels": labels.check,
     "views": views.check,
     "record": record.check,
     "record writes": record_writes.check,

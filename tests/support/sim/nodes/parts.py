@@ -69,7 +69,7 @@ class Machine:
         """Whether it is empty and waits for that invitation."""
         # Policies, and a history that followers write, are of the later level.
         is_later = (
-            world.profile.rulers or world.profile.is_recorded
+            world.profile.rulers or world.profile.machines or world.profile.is_recorded
         ) and not world.profile.is_upgraded
         self.first_level = FEATURE_LEVEL if is_later else FIRST_LEVEL
         """The cluster version that its cluster began with."""

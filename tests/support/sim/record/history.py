@@ -10,6 +10,7 @@ from typing_extensions import override
 from gorilla.domain.commands import Command, Policy
 from gorilla.domain.events import Event
 from gorilla.domain.outcomes import Outcome, Turn
+from tests.support.sim.record.jobs import Jobs
 from tests.support.sim.record.recorded import Recorded
 from tests.support.sim.record.votes import Voted
 from tests.support.sim.record.watch_history import Watching
@@ -357,6 +358,7 @@ class History:
     """Questions of those who hold nothing."""
     recorded: Recorded = field(default_factory=Recorded)
     """What is kept in the database."""
+    jobs: Jobs = field(default_factory=Jobs)
     watching: Watching = field(default_factory=Watching)
     holds: list[Hold] = field(default_factory=list)
     effects: list[Effects] = field(default_factory=list)

@@ -8,11 +8,14 @@ ends once, and nothing happens to it before or after. What a client was told of 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from gorilla.domain.commands import SaveCheckpoint
 from gorilla.domain.events import (
     Acquired,
+    AcquiredOnce,
     Event,
     Expired,
     Extended,
+    Finished,
     Forced,
     ReleaseAsked,
     ReleasedEvent,
@@ -28,6 +31,7 @@ from gorilla.domain.outcomes import (
     Renewed,
     RenewedAll,
     Revoked,
+    Saved,
     SessionEnded,
 )
 from tests.support.sim.record.expected_events import Happened
@@ -35,6 +39,8 @@ from tests.support.sim.record.history import Ask, Asked, History, Result, Step
 
 Held = Acquired | Extended | ReleasedEvent | Expired | Forced | ReleaseAsked
 _ENDS = (ReleasedEvent, Expired, Forced)
+_KINDS: dict[type[Event], type[Event]] = {AcquiredOnce: Acquired, Finished: ReleasedEvent}
+"""Events that are another one with more fields."""
 
 
 @dataclass(slots=True)
@@ -70,7 +76,7 @@ def _misfits(step: Step) -> Iterator[str]:
     if step.command is not None:
         # What an entry left over of what is due may end because a command meets it.
         found = [event for event in found if not isinstance(event, Expired)]
-    told = [(type(event), event.fencing_token) for event in found]
+    told = [(_KINDS.get(type(event), type(event)), event.fencing_token) for event in found]
     if step.command is None:
         wrong = [event for event in found if not isinstance(event, Expired)]
         if wrong:
@@ -79,6 +85,9 @@ def _misfits(step: Step) -> Iterator[str]:
         kind = ReleaseAsked if isinstance(step.outcome, ReleaseRequested) else ReleasedEvent
         if [one for one, _ in told] != [kind] * _count(step.outcome):
             yield f"{step.outcome} has the events {found}"
+    elif isinstance(step.command, SaveCheckpoint) and isinstance(step.outcome, Saved):
+        if told != [(ReleasedEvent, step.outcome.fencing_token)] * step.command.releases:
+            yield f"{step.command} has the events {found}"
     elif told != _expected(step.outcome) and not _is_same_again(step.outcome, told):
         yield f"{step.outcome} has the events {found}"
 
@@ -126,7 +135,7 @@ def _follow(lives: dict[int, _Life], event: Held, at: float) -> Iterator[str]:
         yield f"of {token} there was {[kind.__name__ for kind in life.kinds]} before {event}"
     if (life.lock, life.holder) != (event.lock, event.holder):
         yield f"{token} is {life.holder}'s for {life.lock}, and not so in {event}"
-    life.kinds.append(type(event))
+    life.kinds.append(_KINDS.get(type(event), type(event)))
     life.at.append(at)
 
 

@@ -1,0 +1,70 @@
+"""Bugs to plant in checkpoints and labels."""
+
+from contextlib import AbstractContextManager
+from typing import Any
+
+from msgspec.structs import replace
+
+from gorilla.domain.commands import SaveCheckpoint
+from gorilla.domain.events import WaitEndReason
+from gorilla.domain.outcomes import Run, RunEnd
+from gorilla.domain.rules import results
+from gorilla.domain.state.results import Results
+from gorilla.domain.state.working_state import WorkingState
+from tests.support.sim.patching import replaced
+from tests.support.sim.planted.queues import frozen_without
+
+_save = results.save
+
+
+def lost_holder_saves() -> AbstractContextManager[None]:
+    """Save for whoever holds the lock now, whatever the token is."""
+
+    def save(state: WorkingState, command: SaveCheckpoint) -> Any:
+        for lease in state.records.holders(command.lock):
+            command = replace(command, secret=lease.secret, sequence=0)
+        return _save(state, command)
+
+    return replaced(results, save=save)
+
+
+def delayed_save_undoes() -> AbstractContextManager[None]:
+    """Save in the order of arrival."""
+    return replaced(results, save=lambda state, command: _save(state, replace(command, sequence=0)))
+
+
+def checkpoint_lost_at_snapshot() -> AbstractContextManager[None]:
+    """Leave checkpoints out of every snapshot."""
+    return frozen_without(checkpoints=())
+
+
+def labels_lost_at_snapshot() -> AbstractContextManager[None]:
+    """Leave the labels that are done out of every snapshot."""
+    return frozen_without(runs=())
+
+
+def label_not_looked_up() -> AbstractContextManager[None]:
+    """Grant a request whether or not its label is done."""
+    return replaced(results, already_done=lambda *_args: None)
+
+
+def waiters_run_again() -> AbstractContextManager[None]:
+    """Let those who wait for a label stay in the queue when it is done."""
+
+    def leave(self: WorkingState, waiter: Any, why: WaitEndReason) -> None:
+        if why is not WaitEndReason.REFUSED:
+            original(self, waiter, why)
+
+    original = WorkingState.leave
+    return replaced(WorkingState, leave=leave)
+
+
+def lost_run_counts_as_done() -> AbstractContextManager[None]:
+    """Record the label of a holder that died as done."""
+
+    def add_run(self: Results, lock: str, run: Run, now_ms: int) -> None:
+        is_lost = run.end is RunEnd.LOST
+        original(self, lock, replace(run, end=RunEnd.SUCCEEDED) if is_lost else run, now_ms)
+
+    original = Results.add_run
+    return replaced(Results, add_run=add_run)

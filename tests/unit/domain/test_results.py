@@ -1,0 +1,180 @@
+"""What holds leave behind in the lock table: when a label is done, and for how long."""
+
+import pytest
+from msgspec.structs import replace
+
+from gorilla.domain.commands import (
+    AcquireV3,
+    Command,
+    DeleteCheckpoint,
+    Ending,
+    EndSession,
+    Finish,
+    Force,
+    ForgetRuns,
+    OpenSession,
+    ReleaseFailed,
+    SaveCheckpoint,
+    TakeBack,
+)
+from gorilla.domain.events import LabelForgotten
+from gorilla.domain.holders import holder_of
+from gorilla.domain.limits import Bounds
+from gorilla.domain.outcomes import AlreadyDone, Done, Full, Granted, Outdated, Queued, RunEnd
+from gorilla.domain.restore import restored
+from gorilla.domain.state.working_state import Used
+from gorilla.domain.table import LockTable
+from gorilla.domain.validation import fault_of
+from gorilla.domain.versions import RESULTS_LEVEL, command_level
+from gorilla.service.snapshots.drill import changed_part
+from tests.support.domain.builders import Caller, acquire, pulse, raised, release, reloaded
+
+SUCCESS = Finish("db", "s1", Ending(succeeded=True))
+
+
+def once(label: str, lock: str = "db", holder: str = "ann", **more) -> AcquireV3:
+    return replace(AcquireV3((lock,), holder, 1_000, "s1", once_for=label), **more)
+
+
+def caller_with(**bounds: int) -> Caller:
+    return Caller(LockTable(raised().freeze(), Bounds(**bounds)))
+
+
+def do(caller: Caller, now_ms: int, label: str, lock: str = "db") -> None:
+    caller.granted(now_ms, once(label, lock))
+    caller.ask(now_ms, replace(SUCCESS, lock=lock))
+
+
+@pytest.mark.parametrize(
+    ("ending", "end"),
+    [
+        (release(), RunEnd.UNKNOWN),
+        (ReleaseFailed("db", "s1"), RunEnd.UNKNOWN),
+        (TakeBack("db", "s1"), RunEnd.UNKNOWN),
+        (EndSession("session"), RunEnd.UNKNOWN),
+        (SaveCheckpoint("db", "s1", b"1", releases=True), RunEnd.UNKNOWN),
+        (Finish("db", "s1", Ending(succeeded=False)), RunEnd.FAILED),
+        (Force("db", "why"), RunEnd.LOST),
+        (None, RunEnd.LOST),
+    ],
+)
+def test_nothing_but_a_success_makes_a_label_done(ending: Command | None, end: RunEnd):
+    caller = caller_with()
+    caller.ask(0, OpenSession("session", "ann", 60_000))
+    caller.granted(0, once("monday", session="session"))
+
+    if ending is not None:
+        caller.ask(1, ending)
+    caller.ask(2_000, SUCCESS)
+
+    results = caller.table.results
+    assert results.runs.items["db"].last.end is end
+    assert len(list(results.failed_runs())) == (end is not RunEnd.UNKNOWN)
+    assert isinstance(caller.ask(2_000, once("monday", holder="bob")), Granted)
+
+
+def test_the_success_of_a_later_hold_without_a_label_neither_counts_nor_hides_a_failure():
+    caller = caller_with()
+    caller.granted(0, once("monday"))
+    caller.granted(2_000, acquire())
+    caller.ask(2_000, SUCCESS)
+
+    caller.granted(2_000, once("monday"))
+    caller.ask(2_000, release())
+
+    assert caller.table.results.failed_run("db").end is RunEnd.LOST
+
+
+def test_a_lock_remembers_its_latest_labels():
+    caller = caller_with(labels_per_lock=2)
+    for label in "abc":
+        do(caller, 0, label)
+
+    outcomes = [type(caller.ask(0, once(label))) for label in "cba"]
+
+    assert outcomes == [AlreadyDone, AlreadyDone, Granted]
+
+
+def test_labels_that_nobody_asks_for_are_forgotten_with_an_event_and_make_room():
+    caller = caller_with(labelled_locks=3, runs_kept_ms=100)
+    do(caller, 0, "a", "unused")
+    do(caller, 0, "a", "asked")
+    caller.granted(0, once("a", "held"))
+    assert caller.ask(50, once("a", "new")) == Full("labelled_locks_max")
+    do(caller, 50, "b", "asked")
+    assert isinstance(caller.ask(99, once("a", "asked")), AlreadyDone)
+
+    [event] = pulse(caller.table, 198).events
+
+    assert (type(event), event.lock) == (LabelForgotten, "unused")
+    assert list(caller.table.results.runs.items) == ["asked", "held"]
+    caller.granted(198, once("a", "new"))
+
+
+def test_a_hold_keeps_its_label_when_all_others_are_forgotten():
+    caller = caller_with()
+    do(caller, 0, "a")
+    caller.granted(0, once("b"))
+
+    assert caller.ask(0, ForgetRuns("db", "")) == Done()
+    caller.ask(0, SUCCESS)
+
+    assert [type(caller.ask(0, once(label))) for label in "ba"] == [AlreadyDone, Granted]
+
+
+def busy() -> Caller:
+    """Return the caller of a table with a checkpoint, a done label, a failure and a hold."""
+    caller = caller_with()
+    do(caller, 0, "sunday")
+    caller.granted(0, once("monday", "failed"))
+    caller.ask(0, Force("failed", "why"))
+    caller.granted(0, once("monday", holder=holder_of("ann", "ci")))
+    caller.ask(0, SaveCheckpoint("db", "s1", b"22", sequence=2))
+    assert isinstance(caller.ask(0, once("monday", holder="bob", wait_ms=500)), Queued)
+    return caller
+
+
+@pytest.mark.parametrize("again", [reloaded, lambda table: restored(table, 0, 0)])
+def test_a_snapshot_and_a_restore_bring_back_everything(again):
+    before = busy().table
+    table = again(before)
+    caller = Caller(table, "another")
+
+    assert changed_part(before.freeze(), table.freeze()) == ""
+    assert (table.results.checkpoint_bytes, table.usage.of(Used.CHECKPOINTS, "ci")) == (2, 1)
+    assert [lock for lock, _ in table.results.failed_runs()] == ["failed"]
+    assert caller.ask(1, SaveCheckpoint("db", "s1", b"1", sequence=1)) == Outdated()
+    caller.ask(1, SUCCESS)
+    assert not table.waiters
+    assert all(isinstance(caller.ask(1, once(x)), AlreadyDone) for x in ("sunday", "monday"))
+
+
+def test_a_snapshot_is_of_its_moment_and_a_drill_notices_a_difference():
+    caller = busy()
+    frozen, digest = caller.table.freeze(), caller.table.digest()
+
+    caller.ask(1, ForgetRuns("failed", ""))
+    assert changed_part(frozen, caller.table.freeze()) == "labels"
+    caller.ask(1, DeleteCheckpoint("db"))
+    assert changed_part(frozen, caller.table.freeze()) == "checkpoints"
+
+    assert frozen.digest() == digest
+    assert reloaded(caller.table).digest() == caller.table.digest()
+
+
+@pytest.mark.parametrize(
+    ("good", "fault"),
+    [
+        (once("a"), {"once_for": "x" * 256}),
+        (once("a"), {"slots": 0}),
+        (once("a"), {"locks": ("a", "b")}),
+        (SUCCESS, {"ending": Ending(succeeded=False, exit_code=1 << 32)}),
+        (SUCCESS, {"ending": Ending(succeeded=False, signal="x" * 33)}),
+        (SaveCheckpoint("db", "s1", b"1" * 4_096), {"value": b"1" * 4_097}),
+        (DeleteCheckpoint("db"), {"lock": ""}),
+        (ForgetRuns("db", ""), {"label": "x" * 256}),
+    ],
+)
+def test_a_command_enters_the_log_only_within_its_limits_and_at_its_level(good, fault):
+    assert (fault_of(good), command_level(good)) == (None, RESULTS_LEVEL)
+    assert fault_of(replace(good, **fault)) is not None
