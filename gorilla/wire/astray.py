@@ -41,6 +41,6 @@ class _BodyBesideQuery(Body):
     def _is_astray(self, field: str) -> bool:
         if field not in self._astray:
             return False
-        self._fields.pop(field, None)
+        self.untaken.pop(field, None)
         self._errors.add(field, "belongs in the JSON body, not in the query")
         return True

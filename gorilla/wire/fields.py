@@ -219,7 +219,7 @@ class Body:
     ``null`` counts as an absent field, unless the field's rule accepts it as a value.
     """
 
-    __slots__ = ("_errors", "_fields", "content")
+    __slots__ = ("_errors", "content", "untaken")
 
     def __init__(self, body: bytes, errors: Errors) -> None:
         """Read a body.
@@ -232,7 +232,8 @@ class Body:
             ProblemError: ``invalid_json``.
 
         """
-        self._fields = _object_of(body)
+        self.untaken = _object_of(body)
+        """The fields that were not taken yet; for reading only."""
         self._errors = errors
         self.content = body
         """The whole body, as it arrived."""
@@ -240,15 +241,15 @@ class Body:
     @property
     def is_empty(self) -> bool:
         """Whether no field with a value is left."""
-        return all(raw == _NULL for raw in self._fields.values())
+        return all(raw == _NULL for raw in self.untaken.values())
 
     def has(self, field: str) -> bool:
         """Return whether a field has a value, and was not taken yet."""
-        return field in self._fields and self._fields[field] != _NULL
+        return field in self.untaken and self.untaken[field] != _NULL
 
     def required(self, field: str, rule: Callable[[bytes], T]) -> T | None:
         """Take a required field; None means that it is missing or invalid, and was noted."""
-        raw = self._fields.pop(field, None)
+        raw = self.untaken.pop(field, None)
         value = None if raw is None else self._apply(field, rule, raw)
         if value is None and raw in (None, _NULL):
             self._errors.add(field, "is required")
@@ -256,14 +257,14 @@ class Body:
 
     def optional(self, field: str, rule: Callable[[bytes], T], default: T) -> T:
         """Take an optional field; an invalid one is noted, and gives the default."""
-        if field not in self._fields:
+        if field not in self.untaken:
             return default
-        value = self._apply(field, rule, self._fields.pop(field))
+        value = self._apply(field, rule, self.untaken.pop(field))
         return default if value is None else value
 
     def finish(self) -> None:
         """Note the fields that were not taken as unknown, and raise if any field is invalid."""
-        for field in self._fields:
+        for field in self.untaken:
             self._errors.add(field, "is not a known field")
         self._errors.raise_if_any()
 

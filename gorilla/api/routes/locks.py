@@ -173,7 +173,7 @@ class LockRoutes(Routes):
             key=call.key(),
             reuse=body.optional("reuse", rules["reuse"], None),
         )
-        if "onceFor" in rules and body.has("onceFor"):
+        if "onceFor" in body.untaken and not is_any:
             _take_label(call, asked)
         if asked.wait_ms:
             asked.outer = call.header(OUTER_HOLDS.name, outer_holds_of, ())
@@ -590,6 +590,8 @@ class LockRoutes(Routes):
 
 def _take_label(call: Call, asked: _Acquire) -> None:
     asked.once_for = call.field("onceFor", "")
+    if not asked.once_for:
+        return
     if asked.slots != 1:
         call.errors.add("onceFor", "needs an exclusive lock: leave out mode and limit")
     if asked.reuse is None:

@@ -113,7 +113,8 @@ def begin_anew(arguments: argparse.Namespace) -> int:
 
     prepared = with_archive(settings, work)
     _print_paragraph(
-        f"The cluster begins without locks, sessions, policies and access tokens. {hold.reason}"
+        "The cluster begins without locks, sessions, policies, checkpoints, labels and access "
+        f"tokens. {hold.reason}"
     )
     _print_paragraph(f"New fencing tokens are greater than {prepared.fencing_floor}.")
     _confirm_and_write(arguments, settings, member.name, prepared.genesis)

@@ -57,6 +57,8 @@ def changed_part(taken: FrozenTable, found: FrozenTable) -> str:
     parts = {
         "sessions": (_lasting(taken), _lasting(found)),
         "policies": (taken.policies, found.policies),
+        "checkpoints": (list(taken.checkpoints), list(found.checkpoints)),
+        "labels": ((list(taken.runs), taken.work), (list(found.runs), found.work)),
         "access tokens": (taken.access, found.access),
     }
     return next((part for part, (before, after) in parts.items() if before != after), "")

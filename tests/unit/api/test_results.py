@@ -348,5 +348,6 @@ async def test_a_label_needs_an_exclusive_lock_and_a_finalised_upgrade():
         assert faults(await api.acquire(**{"onceFor": "v1", **more})) == ["onceFor"]
     anyone = await api.ask("POST", "any-lock", resources=["a"], owner="a", timeout=9, onceFor="v1")
     assert faults(anyone) == ["onceFor"]
+    assert "token" in await old.acquire("plain", onceFor=None, mode="shared")
     for reuse in (True, False):
         assert (await old.acquire(onceFor="v1", reuse=reuse))["code"] == "upgrade_unfinished"

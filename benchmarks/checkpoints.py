@@ -1,0 +1,114 @@
+"""Time, memory and snapshots with many checkpoints: ``python -m benchmarks.checkpoints``.
+
+Times are processor times of one lock table, without the network and the disk.
+"""
+
+import gc
+import time
+import tracemalloc
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import islice
+from typing import Final, TypeVar
+
+from gorilla.domain import codec
+from gorilla.domain.commands import (
+    ENTRY_VERSION,
+    Acquire,
+    AcquireV3,
+    Batch,
+    Command,
+    Ending,
+    Entry,
+    Finish,
+    SaveCheckpoint,
+    Stamp,
+)
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
+from gorilla.domain.versions import RESULTS_LEVEL
+
+T = TypeVar("T")
+
+SIZES: Final = ((10_000, 100), (10_000, 4_096), (100_000, 100), (100_000, 640))
+"""Checkpoints and the bytes of each; the last reaches both limits."""
+
+_STAMP: Final = Stamp(1, 1, 1_700_000_000_000)
+_PER_ENTRY: Final = 1_000
+_SAVES: Final = 10_000
+_LABELS: Final = 20_000
+
+
+def main() -> None:
+    """Measure each size, and print a table."""
+    print("checkpoints  value  memory MB  save µs  freeze ms  longest step ms  all ms  MB  load ms")
+    for count, size in SIZES:
+        feeder, grown = _grown(_checkpoints(count, size))
+        lock = f"jobs/{count // 2:08}"
+        feeder.feed(iter([Acquire(lock, "worker", 600_000, "secret")]))
+        saves = (SaveCheckpoint(lock, "secret", b"7" * size, n + 1) for n in range(_SAVES))
+        _, save_ms = _timed(partial(feeder.feed, saves))
+        frozen, freeze_ms = _timed(feeder.table.freeze)
+        steps, chunks, lengths = frozen.steps(), [], []
+        while (step := _timed(partial(next, steps, b"")))[0] != b"":
+            chunks.append(step[0] or b"")
+            lengths.append(step[1])
+        _, load_ms = _timed(partial(LockTable.load, chunks))
+        print(
+            f"{count:11,} {size:6,} {grown / 1e6:10.1f} {save_ms * 1e3 / _SAVES:8.1f}"
+            f" {freeze_ms:10.1f} {max(lengths):16.1f} {sum(lengths):7.0f}"
+            f" {sum(map(len, chunks)) / 1e6:3.0f} {load_ms:8.0f}"
+        )
+    print(f"a label that is done: {_grown(_labels())[1] / _LABELS:.0f} bytes")
+
+
+class _Feeder:
+    """A table, and the node process that sends it commands."""
+
+    def __init__(self) -> None:
+        # Every lock that was ever held costs its remembered fencing token, with or without these.
+        self.table = LockTable(bounds=Bounds(remembered_fencing_tokens=0, events=0))
+        self.table.apply(Entry(ENTRY_VERSION, _STAMP, (), RESULTS_LEVEL))
+        self._sent = 0
+
+    def feed(self, commands: Iterator[Command]) -> None:
+        while some := tuple(enumerate(islice(commands, _PER_ENTRY), self._sent + 1)):
+            batch = Batch("bench", self._sent, opens=True, commands=some)
+            # As it comes out of the log: nothing is shared with what made it.
+            batch = codec.decode_batch(codec.encode_batch(batch))
+            self.table.apply(Entry(ENTRY_VERSION, _STAMP, (batch,)))
+            self._sent += len(some)
+
+
+def _checkpoints(count: int, size: int) -> Iterator[Command]:
+    for n in range(count):
+        yield Acquire(f"jobs/{n:08}", f"worker-{n:08}", 600_000, "secret")
+        yield SaveCheckpoint(f"jobs/{n:08}", "secret", b"7" * size, releases=True)
+
+
+def _labels() -> Iterator[Command]:
+    for n in range(_LABELS):
+        lock = f"jobs/{n // 100:08}"
+        yield AcquireV3((lock,), f"worker-{n:08}", 600_000, "secret", once_for=f"day-{n:06}")
+        yield Finish(lock, "secret", Ending(succeeded=True, exit_code=0))
+
+
+def _grown(commands: Iterator[Command]) -> tuple[_Feeder, int]:
+    """Return a table after these commands, and the bytes by which they made it grow."""
+    feeder = _Feeder()
+    tracemalloc.start()
+    feeder.feed(commands)
+    gc.collect()
+    grown, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    return feeder, grown
+
+
+def _timed(work: Callable[[], T]) -> tuple[T, float]:
+    """Return the result of ``work``, and its processor time in milliseconds."""
+    started = time.process_time()
+    return work(), (time.process_time() - started) * 1_000
+
+
+if __name__ == "__main__":
+    main()
