@@ -188,7 +188,10 @@ class Call:
             route = self.route
             self.content = await self._read()
             # A call without parameters ignores the query, but not fields of the body in it.
-            read = beside_query(self.query_text) if self.query_text and not route.query else Body
+            read: Callable[[bytes, Errors], Body] = Body
+            if self.query_text and not route.query:
+                is_after_name = route.template.endswith("{resource}")
+                read = beside_query(self.query_text, is_after_name=is_after_name)
             content = self.content if route.body_required else self.content or b"{}"
             self._body = read(content, self.errors)
         return self._body

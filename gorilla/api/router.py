@@ -31,6 +31,7 @@ SLASH: Final = (
 """The hint for a path that may contain a name with a slash."""
 
 _TWICE: Final = "It contains /api/v1 twice: remove it from the address that the client was given."
+_BEGINNING: Final = "The paths of the API begin with /api/v1/."
 _NAME: Final = "{resource}"
 _BAD_PERCENT: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 
@@ -95,6 +96,8 @@ class Router:
             detail = f"{detail} {SLASH}"
         elif path.startswith("/api/v1/api/v1/"):
             detail = f"{detail} {_TWICE}"
+        elif not path.startswith("/api/"):
+            detail = f"{detail} {_BEGINNING}"
         return ProblemError(ProblemCode.NOT_FOUND, detail)
 
     def _meant(self, path: str) -> dict[str, Route]:
@@ -150,7 +153,8 @@ def _without_authority(target: str) -> str:
     """Turn the absolute form, which every server must accept, into the usual one."""
     scheme, separator, rest = target.partition("://")
     if not separator or scheme.lower() not in {"http", "https"}:
-        raise ProblemError(ProblemCode.NOT_FOUND)
+        detail = f"{PROBLEMS[ProblemCode.NOT_FOUND].detail} {_BEGINNING}"
+        raise ProblemError(ProblemCode.NOT_FOUND, detail)
     authority = re.split(r"[/?]", rest, maxsplit=1)[0]
     after = rest[len(authority) :]
     return after if after.startswith("/") else f"/{after}"

@@ -1,4 +1,4 @@
-"""Finds fields of a body that were put into the query by mistake."""
+"""Finds what is in the query by mistake: fields of a body, or the rest of a name with a ``?``."""
 
 from collections.abc import Callable
 from functools import partial
@@ -11,9 +11,13 @@ from gorilla.wire.fields import Body, Errors
 T = TypeVar("T")
 
 
-def beside_query(query: str) -> Callable[[bytes, Errors], Body]:
-    """Return a reader of bodies, for a request with a ``query`` that is otherwise ignored."""
-    return partial(_BodyBesideQuery, query)
+def beside_query(query: str, *, is_after_name: bool = False) -> Callable[[bytes, Errors], Body]:
+    """Return a reader of bodies, for a request with a ``query`` that is otherwise ignored.
+
+    ``is_after_name`` says that the path ends with the name of a lock.
+    """
+    # What proxies and tracers add has values.
+    return partial(_BodyBesideQuery, query, is_name=is_after_name and "=" not in query)
 
 
 class _BodyBesideQuery(Body):
@@ -25,9 +29,11 @@ class _BodyBesideQuery(Body):
 
     __slots__ = ("_astray",)
 
-    def __init__(self, query: str, body: bytes, errors: Errors) -> None:
-        """Read a body. ``query`` is the query as it was sent; the rest is as for any body."""
+    def __init__(self, query: str, body: bytes, errors: Errors, *, is_name: bool) -> None:
+        """Read a body. ``query`` is as it was sent; ``is_name``: it seems to end a lock's name."""
         super().__init__(body, errors)
+        if is_name:
+            errors.add("resource", "ends at the ? in the path: write a ? in a name as %3F")
         self._astray = {pair.partition("=")[0] for pair in query.split("&")}
 
     @override

@@ -43,22 +43,9 @@ select it explicitly with `--context`.
 
 ## Durations and times
 
-Write a duration (`SECONDS`) as `30`, `1.5`, `250ms`, `90s`, `5min`, `1h30m`, `3m 05s`, `2 hours`,
-`1:30:00` or `PT5M`.
-
-| a time (`TIME`) | means |
-| --- | --- |
-| `2025-05-04T03:12:00`, `2025-05-04 3:12`, `yesterday 3:12` | that moment |
-| `03:12`, `3:12 pm` | the most recent one |
-| `2h`, `2h ago` | that long ago |
-| `2025-05-04`, `today`, `yesterday` | the whole day with `--at`, otherwise its start |
-| `1746328320`, `1746328320000` | seconds or milliseconds since 1970 |
-
-Times are in UTC unless they have an offset: `03:12+01:00`. `gorilla history` prints the times that
-it used, also in your local time.
-
-Ambiguous values are refused with a suggestion: `5M` (minutes or months), `1:30`, `1,500`,
-`03/04/2025`.
+Write a duration (`SECONDS`) as `30`, `90s` or `1h30m`, and a time (`TIME`, in UTC) as
+`2025-05-04T03:12:00`, `03:12` or `2h`. [Values](configuration.md#values) has all their forms, and
+those of paths, tokens, prefixes and lists.
 
 ## Global options
 

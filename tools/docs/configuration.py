@@ -88,12 +88,74 @@ every setting that is not the default, with its value and its source. For a secr
 the length. `-o json` prints the same for programs; errors are then in `problems`, and the exit code
 is still 2.
 
-Files may have a byte-order mark, UTF-16 encoding or Windows line endings. White space around a
-value is ignored, also in a file that contains a secret; only `cluster.secret` itself is used as it
-is. `~` at the beginning of a path is the home directory of the user that runs `gorillad`.
+## Values
 
-A file may have at most 1 MiB. A setting that ends in `_file` takes the name of a file: a key or
-secret in its place is refused, and not shown in the message.
+These rules hold for settings, the tables of `[access]`, variables, the options of `gorillad` and
+`gorilla`, contexts, and the settings of the Python client. A value with one reading is taken. Any
+other is refused with the remedy, and no message repeats a secret. White space around a value is
+ignored, except in `cluster.secret`, prefixes and owners.
+
+| kind | taken | refused |
+| --- | --- | --- |
+| text file | UTF-8; UTF-16 with a byte-order mark; any line endings | other encodings, more than \
+1 MiB |
+| path | `~` for the home directory, also in `--option=~/x` | quotes around it; a key or secret \
+instead of its file's name; `~/x` if `./~/x` exists |
+| certificate, key | PEM, also indented, joined, on one line, in quotes, as a JSON string, or in \
+base64; DER. Lines that begin with `#` are skipped. | PKCS#7, PKCS#12; a key with a password, \
+unless a client can ask for it at a terminal |
+| token | also with quotes around it or `Bearer` before it | a file with more than the token |
+| host of a certificate | a name, an IP address, `*.example`; `büro.example` becomes `xn--…` | a \
+scheme, port or path; `10.0.0.099` |
+| address | `host:port`, `[fd00::1]:4000` | a scheme or path; `10.0.0.099` |
+| list of members, hosts, URLs, rights or event types | commas, semicolons or white space between \
+the items | a URL without its `http://` |
+| number, truth value | in TOML also in quotes; `#57`, `4.0` | a count like `1,000` or `1.000` |
+
+### Secret files
+
+All the text of the file is the cluster secret, so that nodes of every release agree on it. If it
+seems to have a comment, quotes or the form `name = value`, `check-config` and the log say so.
+Tidying such a file [changes the secret](../operations/tls.md#replace-certificates-and-secrets).
+
+### Prefixes and owners
+
+A prefix means all locks whose names begin with it. An owner is a name, or the beginning of one
+followed by `*`. Neither is ever trimmed or split: give several by repeating the option, or in a
+TOML or JSON list.
+
+| written | new policy or token | `[access]` | `--prefix` of a search |
+| --- | --- | --- | --- |
+| `deploy/*` | refused | refused | warning |
+| `deploy/,cron/`, `deploy/*/db`, quotes or white space around it; the owners `anna,bert` and \
+`*-ci` | refused | note | warning |
+| another comma, as in `Miller, Anna` | warning of `gorilla` | note | warning |
+
+If your locks really have such names, use a shorter prefix. Stored policies and tokens keep working,
+and can be deleted. `check-config` also notes names of certificates and claims that seem to fit
+nobody, such as `CN=build-7` and `"ops,dev"`.
+
+### Durations and times
+
+Write a duration (`SECONDS`) as `30`, `1.5`, `250ms`, `90s`, `5min`, `1h30m`, `3m 05s`, `2 hours`,
+`1:30:00` or `PT5M`. A setting in `_s`, `_ms` or `_days` takes these too, in quotes; a number alone
+has the unit in its name.
+
+| a time (`TIME`) | means |
+| --- | --- |
+| `2025-05-04T03:12:00`, `2025-05-04 3:12`, `yesterday 3:12` | that moment |
+| `03:12`, `3:12 pm` | the most recent one |
+| `2h`, `2h ago` | that long ago |
+| `2025-05-04`, `today`, `yesterday` | the whole day with `--at`, otherwise its start |
+| `1746328320`, `1746328320000` | seconds or milliseconds since 1970 |
+| `Sun, 04 May 2025 03:12:00 GMT`, `Sun 2025-05-04 03:12:00 UTC`, `20250504T031200Z` | that moment |
+| `May 4 03:12:00`, as in syslog | the most recent one |
+
+Times are in UTC unless they have an offset: `03:12+01:00`. `gorilla history` prints the times that
+it used, also in your local time.
+
+Ambiguous values are refused with a suggestion: `5M` (minutes or months), `1:30`, `1,500`,
+`03/04/2025`.
 
 ## .env files
 

@@ -10,6 +10,7 @@ from gorilla.api.parameters import PREFIX, limit_parameter, name_parameter, page
 from gorilla.api.presentation import held_lock_body
 from gorilla.api.shared_answers import SharedAnswers
 from gorilla.service.locks.overviews import LISTED_DEFAULT, LISTED_MAX
+from gorilla.text import trimmed
 from gorilla.wire.overviews import OverviewBody, PrefixCountBody, SearchBody
 from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.times import timestamp
@@ -67,7 +68,7 @@ class OverviewRoutes(Routes):
             What was found.
         """
         found = await self._overviews.search(
-            q, limit=limit, seen=call.caller.seen, is_gone=call.request.is_gone
+            trimmed(q) or q, limit=limit, seen=call.caller.seen, is_gone=call.request.is_gone
         )
         locks = tuple(map(held_lock_body, found.leases))
         return SearchBody(locks=locks, is_complete=found.is_complete)

@@ -15,6 +15,7 @@ from gorilla.domain.outcomes import Done, NotFound
 from gorilla.service.access.rights import within
 from gorilla.service.locks.names import prefix_fault_of, prefix_known_as, stored_name
 from gorilla.service.replication.submission import Key
+from gorilla.values.prefixes import owner_fault
 from gorilla.wire.fields import WAIT_MS_MAX
 from gorilla.wire.policies import PolicyBody, PolicyListBody, SetPolicyBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
@@ -86,6 +87,9 @@ class PolicyRoutes(Routes):
         reuse, delay_ms = call.field("reuse", None) is not False, call.field("lockDelay", 0)
         if delay_ms or not reuse:
             policy = PolicyV3(*astuple(policy), reuse=reuse, lock_delay_ms=delay_ms)
+        for owner in policy.owners:
+            if fault := owner_fault(owner):
+                call.errors.add("owners", f"has {owner!r}: {fault}")
         counts: bool | None = call.field("failedRunsCount", None)
         if counts is not None and not policy.gap_ms:
             call.errors.add(

@@ -118,6 +118,25 @@ async def test_the_refusal_of_a_field_in_the_query_says_where_it_goes() -> None:
     assert not free.json["held"]
 
 
+async def test_a_name_with_a_question_mark_does_not_lock_its_beginning() -> None:
+    async with running_api() as api:
+        answered = await api.ask("POST", "/api/v1/locks/report?2026-12", json=A_LOCK)
+
+    [error] = expect_problem(answered, ProblemCode.INVALID_REQUEST)["errors"]
+    assert "%3F" in error["message"]
+
+
+async def test_a_pasted_search_and_a_short_path_in_a_batch_are_not_met_with_silence() -> None:
+    operations = [{"method": "POST", "path": "locks/a", "body": A_LOCK}]
+    async with running_api() as api:
+        await api.ask("POST", "/api/v1/locks/deploy", json=A_LOCK)
+        found = await api.ask("GET", "/api/v1/search?q=%C2%A0deploy%E2%80%8B%20")
+        batch = await api.ask("POST", "/api/v1/batch", json={"operations": operations})
+
+    assert [one["resource"] for one in found.json["locks"]] == ["deploy"]
+    assert "begin with /api/v1/" in batch.json["results"][0]["body"]["detail"]
+
+
 async def test_what_proxies_and_tracers_add_to_a_query_does_no_harm() -> None:
     async with running_api() as api:
         path = "/api/v1/locks/a?utm_source=mail&_=1700000000&traceparent=00-4bf9&%zz&&=&x"

@@ -103,6 +103,13 @@ async def test_a_token_with_wrong_claims_is_refused_with_the_reason(changes, why
         assert why in await refused(trusting(issuer), issuer.token(**changes))
 
 
+async def test_an_issuer_that_is_nearly_a_trusted_one_is_told_as_that():
+    async with running_issuer() as issuer:
+        why = await refused(trusting(issuer), issuer.token(iss=f"{issuer.url}/"))
+
+    assert "differs only in capitals or a / at its end" in why
+
+
 async def test_a_long_subject_has_an_identity_that_fits_and_is_nobody_elses():
     async with running_issuer() as issuer:
         issuers = trusting(issuer)
@@ -392,7 +399,7 @@ async def test_keys_in_a_file_are_read_again(tmp_path):
     async with running_issuer() as issuer:
         clock, path = MovedClock(), tmp_path / "keys.json"
         issuers = trusting(issuer, clock=clock, keys=str(path))
-        with pytest.raises(NotServedError, match=r"keys.json: No such file"):
+        with pytest.raises(NotServedError, match=r"keys.json can't be read: No such file"):
             await issuers.verify(issuer.token())
 
         for name in ("one", "two"):
