@@ -52,6 +52,7 @@ def list_(cli: Cli, resource: str | None) -> None:
         "gorilla policy set deploy/ --max-timeout 15m --max-wait 60 --owner 'ci-*' --owner anna",
         "gorilla policy set '' --max-timeout 1h       # all locks",
         "gorilla policy set monthly/ --min-gap 25d --failed-runs-do-not-count",
+        "gorilla policy set printer/ --lock-delay 30s",
         "gorilla policy set deploy/free/ --no-rules   # exempt from the rules of deploy/",
     ],
 )
@@ -68,6 +69,11 @@ def list_(cli: Cli, resource: str | None) -> None:
     to="failed_runs_count",
     flag_value=False,
     default=None,
+)
+@option(
+    "--lock-delay SECONDS",
+    "Time without a grant after a hold has expired or was forced to end; 1h at most.",
+    TIMEOUT,
 )
 @option(
     "--owner NAME",
@@ -93,7 +99,7 @@ def set_(
 
     They replace the previous rules of that prefix, and apply to every grant from now on. Locks that
     are already held are not affected. A gap that is running now lasts as long as the new --min-gap,
-    counted from the same grant.
+    counted from the same grant. A lock delay that is running keeps its length.
     """
     given = {name: value for name, value in rules.items() if value is not None}
     if owners:
@@ -130,6 +136,7 @@ _COLUMNS: Final[Sequence[Column]] = (
     Column("WAIT", right=True),
     Column("HOLDERS", right=True),
     Column("GAP", right=True),
+    Column("DELAY", right=True),
     Column("OWNERS", flexible=True),
 )
 
@@ -147,6 +154,7 @@ def _row(one: PolicyBody) -> list[Cell]:
         _length(one.max_wait),
         None if one.max_holders is UNSET else one.max_holders,
         _gap(one),
+        _length(one.lock_delay),
         owners,
     ]
 

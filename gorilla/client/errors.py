@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     import gorilla.wire.problem_body
     from gorilla.wire.bodies import HolderBody, RunBody
     from gorilla.wire.cluster import CheckBody
-    from gorilla.wire.lock_views import ExplanationBody, LinkBody
+    from gorilla.wire.lock_views import ExplanationBody, LinkBody, LockDelayBody
     from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody, ProblemBody
     from gorilla.wire.problems import FieldError
 
@@ -241,6 +241,11 @@ class WaitReplaced(Conflict):
 
 class CoolingDown(Conflict):
     """The policy of the lock does not allow its next grant yet."""
+
+    @property
+    def lock_delay(self) -> LockDelayBody | None:
+        """Who has lost the lock, if that is the reason, and how long the delay still lasts."""
+        return _or_none(self.problem.lock_delay) if self.problem else None
 
 
 class PolicyRefused(Conflict):

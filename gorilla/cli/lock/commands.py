@@ -45,7 +45,7 @@ from gorilla.durations import duration
 from gorilla.shell import quoted
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, GroupBody
-from gorilla.wire.lock_views import ForcedBody, ReleasedHoldBody
+from gorilla.wire.lock_views import ForcedBody
 from gorilla.wire.results import EXIT_CODE_MAX, FAILED, SUCCEEDED
 
 TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
@@ -519,13 +519,18 @@ def force_release(
     columns = [Column("RELEASED", flexible=True), Column("FENCING", right=True)]
     cli.out.show(body, Table(columns, [[one.owner, one.fencing_token] for one in body.released]))
     cli.out.say(f"Took {resource} away from {counted(len(body.released), 'holder')}.")
+    if body.lock_delay:
+        cli.out.say(
+            f"Its policy keeps it free for {duration(body.lock_delay)}. If the holder has stopped, "
+            "`gorilla lock lift-gap` ends that."
+        )
 
 
 def _end_each(
     cli: Cli, client: Client, resource: str, reason: str, by: str, tokens: Sequence[int]
 ) -> ForcedBody:
     """End exactly these holds. It is an error only if all of them have ended already."""
-    released: list[ReleasedHoldBody] = []
+    ended: list[ForcedBody] = []
     over: list[LockHeld | LockNotFound] = []
     for token in tokens:
         try:
@@ -533,12 +538,13 @@ def _end_each(
         except (LockHeld, LockNotFound) as error:
             over.append(error)
         else:
-            released += body.released
-    if not released:
+            ended.append(body)
+    if not ended:
         raise over[-1]
     for one in over:
         cli.out.warn(explained(one).sentence)
-    return ForcedBody(resource=resource, released=tuple(released))
+    released = tuple(one for body in ended for one in body.released)
+    return ForcedBody(resource=resource, released=released, lock_delay=ended[-1].lock_delay)
 
 
 def _holders(state: LockStateBody, fencing_token: int | None) -> Sequence[HeldLockBody]:
@@ -577,12 +583,12 @@ def _described(one: HeldLockBody) -> str:
 @_BY
 @click.pass_obj
 def lift_gap(cli: Cli, /, resource: str, reason: str, by: str | None) -> None:
-    """Allow the next grant before the --min-gap has passed.
+    """Allow the next grant before the --min-gap or the --lock-delay has passed.
 
     The policy of the lock does not change: the next grant begins a new gap.
     """
     cli.client().lift_gap(resource, owner=by or person(), reason=reason)
-    cli.out.say(f"The gap no longer delays the next grant of {resource}.")
+    cli.out.say(f"Its policy no longer delays the next grant of {resource}.")
 
 
 lock.add_command(watch)

@@ -41,6 +41,7 @@ WAIT_ENDINGS: Final = {
     "replaced": "asked again",
     "session_ended": "its session ended",
     "refused": "was refused",
+    "got_another": "got another lock",
 }
 
 
@@ -224,11 +225,13 @@ def _waiters(waiters: Sequence[WaiterBody]) -> Table:
 
 def _waiter_note(waiter: WaiterBody) -> str:
     limit, mode, several = or_none(waiter.limit), or_none(waiter.mode), or_none(waiter.resources)
+    any_of = or_none(waiter.any_of)
     parts = [
         "its turn has come" if or_none(waiter.ready) else "",
         "wants to share" if mode == SHARED else "",
         f"limit {limit}" if limit else "",
         f"for {len(several)} locks at once: {', '.join(several)}" if several else "",
+        f"for any one of {', '.join(any_of)}" if any_of else "",
         f"session {waiter.session}" if or_none(waiter.session) else "",
         waiter.reason or "",
     ]
@@ -299,7 +302,9 @@ def explanation(body: ExplanationBody) -> str:
             [f"{body.ahead} ahead in the queue", *_chain(or_none(body.first_waits_for) or ())]
         )
     if cooling := or_none(body.cooling):
-        branches.append([f"kept free by its policy for {duration(cooling)}"])
+        delay = or_none(body.lock_delay)
+        why = "" if delay is None else f": {delay.owner} lost it, and may still be at work"
+        branches.append([f"kept free by its policy for {duration(cooling)}{why}"])
     lines = [body.resource]
     for number, branch in enumerate(branches, start=1):
         lines += _branch(branch, last=number == len(branches))

@@ -246,6 +246,8 @@ class Rules(TypedDict, total=False):
     """The owners that may acquire the locks: names, or prefixes of names followed by ``*``."""
     reuse: bool | None
     """False: every request counts as one with ``reuse=False``."""
+    lock_delay: float | None
+    """Time without a grant after a hold has expired or was forced to end; an hour at most."""
 
 
 class ChangeOptions(TypedDict, total=False):

@@ -14,9 +14,8 @@ from typing import Final
 from unicodedata import category, combining, name as character_name
 
 import idna
-from msgspec.structs import replace
 
-from gorilla.domain.commands import Acquire, AcquireAll, Release, ReleaseAll
+from gorilla.domain.commands import Release, ReleaseAll
 from gorilla.domain.limits import LOCK_NAME_CHARS_MAX
 from gorilla.domain.outcomes import Granted, GrantedAll, Lease
 from gorilla.domain.table import TableReader
@@ -159,15 +158,6 @@ def ways_to(table: TableReader, locks: tuple[str, ...]) -> list[tuple[str, ...]]
     return [tuple(way[min(at, len(way) - 1)] for way in ways) for at in range(longest)]
 
 
-def renamed(
-    command: Acquire | AcquireAll, names: tuple[str, ...], secret: str
-) -> Acquire | AcquireAll:
-    """Return ``command`` for the same locks under other names, with another secret."""
-    if isinstance(command, AcquireAll):
-        return replace(command, locks=names, secret=secret)
-    return replace(command, lock=names[0], secret=secret)
-
-
 def release_of_passing(outcome: object) -> Release | ReleaseAll | None:
     """Return the command that ends a passing lease, or None if ``outcome`` gave none.
 
@@ -188,6 +178,6 @@ def _composed_if_it_fits(name: str) -> str:
 
 
 def _is_used(table: TableReader, name: str) -> bool:
-    """Return whether ``name`` has a holder or a waiter, or is within the gap of its policy."""
+    """Return whether ``name`` has a holder or a waiter, or is within a gap or a delay."""
     is_cooling = table.cooling_until_ms(name) > table.now_ms
     return bool(table.holders(name) or table.waiters.queue(name)) or is_cooling

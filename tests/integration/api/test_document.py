@@ -24,6 +24,7 @@ PATHS = {
     "/api/v1/checkpoints/{resource}": {"get", "delete"},
     "/api/v1/runs": {"get"},
     "/api/v1/runs/{resource}": {"get", "delete"},
+    "/api/v1/any-lock": {"post"},
     "/api/v1/overview": {"get"},
     "/api/v1/search": {"get"},
     "/api/v1/fencing/{resource}": {"post"},

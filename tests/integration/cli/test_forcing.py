@@ -78,6 +78,23 @@ def test_a_gap_is_lifted_and_shown_in_the_events(shell):
     shell.token("a", "--owner", "bob")
 
 
+def test_a_lock_delay_follows_a_forced_release_and_is_explained(shell):
+    table = shell.done("policy", "set", "a", "--lock-delay", "10m")
+    shell.token("a", "--owner", "ann")
+
+    forced = shell(*FORCE, "--yes")
+    refused = shell("lock", "acquire", "a", "--timeout", "9")
+    explained = shell.done("lock", "explain", "a")
+    shell.done("lock", "lift-gap", "a", "--reason", "ann has stopped")
+
+    assert "10m" in table
+    assert "Its policy keeps it free for " in forced.err
+    assert refused.code == Exit.CONFLICT
+    assert "'ann' lost 'a' without a release" in refused.err
+    assert "'ann' lost it without a release" in explained
+    shell.token("a", "--owner", "bob")
+
+
 def test_a_command_that_failed_does_not_count_where_the_policy_says_so(shell):
     run = ("run", "bill", "--no-wait", "--")
     shell.done("policy", "set", "bill", "--min-gap", "30d", "--failed-runs-do-not-count")

@@ -57,3 +57,17 @@ async def test_a_gap_is_lifted_and_only_the_hold_that_is_meant_is_forced(kind: s
 
     assert refused.value.holder.owner == "bert"
     assert [one.owner for one in forced.released] == ["bert"]
+
+
+@pytest.mark.parametrize("kind", FACES)
+async def test_a_refusal_within_a_lock_delay_says_who_lost_the_lock(kind: str):
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        policy = await face(lambda c: c.policies.set("job", lock_delay=600))
+        await face(lambda c: c.acquire("job", owner="anna", timeout=10))
+        forced = await face(lambda c: c.force_release("job", "hangs"))
+        with pytest.raises(errors.CoolingDown) as refused:
+            await face(lambda c: c.acquire("job", owner="bert", timeout=10))
+
+    assert policy.lock_delay == 600
+    assert 0 < refused.value.lock_delay.remaining <= forced.lock_delay <= 600
+    assert refused.value.lock_delay.owner == "anna"

@@ -20,7 +20,7 @@ HIDDEN = "zebra"
 EVERYBODY_SEES_IT_IN = {
     *("listLocks", "showLock", "explainLock", "getOverview", "searchLocks", "watchEvents"),
     *("showSession", "listPolicies", "listHistory", "listIncidents", "listTokens", "showToken"),
-    *("acquireLock", "acquireLocks", "runBatch", "listAudit"),
+    *("acquireLock", "acquireLocks", "acquireAnyLock", "runBatch", "listAudit"),
 }
 """Calls that tell an operator of all locks the hidden names; so the test does lead to them."""
 
@@ -85,6 +85,7 @@ def requests_of(operation, example):
     return {
         "acquireLock": [("", asked), ("", {**asked, "wait": 0.001})],
         "acquireLocks": [("", {**asked, "resources": ["a/1"], "wait": wait}) for wait in (0, 9)],
+        "acquireAnyLock": [("", {**asked, "resources": ["a/1", "a/last"], "wait": 0.001})],
         "runBatch": [("", {"operations": [look]})],
         "searchLocks": [("?q=/", None)],
         "listHistory": [("", None), ("?kind=wait", None), ("?prefix=z", None)],

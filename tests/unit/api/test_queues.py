@@ -1,0 +1,153 @@
+"""Any one of several locks, the holds around a request, and the lock delay, over HTTP."""
+
+import asyncio
+from unicodedata import normalize
+
+import pytest
+
+from gorilla.domain.access import Right
+from gorilla.service.access.authentication import AccessMode
+from gorilla.wire.outer_holds import CHARS_MAX, HEADER, header_of, outer_holds_of
+from tests.support.api.access import GuardedApi, grant, guarded_api
+from tests.support.api.history import history_of
+from tests.support.api.server import until
+from tests.support.domain.builders import Caller, acquire, raised
+from tests.support.service.history import MemoryHistory
+from tests.support.service.node import Node
+
+
+async def take_any(api: GuardedApi, who: str, *locks: str, owner="w", headers=(), **fields):
+    body = {"resources": locks, "owner": owner, "timeout": 30, **fields}
+    return await api.ask(who, "POST", "/api/v1/any-lock", json=body, headers=headers)
+
+
+async def wait_inside(api: GuardedApi, who: str, outer: dict, lock: str, **fields):
+    named = header_of([(outer["resource"], outer["fencingToken"], outer["createdAt"])])
+    body = {"owner": f"in-{lock}", "timeout": 30, "wait": 0.01, "keepPlace": 5, **fields}
+    path = f"/api/v1/locks/{lock}"
+    return (await api.ask(who, "POST", path, json=body, headers={HEADER: named})).json
+
+
+async def test_a_waiter_gets_the_lock_that_is_free_first_and_the_history_has_only_that():
+    node = Node()
+    writer, history = history_of(node, MemoryHistory())
+    async with guarded_api(node=node, history=history) as api:
+        held = [(await take_any(api, "root", "a", "b", owner=owner)).json for owner in "xy"]
+        refused = (await take_any(api, "root", "a", "b")).json
+        waiting = asyncio.ensure_future(take_any(api, "root", "a", "b", wait=30))
+        await until(lambda: len(node.replica.table.waiters) == 1)
+        [waiter] = (await api.ask("root", "GET", "/api/v1/locks/a")).json["waiters"]
+        path = f"/api/v1/locks/b/{held[1]['token']}/checkpoint"
+        await api.ask("root", "PUT", path, json={"checkpoint": 7, "release": True})
+        granted = (await waiting).json
+        while await writer.step() or writer.health().behind:
+            continue
+        waits = (await api.ask("root", "GET", "/api/v1/history?kind=wait")).json
+
+    assert [one["resource"] for one in held] == ["a", "b"]
+    assert (refused["code"], refused["resource"]) == ("lock_held", "a")
+    assert refused["detail"] == "None of the 2 locks is free. Another owner holds 'a'."
+    assert waiter["anyOf"] == ["a", "b"]
+    assert (granted["resource"], granted["checkpoint"]) == ("b", 7)
+    assert waits["entries"] == []
+
+
+async def test_a_request_for_any_lock_needs_every_right_and_counts_as_one_lock():
+    async with guarded_api(limits={"locks": 1}) as api:
+        await api.allow("ci", grant(Right.LOCK, prefixes=("gpu",)))
+        asked = [
+            await take_any(api, "ci", "gpu0", "other"),
+            await take_any(api, "ci", "gpu0", "gpu1"),
+            await take_any(api, "ci", "gpu1", "gpu0"),
+            await take_any(api, "ci", "gpu0", "gpu1", owner="second"),
+        ]
+
+    assert [one.status for one in asked] == [403, 200, 200, 429]
+    assert (asked[2].json["resource"], asked[2].json["repeated"]) == ("gpu0", True)
+
+
+async def test_a_lock_that_is_held_under_an_old_spelling_is_not_granted_again():
+    table = raised()
+    Caller(table).ask(1, acquire(normalize("NFD", "é"), "old", 600_000))
+    async with guarded_api(node=Node(table=table)) as api:
+        asked = [(await take_any(api, "root", "é", "ü", owner=owner)).json for owner in "xy"]
+
+    assert (asked[0]["resource"], asked[1]["code"]) == ("ü", "lock_held")
+
+
+@pytest.mark.parametrize(
+    ("second", "code"),
+    [
+        ({"who": "ci"}, "deadlock"),
+        ({"who": "other"}, "wait_timeout"),
+        ({"who": "ci", "prefixes": ("a",)}, "wait_timeout"),
+    ],
+    ids=["its own hold", "that of another identity", "one that it no longer has the right to"],
+)
+async def test_only_a_callers_own_holds_count_as_around_it(second, code):
+    async with guarded_api() as api:
+        for name in ("ci", "other"):
+            await api.allow(name, grant(Right.LOCK))
+        a, b = [(await api.acquire("ci", lock, f"job-{lock}")).json for lock in "ab"]
+        await wait_inside(api, "ci", a, "b")
+        if "prefixes" in second:
+            await api.ask("root", "DELETE", "/api/v1/access/tokens/ci")
+            await api.allow("ci", grant(Right.LOCK, prefixes=second["prefixes"]))
+        answer = await wait_inside(api, second["who"], b, "a")
+
+    assert answer["code"] == code
+    assert ("'job-b' waits for 'a', which 'job-a' holds" in answer["detail"]) == (
+        code == "deadlock"
+    )
+
+
+async def test_a_hold_does_not_show_the_hidden_locks_that_are_waited_for_inside_it():
+    async with guarded_api() as api:
+        await api.allow("a", grant(Right.LOCK, prefixes=("a",)))
+        outer = (await api.acquire("root", "a", "job")).json
+        await api.acquire("root", "zebra", "other")
+        await wait_inside(api, "root", outer, "zebra")
+        shown = [await api.ask(who, "GET", "/api/v1/locks/a/explain") for who in ("root", "a")]
+
+    assert [b"zebra" in one.content for one in shown] == [True, False]
+
+
+@pytest.mark.parametrize(
+    "value",
+    ["a", "a;0;2025-05-04T10:11:12", "%FF;1;2025-05-04T10:11:12", "a;1;2025-13-04T10:11:12"],
+)
+async def test_a_malformed_header_is_refused(value):
+    async with guarded_api() as api:
+        answer = await take_any(api, "root", "a", "b", wait=1, headers={HEADER: value})
+
+    assert [one["field"] for one in answer.json["errors"]] == [HEADER]
+
+
+def test_the_header_carries_any_name_and_keeps_the_innermost_holds_that_fit():
+    name, at = "a;b, ü/%41" * 10, "1970-01-01T00:01:40"
+
+    value = header_of([(name, number, at) for number in range(1, 100)])
+
+    assert CHARS_MAX * 0.9 < len(value) <= CHARS_MAX
+    assert outer_holds_of(value)[-1] == (name, 99, 100)
+
+
+@pytest.mark.parametrize("delay", [0, -1, 3_601, "soon"])
+async def test_a_lock_delay_out_of_bounds_is_refused(delay):
+    async with guarded_api() as api:
+        answer = await api.ask("root", "PUT", "/api/v1/policies?prefix=", json={"lockDelay": delay})
+
+    assert [one["field"] for one in answer.json["errors"]] == ["lockDelay"]
+
+
+async def test_below_cluster_version_3_protection_is_refused_and_outer_holds_are_ignored():
+    async with guarded_api(AccessMode.OPEN, Node(table=raised(2))) as api:
+        refused = [
+            await take_any(api, "root", "a", "b"),
+            await api.ask("root", "PUT", "/api/v1/policies?prefix=", json={"lockDelay": 5}),
+        ]
+        outer = (await api.acquire("root", "a")).json
+        inner = await wait_inside(api, "root", outer, "b")
+
+    assert [one.json["code"] for one in refused] == ["upgrade_unfinished"] * 2
+    assert inner["resource"] == "b"
