@@ -19,6 +19,7 @@ from gorilla.cli.options import (
     json_or_text,
     limit_option,
     lock_names,
+    names_among,
     option,
     read_secret,
 )
@@ -35,6 +36,8 @@ TYPED_BYTES_MAX: Final = 64 * 1024
 
 _RESOURCE_VARIABLE: Final = "GORILLA_LOCK_RESOURCE"
 _TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
+
+_NAMES: Final = names_among(lambda client, start: client.checkpoints.list(start or None))
 
 _COLUMNS: Final = (
     Column("RESOURCE", flexible=True),
@@ -146,7 +149,7 @@ def _piped() -> str:
 @checkpoint.command(
     "show", examples=["gorilla checkpoint show reindex", "last=$(gorilla checkpoint show --quiet)"]
 )
-@click.argument("resource", required=False, shell_complete=lock_names)
+@click.argument("resource", required=False, shell_complete=_NAMES)
 @flag("-q, --quiet", "Print only the value, and a text without its quotes.")
 @click.pass_obj
 def show(cli: Cli, /, resource: str | None, *, quiet: bool) -> None:
@@ -182,7 +185,7 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, everything: bool) -> N
 
 
 @checkpoint.command("delete", examples=["gorilla checkpoint delete reindex --reason 'start over'"])
-@click.argument("resource", shell_complete=lock_names)
+@click.argument("resource", shell_complete=_NAMES)
 @option("--reason TEXT", "Why you do this; kept in the events.")
 @option("--by NAME", "Who does this. [you]")
 @YES

@@ -9,12 +9,16 @@ import click
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli, person
 from gorilla.cli.lock.views import or_none, run_ending, run_text
-from gorilla.cli.options import PREFIX, RESOURCE, YES, Noun, flag, limit_option, option
+from gorilla.cli.options import PREFIX, YES, Noun, flag, limit_option, names_among, option
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
 from gorilla.cli.terminal.times import shown
 from gorilla.wire.results import RunsBody
 
 LIMIT_DEFAULT: Final = 100
+
+_RESOURCE: Final = click.argument(
+    "resource", shell_complete=names_among(lambda client, start: client.runs.list(start or None))
+)
 
 _LOCK_COLUMNS: Final = (
     Column("RESOURCE", flexible=True),
@@ -59,7 +63,7 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everythi
 
 
 @label.command("show", examples=["gorilla label show cron/backup"])
-@RESOURCE
+@_RESOURCE
 @click.pass_obj
 def show(cli: Cli, /, resource: str) -> None:
     """Show the labels that are done for a lock, the latest first."""
@@ -70,7 +74,7 @@ def show(cli: Cli, /, resource: str) -> None:
 @label.command(
     "forget", examples=["gorilla label forget cron/backup 2026-12-26 --reason 'the tape was bad'"]
 )
-@RESOURCE
+@_RESOURCE
 @click.argument("name", metavar="[LABEL]", required=False)
 @flag("--all", "Forget all labels of the lock, and its last run.", to="everything")
 @option("--reason TEXT", "Why you do this; kept in the events.")

@@ -5,7 +5,7 @@ import math
 import os
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 import click
@@ -28,6 +28,8 @@ from gorilla.wire.fields import TOKEN_CHARS_MAX
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED
 
 if TYPE_CHECKING:
+    from gorilla.client import Client
+
     _NumberType = click.ParamType[float | int]
     _TextType = click.ParamType[str]
     _WordsType = click.Choice[str]
@@ -239,15 +241,27 @@ def context_names(_context: click.Context, _parameter: click.Parameter, start: s
     return sorted(name for name in file.contexts if name.startswith(start))
 
 
-def lock_names(context: click.Context, _parameter: click.Parameter, start: str) -> list[str]:
-    cli = context.ensure_object(Cli)
-    try:
-        with cli.client(deadline_s=COMPLETION_S_MAX, attempt_s=COMPLETION_S_MAX) as client:
-            found = client.list_locks(prefix=start, page=COMPLETIONS_MAX, stale=True)
-            held = itertools.islice(found, COMPLETIONS_MAX)
-            return list(dict.fromkeys(one.resource for one in held))
-    except Exception:  # errors can't be reported during a completion
-        return []
+Completer = Callable[[click.Context, click.Parameter, str], list[str]]
+
+
+def names_among(find: "Callable[[Client, str], Iterable[Any]]") -> Completer:
+    """Complete with the locks of the bodies that ``find`` returns for a prefix."""
+
+    def names(context: click.Context, _parameter: click.Parameter, start: str) -> list[str]:
+        cli = context.ensure_object(Cli)
+        try:
+            with cli.client(deadline_s=COMPLETION_S_MAX, attempt_s=COMPLETION_S_MAX) as client:
+                found = itertools.islice(find(client, start), COMPLETIONS_MAX)
+                return list(dict.fromkeys(one.resource for one in found))
+        except Exception:  # errors can't be reported during a completion
+            return []
+
+    return names
+
+
+lock_names: Final = names_among(
+    lambda client, start: client.list_locks(prefix=start, page=COMPLETIONS_MAX, stale=True)
+)
 
 
 # -- options

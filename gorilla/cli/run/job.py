@@ -1,7 +1,6 @@
 """The common part of ``gorilla run`` and ``gorilla elect``: a command, its guard and its lock."""
 
 import errno
-import logging
 import os
 import signal
 from typing import TYPE_CHECKING, Final, Self
@@ -21,6 +20,7 @@ from gorilla.cli.run.wrapper import WaitAborted, Wrapper, belongs_to_terminal
 from gorilla.cli.terminal.signals import INTERRUPTS
 from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
+from gorilla.client.log import log
 from gorilla.durations import duration
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ class Job:
             raise CommandError(f"--timeout: {error}.") from error
         _check_command(words)
         # Our own messages report what happened.
-        logging.getLogger("gorilla.client").addHandler(logging.NullHandler())
+        log.mute()
         self._cli = cli
         self._words = words
         self._options = options

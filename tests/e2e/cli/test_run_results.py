@@ -101,6 +101,8 @@ def test_nested_runs_have_a_checkpoint_each_also_after_an_extension(gorilla, url
         (one["resource"], one["checkpoint"]) for one in listed
     }
     assert "1.10 (saved by anna" in ask("lock", "show", "outer").out
+    at_tab = {"_GORILLA_COMPLETE": "zsh_complete", "GORILLA_COMPLETED_LINE": "g checkpoint show ou"}
+    assert ask(**at_tab).out.split() == ["plain", "outer"]
     assert ask("checkpoint", "delete", "outer", "--yes").code == 0
     assert ask("checkpoint", "show", "outer").code == 4
 
