@@ -16,10 +16,13 @@ _MARKS: Final = (
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
 _MARK: Final = "\ufeff"
-_OUTER: Final = rf"[\s{_MARK}\u200b\u2060]+"  # also invisible characters of web pages
-_AROUND: Final = re.compile(rf"\A{_OUTER}|{_OUTER}\Z")
+_OUTER: Final = (
+    "\t\n\v\f\r\x1c\x1d\x1e\x1f \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006"
+    f"\u2007\u2008\u2009\u200a\u2028\u2029\u202f\u205f\u3000{_MARK}\u200b\u2060"
+)
+"""All white space, and the invisible characters of web pages."""
 
-_NOT_ASCII: Final = re.compile(r"[^\x00-\x7e]")
+_NOT_ASCII: Final = r"[^\x00-\x7e]"
 
 
 class TextError(ValueError):
@@ -56,7 +59,7 @@ def decoded(data: bytes) -> str:
 
 def trimmed(value: str) -> str:
     """Return a value without surrounding white space and byte-order marks."""
-    return _AROUND.sub("", value)
+    return value.strip(_OUTER)
 
 
 def visible(text: str) -> str:
@@ -80,4 +83,4 @@ def visible_json(document: str, *, only_ascii: bool = False) -> str:
         units = found[0].encode("utf-16-be", "surrogatepass").hex(" ", 2)
         return "".join(f"\\u{unit}" for unit in units.split())
 
-    return _NOT_ASCII.sub(escaped, document)
+    return re.sub(_NOT_ASCII, escaped, document)

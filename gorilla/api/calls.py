@@ -6,6 +6,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from gorilla.api.declaration import Route, Source
+from gorilla.api.fingerprints import fingerprint_of
 from gorilla.api.http.answers import Answer, encode_json
 from gorilla.api.http.request import Request
 from gorilla.api.parameters import AGE_HEADER, PATH_PARAMETERS
@@ -17,7 +18,7 @@ from gorilla.service.access.rights import ANYBODY
 from gorilla.service.replication.submission import Key
 from gorilla.wire.astray import beside_query
 from gorilla.wire.fields import Body, Errors, FieldRuleError, Query
-from gorilla.wire.idempotency import HEADER, REPLAYED_HEADER, fingerprint_of, key_of
+from gorilla.wire.idempotency import HEADER, REPLAYED_HEADER, key_of
 from gorilla.wire.problems import InvalidFieldsError, ProblemError
 
 T = TypeVar("T")

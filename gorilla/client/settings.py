@@ -1,22 +1,22 @@
 """The settings of a client, from arguments or from the environment."""
 
+# ruff: noqa: PLC0415  a reader is loaded if there is something to read
+
 import os
 import re
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import isfinite
-from pathlib import Path
+from types import NoneType
 from typing import Final
 from urllib.parse import urlsplit
 
 from typing_extensions import override
 
+from gorilla.client.errors import wrong_type
 from gorilla.text import trimmed
-from gorilla.values.files import file_of, is_content
-from gorilla.values.lengths import seconds_of
 from gorilla.values.lists import items_of
-from gorilla.values.secrets import shown_url, token_of
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 ENDPOINT_DEFAULT: Final = "http://127.0.0.1:4000"
@@ -33,7 +33,14 @@ SECRETS: Final = frozenset({"token"})
 _TOKENS: Final = frozenset({"token", "token_file"})
 """Fields of which only one may be set."""
 
-_API: Final = re.compile(r"/+api/v1(?:/.*)?$")
+_TEXT: Final = ((str, NoneType), "a string")
+_FILE: Final = ((str, os.PathLike, NoneType), "the name of a file")
+_SECONDS: Final = ((int, float), "a number of seconds")
+_TYPES: Final[dict[str, tuple[tuple[type, ...], str]]] = {
+    **dict.fromkeys(("token", "token_audience", "name"), _TEXT),
+    **dict.fromkeys(("token_file", "ca_file", "cert_file", "key_file"), _FILE),
+    **dict.fromkeys(("deadline_s", "attempt_s", "wait_slice_s"), _SECONDS),
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -77,9 +84,15 @@ class ClientSettings:
         """Check every field, and fill in the name.
 
         Raises:
-            ValueError: A value is invalid; the message begins with the field's name.
+            TypeError: A value has a wrong type; the message begins with the field's name.
+            ValueError: A value is invalid; likewise.
 
         """
+        for field, (kinds, words) in _TYPES.items():
+            if not isinstance(getattr(self, field), kinds):
+                raise wrong_type(field, words, getattr(self, field))
+        if isinstance(self.endpoints, str):
+            raise wrong_type("endpoints", "a list of URLs", self.endpoints)
         if not 1 <= len(self.endpoints) <= ENDPOINTS_MAX:
             raise ValueError(f"endpoints: give 1 to {ENDPOINTS_MAX} URLs")
         endpoints = tuple(dict.fromkeys(map(endpoint_of, self.endpoints)))
@@ -103,6 +116,8 @@ class ClientSettings:
     @override
     def __repr__(self) -> str:
         """Show everything but secrets."""
+        from gorilla.values.files import is_content
+
         hidden = {*SECRETS, "token_file"} if is_content(self.token_file or "") else SECRETS
         shown = ", ".join(
             f"{field}={'***' if field in hidden and value else repr(value)}"
@@ -151,28 +166,36 @@ def endpoint_of(text: str) -> str:
 
     """
     url = root_of(text)
-    shown = f"endpoints: {shown_url(text)!r}"
-    if re.match(r"(?i)https?://[^/@]*[,;][^@]*\Z", url):
-        raise ValueError(f"{shown}: begin each URL of a list with http:// or https://")
+    if fault := _fault_in(url):
+        from gorilla.values.secrets import shown_url
+
+        raise ValueError(f"endpoints: {shown_url(text)!r}{fault}")
+    return url
+
+
+def _fault_in(url: str) -> str:
+    """Return the end of a sentence about a URL that is wrong; empty if it is right."""
+    if ("," in url or ";" in url) and re.match(r"(?i)https?://[^/@]*[,;][^@]*\Z", url):
+        return ": begin each URL of a list with http:// or https://"
     try:
         parts = urlsplit(url)
         port = parts.port
     except ValueError as error:
         # With a / in a password, the beginning of the password is taken for the port.
-        why = "check its host and port" if "@" in url else error
-        raise ValueError(f"{shown} is not a URL: {why}") from None
+        return f" is not a URL: {'check its host and port' if '@' in url else error}"
     if parts.scheme not in {"http", "https"} or not parts.hostname:
-        raise ValueError(f"{shown} must be a URL like {ENDPOINT_DEFAULT}")
+        return f" must be a URL like {ENDPOINT_DEFAULT}"
     if parts.username is not None or parts.query or parts.fragment:
-        raise ValueError(f"{shown} must have no user, query or fragment")
+        return " must have no user, query or fragment"
     if not url.isascii() or not url.isprintable() or " " in url or port == 0:
-        raise ValueError(f"{shown} has an invalid character or port")
-    return url
+        return " has an invalid character or port"
+    return ""
 
 
 def root_of(text: str) -> str:
     """Return the root of the API, below which all its paths are, from a URL as people enter it."""
-    return _API.sub("", trimmed(text).rstrip("/"))
+    url = trimmed(text).rstrip("/")
+    return re.sub(r"/+api/v1(?:/.*)?$", "", url) if "/api/v1" in url else url
 
 
 def endpoints_of(*texts: str) -> tuple[str, ...]:
@@ -194,19 +217,35 @@ def _name_of(name: str) -> str:
 
 
 def _existing_file(written: str) -> str:
+    from gorilla.values.files import file_of
+
     path = file_of(written)
-    if not Path(path).is_file():
+    if not os.path.isfile(path):  # noqa: PTH113  pathlib is slow to load
         raise ValueError(f"there is no file {written}")
     return path
 
 
 def _later_file(written: str) -> str:
     """Read the path of a file that may be written later, under any name."""
+    from gorilla.values.files import file_of, is_content
+
     return written if is_content(written) else file_of(written)
 
 
+def _token(written: str) -> str:
+    from gorilla.values.secrets import token_of
+
+    return token_of(written)
+
+
+def _seconds(written: str) -> float:
+    from gorilla.values.lengths import seconds_of
+
+    return seconds_of(written)
+
+
 _READERS: Final[dict[str, Callable[[str], str]]] = {
-    "token": token_of,
+    "token": _token,
     "token_file": _later_file,
     "ca_file": _existing_file,
     "cert_file": _existing_file,
@@ -224,9 +263,9 @@ VARIABLES: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
     "GORILLA_CERT_FILE": ("cert_file", str),
     "GORILLA_KEY_FILE": ("key_file", str),
     "GORILLA_CLIENT_NAME": ("name", str),
-    "GORILLA_DEADLINE": ("deadline_s", seconds_of),
-    "GORILLA_ATTEMPT": ("attempt_s", seconds_of),
-    "GORILLA_WAIT_SLICE": ("wait_slice_s", seconds_of),
+    "GORILLA_DEADLINE": ("deadline_s", _seconds),
+    "GORILLA_ATTEMPT": ("attempt_s", _seconds),
+    "GORILLA_WAIT_SLICE": ("wait_slice_s", _seconds),
 }
 """Variables of the environment, with the field that each sets."""
 

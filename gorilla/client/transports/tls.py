@@ -4,14 +4,19 @@ A program that holds a lock for weeks outlives certificates and authorities. It 
 lock because others have replaced them.
 """
 
+from __future__ import annotations
+
 import os
-import ssl
 import threading
-from http import HTTPStatus
+from typing import TYPE_CHECKING
 
 from gorilla.client.core.ports import HttpAnswer, NotSent
-from gorilla.client.settings import ClientSettings
-from gorilla.values.files import FileError, state_of
+from gorilla.client.transports.common import UNAUTHORIZED
+
+if TYPE_CHECKING:
+    import ssl
+
+    from gorilla.client.settings import ClientSettings
 
 
 class TlsFiles:
@@ -67,12 +72,14 @@ class TlsFiles:
         """
         if used is None or self._settings.cert_file is None:
             return
-        if answer.status == HTTPStatus.UNAUTHORIZED:
+        if answer.status == UNAUTHORIZED:
             self.reload()
             if self._context is not used:
                 raise NotSent("its connection had an earlier certificate of this client")
 
     def _present_state(self) -> tuple[object, ...]:
+        from gorilla.values.files import state_of  # noqa: PLC0415 - only with TLS
+
         settings = self._settings
         return state_of(settings.ca_file, settings.cert_file, settings.key_file)
 
@@ -84,7 +91,10 @@ def tls_of(settings: ClientSettings) -> ssl.SSLContext:
         ValueError: A file can't be used; the message begins with the field's name.
 
     """
-    from gorilla.values import pem  # noqa: PLC0415 - only with TLS
+    import ssl  # noqa: PLC0415 - only with TLS
+
+    from gorilla.values import pem  # noqa: PLC0415
+    from gorilla.values.files import FileError  # noqa: PLC0415
 
     if settings.ca_file is None:
         context = ssl.create_default_context()

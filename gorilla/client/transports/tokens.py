@@ -4,16 +4,12 @@ A token that nobody chose is sent only once a node has asked for one, and only t
 endpoints. After a refusal for want of a valid token nothing was done, so the call is sent again.
 """
 
-import base64
-import contextlib
-import logging
+# ruff: noqa: PLC0415  what only one source of tokens needs is loaded by it
+
 import os
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from http import HTTPStatus
-from http.client import HTTPException
-from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
@@ -26,15 +22,12 @@ from gorilla.client.calls import Call
 from gorilla.client.core import clock
 from gorilla.client.core.ports import HttpAnswer, Io, NotSent, Opened, Wakeup
 from gorilla.client.core.refusals import refusal_of
+from gorilla.client.log import log
 from gorilla.client.settings import ClientSettings
-from gorilla.client.transports.common import split_endpoint
-from gorilla.values.files import NOT_A_NAME, FileError, is_content
-from gorilla.values.secrets import note_on_file, token_in
+from gorilla.client.transports.common import UNAUTHORIZED, split_endpoint
 from gorilla.wire.problems import ProblemCode
 
 T = TypeVar("T")
-
-log: Final = logging.getLogger("gorilla.client")
 
 AUDIENCE: Final = "gorilla"
 """The audience of the tokens that are asked for, if the settings name none."""
@@ -123,9 +116,8 @@ def with_tokens(
         return io
     if settings.token_file is not None:
         return TokenIo(io, FileTokens(settings.token_file))
-    with contextlib.suppress(OSError):  # others may not be allowed to look there
-        if Path(mounted).is_file():
-            return TokenIo(io, FileTokens(mounted, settings.endpoints))
+    if os.path.isfile(mounted):  # noqa: PTH113  this is false where others may not look
+        return TokenIo(io, FileTokens(mounted, settings.endpoints))
     request = IdTokenRequest.found(environment, settings.token_audience or AUDIENCE)
     if request is None:
         return io
@@ -200,7 +192,7 @@ class TokenIo(Io):
 
     def _is_asked_for(self, endpoint: str, answer: HttpAnswer) -> bool:
         """Return whether a node wants a valid token, and may get one."""
-        if answer.status != HTTPStatus.UNAUTHORIZED or not self._tokens.may_go_to(endpoint):
+        if answer.status != UNAUTHORIZED or not self._tokens.may_go_to(endpoint):
             return False
         refusal = refusal_of(answer)
         return refusal is not None and refusal.code == ProblemCode.UNAUTHENTICATED
@@ -242,6 +234,8 @@ class FileTokens(TokenSource):
     @override
     def present(self) -> str | None:
         if clock.now_s() >= self._read_again_s:
+            from gorilla.values.secrets import note_on_file
+
             self._read_again_s = clock.now_s() + LOOK_EVERY_S
             try:
                 self._token = self._read()
@@ -260,6 +254,9 @@ class FileTokens(TokenSource):
         return self._token if self._token != refused else None
 
     def _read(self) -> str:
+        from gorilla.values.files import NOT_A_NAME, FileError, is_content
+        from gorilla.values.secrets import token_in
+
         try:
             return token_in(self._path)
         except FileError as error:
@@ -364,6 +361,8 @@ class _Times(msgspec.Struct):
 
 def lifetime_s(token: str) -> float:
     """Return for how long a new JSON Web Token is valid, by the clock of its issuer (seconds)."""
+    import base64
+
     try:
         payload = token.split(".")[1]
         content = base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4))
@@ -399,7 +398,8 @@ class IdTokenRequest(NamedTuple):
             TokenUnavailable: The runner's service gives none within ``timeout_s``.
 
         """
-        from urllib.error import HTTPError, URLError  # noqa: PLC0415  see below
+        from http.client import HTTPException
+        from urllib.error import HTTPError, URLError
 
         headers = {"Authorization": f"Bearer {self.secret}", "Accept": "application/json"}
         try:
@@ -418,7 +418,7 @@ class IdTokenRequest(NamedTuple):
         return token
 
     def _fetch(self, headers: dict[str, str], until_s: float, timeout_s: float) -> bytes:
-        from urllib import request as urllib  # noqa: PLC0415  slow to load, and rarely needed
+        from urllib import request as urllib
 
         # This honours the proxies of the environment, and trusts the system's authorities: those
         # of the cluster may be others. It follows no redirect: the secret is for the runner alone.

@@ -5,10 +5,11 @@ import json
 import pytest
 from hypothesis import given, strategies as st
 
+from gorilla.api.fingerprints import fingerprint_of
 from gorilla.domain import limits
 from gorilla.wire import idempotency
 from gorilla.wire.fields import FieldRuleError
-from gorilla.wire.idempotency import fingerprint_of, key_of
+from gorilla.wire.idempotency import key_of
 
 PATH = ("", "api", "v1", "locks", "a/b")
 NAMES = st.text(max_size=3)

@@ -1,7 +1,6 @@
 """Checkpoints of holds, against the real API in memory and on virtual time."""
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -143,7 +142,7 @@ async def test_what_is_no_checkpoint_is_refused_at_once_and_the_lock_stays_held(
 
 @on_virtual_time
 async def test_at_the_bound_a_checkpoint_is_refused_at_once_and_the_lock_released_but_not_done():
-    table = LockTable(raised().freeze(), bounds=replace(Bounds(), checkpoints=1))
+    table = LockTable(raised().freeze(), bounds=Bounds(checkpoints=1))
     one = MemoryClient(Node(table=table))
     async with one.lock("first", timeout=30) as held:
         await held.save_checkpoint(1)
