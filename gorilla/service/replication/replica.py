@@ -10,6 +10,7 @@ from gorilla.domain.commands import Batch, Stamp
 from gorilla.domain.events import Event
 from gorilla.domain.outcomes import Outcome, Turn
 from gorilla.domain.table import LockTable
+from gorilla.domain.validation import is_plain_batch
 from gorilla.domain.versions import FEATURE_LEVEL, FIRST_LEVEL, batch_level, require_support
 from gorilla.service.ports import Clock, FrozenState
 from gorilla.service.time import ClusterClock
@@ -132,7 +133,7 @@ class LockReplica:
         The entry is in flight until it is applied or the leadership ends.
         """
         stamp = Stamp(self._term, self._cluster_clock.now_ms(), self._clock.wall_ms())
-        accepted = [batch for batch in batches if self._accepts(batch)]
+        accepted = [batch for batch in batches if is_plain_batch(batch) or self._accepts(batch)]
         if not (accepted or self._raises_to):
             due_ms = self._next_due_ms()
             if due_ms is None or due_ms > stamp.now_ms:
