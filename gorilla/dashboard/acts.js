@@ -1,138 +1,164 @@
+// @ts-check
 // Asking a holder to release a lock, and forcing the release. Both concern only the hold that was shown.
-const NAME_KEPT_AS = "gorilla-name", ACT_PATIENCE_MS = 10000;
-const isOffered = document.body.dataset.actions !== "off";
-let lockShown = null, act = null;
 
-// The name for the record is remembered, where the browser allows it.
-function keptName(name) {
-  try {
-    if (name) localStorage.setItem(NAME_KEPT_AS, name);
-    return localStorage.getItem(NAME_KEPT_AS) || "";
-  } catch { return ""; }
-}
+const NAME_KEPT_AS = "gorilla-name";
+const UNKNOWN_OUTCOME = "The node has not answered, so this may have been done. Look at the lock again before you repeat it.";
+const NO_LEADER = "The cluster has no leader now, so nothing can be done. Try again when it has one.";
+const acting = { isOffered: document.body.dataset.actions !== "off", patienceMs: 10000 };
 
-// sh, bash, zsh and fish read the same text that a person sees, whatever is in it.
+/** @type {LockStateBody | null} */
+let lockShown = null;
+
+/** The dialog that was opened last.
+ * @type {{isForced: boolean, hold: HeldLockBody, told: HTMLElement, fault: HTMLElement, go: HTMLButtonElement, isBusy: boolean} | null} */
+let act = null;
+
+/** @typedef {{reason: string, by: string}} ActRecord */
+
+const dialog = () => /** @type {HTMLDialogElement} */ (byId("act"));
+
+/** sh, bash, zsh and fish read the same text that a person sees, whatever is in it.
+ * @param {string} text */
 function quoted(text) {
   if (/^[\w@+:,./][\w@%+=:,./-]*$/.test(text)) return text;
-  const octal = (one) => [...new TextEncoder().encode(one)].map((byte) => "\\" + byte.toString(8).padStart(3, "0")).join("");
+  /** @param {string} character */
+  const octal = (character) => [...new TextEncoder().encode(character)].map((byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
   // fish reads a backslash between single quotes as an escape.
-  const written = text.replace(/['\\]/g, "'\\$&'").replace(UNSEEN, (one) => "'\"$(printf '" + octal(one) + "')\"'");
-  return "'" + written + "'";
+  return `'${text.replace(/['\\]/g, "'\\$&'").replace(UNSEEN, (one) => `'"$(printf '${octal(one)}')"'`)}'`;
 }
 
+/** @type {(isForced: boolean, hold: HeldLockBody, record: ActRecord) => string} */
 function commandOf(isForced, hold, { reason, by }) {
-  const words = ["gorilla lock", isForced ? "force-release" : "request-release", "--endpoint", quoted(nodeAddress()), "--reason", quoted(reason || "…")];
+  const verb = isForced ? "force-release" : "request-release";
+  const words = ["gorilla lock", verb, "--endpoint", quoted(nodeAddress()), "--reason", quoted(reason || "…")];
   if (by) words.push(isForced ? "--by" : "--owner", quoted(by));
-  if (isForced) words.push("--fencing-token", hold.fencingToken, "--yes");
+  if (isForced) words.push("--fencing-token", String(hold.fencingToken), "--yes");
   return [...words, ...(hold.resource.startsWith("-") ? ["--"] : []), quoted(hold.resource)].join(" ");
 }
 
-// Works without encryption too, where a page may not use the clipboard otherwise.
-function copyButton(code) {
-  const button = element("button", "copy", "Copy");
-  button.type = "button";
-  button.addEventListener("click", () => {
-    getSelection().selectAllChildren(code);
-    button.textContent = document.execCommand("copy") ? "Copied" : "Press Ctrl+C";
-  });
-  return button;
-}
-
-const command = (code) => element("div", "command", code, copyButton(code));
-
-function consequences(isForced, hold, state) {
-  const owner = () => element("strong", "", named(hold.owner)), others = state.holders.length - 1, [next] = state.waiters;
+/** @type {(isForced: boolean, hold: HeldLockBody, state: LockStateBody) => Part} */
+function consequences(isForced, hold, { holders, waiters: [next] }) {
+  const owner = bold(named(hold.owner));
+  const others = holders.length - 1;
   if (!isForced) {
-    return [element("p", "", owner(), others ? " and " + count(others, "other holder", "other holders") + " see the request when they next extend the lock, and decide" : " sees the request when it next extends the lock, and decides", " what to do. Nothing is taken away.")];
+    const who = others ? ` and ${count(others, "other holder", "other holders")} see the request when they next extend the lock, and decide` : " sees the request when it next extends the lock, and decides";
+    return sentence(owner, who, " what to do. Nothing is taken away.");
   }
-  const after = next ? [named(next.owner), " is next in the queue."] : ["Nobody is waiting for it."];
+  const after = next ? [named(next.owner), " is next in the queue."] : "Nobody is waiting for it.";
   return [
-    element("p", "", owner(), " loses this lock at once. ", ...(others ? [count(others, "other holder keeps", "other holders keep") + " it. "] : []), ...after),
-    element("p", "note", named(hold.owner), " is not stopped: it may go on working until it next extends or checks the lock. Make sure that it has stopped, or that what it works on refuses old fencing tokens."),
+    sentence(owner, " loses this lock at once. ", others > 0 && `${count(others, "other holder keeps", "other holders keep")} it. `, after),
+    element("p", "note", named(hold.owner), " is not stopped: it may go on working until it next extends or checks the lock. ", "Make sure that it has stopped, or that what it works on refuses old fencing tokens. ", workLink(hold)),
   ];
 }
 
-async function forceRelease(hold, { reason, by }) {
-  const query = new URLSearchParams({ reason, fencingToken: hold.fencingToken, ...(by ? { by } : {}) });
-  await ask("api/v1/locks/" + encodeURIComponent(hold.resource) + "?" + query, { method: "DELETE", patienceMs: ACT_PATIENCE_MS });
-  return " no longer holds this lock.";
+/** The hold is gone from the page afterwards, so the link to its work is kept here.
+ * @param {HeldLockBody} hold */
+const forcedAway = (hold) => [bold(named(hold.owner), " no longer holds this lock."), " Make sure that it has stopped. ", workLink(hold)];
+
+/** @type {(hold: HeldLockBody, record: ActRecord) => Promise<Part>} */
+async function forceRelease(hold, record) {
+  const path = withQuery(`api/v1/locks/${encodeURIComponent(hold.resource)}`, { ...record, fencingToken: hold.fencingToken });
+  await ask(path, { method: "DELETE", patienceMs: acting.patienceMs });
+  return forcedAway(hold);
 }
 
+/** @type {(hold: HeldLockBody, record: ActRecord) => Promise<Part>} */
 async function requestRelease(hold, { reason, by }) {
-  const path = "api/v1/locks/" + encodeURIComponent(hold.resource);
-  const { holders } = await ask(path, { patienceMs: ACT_PATIENCE_MS });
-  if (!holders.some((each) => each.fencingToken === hold.fencingToken)) throw Object.assign(new Error("This hold has ended in the meantime. Nothing was requested."), { code: "ended" });
-  await ask(path + "/request-release", { method: "POST", body: { owner: by, reason }, patienceMs: ACT_PATIENCE_MS });
-  return " was asked to release this lock.";
+  const path = `api/v1/locks/${encodeURIComponent(hold.resource)}`;
+  /** @type {LockStateBody} */
+  const { holders } = await ask(path, { patienceMs: acting.patienceMs });
+  if (!holders.some((each) => each.fencingToken === hold.fencingToken)) {
+    throw failureOf("This hold has ended in the meantime. Nothing was requested.", { code: "ended" });
+  }
+  await ask(`${path}/request-release`, { method: "POST", body: { owner: by, reason }, patienceMs: acting.patienceMs });
+  return [named(hold.owner), " was asked to release this lock."];
 }
 
-function field(label, name, value) {
-  const input = Object.assign(element("input"), { name, required: true, maxLength: 255, value, autocomplete: "off" });
-  return element("label", "", label, input);
+/** Only the node's own refusal says that nothing was done; an error of a proxy does not.
+ * @param {unknown} failure */
+function faultOf(failure) {
+  if (!(failure instanceof Failure) || !failure.code) return UNKNOWN_OUTCOME;
+  if (failure.code === "no_leader") return NO_LEADER;
+  return failure.status >= 500 && (failure.status !== 503 || failure.code === "http") ? UNKNOWN_OUTCOME : failure.message;
 }
 
+/** @type {(name: string, value: string) => HTMLInputElement} */
+const recordField = (name, value) => Object.assign(element("input"), { name, value, required: true, maxLength: 255, autocomplete: "off" });
+
+/** @type {(isForced: boolean, fencingToken: number) => void} */
 function openAct(isForced, fencingToken) {
-  const state = lockShown, hold = state.holders.find((each) => each.fencingToken === fencingToken);
-  if (!hold) return;
-  const { identity } = caller.known, dialog = byId("act"), code = element("code"), fault = element("p", "bad");
-  fault.role = "alert";
-  const go = element("button", isForced ? "danger" : "main", isForced ? "Force release" : "Request release"), cancel = element("button", "", "Cancel");
-  cancel.type = "button";
-  const title = element("h2", "", isForced ? "Force the release of " : "Request the release of ", named(hold.resource));
-  const told = element("div", "", ...consequences(isForced, hold, state));
-  const form = element("form", "", title, told, field("Reason, for the record", "reason", ""),
-    ...(identity ? [] : [field("Your name, for the record", "by", keptName())]), fault, element("div", "acts", go, cancel), element("p", "dim", "The same in a shell:"), command(code));
-  const given = () => ({ by: identity && !isForced ? identity : "", ...Object.fromEntries(new FormData(form)) });
-  const write = () => { code.textContent = commandOf(isForced, hold, given()); };
-  form.addEventListener("input", write);
+  const hold = lockShown?.holders.find((each) => each.fencingToken === fencingToken);
+  if (!lockShown || !hold) return;
+  const { identity } = caller.known;
+  const reason = recordField("reason", "");
+  const by = recordField("by", identity ? (isForced ? "" : identity) : stored(NAME_KEPT_AS));
+  const told = element("div", "", consequences(isForced, hold, lockShown));
+  const fault = Object.assign(element("p", "bad"), { role: "alert" });
+  const go = element("button", isForced ? "danger" : "main", isForced ? "Force release" : "Request release");
+  const title = element("h2", "", `${isForced ? "Force" : "Request"} the release of `, named(hold.resource), ` in ${byId("home").textContent}`);
+  const record = () => ({ reason: reason.value, by: by.value });
+  const inShell = command(commandOf(isForced, hold, record()));
+  const fields = [element("label", "", "Reason, for the record", reason), !identity && element("label", "", "Your name, for the record", by)];
+  const buttons = element("div", "acts", go, button("", "Cancel", () => dialog().close()));
+  const form = element("form", "", title, told, fields, fault, buttons, remark("The same in a shell:"), inShell);
+  const opened = { isForced, hold, told, fault, go, isBusy: false };
+  form.addEventListener("input", () => inShell.firstElementChild?.replaceChildren(...commandWords(commandOf(isForced, hold, record()))));
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
-    go.disabled = act.isBusy = true;
-    fault.textContent = "";
+    go.disabled = opened.isBusy = true;
+    update(fault, null);
+    if (!identity) stored(NAME_KEPT_AS, by.value);
     try {
-      if (!identity) keptName(given().by);
-      const done = await (isForced ? forceRelease : requestRelease)(hold, given());
-      dialog.close();
-      byId("done").replaceChildren(named(hold.owner), done);
-      turn();
+      const done = await (isForced ? forceRelease : requestRelease)(hold, record());
+      if (act === opened) dialog().close();
+      if (lockShown?.resource === hold.resource) update(byId("done"), done);
     } catch (failure) {
-      fault.textContent = failure.code ? visible(failure.message) : "The node has not answered. Look at the lock again before you repeat this.";
-      go.disabled = act.isBusy = false;
-      turn();
+      update(fault, faultOf(failure));
+      go.disabled = opened.isBusy = false;
     }
+    turn();
   });
-  cancel.addEventListener("click", () => dialog.close());
-  write();
-  act = { isForced, hold, told, fault, go, isBusy: false };
-  dialog.ariaLabel = title.textContent;
-  dialog.replaceChildren(form);
-  dialog.showModal();
-  form.elements.reason.focus();
+  act = opened;
+  dialog().ariaLabel = title.textContent;
+  dialog().replaceChildren(form);
+  dialog().showModal();
+  reason.focus();
 }
 
-// What the dialog says is true for as long as it is open.
-function followAct(state) {
-  if (!act || act.isBusy || !byId("act").open) return;
-  const { isForced, hold, told, fault, go } = act, [holder] = state.holders;
-  if (state.holders.some((each) => each.fencingToken === hold.fencingToken)) return update(told, consequences(isForced, hold, state));
-  go.disabled = true;
-  update(fault, [named(hold.owner), element("span", "", " no longer holds this lock", ...(holder ? [": ", named(holder.owner), " does."] : ["."]))]);
+/** What the dialog says is true for as long as it is open.
+ * @type {(state: LockStateBody, isServed: boolean) => void} */
+function followAct(state, isServed) {
+  lockShown = state;
+  if (!act || act.isBusy || !dialog().open) return;
+  const { isForced, hold, told, fault, go } = act;
+  const [holder] = state.holders;
+  const isHeld = state.holders.some((each) => each.fencingToken === hold.fencingToken);
+  go.disabled = !isHeld || !isServed;
+  if (!isHeld) {
+    if (isForced && fault.textContent === UNKNOWN_OUTCOME) update(byId("done"), forcedAway(hold));
+    update(fault, [named(hold.owner), " no longer holds this lock", holder ? [": ", named(holder.owner), " does."] : "."]);
+    return;
+  }
+  update(told, consequences(isForced, hold, state));
+  if (!fault.textContent || fault.textContent === NO_LEADER) update(fault, !isServed && NO_LEADER);
 }
 
-addEventListener("hashchange", () => byId("act").close());
-
-function actButton(isForced, hold) {
-  const button = element("button", isForced ? "danger" : "", isForced ? "Force release…" : "Request release…");
-  button.type = "button";
-  button.dataset.hold = hold.fencingToken;
-  button.addEventListener("click", () => openAct(isForced, hold.fencingToken));
-  return button;
+/** @type {(isForced: boolean, hold: HeldLockBody) => HTMLElement} */
+function actButton(isForced, { fencingToken }) {
+  const made = button(isForced ? "danger" : "", isForced ? "Force release…" : "Request release…", () => openAct(isForced, fencingToken));
+  // A button is never left for another hold than the one it was made for.
+  return keyed(`${isForced} ${fencingToken}`, made);
 }
 
-// What the caller can do about a hold, or why nothing.
-function actsOn(hold, isFirst) {
-  if (!isOffered) return [];
-  if (may("break", hold.resource)) return [element("div", "acts", ...(isFirst ? [actButton(false, hold)] : []), actButton(true, hold))];
-  if (!isFirst) return [];
-  return [element("p", "dim", "You can't end this hold or request its release: ", named(caller.known.identity || "you"), " does not have the right “break” for this lock.")];
-}
+/** @param {string} resource */
+const mayBreak = (resource) => acting.isOffered && may("break", resource);
+
+/** With several holders, each has its own button to force it.
+ * @param {LockStateBody} state */
+const actsOn = ({ resource, holders }) =>
+  holders.length > 0 && mayBreak(resource) && element("div", "acts", actButton(false, holders[0]), holders.length === 1 && actButton(true, holders[0]));
+
+/** @param {LockStateBody} state */
+const whyNoActs = ({ resource, held }) =>
+  held && acting.isOffered && !may("break", resource) &&
+  element("section", "", remark("You can't end this hold or request its release: ", named(caller.known.identity || "you"), " does not have the right “break” for this lock."));

@@ -93,16 +93,12 @@ function askForToken() {
 
 // What one caller saw is not for the next one.
 function forgetAll() {
-  document.title = "Gorilla";
   for (const id of ["where", "caller", "seen"]) byId(id).textContent = "";
   for (const id of ["banner", "health", "done", "view", "act"]) byId(id).replaceChildren();
   for (const id of ["leave", "enter", "live"]) byId(id).hidden = true;
   byId("search").reset();
   byId("act").close();
-  answers.clear();
-  Object.assign(recent, { resource: "", show: () => [] });
-  Object.assign(past, { behind: null, isFailing: false, askAfter: 0 });
-  lockShown = lastSeen = null;
+  forgetShown();
 }
 
 function signIn(event) {

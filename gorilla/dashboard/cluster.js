@@ -1,112 +1,152 @@
+// @ts-check
 // The nodes, and what this one knows about the cluster.
-function linkState(member, cluster) {
-  if (member.name === cluster.node) return "this node";
-  if (!member.connected) return element("span", "bad", "not connected");
-  return element("span", "good", "connected");
-}
 
-function lagOf(member) {
-  if (member.lag === null) return member.role === "follower" ? "see the leader's page" : "";
-  return element("span", member.lag > 1000 ? "warn" : "", count(member.lag, "entry", "entries"));
-}
+const LAG_MAX = 1000;
+const GRADES = new Map([["bad", "bad"], ["warning", "warn"], ["note", "dim"]]);
 
+/** @type {(member: MemberBody, cluster: ClusterBody) => Row} */
 function memberRow(member, cluster) {
-  const name = member.name === cluster.node ? element("strong", "", member.name) : pageOf(member);
-  const role = element("span", member.role === "leader" ? "good" : "", member.role);
-  const state = member.draining ? element("span", "", linkState(member, cluster), element("span", "warn", ", drained")) : linkState(member, cluster);
-  return { key: member.name, cells: [name, role, state, lagOf(member), member.http, member.version || ""] };
+  const { name, role, connected, draining, http, version, lag } = member;
+  const isThis = name === cluster.node;
+  const state = isThis ? "this node" : isUp(member, cluster) ? "connected" : element("span", "bad", connected ? "does not answer" : "not connected");
+  const behind = lag !== null && element("span", lag > LAG_MAX ? "warn" : "", count(lag, "entry", "entries"));
+  return { key: name, cells: [isThis ? bold(name) : pageOf(member), role, [state, draining && element("span", "warn", ", drained")], http, version, behind] };
 }
 
-function clusterFacts(cluster) {
-  return element("div", "card", facts([
+/** @param {ClusterBody} cluster */
+function nodesPart(cluster) {
+  const { members, leader } = cluster;
+  const knowsLag = cluster.role === "leader";
+  const spare = spareOf(cluster);
+  return section(
+    "Nodes",
+    `${nodesUp(cluster)} up${members.length > 1 && spare >= 0 ? `, ${spare || "none"} more may fail` : ""}`,
+    table("Nodes", ["Node", "Role", "Link", "Address", "Version", ...(knowsLag ? ["Lag"] : [])], members.map((one) => memberRow(one, cluster))),
+    !knowsLag && leader && remark("The leader, ", pageOf(leader), ", also knows how far each node is behind."),
+  );
+}
+
+/** What is wrong, the worst first. Findings with one cause, and so one remedy, share a row.
+ * @param {FindingBody[]} findings */
+function diagnosis(findings) {
+  /** @type {Map<string, FindingBody[]>} */
+  const causes = new Map();
+  for (const one of [...GRADES.keys()].flatMap((grade) => findings.filter((each) => each.grade === grade))) {
+    const cause = `${one.grade} ${one.check} ${one.check === "database" ? one.remedy : one.about + one.text}`;
+    causes.set(cause, [...(causes.get(cause) ?? []), one]);
+  }
+  const rows = [...causes.values()].map((all) => [
+    [element("span", GRADES.get(all[0].grade), all[0].grade), ": ", all.map((one) => one.about).join(", ")],
+    [bold(all.map((one) => [withClocks(one.text), " "])), all[0].remedy],
+  ]);
+  const well = findings.filter((one) => one.grade === "ok").map((one) => [one.about, withClocks(one.text)]);
+  const heads = [["About", "when"], ["Finding", "text"]];
+  const summary = element("summary", "", `${count(well.length, "check", "checks")} found nothing wrong`);
+  return [
+    rows.length ? table("Findings", heads, rows) : sentence("This node has found nothing wrong."),
+    Object.assign(element("details", "", summary, table("Checks that found nothing wrong", heads, well)), { id: "well" }),
+  ];
+}
+
+/** @param {Examined} examined */
+const findingsPart = ({ findings, failure }) =>
+  section(
+    "Findings",
+    "",
+    failure ? whyNot(failure) : diagnosis(findings),
+    remark("This node can't see everything. This command also examines the other nodes, their clocks, and the way from your machine to them:"),
+    command(`gorilla doctor --endpoint ${quoted(nodeAddress())}`),
+  );
+
+/** @param {SnapshotListBody} answer */
+function backups({ snapshots }) {
+  const rows = snapshots.map((one) => [[age(one.createdAt), " ago"], figure(one.lockCount), `${figure(Math.ceil(one.sizeBytes / 1024))} KiB`, one.node]);
+  return rows.length ? table("Backups", ["Stored", "Locks", "Size", "Node"], rows) : remark("None yet.");
+}
+
+/** @type {(snapshots: SnapshotHealthBody) => Part} */
+function backupsOf({ configured, storedAt }) {
+  if (!configured) return element("p", "warn", "None: this cluster has no database for snapshots.");
+  if (may("operate", "")) return whenKnown(recalled("api/v1/snapshots?limit=5"), "The list of backups", backups);
+  // A node that has just started does not know of those that there are.
+  return sentence(storedAt ? ["The newest was stored ", age(storedAt), " ago."] : "This node knows of none.", " Operators see the list.");
+}
+
+/** @param {PolicyBody} policy */
+function policyRow(policy) {
+  /** @type {(words: string, seconds?: number) => string | false} */
+  const length = (words, seconds) => seconds !== undefined && `${words} ${duration(seconds)}`;
+  const rules = [
+    length("timeout up to", policy.maxTimeout),
+    length("held for up to", policy.maxLifetime),
+    length("wait up to", policy.maxWait),
+    length("gap between two grants:", policy.minGap),
+    length("pause after a lost holder:", policy.lockDelay),
+    policy.maxHolders !== undefined && `up to ${count(policy.maxHolders, "holder", "holders")}`,
+    policy.failedRunsCount === false && "no gap after a failed run",
+    policy.reuse === false && "no reuse of an owner's hold",
+    policy.owners && `only for ${policy.owners.map(readable).join(", ")}`,
+  ];
+  return [policy.prefix ? named(policy.prefix) : "all", rules.filter(Boolean).join("; ")];
+}
+
+/** @param {PolicyListBody} answer */
+const policies = (answer) => (answer.policies.length ? table("Policies", [["Locks", "name"], ["Rules", "text"]], answer.policies.map(policyRow)) : remark("None."));
+
+/** The ids of sessions are secrets, so owners stand for them.
+ * @param {SessionListBody} answer */
+function sessions(answer) {
+  const rows = answer.sessions.map((one) => [named(one.owner), figure(one.lockCount), [age(one.updatedAt), " ago"], `in ${duration(one.remaining)}, unless it is kept`]);
+  return [
+    rows.length ? table("Sessions", ["Owner", "Locks", "Last heartbeat", "Ends by itself"], rows) : remark("None."),
+    answer.count > rows.length && remark(`These began first. There are ${figure(answer.count)}.`),
+  ];
+}
+
+/** @type {(cluster: ClusterBody) => Part} */
+function sessionsOf(cluster) {
+  const open = `${count(cluster.sessions, "session is", "sessions are")} open.`;
+  if (!isServing(cluster)) return sentence(`${open} Without a leader, this node can't say whose.`);
+  return may("operate", "") ? whenKnown(recalled("api/v1/sessions?limit=20"), "This", sessions) : sentence(`${open} Operators see whose.`);
+}
+
+/** With the time up to which it is known, this stays true when the database stops.
+ * @type {(history: HistoryHealthBody) => Part} */
+function historyState({ configured, failingSince }) {
+  if (!configured) return "none is kept";
+  if (failingSince) return element("span", "warn", "not written since ", clock(failingSince));
+  const { answer, failure } = historyProbe();
+  if (!answer) return failure ? element("span", "warn", "can't be read") : "…";
+  return answer.completeUpTo ? ["complete up to ", clock(answer.completeUpTo.at, true)] : "empty";
+}
+
+/** @param {ClusterBody} cluster */
+const stateOf = (cluster) =>
+  facts([
     ["Leader", cluster.leader ? cluster.leader.name : element("span", "bad", "none")],
+    ["Holds", figure(cluster.held)],
+    ["Waiting", figure(cluster.waiting)],
+    ["History", historyState(cluster.history)],
     ["Term", cluster.term],
     ["Commit index", cluster.commitIndex],
     ["Applied index", cluster.appliedIndex],
     ["Cluster version", cluster.clusterVersion],
     ["Cluster id", cluster.clusterId || "not formed yet"],
-  ]));
-}
-
-const GRADES = new Map([["bad", "bad"], ["warning", "warn"], ["note", "dim"], ["ok", "good"]]);
-
-const findingRow = ({ grade, about, text, remedy }) => [element("span", GRADES.get(grade), grade), about, text, remedy];
-
-// What is wrong, the worst first. The rest can be opened, and stays open.
-function diagnosis({ findings }) {
-  const wrong = [...GRADES.keys()].flatMap((grade) => findings.filter((one) => one.grade === grade && grade !== "ok"));
-  const well = findings.filter((one) => one.grade === "ok");
-  const rest = element("details", "", element("summary", "", count(well.length, "check", "checks") + " found nothing wrong"), table("Checks that found nothing wrong", ["About", "Finding"], well.map((one) => [one.about, one.text])));
-  return [
-    wrong.length ? table("Findings", ["Grade", "About", "Finding", "What to do"], wrong.map(findingRow)) : element("p", "good", "This node has found nothing wrong."),
-    Object.assign(rest, { id: "well", open: Boolean(byId("well")?.open) }),
-  ];
-}
-
-const findings = async (examined) => [
-  element("h2", "", "Findings"),
-  ...await orWhyNot(examined, diagnosis),
-  element("p", "dim", "This node can't see everything. This command also examines the other nodes, their clocks, and the way from your machine to them:"),
-  command(element("code", "", "gorilla doctor --endpoint " + quoted(nodeAddress()))),
-];
-
-// A part that may be refused, by right or for want of a database.
-async function part(title, path, show) {
-  return [element("h2", "", title), ...await orWhyNot(remembered(path), show)];
-}
-
-const backups = ({ snapshots }) => snapshots.length
-  ? [table("Backups", ["Stored", "Locks", "Size", "Node"], snapshots.map((one) => [element("span", "", age(one.createdAt), " ago"), one.lockCount.toLocaleString("en"), Math.ceil(one.sizeBytes / 1024).toLocaleString("en") + " KiB", one.node]))]
-  : [element("p", "dim", "None yet.")];
-
-async function backupPart({ configured, storedAt }) {
-  if (configured && may("operate", "")) return part("Backups", "api/v1/snapshots?limit=5", backups);
-  const newest = storedAt ? ["The newest was stored ", age(storedAt), " ago. Operators see the others."] : ["None yet."];
-  return [element("h2", "", "Backups"), configured ? element("p", "", ...newest) : element("p", "warn", "None: this cluster has no database for snapshots.")];
-}
-
-const LIMITS = [["maxTimeout", "timeout up to "], ["maxLifetime", "held for up to "], ["maxWait", "wait up to "], ["minGap", "gap between two grants: "]];
-
-function policyRow(policy) {
-  const told = LIMITS.filter(([name]) => policy[name] !== undefined).map(([name, words]) => words + duration(policy[name]));
-  if (policy.maxHolders !== undefined) told.push("up to " + count(policy.maxHolders, "holder", "holders"));
-  if (policy.failedRunsCount === false) told.push("no gap after a failed run");
-  if (policy.reuse === false) told.push("no reuse of an owner's hold");
-  if (policy.owners) told.push("only for " + policy.owners.map(readable).join(", "));
-  return [policy.prefix ? named(policy.prefix) : "all", told.join("; ")];
-}
-
-const policies = (answer) => answer.policies.length
-  ? [table("Policies", ["Locks", "Rules"], answer.policies.map(policyRow))]
-  : [element("p", "dim", "None.")];
-
-// The ids of sessions are secrets, so owners stand for them.
-const sessions = (answer) => answer.count
-  ? [
-    table("Sessions", ["Owner", "Locks", "Last heartbeat", "Ends by itself"], answer.sessions.map((one) => [readable(one.owner), one.lockCount.toLocaleString("en"), element("span", "", age(one.updatedAt), " ago"), "in " + duration(one.remaining) + ", unless it is kept"])),
-    ...answer.count > answer.sessions.length ? [element("p", "dim", "These began first. There are " + answer.count.toLocaleString("en") + ".")] : [],
-  ]
-  : [element("p", "dim", "None.")];
-
-async function sessionPart({ sessions: open }) {
-  if (may("operate", "")) return part("Sessions", "api/v1/sessions?limit=20", sessions);
-  return [element("h2", "", "Sessions"), element("p", "", count(open, "session is", "sessions are") + " open. Operators see whose.")];
-}
-
-async function clusterView(_place, clusterAsked, examined) {
-  const cluster = await clusterAsked;
-  const parts = await Promise.all([
-    findings(examined),
-    backupPart(cluster.snapshots),
-    part("Policies", "api/v1/policies?consistency=stale", policies),
-    sessionPart(cluster),
-    rightsPart(cluster),
   ]);
-  return [
-    element("h1", "", "Cluster"),
-    table("Nodes", ["Node", "Role", "Link", "Lag", "Address", "Version"], cluster.members.map((member) => memberRow(member, cluster))),
-    ...parts.flat(),
-    element("h2", "", "State of " + cluster.node),
-    clusterFacts(cluster),
-  ];
+
+/** @type {(at: Place, asked: Promise<ClusterBody>) => Promise<Painter>} */
+async function clusterView(_at, asked) {
+  const rights = await rightsPart({ access: undefined, ...(await asked) });
+  return (cluster) =>
+    columns(
+      [
+        nodesPart(cluster),
+        findingsPart(shown.examined),
+        section("Backups", "", backupsOf(cluster.snapshots)),
+        section("Policies", "", whenKnown(recalled("api/v1/policies?consistency=stale"), "This", policies)),
+        section("Sessions", "", sessionsOf(cluster)),
+        element("section", "", nodesOf(rights).map((part) => part.cloneNode(true))),
+      ],
+      section(`State of ${cluster.node}`, "", stateOf(cluster)),
+    );
 }

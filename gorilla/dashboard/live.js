@@ -3,13 +3,19 @@
 const TYPES = "acquired,released,expired,forced,queued,left,release_requested,gap_lifted,member";
 const LEASE_MS = 4000, RETRY_MS = 3000, BUSY_EVENTS_MAX = 100, BUSY_MS = 60000;
 const pace = { redrawMs: 2000, calmMs: 5000 };
-const tab = Math.random().toString(36).slice(2), channel = new BroadcastChannel("gorilla");
+const tab = Math.random().toString(36).slice(2), channel = openChannel();
 const stream = { reading: null, isOpen: false, restUntil: 0, events: 0, isOthers: false };
+
+// A browser that blocks cookies may refuse this, too.
+function openChannel() {
+  try { return new BroadcastChannel("gorilla"); } catch { return null; }
+}
 
 const leaseName = () => "gorilla-stream " + (caller.known.identity || "");
 
 // Without a place that the tabs share, each has a stream of its own.
 function leaseOf(change) {
+  if (!channel) return {};
   try {
     if (change) localStorage.setItem(leaseName(), JSON.stringify(change));
     return JSON.parse(localStorage.getItem(leaseName())) || {};
@@ -68,7 +74,7 @@ function takeEvents(text) {
     changed.push(JSON.parse(data).resource || "");
   }
   if (changed.length) {
-    channel.postMessage({ lease: leaseName(), changed });
+    channel?.postMessage({ lease: leaseName(), changed });
     noteChanges(changed);
   }
   return rest;
@@ -80,5 +86,5 @@ function noteChanges(changed) {
   if (view === "lock" ? changed.includes(name) : view === "cluster" ? changed.includes("") : view === "" || view === "find") redrawSoon();
 }
 
-channel.addEventListener("message", ({ data }) => { if (data.lease === leaseName() && !document.hidden) noteChanges(data.changed); });
+channel?.addEventListener("message", ({ data }) => { if (data.lease === leaseName() && !document.hidden) noteChanges(data.changed); });
 addEventListener("pagehide", leaveStream);

@@ -1,158 +1,246 @@
-// The page of one lock: who has it, whether that owner is alive, who waits, and who had it before.
-const WAITERS_MAX = 100, HOLDERS_MAX = 24, HOLDS_MAX = 8, SILENT_S_MIN = 15, SILENT_S_MAX = 60, PAST_SOON_MS = 1000;
-const recent = { resource: "", holds: "", askAfter: 0, show: () => [] };
-const NO_HISTORY = "This cluster keeps no history: it has no database for it.";
-const ENDS = { released: "released", expired: "expired", session: "its session ended", unknown: "not known", just: "has ended" };
+// @ts-check
+// The view of one lock: who has it, whether that is unusual, who waits, and who had it before.
 
-const modeOf = (lock) => lock.mode === "shared" ? "shared" : lock.limit > 1 ? "up to " + lock.limit + " holders" : "exclusive";
+const WAITERS_MAX = 100;
+const HOLDERS_MAX = 24;
+const HOLDS_MAX = 8;
+const LINK_NAME_MAX = 24;
 
-function endOf(entry) {
-  if (!entry.endedBy) return element("span", "good", "still held");
-  if (entry.endedBy !== "forced") return ENDS[entry.endedBy] || entry.endedBy;
-  return element("span", "bad", "force-released", ...(entry.forcedBy ? [" by ", named(entry.forcedBy)] : []), ...(entry.endReason ? [": ", worded(entry.endReason)] : []));
+/** @param {Part[]} parts */
+const sentence = (...parts) => element("p", "", parts);
+
+/** @type {(name: string, ...acts: Parts) => HTMLElement} */
+const lockTop = (name, ...acts) => element("div", "top", element("h1", "", lockName(name)), acts);
+
+/** What the owner attached: names with values where it gave objects.
+ * @type {(hold: HeldLockBody) => string[][]} */
+function notesOf({ metadata }) {
+  const notes = Array.isArray(metadata) ? metadata : [];
+  const pairs = notes.flatMap((one) => (one && typeof one === "object" && !Array.isArray(one) ? Object.entries(one) : [["Note", one]]));
+  return pairs.map(([name, value]) => [name, typeof value === "string" ? value : JSON.stringify(value)]);
 }
 
-const lengthOf = (entry) => entry.endedAt === null ? age(entry.grantedAt) : entry.held === undefined ? "" : duration(entry.held);
-
-const holdRow = (entry) => [named(entry.owner), clock(entry.grantedAt), lengthOf(entry), endOf(entry), entry.reason ? worded(entry.reason) : ""];
-
-// A database that is down did nothing, of course: whoever only looks should read what that means.
-const readably = (failure) => failure.code === "archive_unavailable" ? Object.assign(failure, { message: "The history can't be read: " + failure.message.replace("Nothing was done: ", "") }) : failure;
-
-// The history is in the database: it is asked when the holders change, and now and then. The rest of
-// the page does not wait for it.
-function holdsBefore(resource, state, cluster) {
-  if (!cluster.history.configured) return element("p", "dim", NO_HISTORY);
-  const holds = state.holders.map((hold) => hold.fencingToken).join(), isNew = recent.resource !== resource || recent.holds !== holds;
-  if (recent.resource !== resource) recent.show = () => [element("p", "dim", "Loading …")];
-  if (isNew || Date.now() >= recent.askAfter) {
-    Object.assign(recent, { resource, holds, askAfter: Date.now() + PAST_EVERY_MS });
-    askHolds(resource);
+/** The first link that a holder gave: usually to where its work can be seen, and stopped.
+ * @param {HeldLockBody} hold */
+function workLink(hold) {
+  for (const [name, text] of [...notesOf(hold), ["Note", hold.reason ?? ""]]) {
+    const [, address] = aroundAddresses(readable(text));
+    const isNamed = name !== "Note" && name.length <= LINK_NAME_MAX;
+    if (address) return linkOut(address, element("span", "", "Open ", isNamed ? named(name) : "its link", " ↗"));
   }
-  return Object.assign(element("div", "", ...recent.show(state)), { id: "holds" });
+  return null;
 }
 
-// What has just happened takes a moment to be in the history: then it is asked again.
-async function askHolds(resource, againMs = PAST_SOON_MS) {
-  const query = new URLSearchParams({ resource, limit: HOLDS_MAX });
-  let show, entries = null;
-  try {
-    ({ entries } = await ask("api/v1/history?" + query, { patienceMs: PAST_PATIENCE_MS }));
-    show = (state) => pastHolds(entries, state);
-  } catch (failure) {
-    show = () => [element("p", "dim", failure.code ? readably(failure).message : "The history has not answered.")];
+/** @type {(state: LockStateBody, why: ExplanationBody) => Part} */
+function headline({ holders, concern, lastRun }, why) {
+  const [first] = holders;
+  if (concern?.run) {
+    const { label, owner, at } = concern.run;
+    return ["The run for ", bold(named(label)), " ", element("em", "", runEnd(concern.run)), " at ", clock(at), ", on ", named(owner), "."];
   }
-  const shown = document.querySelector("#holds");
-  if (recent.resource !== resource || !lockShown) return;
-  recent.show = show;
-  if (shown) update(shown, show(lockShown));
-  if (shown && entries && isBehind(entries, lockShown) && againMs < PAST_EVERY_MS) setTimeout(() => { if (recent.resource === resource) askHolds(resource, 2 * againMs); }, againMs);
+  if (!first) {
+    const pause = why.lockDelay
+      ? [" ", named(why.lockDelay.owner), " lost it and may still be at work, so a policy keeps it free for another "]
+      : " A policy delays the next grant for another ";
+    const last = lastRun && [" The run for ", bold(named(lastRun.label)), ` ${runEnd(lastRun)} at `, clock(lastRun.at), "."];
+    return ["Nobody holds this lock.", why.cooling ? [pause, left(why.cooling), "."] : last];
+  }
+  if (concern?.kind === "silent") {
+    return [element("em", "", "No sign of life"), " from ", bold(named(concern.owner)), " for ", element("em", "", age(concern.since)), "."];
+  }
+  const length = concern ? element("em", "", age(first.createdAt)) : age(first.createdAt);
+  const usual = concern && [" It usually takes ", usualOf(concern), "."];
+  if (holders.length === 1) return [bold(named(first.owner)), " has held this lock for ", length, ".", usual];
+  return [`${figure(holders.length)} hold this lock; `, bold(named(first.owner)), " has had it longest, for ", length, ".", usual];
 }
 
-const holdsNow = (entry, state) => state.holders.some((hold) => hold.fencingToken === entry.fencingToken);
-
-// Whether the history lacks the latest grant, or the end of a hold.
-function isBehind(entries, state) {
-  const latest = Math.max(0, ...state.holders.map((hold) => hold.fencingToken));
-  return latest > 0 && entries.every((entry) => entry.fencingToken < latest) || entries.some((entry) => !entry.endedBy && !holdsNow(entry, state));
+/** @param {LockStateBody} state */
+function signOfLife({ holders, concern }) {
+  if (concern?.kind === "silent") return "It may have stopped, or be working without extending the lock: find out before you force a release. ";
+  if (concern?.run) return "Nobody has taken over. The next job that asks for this label runs. ";
+  if (holders.length !== 1) return null;
+  const [{ session, createdAt, createdAtMs, updatedAt, updatedAtMs }] = holders;
+  if (session) return "It keeps the lock with a session, which ends when its heartbeats do. ";
+  const isExtended = (updatedAtMs ?? updatedAt) !== (createdAtMs ?? createdAt);
+  return isExtended ? ["It extended the lock ", age(updatedAt), " ago. "] : "It has not extended the lock yet. ";
 }
 
-function pastHolds(entries, state) {
-  if (!entries.length) return [element("p", "dim", "None in the history.")];
-  const known = entries.map((entry) => entry.endedBy || holdsNow(entry, state) ? entry : { ...entry, endedBy: "just", endedAt: "" });
-  return [table("Latest holders", ["Owner", "From", "Held for", "End", "Reason"], known.map(holdRow))];
+/** @param {LockStateBody} state */
+function queueSentence({ waiters, moreWaiters = 0, held }) {
+  const waiting = waiters.length + moreWaiters;
+  if (!waiters.length) return held && "Nobody is waiting.";
+  return [count(waiting, "is waiting, for ", "are waiting, the first for "), age(waiters[0].since), "."];
 }
 
-// What the owner attached: names with values where it gave objects.
-function notes(metadata) {
-  const pairs = metadata.flatMap((one) => one && typeof one === "object" && !Array.isArray(one) ? Object.entries(one) : [["Note", one]]);
-  return facts(pairs.map(([name, value]) => [readable(name), worded(value && typeof value === "object" ? JSON.stringify(value) : value)]));
+/** What a holder, or the first in the queue, waits for itself.
+ * @param {ExplanationBody} why */
+function chains({ holders, firstWaitsFor = [], resource }) {
+  const links = [...holders.flatMap((holder) => holder.waitsFor), ...firstWaitsFor.filter((one) => one.waitsFor !== resource)];
+  return links.map((one) => sentence(named(one.owner), " is itself waiting for ", lockLink(one.waitsFor), one.holds ? ", held by " : ", behind ", named(one.heldBy), "."));
 }
 
-// Until when the hold lasts if nothing more is heard of its owner.
-function endsOf(hold) {
-  const then = [left(hold.timeout)];
-  return hold.session ? ["in ", ...then, ", unless its session sends a heartbeat"] : ["in ", ...then, ", unless it is extended"];
+/** @type {(state: LockStateBody, why: ExplanationBody) => HTMLElement} */
+function verdict(state, why) {
+  const { holders, concern } = state;
+  const hold = holders.find((one) => one.fencingToken === concern?.fencingToken) ?? (holders.length === 1 ? holders[0] : null);
+  const work = hold && workLink(hold);
+  const words = [element("p", "lead", headline(state, why)), sentence(signOfLife(state), queueSentence(state)), chains(why)];
+  return element("div", concern ? "verdict concern" : "verdict", element("div", "", words), work && Object.assign(work, { className: "button main" }));
 }
 
-function holdCard(hold, state) {
+/** Without a leader, this node knows only how it was. No holder is to blame for its silence.
+ * @param {LockStateBody} state */
+function pausedVerdict({ holders }) {
+  const who = holders.length > 1 ? figure(holders.length) : holders.length ? bold(named(holders[0].owner)) : "Nobody";
+  const lead = element("p", "lead", who, " held this lock when this node last had a leader.");
+  return element("div", "verdict paused", element("div", "", lead, sentence("Nobody can acquire, extend or release it here now, and it does not end by itself until there is a leader.")));
+}
+
+/** @type {(hold: HeldLockBody, isServed: boolean) => Part} */
+function holdFacts(hold, isServed) {
   const asked = hold.releaseRequested;
-  const card = element("div", "card", ...(state.holders.length > 1 ? [element("h2", "", named(hold.owner))] : []), facts([
-    ["Held since", clock(hold.createdAt)],
-    ["Last sign of life", hold.session || state.holders.length === 1 ? "" : element("span", "", age(hold.updatedAt), " ago")],
-    ["Ends by itself", ...endsOf(hold)],
-    ["Reason", state.holders.length > 1 && hold.reason ? worded(hold.reason) : ""],
-    ["Identity", hold.identity ? named(hold.identity) : ""],
+  const since = instant(hold.createdAt);
+  const unless = hold.session ? "unless its session sends a heartbeat" : "unless it is extended";
+  return facts([
+    ["Reason", hold.reason && worded(hold.reason)],
+    ...notesOf(hold).map(([name, value]) => [named(name), worded(value)]),
+    ["Since", clock(since, true), offsetMs(since) !== 0 && element("small", "", `${hold.createdAt.slice(11)} UTC`)],
+    ["Ends by itself", isServed && ["in ", left(hold.timeout), " ", element("small", "", unless)]],
+    ["Identity", hold.identity && named(hold.identity)],
     ["Session", hold.session],
     ["Fencing token", hold.fencingToken],
-    ["Release requested", asked ? element("span", "warn", "by ", named(asked.by), " at ", clock(asked.at), ...(asked.reason ? [": ", worded(asked.reason)] : [])) : ""],
-  ]));
-  if (hold.metadata.length) card.append(element(state.holders.length > 1 ? "h3" : "h2", "", "What the owner says about it"), notes(hold.metadata));
-  card.append(...actsOn(hold, hold === state.holders[0]));
-  card.dataset.key = hold.fencingToken;
-  return card;
+    ["Asked to release", asked && element("span", "warn", "by ", named(asked.by), " at ", clock(asked.at), asked.reason && [": ", worded(asked.reason)])],
+  ]);
 }
 
-// Those who have held it longest come first: a lock may have a thousand holders.
-function holderParts(state) {
-  const told = state.holders.slice(0, HOLDERS_MAX).map((hold) => holdCard(hold, state)), more = state.holders.length - told.length;
-  if (told.length < 2) return told;
-  return [element("div", "cards", ...told), ...(more ? [element("p", "dim", count(more, "other holds it", "others hold it") + ", too. ", element("code", "", "gorilla lock show"), " lists all.")] : [])];
+/** Those who have held it longest come first: a lock may have a thousand holders.
+ * @type {(state: LockStateBody, isServed: boolean) => Part} */
+function holdersPart({ holders, concern, mode, limit }, isServed) {
+  const told = holders.filter((hold, at) => at < HOLDERS_MAX || hold.fencingToken === concern?.fencingToken);
+  const hasActs = isServed && mayBreak(holders[0].resource);
+  const rows = told.map((hold) => {
+    const summary = element("summary", hold.fencingToken === concern?.fencingToken ? "warn" : "", named(hold.owner), hold.reason && [" · ", named(hold.reason)]);
+    return { key: hold.fencingToken, cells: [element("details", "", summary, holdFacts(hold, isServed)), age(hold.createdAt), actButton(true, hold)] };
+  });
+  const more = holders.length - told.length;
+  return section(
+    "Holders",
+    mode === "shared" ? "they share it" : `${figure(holders.length)} of ${figure(limit)} taken`,
+    table("Holders", [["Holder", "text"], ["Held for", "num"], ...(hasActs ? [["End it", "act"]] : [])], rows),
+    more > 0 && remark(`${count(more, "other holds", "others hold")} it, too. `, element("code", "", "gorilla lock show"), " lists all."),
+  );
 }
 
-// Whether the owner lives, as far as the node can tell. Many take a lock for hours and never extend it.
-function signOfLife(hold) {
-  if (hold.session) return element("p", "note ok", named(hold.owner), " keeps this lock with a session, which ends when its heartbeats do.");
-  const silentS = (now() - instant(hold.updatedAt)) / 1000, lengthS = (instant(hold.expireAt) - instant(hold.updatedAt)) / 1000;
-  if (silentS < Math.max(SILENT_S_MIN, Math.min(lengthS / 2, SILENT_S_MAX))) return element("p", "note ok", "Last sign of life from ", named(hold.owner), ": ", age(hold.updatedAt), " ago.");
-  return element("p", "note", "No sign of life from ", named(hold.owner), " for ", age(hold.updatedAt), ". It may have stopped, or be working without extending the lock: find out before you force a release.");
+/** What a waiter wants, if that is not the same as for everybody.
+ * @type {(waiter: WaiterBody, state: LockStateBody) => Part} */
+function wishOf({ anyOf, resources, mode = "exclusive", limit = 1 }, state) {
+  const others = (anyOf ?? resources ?? []).filter((resource) => resource !== state.resource);
+  const names = [...others.slice(0, NAMED_MAX).map(lockLink), ...(others.length > NAMED_MAX ? [`${others.length - NAMED_MAX} more`] : [])];
+  if (anyOf) return ["takes this lock or ", names.length ? listed(names) : "another", ", whichever is free first"];
+  if (resources) return ["needs it together with ", names.length ? listed(names, " and ") : "others"];
+  if (mode === state.mode && limit === state.limit) return null;
+  return mode === "shared" ? "wants to share it" : limit > 1 ? `wants it with up to ${limit} holders` : "wants it alone";
 }
 
-function sentence(state, why) {
-  const [hold] = state.holders, others = state.holders.length - 1, waiting = state.waiters.length + (state.moreWaiters || 0);
-  const queue = waiting ? [count(waiting, "is waiting", "are waiting"), waiting > 1 ? ", the first for " : ", for ", age(state.waiters[0].since), "."] : ["Nobody is waiting."];
-  if (!hold) return element("p", "lead", "Nobody holds this lock. ", ...(why.cooling ? ["A policy delays the next grant for another ", left(why.cooling), ". "] : []), ...(waiting ? queue : []));
-  return element("p", "lead", element("strong", "", named(hold.owner)), others ? " and " + count(others, "other", "others") + " have held this lock for " : " has held this lock for ",
-    age(hold.createdAt), ...(hold.reason ? [": ", worded(hold.reason)] : []), ". ", ...queue);
+/** @type {(state: LockStateBody, estimate: number | null) => Part} */
+function queuePart(state, estimate) {
+  const rows = state.waiters.slice(0, WAITERS_MAX).map((waiter) => {
+    const notes = [waiter.reason && worded(waiter.reason), wishOf(waiter, state), waiter.ready && "its turn has come"].filter(Boolean);
+    return [waiter.position, [bold(named(waiter.owner)), notes.map((note, at) => [at > 0 && " · ", note])], age(waiter.since)];
+  });
+  const more = state.waiters.length - rows.length + (state.moreWaiters ?? 0);
+  return (
+    rows.length > 0 &&
+    section(
+      "Waiting",
+      "first come, first served",
+      table("Waiting, in this order", [["No.", "place"], ["Owner", "text"], ["Waiting for", "num"]], rows),
+      more > 0 && remark(`${count(more, "more waits", "more wait")} behind them.`),
+      estimate ? remark(`Whoever joins the queue now gets the lock in about ${duration(estimate)}, judging by how long it was held recently.`) : null,
+    )
+  );
 }
 
-// What a holder, or the first in the queue, waits for itself.
-function chainParts(why) {
-  const links = [...why.holders.flatMap((holder) => holder.waitsFor), ...(why.firstWaitsFor || []).filter((each) => each.waitsFor !== why.resource)];
-  return links.map((each) => element("p", "note", named(each.owner), " is itself waiting for ", lockLink(each.waitsFor), each.holds ? ", held by " : ", behind ", named(each.heldBy), "."));
+/** How a hold ended, and the label that it was for; nothing for a plain release.
+ * @type {(hold: HoldEntryBody) => Part} */
+function endOf(hold) {
+  const { endedBy, forcedBy, endReason, outcome, onceFor } = hold;
+  /** @returns {Part} */
+  function how() {
+    if (endedBy === "forced") return element("span", "bad", "force-released", forcedBy && [" by ", named(forcedBy)], endReason && [": ", worded(endReason)]);
+    if (endedBy === "expired") return element("span", "bad", "lost: not extended in time");
+    if (endedBy === "session") return endReason === SESSION_RAN_OUT ? element("span", "bad", "lost: its session ran out") : "ended with its session";
+    if (outcome) return element("span", outcome === "failed" ? "warn" : "", outcome, howItEnded(hold));
+    return endedBy === "unknown" ? "its end is not known" : !endedBy && "still held";
+  }
+  const end = how();
+  return onceFor ? ["for ", named(onceFor), end && ": ", end] : end;
 }
 
-function waiterRow(waiter) {
-  const wants = waiter.resources ? count(waiter.resources.length, "lock", "locks") + " at once" : modeOf(waiter);
-  const owner = waiter.ready ? element("span", "", named(waiter.owner), " (its turn: reserved)") : named(waiter.owner);
-  return { cells: [waiter.position, owner, age(waiter.since), wants, waiter.reason ? worded(waiter.reason) : ""], className: waiter.ready ? "turn" : "" };
+/** @param {HoldEntryBody} hold */
+const lengthOf = (hold) => (hold.endedAt === null ? age(hold.grantedAt) : hold.held !== undefined && duration(hold.held));
+
+/** @type {(holds: HoldEntryBody[], state: LockStateBody) => Part} */
+function pastHolds(holds, { holders, concern }) {
+  /** The history is a moment behind: it must not contradict what the node says.
+   * @type {HoldEntryBody[]} */
+  const known = holds.map((hold) =>
+    hold.endedBy || holders.some((one) => one.fencingToken === hold.fencingToken) ? hold : { ...hold, endedBy: "released", endedAt: "" },
+  );
+  const lengths = known.map((hold) => (hold.endedBy ? (hold.held ?? 0) : (now() - instant(hold.grantedAt)) / 1000));
+  const rows = known.map((hold, at) => {
+    const bar = element("i");
+    bar.style.width = `${Math.round((100 * lengths[at]) / Math.max(...lengths, 1))}%`;
+    const end = endOf(hold);
+    return element(
+      "li",
+      concern?.kind === "overdue" && concern.fencingToken === hold.fencingToken ? "long" : "",
+      clock(hold.grantedAt),
+      element("div", "what", named(hold.owner), hold.reason && element("span", "", " · ", worded(hold.reason))),
+      element("span", "num", lengthOf(hold)),
+      end && element("div", "end", end),
+      bar,
+    );
+  });
+  return rows.length ? element("ul", "runs", rows) : remark("Nobody, as far as the history knows.");
 }
 
-function queueParts(state, why) {
-  const told = state.waiters.slice(0, WAITERS_MAX), more = state.waiters.length - told.length + (state.moreWaiters || 0);
-  const parts = [];
-  if (told.length) parts.push(element("h2", "", "Waiting, in this order"), table("Waiting, in this order", ["Place", "Owner", "Waiting for", "Wants", "Reason"], told.map(waiterRow)));
-  if (more) parts.push(element("p", "dim", count(more, "more waits", "more wait") + " behind them."));
-  if (why.estimate) parts.push(element("p", "dim", "Whoever joins the queue now gets the lock in about " + duration(why.estimate) + ", judging by how long it was held recently."));
-  return parts;
+/** @type {(state: LockStateBody, cluster: ClusterBody) => Part} */
+function historyPart(state, cluster) {
+  if (!cluster.history.configured) return section("Who had it", "", remark(NO_HISTORY));
+  const version = `${state.fencingToken} ${state.holders.length}`;
+  /** @type {Recalled<HistoryBody>} */
+  const known = recalled(withQuery("api/v1/history", { resource: state.resource, limit: HOLDS_MAX }), { version });
+  const holds = whenKnown(known, "The history", ({ entries }) => pastHolds(entries.filter((entry) => entry.kind === "hold"), state));
+  return Object.assign(section("Who had it", "the bars show for how long", holds), { id: "holds" });
 }
 
-async function lockView({ name }, clusterAsked) {
-  const title = element("h1", "", named(name));
+/** @param {LockStateBody} state */
+function resultParts({ checkpoint, lastRun }) {
+  const lines = checkpoint && JSON.stringify(checkpoint.checkpoint, null, 2).split("\n");
+  const value = element("pre", "", element("code", "", lines?.map((line) => [line, document.createTextNode("\n")])));
+  return [
+    lastRun && section("Last scheduled run", "", facts([["For", named(lastRun.label)], ["Outcome", runEnd(lastRun)], ["Run by", named(lastRun.owner)], ["Ended", clock(lastRun.at, true)]])),
+    checkpoint && section("Checkpoint", "the next holder gets it", Object.assign(value, { tabIndex: 0 }), facts([["Saved by", named(checkpoint.savedBy)], ["At", clock(checkpoint.savedAt, true)]])),
+  ];
+}
+
+/** @type {(at: Place) => Promise<Painter>} */
+async function lockView({ name }) {
   // A browser takes these two for steps in the path, however they are written.
-  if (name === "." || name === "..") return [title, element("p", "", "A browser can't ask for a lock with this name; other programs can.")];
-  const path = "api/v1/locks/" + encodeURIComponent(name);
-  return [title, ...await orWhyNot(Promise.all([ask(path + "?consistency=stale"), ask(path + "/explain?consistency=stale")]), async ([state, why]) => {
-    lockShown = state;
-    followAct(state);
-    return [
-      sentence(state, why),
-      ...(state.holders.length === 1 ? [signOfLife(state.holders[0])] : []),
-      ...holderParts(state),
-      ...chainParts(why),
-      ...queueParts(state, why),
-      element("h2", "", "Latest holders"),
-      holdsBefore(name, state, await clusterAsked),
-    ];
-  })];
+  if (name === "." || name === "..") return () => [lockTop(name), sentence("A browser can't ask for a lock with this name; other programs can.")];
+  const path = `api/v1/locks/${encodeURIComponent(name)}`;
+  /** @type {Promise<[LockStateBody, ExplanationBody]>} */
+  const asked = Promise.all([ask(`${path}?consistency=stale`), ask(`${path}/explain?consistency=stale`)]);
+  const found = await orFailure(asked);
+  return (cluster) => {
+    if (found instanceof Failure) return [lockTop(name), whyNot(found)];
+    const [state, why] = found;
+    const isServed = isServing(cluster);
+    const { holders } = state;
+    followAct(state, isServed);
+    const main = [holders.length > 1 && holdersPart(state, isServed), queuePart(state, isServed && !state.concern ? why.estimate : null), historyPart(state, cluster)];
+    const side = [holders.length === 1 && section("This hold", "", holdFacts(holders[0], isServed)), resultParts(state), isServed && whyNoActs(state)];
+    return [lockTop(name, isServed && actsOn(state)), isServed ? verdict(state, why) : pausedVerdict(state), columns(main, side)];
+  };
 }

@@ -1,113 +1,212 @@
-// Now: what is most waited for, what is held longest, and everything by prefix. And the search.
-const SHOWN_MAX = 200, PAGE_MAX = 1000, EARLIER_MS = 60000;
-const earlier = new Map();
+// @ts-check
+// The first view: which locks need a look, what is waited for and held longest, and what went wrong lately.
 
-// Holds by lock: a shared lock has several.
-function byLock(holds) {
-  const locks = new Map();
-  for (const hold of holds) locks.set(hold.resource, [...(locks.get(hold.resource) || []), hold]);
-  return [...locks.values()];
-}
+const PAGE_MAX = 1000;
+const CONCERNS_SHOWN = 6;
+const PREFIXES_SHOWN = 6;
+const ROWS_SHOWN = 10;
+const SEATS_MAX = 12;
+const LATELY_SHOWN = 6;
+/** The length of the lists of an overview. */
+const LISTED = 16;
 
-function ownersOf(holds) {
-  const others = (holds[0].holders || holds.length) - 1;
-  return element("span", "", named(holds[0].owner), others ? " and " + count(others, "other", "others") : "");
-}
+/** Until when a call is not tried again, by its path. @type {Map<string, number>} */
+const unknownCalls = new Map();
 
-function lockRow(holds) {
-  const [hold] = holds;
-  const waiting = hold.waiting ? element("span", "warn", hold.waiting.toLocaleString("en")) : "";
-  return { key: hold.resource, cells: [lockLink(hold.resource), ownersOf(holds), age(hold.createdAt), waiting, hold.reason ? named(hold.reason, "text") : ""] };
-}
-
-const lockTable = (title, holds) => table(title, ["Lock", "Owner", "Held for", "Waiting", "Reason"], byLock(holds).map(lockRow));
-
-// A node of an earlier release, behind the same load balancer, lists locks and does nothing else with
-// them. So does one that is still counting them.
+/** A node of 0.1.0, behind the same load balancer, only lists locks. So does one that is still counting them.
+ * @type {<Answer>(path: string, otherwise: () => Promise<Answer>) => Promise<Answer>} */
 async function askOr(path, otherwise) {
-  if (Date.now() < (earlier.get(path.split("?")[0]) || 0)) return otherwise();
+  const [call] = path.split("?");
+  if (Date.now() < (unknownCalls.get(call) ?? 0)) return otherwise();
   try {
     return await ask(path);
   } catch (failure) {
-    if (failure.status !== 404 && failure.code !== "overloaded") throw failure;
-    if (failure.status === 404) earlier.set(path.split("?")[0], Date.now() + EARLIER_MS);
+    if (!(failure instanceof Failure) || (failure.status !== 404 && failure.code !== "overloaded")) throw failure;
+    if (failure.status === 404) unknownCalls.set(call, Date.now() + MINUTE_MS);
     return otherwise();
   }
 }
 
-const somePage = (more) => ask("api/v1/locks?" + new URLSearchParams({ limit: PAGE_MAX, consistency: "stale", ...more }));
+/** @type {(prefix?: string) => Promise<LockListBody>} */
+const firstLocks = (prefix) => ask(withQuery("api/v1/locks", { prefix, limit: PAGE_MAX, consistency: "stale" }));
 
-async function countedHere() {
-  const { locks: holds, cursor } = await somePage(), first = byLock(holds).map(([hold]) => hold), prefixes = new Map();
-  for (const { resource } of first) {
-    const prefix = resource.slice(0, resource.indexOf("/") + 1);
-    if (prefix) prefixes.set(prefix, (prefixes.get(prefix) || 0) + 1);
-  }
+/** The first hold of each lock.
+ * @param {HeldLockBody[]} holds */
+function firstHolds(holds) {
+  const seen = new Set();
+  return holds.filter(({ resource }) => !seen.has(resource) && seen.add(resource));
+}
+
+/** @typedef {Omit<OverviewBody, "holds" | "waiting" | "asOf" | "asOfMs"> & {isPart?: boolean}} Overview */
+
+/** @type {(prefix: string) => Promise<Overview>} */
+async function countedHere(prefix) {
+  const { locks, cursor } = await firstLocks(prefix);
+  const first = firstHolds(locks);
   return {
     locks: first.length,
-    mostWaited: first.filter((hold) => hold.waiting).sort((one, other) => other.waiting - one.waiting).slice(0, 10),
-    heldLongest: [...first].sort((one, other) => one.createdAtMs - other.createdAtMs).slice(0, 10),
-    prefixes: [...prefixes].map(([prefix, locks]) => ({ prefix, locks })).sort((one, other) => other.locks - one.locks).slice(0, 50),
+    mostWaited: first.filter((hold) => hold.waiting).sort((one, other) => (other.waiting ?? 0) - (one.waiting ?? 0)),
+    heldLongest: [...first].sort((one, other) => one.fencingToken - other.fencingToken),
+    prefixes: [],
     isPart: cursor !== null,
   };
 }
 
-function prefixLink({ prefix, locks }) {
-  const made = link("#/find?" + new URLSearchParams({ prefix }), named(prefix), " ", element("span", "dim", locks.toLocaleString("en")));
-  made.className = "chip";
-  return made;
+/** @type {(query: {prefix?: string, limit?: number, leaders?: string}) => Promise<Overview | Failure>} */
+const askOverview = (query) => orFailure(askOr(withQuery("api/v1/overview", query), () => countedHere(query.prefix ?? "")));
+
+/** @param {Overview} found */
+const partRemark = (found) => found.isPart && remark(`This node can only count the first ${figure(PAGE_MAX)} holds.`);
+
+/** @param {HeldLockBody} hold */
+function holderOf({ owner, reason, limit = 1, holders = 1 }) {
+  if (limit === 1 && holders === 1) return [named(owner), reason && [" · ", named(reason)]];
+  if (limit === 1) return [`${figure(holders)} share it; `, named(owner), " was first"];
+  const seats = Array.from({ length: limit <= SEATS_MAX ? limit : 0 }, (_, at) => element("i", at < holders ? "" : "free"));
+  return [seats.length > 0 && element("span", "seats", seats), `${figure(holders)} of ${figure(limit)} taken`];
 }
 
+/** @type {(title: string, holds: HeldLockBody[], length?: {heading: string, of: (hold: HeldLockBody) => Part}) => HTMLElement} */
+function lockTable(title, holds, length = { heading: "Held for", of: (hold) => age(hold.createdAt) }) {
+  const rows = firstHolds(holds).map((hold) => ({
+    key: hold.resource,
+    cells: [lockLink(hold.resource), holderOf(hold), length.of(hold), hold.waiting ? figure(hold.waiting) : ""],
+  }));
+  return table(title, [["Lock", "name"], ["Holder", "who"], [length.heading, "num"], ["Waiting", "num few"]], rows);
+}
+
+/** @param {ConcernBody} concern */
+const usualOf = ({ usualMin, usualMax }) => usualMin !== undefined && usualMax !== undefined && range(usualMin, usualMax);
+
+/** @param {RunBody} run */
+const runEnd = (run) => ({ succeeded: "succeeded", failed: `failed${howItEnded(run)}`, lost: "lost its lock", unknown: "ended" })[run.outcome];
+
+/** @param {ConcernBody} concern */
+function concernCard(concern) {
+  const { kind, resource, owner, since, run, queue } = concern;
+  const usual = kind === "overdue" && usualOf(concern);
+  const what = run ? `The last run ${runEnd(run)}` : [kind === "silent" ? "No sign of life for " : "Held for ", age(since)];
+  const next = queue ? ["First in the queue: ", named(queue.reason ?? queue.owner)] : run && ["Not done for ", named(run.label)];
+  const beside = queue ? `${figure(queue.waiting)} waiting` : clock(since);
+  const card = link(
+    lockAddress(resource),
+    element("span", "top", element("span", "lock", lockName(resource)), element("span", "", beside)),
+    element("p", "", element("em", "", what), usual && `, usually ${usual}`, " · ", named(owner)),
+    element("p", "", next),
+  );
+  return keyed(resource, element("li", "", card));
+}
+
+/** The rule is the node's. It gives no verdict without a leader, and none if it is of an earlier release.
+ * @type {(found: Overview, cluster: ClusterBody) => Part} */
+function concernsPart({ concerns, concernCount = 0 }, cluster) {
+  if (!isServing(cluster)) {
+    return element("section", "", element("h1", "", "Locks, as this node knew them last"), remark("Which of them need a look can't be told now."));
+  }
+  if (!concerns) return element("h1", "", "Locks");
+  if (!concerns.length) return element("section", "", element("h1", "", seenPrefixes() ? "None of your locks needs a look" : "No lock needs a look"));
+  const cards = concerns.map(concernCard);
+  const more = cards.splice(CONCERNS_SHOWN);
+  const unlisted = concernCount - concerns.length;
+  shown.note = `${count(concernCount, "needs", "need")} a look`;
+  return element(
+    "section",
+    "",
+    element("h1", "", `${count(concernCount, "lock needs", "locks need")} a look`),
+    element("ul", "look", cards),
+    more.length > 0 && element("details", "", element("summary", "fold", `${figure(more.length + unlisted)} more`), element("ul", "look", more), unlisted > 0 && remark(`${figure(unlisted)} are not shown. `, element("code", "", "gorilla lock top --prefix"), " shows those of one prefix.")),
+  );
+}
+
+/** @param {Overview} found */
+function queuesPart({ mostWaited, queues = [], concerns = [] }) {
+  const others = mostWaited.filter((hold) => !concerns.slice(0, CONCERNS_SHOWN).some((one) => one.resource === hold.resource));
+  /** @param {HeldLockBody} hold */
+  function longestWait(hold) {
+    const queue = queues.find((one) => one.resource === hold.resource);
+    return queue && age(queue.since);
+  }
+  const more = others.splice(ROWS_SHOWN).length > 0;
+  return (
+    others.length > 0 &&
+    section(
+      others.length + Number(more) < mostWaited.length && concerns.length ? "Other queues" : "Queues",
+      "most waited for first",
+      lockTable("Most waited for", others, { heading: "Longest wait", of: longestWait }),
+      more && fold(listAddress({ sort: "waiting" }), "Show more"),
+    )
+  );
+}
+
+/** @type {(address: string, text: Part) => HTMLElement} */
+const fold = (address, text) => Object.assign(link(address, text), { className: "fold" });
+
+/** @param {Overview} found */
+function allLocksPart(found) {
+  const { locks, prefixes, heldLongest, leaders = [] } = found;
+  const more = prefixes.length > PREFIXES_SHOWN && link(listAddress({}), "more");
+  const oldest = firstHolds(heldLongest).slice(0, ROWS_SHOWN);
+  return section(
+    locks === 1 ? "1 lock" : `All ${figure(locks)} locks`,
+    "longest held first",
+    prefixes.length > 0 && element("p", "tabs", prefixes.slice(0, PREFIXES_SHOWN).map(prefixTab), more),
+    oldest.length > 0 && lockTable("Held longest", oldest),
+    leaders.map(({ prefix, locks }) => fold(listAddress({ prefix }), [count(locks, "elected leader", "elected leaders"), " in ", named(prefix)])),
+    fold(listAddress({}), "Show all by name"),
+    partRemark(found),
+  );
+}
+
+/** Jobs that run once for each scheduled time, and how their last run ended.
+ * @type {(cluster: ClusterBody, found: Overview) => Part} */
+function jobsPart(cluster, { concerns = [] }) {
+  if (!hasResults(cluster)) return null;
+  const path = withQuery("api/v1/runs", { limit: ROWS_SHOWN, consistency: "stale" });
+  /** @type {Recalled<RunsListBody>} */
+  const { answer } = recalled(path, { everyMs: KEPT_MS_MAX, version: concerns.map((one) => one.resource).join() });
+  if (!answer?.locks.length) return null;
+  return section("Scheduled jobs", "the last run of each", jobTable(answer.locks), answer.cursor && fold(listAddress({ sort: "jobs" }), "Show more"));
+}
+
+/** @param {RunsBody[]} jobs */
+function jobTable(jobs) {
+  /** @param {RunBody} run */
+  const told = (run) => [element("span", ["failed", "lost"].includes(run.outcome) ? "warn" : "", runEnd(run)), " · ", named(run.label), " · ", named(run.owner)];
+  const rows = jobs.map(({ resource, last, running }) => ({
+    key: resource,
+    cells: [lockLink(resource), running ? ["running · ", named(running)] : last && told(last), !running && last && clock(last.at)],
+  }));
+  return table("Scheduled jobs", [["Lock", "name"], ["Last run", "who"], ["Ended", "num when"]], rows);
+}
+
+/** The history is not asked: for rare ends, it would go through all holds, for everybody who has the page open.
+ * @param {Overview} found */
+function latelyPart({ mishaps, mishapsSince }) {
+  /** @type {Recalled<IncidentsBody>} */
+  const { answer, failure } = recalled(withQuery("api/v1/incidents", { limit: LISTED }), { everyMs: MINUTE_MS });
+  const recent = [...ofMishaps(mishaps ?? [], LISTED), ...(answer ? ofIncidents(answer) : [])].filter((one) => one.ms > now() - DAY_MS);
+  const since = mishapsSince && instant(mishapsSince) > now() - DAY_MS && mishapsSince;
+  return section(
+    "The last 24 hours",
+    link("#/past", "all"),
+    recent.length > 0 && timeline(recent, LATELY_SHOWN, false),
+    !recent.length && mishaps && !since && remark("No lock was lost or forced away, and no run failed."),
+    since && remark("Of locks, this node knows it only since ", clock(since), "."),
+    (failure || answer?.source === "node") && remark("Of the cluster, it may not know everything."),
+  );
+}
+
+/** @returns {Promise<Painter>} */
 async function nowView() {
-  return orWhyNot(askOr("api/v1/overview", countedHere), (found) => {
-    if (!found.locks) return [element("h1", "", seenPrefixes() ? "None of your locks is held" : "No lock is held"), ...startParts()];
-    return [
-      element("h1", "hidden", "Now"),
-      ...(found.isPart ? [element("p", "dim", "This node can only count the first " + PAGE_MAX.toLocaleString("en") + " holds.")] : []),
-      element("h2", "", "Most waited for"),
-      found.mostWaited.length ? lockTable("Most waited for", found.mostWaited) : element("p", "good", "Nobody is waiting."),
-      element("h2", "", "Held longest"),
-      lockTable("Held longest", found.heldLongest),
-      element("h2", "", "All locks"),
-      element("p", "chips", ...found.prefixes.map(prefixLink), Object.assign(link("#/find?prefix=", "in the order of their names"), { className: "chip" })),
-    ];
-  });
-}
-
-const folded = (text) => text.normalize().toUpperCase().toLowerCase();
-const hasText = (hold, text) => [hold.resource, hold.owner, hold.reason || ""].some((each) => folded(each).includes(folded(text)));
-
-async function searchedHere(text) {
-  const { locks, cursor } = await somePage();
-  return { locks: locks.filter((hold) => hasText(hold, text)), isComplete: cursor === null };
-}
-
-// Whoever looks for a job that is stuck finds what it waits for.
-function foundParts(locks, text) {
-  const own = locks.filter((hold) => hasText(hold, text)), others = locks.filter((hold) => !own.includes(hold));
-  return [
-    ...(own.length || !others.length ? [element("h1", "", "Held locks with “", named(text), "”")] : []),
-    ...(own.length ? [lockTable("Found", own)] : others.length ? [] : [element("p", "", "Nothing that is held or waited for has this in its name, owner or reason.")]),
-    ...(others.length ? [element(own.length ? "h2" : "h1", "", "Locks that “", named(text), "” is waiting for"), lockTable("Waited for", others)] : []),
-  ];
-}
-
-async function findView({ query }) {
-  const text = query.get("q") || "", prefix = query.get("prefix") || "";
-  if (!text) return listView(prefix);
-  const asked = askOr("api/v1/search?" + new URLSearchParams({ q: text, limit: SHOWN_MAX }), () => searchedHere(text));
-  return orWhyNot(asked, ({ locks, isComplete }) => [
-    ...foundParts(locks, text),
-    ...(isComplete ? [] : [element("p", "dim", "There may be more: add to what you search for.")]),
-    ...(locks.some((hold) => hold.resource === text) ? [] : [element("p", "dim", "If it is the name of a lock: ", lockLink(text), " shows who had it before.")]),
-  ]);
-}
-
-async function listView(prefix) {
-  const asked = new URLSearchParams({ limit: SHOWN_MAX, consistency: "stale", ...(prefix ? { prefix } : {}) });
-  return orWhyNot(ask("api/v1/locks?" + asked), ({ locks, cursor }) => [
-    prefix ? element("h1", "", "Held locks that begin with ", named(prefix)) : element("h1", "", "Held locks"),
-    locks.length ? lockTable("Held locks", locks) : element("p", "dim", "None."),
-    ...(cursor ? [element("p", "dim", "Only the first " + byLock(locks).length + " are shown. Search for the others.")] : []),
-  ]);
+  const found = await askOverview({ limit: LISTED, leaders: "apart" });
+  return (cluster) => {
+    if (found instanceof Failure) return [element("h1", "", "Locks"), whyNot(found)];
+    const jobs = jobsPart(cluster, found);
+    const none = seenPrefixes() ? "None of your locks is held" : "No lock is held";
+    if (!found.locks && !found.concerns?.length && isServing(cluster)) {
+      return [element("h1", "", none), columns(jobs ?? element("section", "", startParts()), latelyPart(found))];
+    }
+    const main = [queuesPart(found), found.locks ? allLocksPart(found) : section(none, ""), jobs];
+    return [concernsPart(found, cluster), columns(main, latelyPart(found))];
+  };
 }

@@ -1,8 +1,4 @@
 // The first steps, with this node's address.
-function example(text) {
-  return command(element("code", "", ...text.split("\n").flatMap((line, at) => at ? [document.createTextNode("\n"), line] : [line])));
-}
-
 function startParts() {
   const node = nodeAddress(), isGuarded = caller.known.mode === "enforce";
   const proof = isGuarded ? "-H \"Authorization: Bearer $GORILLA_TOKEN\" " : "";
@@ -10,13 +6,16 @@ function startParts() {
     element("p", "lead", "Gorilla gives a lock to one holder at a time, whatever machine it is on: a deployment, a cron job, a script that must not run twice at once."),
     ...(isGuarded ? [element("p", "", "Put your access token into the variable GORILLA_TOKEN first.")] : []),
     element("h2", "", "Acquire a lock for a minute"),
-    example("curl -X POST " + quoted(node + "/api/v1/locks/my-job") + " " + proof + "-H 'Content-Type: application/json' -d '{\"owner\": \"me\", \"timeout\": 60, \"reuse\": false}'"),
+    command("curl -X POST " + quoted(node + "/api/v1/locks/my-job") + " " + proof + "-H 'Content-Type: application/json' -d '{\"owner\": \"me\", \"timeout\": 60, \"reuse\": false}'"),
+    element("h2", "", "Install the command and the Python client"),
+    element("p", "", "In a copy of Gorilla's source, with Python 3.11 or later:"),
+    command("pip install '.[cli]'"),
     element("h2", "", "Run a command under a lock"),
-    example("gorilla run my-job --endpoint " + quoted(node) + " -- echo done"),
+    command("gorilla run my-job --endpoint " + quoted(node) + " -- echo done"),
     element("h2", "", "Use it in Python"),
-    example("from gorilla.client import Client\nwith Client(\"" + node + "\").lock(\"my-job\", timeout=30, wait=60):\n    print(\"done\")"),
+    command("from gorilla.client import Client\nwith Client(\"" + node + "\").lock(\"my-job\", timeout=30, wait=60):\n    print(\"done\")"),
     element("p", "", "All calls, each with an example: ", link("docs", "the API"), "."),
   ];
 }
 
-const startView = async () => [element("h1", "", "Start here"), ...startParts()];
+const startView = async () => startParts;

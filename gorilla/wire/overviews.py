@@ -2,16 +2,26 @@
 
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
-from gorilla.wire.bodies import HeldLockBody, Milliseconds, Timestamp, WireBody
+from gorilla.wire.bodies import (
+    ConcernBody,
+    HeldLockBody,
+    Milliseconds,
+    QueueBody,
+    Timestamp,
+    WireBody,
+)
+from gorilla.wire.events import ExpiredEventBody, ForcedEventBody, ReleasedEventBody
+
+Mishaps = tuple[ForcedEventBody | ExpiredEventBody | ReleasedEventBody, ...]
 
 
 class PrefixCountBody(WireBody, frozen=True, kw_only=True):
     """The number of held locks whose names begin alike."""
 
     prefix: Annotated[
-        str, Meta(min_length=1, description="A name up to its first `/` or `:`, which ends it.")
+        str, Meta(min_length=1, description="The beginning of a name, usually up to a `/` or `:`.")
     ]
     locks: Annotated[int, Meta(ge=1)]
 
@@ -40,6 +50,58 @@ class OverviewBody(WireBody, frozen=True, kw_only=True):
     prefixes: Annotated[
         tuple[PrefixCountBody, ...],
         Meta(description="The most common beginnings of names, the most common first."),
+    ]
+    queues: (
+        Annotated[tuple[QueueBody, ...], Meta(description="The queues of mostWaited.")] | UnsetType
+    ) = UNSET
+    leaders: (
+        Annotated[
+            tuple[PrefixCountBody, ...],
+            Meta(description="The prefixes whose locks are held by elected leaders."),
+        ]
+        | UnsetType
+    ) = UNSET
+    concerns: (
+        Annotated[
+            tuple[ConcernBody, ...],
+            Meta(
+                description="The locks that need a look: by the longest wait, then those whose "
+                "last run failed. Absent if the node has no leader or is behind, and can't tell."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    concern_count: (
+        Annotated[int, Meta(ge=0, description="How many locks need a look, up to 10,000.")]
+        | UnsetType
+    ) = UNSET
+    mishaps: (
+        Annotated[
+            Mishaps,
+            Meta(
+                description="The latest holds that were forced, expired or failed, as far as the "
+                "node has seen them; the latest first, and up to limit of each kind."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+    mishaps_since: (
+        Annotated[Timestamp, Meta(description="The node may have missed mishaps before this time.")]
+        | UnsetType
+    ) = UNSET
+    mishaps_since_ms: Milliseconds | UnsetType = UNSET
+
+
+class PrefixListBody(WireBody, frozen=True, kw_only=True):
+    """The prefixes below a prefix, in the order of their names."""
+
+    prefixes: tuple[PrefixCountBody, ...]
+    cursor: Annotated[
+        str | None,
+        Meta(
+            description="The cursor for the next page; null on the last page. A page may be short, "
+            "or empty, before the last one."
+        ),
     ]
 
 

@@ -20,8 +20,8 @@ TOOLS: Final = ROOT / ".venv" / "javascript"
 
 FOLDERS: Final = ("gorilla/dashboard", "clients/javascript")
 SUFFIXES: Final = {".js", ".mjs", ".ts", ".mts"}
-_OLD: Final = "acts caller cluster live lock locks node page parts past rights start"
-UNCHECKED: Final = {f"gorilla/dashboard/{name}.js" for name in _OLD.split()}
+_OLD: Final = ("caller", "live", "rights", "start")
+UNCHECKED: Final = {f"gorilla/dashboard/{name}.js" for name in _OLD}
 """Scripts that are older than the checks. One that is written anew leaves this list."""
 
 MARK: Final = "// @ts-check"

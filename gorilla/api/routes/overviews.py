@@ -1,17 +1,34 @@
 """Calls that look at all held locks at once."""
 
+from collections.abc import Iterable
 from functools import partial
+from typing import cast
+
+from msgspec import UNSET
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import LOOK, Routes, route
 from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.events.frames import event_body
 from gorilla.api.http.answers import Answer, encode_json
-from gorilla.api.parameters import PREFIX, limit_parameter, name_parameter, page_size
-from gorilla.api.presentation import held_lock_body
+from gorilla.api.parameters import (
+    PREFIX,
+    choice_parameter,
+    limit_parameter,
+    name_parameter,
+    page_size,
+)
+from gorilla.api.presentation import concern_body, held_lock_body, queue_body
 from gorilla.api.shared_answers import SharedAnswers
 from gorilla.service.locks.overviews import LISTED_DEFAULT, LISTED_MAX
 from gorilla.text import trimmed
-from gorilla.wire.overviews import OverviewBody, PrefixCountBody, SearchBody
+from gorilla.wire.overviews import (
+    Mishaps,
+    OverviewBody,
+    PrefixCountBody,
+    PrefixListBody,
+    SearchBody,
+)
 from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.times import timestamp
 
@@ -31,23 +48,59 @@ class OverviewRoutes(Routes):
         query=(
             PREFIX,
             limit_parameter("The largest length of each list.", LISTED_MAX, LISTED_DEFAULT),
+            choice_parameter(
+                "leaders",
+                "apart: elected leaders are not among those that are waited for and held longest.",
+                ("listed", "apart"),
+                "listed",
+            ),
         ),
         encoded=OverviewBody,
         problems=(Code.STARTING, Code.OVERLOADED),
     )
-    async def overview(self, call: Call, prefix: str, limit: int) -> Answer:
+    async def overview(self, call: Call, prefix: str, limit: int, leaders: str) -> Answer:
         """Get an overview of the held locks.
 
-        How many locks are held, which are waited for most, which are held longest, and how their
-        names begin. The answer comes from the node's own copy, as it was at asOf, so this also
-        works without a quorum.
+        How many locks are held, which need a look, which are waited for most, which are held
+        longest, and how their names begin. The answer comes from the node's own copy, as it was at
+        asOf, so this also works without a quorum.
 
         Returns:
             The overview.
         """
         seen = call.caller.seen
-        make = partial(self._overview, prefix, limit, seen)
-        return Answer(200, await self._shared.find((prefix, limit, seen), make))
+        make = partial(self._overview, prefix, limit, seen, with_leaders=leaders == "listed")
+        return Answer(200, await self._shared.find((prefix, limit, seen, leaders), make))
+
+    @route(
+        "GET",
+        "/api/v1/prefixes",
+        "listPrefixes",
+        LOOK,
+        query=(
+            PREFIX,
+            limit_parameter(
+                "The largest number of prefixes to return.", LISTED_MAX, LISTED_DEFAULT
+            ),
+            name_parameter("cursor", "The cursor of the previous page, unchanged."),
+        ),
+        problems=(Code.STARTING,),
+    )
+    async def prefixes(
+        self, call: Call, prefix: str, limit: int, cursor: str | None
+    ) -> PrefixListBody:
+        """List the prefixes below a prefix.
+
+        How the names of held locks go on, up to the next slash or colon, and how many locks begin
+        so. The answer comes from the node's own copy, so this also works without a quorum.
+
+        Returns:
+            A page of prefixes.
+        """
+        found, cursor = await self._overviews.prefixes(
+            prefix, after=cursor or "", limit=limit, seen=call.caller.seen
+        )
+        return PrefixListBody(prefixes=_counts(found), cursor=cursor)
 
     @route(
         "GET",
@@ -73,8 +126,14 @@ class OverviewRoutes(Routes):
         locks = tuple(map(held_lock_body, found.leases))
         return SearchBody(locks=locks, is_complete=found.is_complete)
 
-    async def _overview(self, prefix: str, limit: int, seen: tuple[str, ...] | None) -> bytes:
-        found = await self._overviews.overview(prefix=prefix, limit=limit, seen=seen)
+    async def _overview(
+        self, prefix: str, limit: int, seen: tuple[str, ...] | None, *, with_leaders: bool
+    ) -> bytes:
+        found = await self._overviews.overview(
+            prefix=prefix, limit=limit, seen=seen, with_leaders=with_leaders
+        )
+        concerns, since_ms = found.concerns, found.mishaps_since_wall_ms
+        mishaps = tuple(map(event_body, found.mishaps))
         body = OverviewBody(
             locks=found.locks,
             holds=found.holds,
@@ -83,8 +142,17 @@ class OverviewRoutes(Routes):
             as_of_ms=found.as_of_wall_ms,
             most_waited=tuple(map(held_lock_body, found.most_waited)),
             held_longest=tuple(map(held_lock_body, found.held_longest)),
-            prefixes=tuple(
-                PrefixCountBody(prefix=name, locks=locks) for name, locks in found.prefixes
-            ),
+            prefixes=_counts(found.prefixes),
+            queues=tuple(map(queue_body, found.queues)),
+            leaders=_counts(found.leaders),
+            concerns=UNSET if concerns is None else tuple(map(concern_body, concerns[0])),
+            concern_count=UNSET if concerns is None else concerns[1],
+            mishaps=cast("Mishaps", mishaps),
+            mishaps_since=UNSET if since_ms is None else timestamp(since_ms),
+            mishaps_since_ms=UNSET if since_ms is None else since_ms,
         )
         return encode_json(body)
+
+
+def _counts(counts: Iterable[tuple[str, int]]) -> tuple[PrefixCountBody, ...]:
+    return tuple(PrefixCountBody(prefix=name, locks=locks) for name, locks in counts)

@@ -3,7 +3,9 @@
 Both answer from the node's own state, so they also work without a majority.
 """
 
+import asyncio
 import re
+import sys
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from heapq import nsmallest
@@ -30,13 +32,17 @@ from gorilla.domain.state.leases import PARTS
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.table import TableReader
 from gorilla.service.access.rights import within
+from gorilla.service.background import is_set_within
 from gorilla.service.errors import OverloadedError
+from gorilla.service.locks.concerns import SWEEP_PAUSE_S, Concern, ConcernWatch, Queue, queue_of
+from gorilla.service.locks.mishaps import Mishap, Mishaps
 from gorilla.service.locks.reads import LeaseView, LockReader
 from gorilla.service.pacing import STEP_LEASES, LongReads
 from gorilla.service.ports import EventSource
 from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
+from gorilla.wire.fields import NAME_CHARS_MAX
 from gorilla.wire.names import composed, spellings
 
 K = TypeVar("K", bound=Hashable)
@@ -52,10 +58,16 @@ PLACES_KEPT: Final = 4_000
 
 _BEGINNING: Final = re.compile(r"[^/:]*[/:]")
 
+_BEHIND_ALL: Final = chr(sys.maxunicode) * NAME_CHARS_MAX
+"""After a prefix, this sorts behind every name that has the prefix."""
+
 SCOPES_KEPT: Final = 32
 """Most sets of prefixes whose figures are kept: each caller with other rights has its own."""
 
 LISTED_DEFAULT: Final = 20
+
+NAMES_PASSED_MAX: Final = 1_000
+"""Most names that one page of prefixes looks at: some milliseconds."""
 
 LOOK_S_MAX: Final = 5.0
 """Time limit for a look at all locks (seconds)."""
@@ -75,6 +87,14 @@ class Overview(msgspec.Struct, frozen=True, kw_only=True):
     held_longest: tuple[LeaseView, ...]
     prefixes: tuple[tuple[str, int], ...]
     """Beginnings of names, and how many held locks have each."""
+    queues: tuple[Queue, ...]
+    """Those of ``most_waited``."""
+    leaders: tuple[tuple[str, int], ...]
+    """The prefixes of elected leaders, and how many held locks have each."""
+    concerns: tuple[list[Concern], int] | None
+    """As :meth:`ConcernWatch.listed` gives them."""
+    mishaps: list[Mishap]
+    mishaps_since_wall_ms: int | None
 
 
 class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -122,9 +142,15 @@ class Ranking(Generic[K]):
     def drop(self, key: K) -> None:
         self._ranks.pop(key, None)
 
-    def first(self, count: int) -> list[Rank]:
-        """Return the ranks of the first ``count`` places; fewer if no more are known."""
-        return nsmallest(count, self._ranks.values())
+    def first(self, count: int, without: tuple[str, ...] = ()) -> list[Rank]:
+        """Return the ranks of the first ``count`` places; fewer if no more are known.
+
+        Names that begin with one of ``without`` are left out.
+        """
+        ranks: Iterable[Rank] = self._ranks.values()
+        if without:
+            ranks = (rank for rank in ranks if not rank[1].startswith(without))
+        return nsmallest(count, ranks)
 
     def _shorten(self) -> None:
         end = self._end = sorted(self._ranks.values())[self._kept]
@@ -407,8 +433,15 @@ class LockSearch:
 
 class OverviewService:
     def __init__(
-        self, locks: LockReader, reads: ReadPoints, events: EventSource, loop: EventLoop
+        self,
+        locks: LockReader,
+        reads: ReadPoints,
+        events: EventSource,
+        loop: EventLoop,
+        concerns: ConcernWatch,
     ) -> None:
+        self.concerns = concerns
+        self._mishaps = Mishaps(events)
         self._locks = locks
         self._reads = reads
         self._events = events
@@ -416,8 +449,21 @@ class OverviewService:
         self._long_reads = LongReads(loop)
         self._figures: OrderedDict[tuple[str, ...], OverviewFigures] = OrderedDict()
 
+    async def run(self, stop: asyncio.Event) -> None:
+        """Keep up what must be known also while nobody asks."""
+        sweep_at_s = 0.0
+        while not await is_set_within(stop, SWEEP_PAUSE_S):
+            self._mishaps.follow()
+            if self._loop.time() >= sweep_at_s:
+                sweep_at_s = self._loop.time() + await self.concerns.sweep()
+
     async def overview(
-        self, *, prefix: str = "", limit: int = LISTED_DEFAULT, seen: tuple[str, ...] | None = None
+        self,
+        *,
+        prefix: str = "",
+        limit: int = LISTED_DEFAULT,
+        seen: tuple[str, ...] | None = None,
+        with_leaders: bool = True,
     ) -> Overview:
         """Return the overview of the locks that start with ``prefix``.
 
@@ -427,6 +473,7 @@ class OverviewService:
             prefix: Of the locks' names.
             limit: Largest length of each list.
             seen: As in :meth:`LockReader.list`.
+            with_leaders: Whether elected leaders are among those waited for and held longest.
 
         Raises:
             StartingError: This node has no state yet.
@@ -434,15 +481,20 @@ class OverviewService:
                 the next call.
 
         """
-        figures = self._figures_of(_scope(prefix, seen))
+        scope = _scope(prefix, seen)
+        figures = self._figures_of(scope)
         until_s = self._loop.time() + LOOK_S_MAX
         await self._long_reads.finish(lambda: figures.step() or self._loop.time() >= until_s)
         if not figures.is_built:
             raise OverloadedError("this node is still counting its locks for the overview")
         now_ms, age_ms = await self._reads.read_time(stale=True)
         table = self._locks.replica.table
-        waited_for = (table.holders(lock) for _, lock in figures.locks_waited_for.first(limit))
-        oldest = (self._hold(rank) for rank in figures.holds.first(limit))
+        led = within(self.concerns.settings.leader_prefixes, scope)
+        leaders = {one: count for one in led if (count := table.count(one))}
+        without = () if with_leaders else tuple(leaders)
+        queued = [lock for _, lock in figures.locks_waited_for.first(limit, without)]
+        waited_for = map(table.holders, queued)
+        oldest = map(self._hold, figures.holds.first(limit, without))
         return Overview(
             locks=figures.locks,
             holds=figures.hold_count,
@@ -451,7 +503,44 @@ class OverviewService:
             most_waited=tuple(self._locks.listed(held[0], now_ms) for held in waited_for if held),
             held_longest=tuple(self._locks.listed(lease, now_ms) for lease in oldest if lease),
             prefixes=tuple((name, -count) for count, name in figures.prefixes.first(limit)),
+            queues=tuple(filter(None, (queue_of(table, lock) for lock in queued))),
+            leaders=tuple(leaders.items()),
+            concerns=self.concerns.listed(scope, limit),
+            mishaps=self._mishaps.latest(scope, limit),
+            mishaps_since_wall_ms=self._mishaps.since_wall_ms,
         )
+
+    async def prefixes(
+        self, prefix: str, *, after: str, limit: int, seen: tuple[str, ...] | None
+    ) -> tuple[list[tuple[str, int]], str | None]:
+        """Return the next longer prefixes in order, with their numbers of held locks, and a cursor.
+
+        This jumps from one prefix to the next, so it does not matter how many locks each has.
+
+        Raises:
+            StartingError: This node has no state yet.
+
+        """
+        await self._reads.read_time(stale=True)
+        table, scope = self._locks.replica.table, _scope(prefix, seen)
+        depth = len(_BEGINNING.findall(prefix))
+        found: list[tuple[str, int]] = []
+        if len(_BEGINNING.findall(after)) > depth:
+            after += _BEHIND_ALL
+        for _ in range(NAMES_PASSED_MAX):
+            name = next((name for part in scope for name in table.names(part, after, 1)), None)
+            if name is None:
+                return found, None
+            steps = _BEGINNING.findall(name)
+            if len(steps) <= depth:
+                after = name
+                continue
+            if len(found) == limit:
+                break
+            below = "".join(steps[: depth + 1])
+            found.append((below, sum(map(table.count, within([below], scope)))))
+            after = below + _BEHIND_ALL
+        return found, after.removesuffix(_BEHIND_ALL)
 
     async def search(
         self,

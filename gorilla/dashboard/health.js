@@ -1,0 +1,141 @@
+// @ts-check
+// How well the cluster is: a dot in the header, and one banner for each cause.
+
+/** A node remembers 65,536 events: from an eighth of them on, the history counts as behind. */
+const BEHIND_MAX = 8192;
+/** A member that is frozen stays connected. */
+const HEARD_S_MAX = 2;
+
+/** @typedef {["warn" | "bad", ...Parts]} Alarm */
+
+/** @type {(member: MemberBody, cluster: ClusterBody) => boolean} */
+const isUp = (member, cluster) => member.name === cluster.node || (member.connected && (member.heard ?? 0) <= HEARD_S_MAX);
+
+/** @param {ClusterBody} cluster */
+const awayIn = (cluster) => cluster.members.filter((member) => !isUp(member, cluster));
+
+/** How many more nodes may fail; below 0, there is no majority.
+ * @param {ClusterBody} cluster */
+const spareOf = (cluster) => Math.ceil(cluster.members.length / 2) - 1 - awayIn(cluster).length;
+
+/** @param {ClusterBody} cluster */
+const nodesUp = (cluster) =>
+  `${cluster.members.length - awayIn(cluster).length} of ${count(cluster.members.length, "node", "nodes")}`;
+
+/** Since when all of some members are silent. In minutes, or a screen reader would hear the banner again and again.
+ * @param {MemberBody[]} members */
+function silentSince(members) {
+  const heardS = Math.min(...members.map((member) => member.heard ?? Number.POSITIVE_INFINITY));
+  return Number.isFinite(heardS) && [" since ", clock(Math.floor((now() - 1000 * heardS) / MINUTE_MS) * MINUTE_MS)];
+}
+
+/** The smallest query of the history: it tells whether the database answers.
+ * @returns {Recalled<HistoryBody>} */
+const historyProbe = () => recalled("api/v1/history?limit=1", { everyMs: KEPT_MS_MAX });
+
+/** The node that writes the history notices nothing while there is nothing to write, and the others never do.
+ * @param {HistoryHealthBody} history */
+function isHistoryInDoubt(history) {
+  const hasFailed = [...answers.values()].some(({ failure }) => failure?.code === "archive_unavailable");
+  return history.configured && !history.failingSince && (history.behind === null || hasFailed || place().view === "cluster");
+}
+
+/** @type {(cluster: ClusterBody) => Alarm | null} */
+function databaseAlarm({ snapshots, history, node }) {
+  const probe = isHistoryInDoubt(history) ? historyProbe() : null;
+  const isUnread = probe?.failure?.code === "archive_unavailable";
+  /** @type {[string | number | null | undefined, string][]} */
+  const effects = [
+    [snapshots.failingSince, "no backups are stored"],
+    [history.failingSince, "the history is not written"],
+    [isUnread ? probe.failingSince : null, "the history can't be read"],
+  ];
+  const failing = effects.flatMap(([since, effect]) => (since ? [{ since: instant(since), effect }] : []));
+  if (failing.length) {
+    const since = clock(Math.min(...failing.map((one) => one.since)));
+    const what = failing.map((one) => one.effect).join(", and ");
+    return ["warn", bold("The database has failed since ", since, ":"), ` ${what}. Locks still work. The log of ${node} has the error.`];
+  }
+  const behind = history.behind ?? probe?.answer?.completeUpTo?.behind ?? 0;
+  if (behind <= BEHIND_MAX) return null;
+  return ["warn", bold(`The history is ${count(behind, "event", "events")} behind.`), " Locks still work. Check the nodes' logs and the database."];
+}
+
+/** @type {(cluster: ClusterBody) => Alarm} */
+function leaderAlarm(cluster) {
+  if (spareOf(cluster) >= 0) {
+    return ["bad", bold("No leader:"), " the nodes are electing one. Until then, no lock can be acquired, extended or released."];
+  }
+  const away = awayIn(cluster);
+  const isAlone = away.length === cluster.members.length - 1;
+  return [
+    "bad",
+    bold(isAlone ? "This node can't see the others" : `This node sees only ${nodesUp(cluster)}`, silentSince(away), "."),
+    " It can't grant, extend or release locks, and what it shows may be out of date.",
+    [" If the others see each other, they can. Look at ", listed(away.map(pageOf)), "."],
+  ];
+}
+
+/** @type {(cluster: ClusterBody) => Alarm | null} */
+function memberAlarm(cluster) {
+  const away = awayIn(cluster);
+  const effect = spareOf(cluster) > 0 ? " Locks still work." : " Locks work until another node fails.";
+  return away.length ? ["warn", bold("This node can't reach ", listed(away.map(pageOf)), silentSince(away), "."), effect] : null;
+}
+
+/** Whether the cluster has labels and outcomes.
+ * @param {ClusterBody} cluster */
+const hasResults = (cluster) => (cluster.clusterVersion ?? 1) >= 3;
+
+/** Whether locks can be acquired, extended and released here.
+ * @param {ClusterBody} cluster */
+const isServing = (cluster) => Boolean(cluster.leader) && !cluster.starting;
+
+/** @type {(cluster: ClusterBody, findings: FindingBody[], failure?: Failure) => Alarm[]} `failure`: why there are no findings. */
+function alarms(cluster, findings, failure) {
+  if (!cluster.clusterId) {
+    const why = cluster.starting ? ` It says: ${cluster.starting}.` : " Its log says what it is waiting for.";
+    return [["bad", bold("This node belongs to no cluster yet."), why]];
+  }
+  if (cluster.starting) return [["warn", bold("This node is starting:"), ` ${cluster.starting}. Another node may already take requests.`]];
+  if (!cluster.leader) return [leaderAlarm(cluster)];
+  if (cluster.draining) return [["warn", bold("This node takes no new requests:"), " it is drained, or stopping."]];
+  const told = [memberAlarm(cluster), databaseAlarm(cluster)].filter((alarm) => alarm !== null);
+  for (const { check, grade, about, text, remedy } of findings) {
+    if ((check === "tls" || check === "access") && grade !== "ok") told.push(["warn", `${about}: `, withClocks(text), ` ${remedy}`]);
+  }
+  // Behind a load balancer, a node of 0.1.0 may answer: it has no findings.
+  if (failure && failure.status !== 404) {
+    told.push(["warn", "This node has not answered with its findings, so troubles of its certificate or access are not shown."]);
+  }
+  return told;
+}
+
+/** @param {Alarm[]} told */
+const banners = (told) => update(byId("banner"), told.map(([grade, ...parts]) => element("div", `banner ${grade}`, parts)));
+
+/** @type {(grade: "well" | "warn" | "bad", text: string) => void} */
+function showDot(grade, text) {
+  byId("health").className = grade;
+  update(byId("health"), element("span", "", text));
+}
+
+/** @type {(cluster: ClusterBody, told: Alarm[]) => void} */
+function showHealth(cluster, told) {
+  banners(told);
+  if (cluster.leader) showDot(told.length ? "warn" : "well", nodesUp(cluster));
+  else showDot("bad", "No leader");
+  byId("health").title = cluster.leader ? `${cluster.leader.name} leads` : "";
+  byId("where").textContent = `From node ${cluster.node}`;
+}
+
+/** Names the cluster, and gives its tab a colour of its own.
+ * @param {string} name */
+function showCluster(name) {
+  if (byId("home").textContent === name && byId("icon").dataset.name === name) return;
+  const hue = [...name].reduce((sum, letter) => (sum * 31 + letter.charCodeAt(0)) % 360, 220);
+  const shape = "M4 7V5a4 4 0 0 1 8 0v2h2v8H2V7zm2 0h4V5a2 2 0 0 0-4 0z";
+  const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><path fill="hsl(${hue} 65% 48%)" fill-rule="evenodd" d="${shape}"/></svg>`;
+  Object.assign(byId("icon"), { href: `data:image/svg+xml,${encodeURIComponent(icon)}` }).dataset.name = name;
+  byId("home").textContent = name;
+}
