@@ -114,6 +114,14 @@ groups:
           summary: "{{ $labels.job }} fails to serve {{ $value | humanizePercentage }} of its requests."
           runbook_url: docs/operations/alerts.md#gorillarequestsfail
 
+      - alert: GorillaLocksNeedALook
+        expr: max by (job, kind) (gorilla_lock_concerns) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Locks of {{ $labels.job }} need a look: {{ $value }} {{ $labels.kind }}."
+          runbook_url: docs/operations/alerts.md#gorillalocksneedalook
+
       - alert: GorillaWaitsGrow
         expr: |
           max by (job) (gorilla_waiters) > 100

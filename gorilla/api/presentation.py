@@ -17,13 +17,16 @@ from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Lease, Run, Session
 from gorilla.domain.state.results import Checkpoint
 from gorilla.domain.state.waiters import EXCLUSIVE
+from gorilla.service.locks.concerns import Concern, Queue
 from gorilla.service.locks.reads import LeaseView, LockView, WaiterView
 from gorilla.service.locks.sessions import ListedSession, SessionView
 from gorilla.wire.bodies import (
     CheckpointBody,
+    ConcernBody,
     HeldLockBody,
     LockBody,
     LockStateBody,
+    QueueBody,
     ReleaseRequestBody,
     RunBody,
     WaiterBody,
@@ -218,7 +221,35 @@ def requester(by: str) -> str:
     return by[:NAME_CHARS_MAX]
 
 
-def lock_state_body(view: LockView) -> LockStateBody:
+def queue_body(queue: Queue) -> QueueBody:
+    return QueueBody(
+        resource=queue.lock,
+        waiting=queue.length,
+        owner=owner_of(queue.first.holder),
+        reason=queue.first.reason or UNSET,
+        since=timestamp(queue.first.since_wall_ms),
+        since_ms=queue.first.since_wall_ms,
+    )
+
+
+def concern_body(concern: Concern) -> ConcernBody:
+    hold, usual = concern.hold, concern.usual
+    return ConcernBody(
+        resource=concern.lock,
+        kind=concern.kind.value,
+        owner=owner_of(hold.holder),
+        fencing_token=hold.fencing_token,
+        since=timestamp(concern.since_wall_ms),
+        since_ms=concern.since_wall_ms,
+        length=seconds(concern.length_ms) if concern.length_ms else UNSET,
+        usual_min=UNSET if usual is None else seconds(usual[0]),
+        usual_max=UNSET if usual is None else seconds(usual[1]),
+        queue=UNSET if concern.queue is None else queue_body(concern.queue),
+        run=run_body(hold) if isinstance(hold, Run) else UNSET,
+    )
+
+
+def lock_state_body(view: LockView, concern: Concern | None = None) -> LockStateBody:
     body = LockStateBody(
         resource=view.lock,
         held=view.held,
@@ -230,6 +261,7 @@ def lock_state_body(view: LockView) -> LockStateBody:
         fencing_token=view.fencing_token,
         checkpoint=UNSET if view.checkpoint is None else checkpoint_body(view.checkpoint),
         last_run=UNSET if view.last_run is None else run_body(view.last_run),
+        concern=UNSET if concern is None else concern_body(concern),
     )
     return readable_state(body)
 

@@ -10,8 +10,8 @@ from gorilla.cli.lock.commands import LIMIT_DEFAULT, page_size
 from gorilla.cli.lock.views import held_s, or_none, state, time_left
 from gorilla.cli.options import STALE, Noun, limit_option, lock_names
 from gorilla.cli.terminal.tables import Column
-from gorilla.client.core.lock import ELECTIONS
 from gorilla.durations import duration
+from gorilla.wire.names import ELECTIONS
 
 _COLUMNS: Final = (
     Column("ELECTION", flexible=True),

@@ -259,6 +259,22 @@ class LocksSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
             description="Maximum number of pending requests per node; further ones get a 503.",
         ),
     ] = 10_000
+    concern_after_s: Annotated[
+        float,
+        Meta(
+            gt=0,
+            le=86_400,
+            description="A lock that somebody waits for does not need a look before it has been "
+            "held, or its holder has been silent, for this long.",
+        ),
+    ] = 60.0
+    leader_prefixes: Annotated[
+        str,
+        Meta(
+            description="Prefixes of the locks that are meant to be held for ever while others "
+            "wait, besides elections/; separated by commas. Their holds are never overdue."
+        ),
+    ] = ""
 
 
 class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

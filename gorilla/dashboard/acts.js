@@ -2,7 +2,8 @@
 // Asking a holder to release a lock, and forcing the release. Both concern only the hold that was shown.
 
 const NAME_KEPT_AS = "gorilla-name";
-const UNKNOWN_OUTCOME = "The node has not answered, so this may have been done. Look at the lock again before you repeat it.";
+const UNKNOWN_OUTCOME =
+  "The node has not answered, so this may have been done. Look at the lock again before you repeat it.";
 const NO_LEADER = "The cluster has no leader now, so nothing can be done. Try again when it has one.";
 const acting = { isOffered: document.body.dataset.actions !== "off", patienceMs: 10000 };
 
@@ -22,7 +23,8 @@ const dialog = () => /** @type {HTMLDialogElement} */ (byId("act"));
 function quoted(text) {
   if (/^[\w@+:,./][\w@%+=:,./-]*$/.test(text)) return text;
   /** @param {string} character */
-  const octal = (character) => [...new TextEncoder().encode(character)].map((byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
+  const octal = (character) =>
+    [...new TextEncoder().encode(character)].map((byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
   // fish reads a backslash between single quotes as an escape.
   return `'${text.replace(/['\\]/g, "'\\$&'").replace(UNSEEN, (one) => `'"$(printf '${octal(one)}')"'`)}'`;
 }
@@ -41,23 +43,44 @@ function consequences(isForced, hold, { holders, waiters: [next] }) {
   const owner = bold(named(hold.owner));
   const others = holders.length - 1;
   if (!isForced) {
-    const who = others ? ` and ${count(others, "other holder", "other holders")} see the request when they next extend the lock, and decide` : " sees the request when it next extends the lock, and decides";
+    const who = others
+      ? ` and ${count(others, "other holder", "other holders")} see the request when they next extend the lock, and decide`
+      : " sees the request when it next extends the lock, and decides";
     return sentence(owner, who, " what to do. Nothing is taken away.");
   }
   const after = next ? [named(next.owner), " is next in the queue."] : "Nobody is waiting for it.";
   return [
-    sentence(owner, " loses this lock at once. ", others > 0 && `${count(others, "other holder keeps", "other holders keep")} it. `, after),
-    element("p", "note", named(hold.owner), " is not stopped: it may go on working until it next extends or checks the lock. ", "Make sure that it has stopped, or that what it works on refuses old fencing tokens. ", workLink(hold)),
+    sentence(
+      owner,
+      " loses this lock at once. ",
+      others > 0 && `${count(others, "other holder keeps", "other holders keep")} it. `,
+      after,
+    ),
+    element(
+      "p",
+      "note",
+      named(hold.owner),
+      " is not stopped: it may go on working until it next extends or checks the lock. ",
+      "Make sure that it has stopped, or that what it works on refuses old fencing tokens. ",
+      workLink(hold),
+    ),
   ];
 }
 
 /** The hold is gone from the page afterwards, so the link to its work is kept here.
  * @param {HeldLockBody} hold */
-const forcedAway = (hold) => [bold(named(hold.owner), " no longer holds this lock."), " Make sure that it has stopped. ", workLink(hold)];
+const forcedAway = (hold) => [
+  bold(named(hold.owner), " no longer holds this lock."),
+  " Make sure that it has stopped. ",
+  workLink(hold),
+];
 
 /** @type {(hold: HeldLockBody, record: ActRecord) => Promise<Part>} */
 async function forceRelease(hold, record) {
-  const path = withQuery(`api/v1/locks/${encodeURIComponent(hold.resource)}`, { ...record, fencingToken: hold.fencingToken });
+  const path = withQuery(`api/v1/locks/${encodeURIComponent(hold.resource)}`, {
+    ...record,
+    fencingToken: hold.fencingToken,
+  });
   await ask(path, { method: "DELETE", patienceMs: acting.patienceMs });
   return forcedAway(hold);
 }
@@ -79,11 +102,14 @@ async function requestRelease(hold, { reason, by }) {
 function faultOf(failure) {
   if (!(failure instanceof Failure) || !failure.code) return UNKNOWN_OUTCOME;
   if (failure.code === "no_leader") return NO_LEADER;
-  return failure.status >= 500 && (failure.status !== 503 || failure.code === "http") ? UNKNOWN_OUTCOME : failure.message;
+  return failure.status >= 500 && (failure.status !== 503 || failure.code === "http")
+    ? UNKNOWN_OUTCOME
+    : failure.message;
 }
 
 /** @type {(name: string, value: string) => HTMLInputElement} */
-const recordField = (name, value) => Object.assign(element("input"), { name, value, required: true, maxLength: 255, autocomplete: "off" });
+const recordField = (name, value) =>
+  Object.assign(element("input"), { name, value, required: true, maxLength: 255, autocomplete: "off" });
 
 /** @type {(isForced: boolean, fencingToken: number) => void} */
 function openAct(isForced, fencingToken) {
@@ -95,14 +121,30 @@ function openAct(isForced, fencingToken) {
   const told = element("div", "", consequences(isForced, hold, lockShown));
   const fault = Object.assign(element("p", "bad"), { role: "alert" });
   const go = element("button", isForced ? "danger" : "main", isForced ? "Force release" : "Request release");
-  const title = element("h2", "", `${isForced ? "Force" : "Request"} the release of `, named(hold.resource), ` in ${byId("home").textContent}`);
+  const title = element(
+    "h2",
+    "",
+    `${isForced ? "Force" : "Request"} the release of `,
+    named(hold.resource),
+    ` in ${byId("home").textContent}`,
+  );
   const record = () => ({ reason: reason.value, by: by.value });
   const inShell = command(commandOf(isForced, hold, record()));
-  const fields = [element("label", "", "Reason, for the record", reason), !identity && element("label", "", "Your name, for the record", by)];
-  const buttons = element("div", "acts", go, button("", "Cancel", () => dialog().close()));
+  const fields = [
+    element("label", "", "Reason, for the record", reason),
+    !identity && element("label", "", "Your name, for the record", by),
+  ];
+  const buttons = element(
+    "div",
+    "acts",
+    go,
+    button("", "Cancel", () => dialog().close()),
+  );
   const form = element("form", "", title, told, fields, fault, buttons, remark("The same in a shell:"), inShell);
   const opened = { isForced, hold, told, fault, go, isBusy: false };
-  form.addEventListener("input", () => inShell.firstElementChild?.replaceChildren(...commandWords(commandOf(isForced, hold, record()))));
+  form.addEventListener("input", () =>
+    inShell.firstElementChild?.replaceChildren(...commandWords(commandOf(isForced, hold, record()))),
+  );
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
     go.disabled = opened.isBusy = true;
@@ -136,7 +178,11 @@ function followAct(state, isServed) {
   go.disabled = !isHeld || !isServed;
   if (!isHeld) {
     if (isForced && fault.textContent === UNKNOWN_OUTCOME) update(byId("done"), forcedAway(hold));
-    update(fault, [named(hold.owner), " no longer holds this lock", holder ? [": ", named(holder.owner), " does."] : "."]);
+    update(fault, [
+      named(hold.owner),
+      " no longer holds this lock",
+      holder ? [": ", named(holder.owner), " does."] : ".",
+    ]);
     return;
   }
   update(told, consequences(isForced, hold, state));
@@ -145,7 +191,9 @@ function followAct(state, isServed) {
 
 /** @type {(isForced: boolean, hold: HeldLockBody) => HTMLElement} */
 function actButton(isForced, { fencingToken }) {
-  const made = button(isForced ? "danger" : "", isForced ? "Force release…" : "Request release…", () => openAct(isForced, fencingToken));
+  const made = button(isForced ? "danger" : "", isForced ? "Force release…" : "Request release…", () =>
+    openAct(isForced, fencingToken),
+  );
   // A button is never left for another hold than the one it was made for.
   return keyed(`${isForced} ${fencingToken}`, made);
 }
@@ -156,9 +204,21 @@ const mayBreak = (resource) => acting.isOffered && may("break", resource);
 /** With several holders, each has its own button to force it.
  * @param {LockStateBody} state */
 const actsOn = ({ resource, holders }) =>
-  holders.length > 0 && mayBreak(resource) && element("div", "acts", actButton(false, holders[0]), holders.length === 1 && actButton(true, holders[0]));
+  holders.length > 0 &&
+  mayBreak(resource) &&
+  element("div", "acts", actButton(false, holders[0]), holders.length === 1 && actButton(true, holders[0]));
 
 /** @param {LockStateBody} state */
 const whyNoActs = ({ resource, held }) =>
-  held && acting.isOffered && !may("break", resource) &&
-  element("section", "", remark("You can't end this hold or request its release: ", named(caller.known.identity || "you"), " does not have the right “break” for this lock."));
+  held &&
+  acting.isOffered &&
+  !may("break", resource) &&
+  element(
+    "section",
+    "",
+    remark(
+      "You can't end this hold or request its release: ",
+      named(caller.known.identity || "you"),
+      " does not have the right “break” for this lock.",
+    ),
+  );

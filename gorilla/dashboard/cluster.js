@@ -2,15 +2,33 @@
 // The nodes, and what this one knows about the cluster.
 
 const LAG_MAX = 1000;
-const GRADES = new Map([["bad", "bad"], ["warning", "warn"], ["note", "dim"]]);
+const GRADES = new Map([
+  ["bad", "bad"],
+  ["warning", "warn"],
+  ["note", "dim"],
+]);
 
 /** @type {(member: MemberBody, cluster: ClusterBody) => Row} */
 function memberRow(member, cluster) {
   const { name, role, connected, draining, http, version, lag } = member;
   const isThis = name === cluster.node;
-  const state = isThis ? "this node" : isUp(member, cluster) ? "connected" : element("span", "bad", connected ? "does not answer" : "not connected");
+  const state = isThis
+    ? "this node"
+    : isUp(member, cluster)
+      ? "connected"
+      : element("span", "bad", connected ? "does not answer" : "not connected");
   const behind = lag !== null && element("span", lag > LAG_MAX ? "warn" : "", count(lag, "entry", "entries"));
-  return { key: name, cells: [isThis ? bold(name) : pageOf(member), role, [state, draining && element("span", "warn", ", drained")], http, version, behind] };
+  return {
+    key: name,
+    cells: [
+      isThis ? bold(name) : pageOf(member),
+      role,
+      [state, draining && element("span", "warn", ", drained")],
+      http,
+      version,
+      behind,
+    ],
+  };
 }
 
 /** @param {ClusterBody} cluster */
@@ -21,7 +39,11 @@ function nodesPart(cluster) {
   return section(
     "Nodes",
     `${nodesUp(cluster)} up${members.length > 1 && spare >= 0 ? `, ${spare || "none"} more may fail` : ""}`,
-    table("Nodes", ["Node", "Role", "Link", "Address", "Version", ...(knowsLag ? ["Lag"] : [])], members.map((one) => memberRow(one, cluster))),
+    table(
+      "Nodes",
+      ["Node", "Role", "Link", "Address", "Version", ...(knowsLag ? ["Lag"] : [])],
+      members.map((one) => memberRow(one, cluster)),
+    ),
     !knowsLag && leader && remark("The leader, ", pageOf(leader), ", also knows how far each node is behind."),
   );
 }
@@ -40,11 +62,16 @@ function diagnosis(findings) {
     [bold(all.map((one) => [withClocks(one.text), " "])), all[0].remedy],
   ]);
   const well = findings.filter((one) => one.grade === "ok").map((one) => [one.about, withClocks(one.text)]);
-  const heads = [["About", "when"], ["Finding", "text"]];
+  const heads = [
+    ["About", "when"],
+    ["Finding", "text"],
+  ];
   const summary = element("summary", "", `${count(well.length, "check", "checks")} found nothing wrong`);
   return [
     rows.length ? table("Findings", heads, rows) : sentence("This node has found nothing wrong."),
-    Object.assign(element("details", "", summary, table("Checks that found nothing wrong", heads, well)), { id: "well" }),
+    Object.assign(element("details", "", summary, table("Checks that found nothing wrong", heads, well)), {
+      id: "well",
+    }),
   ];
 }
 
@@ -54,13 +81,20 @@ const findingsPart = ({ findings, failure }) =>
     "Findings",
     "",
     failure ? whyNot(failure) : diagnosis(findings),
-    remark("This node can't see everything. This command also examines the other nodes, their clocks, and the way from your machine to them:"),
+    remark(
+      "This node can't see everything. This command also examines the other nodes, their clocks, and the way from your machine to them:",
+    ),
     command(`gorilla doctor --endpoint ${quoted(nodeAddress())}`),
   );
 
 /** @param {SnapshotListBody} answer */
 function backups({ snapshots }) {
-  const rows = snapshots.map((one) => [[age(one.createdAt), " ago"], figure(one.lockCount), `${figure(Math.ceil(one.sizeBytes / 1024))} KiB`, one.node]);
+  const rows = snapshots.map((one) => [
+    [age(one.createdAt), " ago"],
+    figure(one.lockCount),
+    `${figure(Math.ceil(one.sizeBytes / 1024))} KiB`,
+    one.node,
+  ]);
   return rows.length ? table("Backups", ["Stored", "Locks", "Size", "Node"], rows) : remark("None yet.");
 }
 
@@ -69,7 +103,10 @@ function backupsOf({ configured, storedAt }) {
   if (!configured) return element("p", "warn", "None: this cluster has no database for snapshots.");
   if (may("operate", "")) return whenKnown(recalled("api/v1/snapshots?limit=5"), "The list of backups", backups);
   // A node that has just started does not know of those that there are.
-  return sentence(storedAt ? ["The newest was stored ", age(storedAt), " ago."] : "This node knows of none.", " Operators see the list.");
+  return sentence(
+    storedAt ? ["The newest was stored ", age(storedAt), " ago."] : "This node knows of none.",
+    " Operators see the list.",
+  );
 }
 
 /** @param {PolicyBody} policy */
@@ -91,12 +128,27 @@ function policyRow(policy) {
 }
 
 /** @param {PolicyListBody} answer */
-const policies = (answer) => (answer.policies.length ? table("Policies", [["Locks", "name"], ["Rules", "text"]], answer.policies.map(policyRow)) : remark("None."));
+const policies = (answer) =>
+  answer.policies.length
+    ? table(
+        "Policies",
+        [
+          ["Locks", "name"],
+          ["Rules", "text"],
+        ],
+        answer.policies.map(policyRow),
+      )
+    : remark("None.");
 
 /** The ids of sessions are secrets, so owners stand for them.
  * @param {SessionListBody} answer */
 function sessions(answer) {
-  const rows = answer.sessions.map((one) => [named(one.owner), figure(one.lockCount), [age(one.updatedAt), " ago"], `in ${duration(one.remaining)}, unless it is kept`]);
+  const rows = answer.sessions.map((one) => [
+    named(one.owner),
+    figure(one.lockCount),
+    [age(one.updatedAt), " ago"],
+    `in ${duration(one.remaining)}, unless it is kept`,
+  ]);
   return [
     rows.length ? table("Sessions", ["Owner", "Locks", "Last heartbeat", "Ends by itself"], rows) : remark("None."),
     answer.count > rows.length && remark(`These began first. There are ${figure(answer.count)}.`),
@@ -107,7 +159,9 @@ function sessions(answer) {
 function sessionsOf(cluster) {
   const open = `${count(cluster.sessions, "session is", "sessions are")} open.`;
   if (!isServing(cluster)) return sentence(`${open} Without a leader, this node can't say whose.`);
-  return may("operate", "") ? whenKnown(recalled("api/v1/sessions?limit=20"), "This", sessions) : sentence(`${open} Operators see whose.`);
+  return may("operate", "")
+    ? whenKnown(recalled("api/v1/sessions?limit=20"), "This", sessions)
+    : sentence(`${open} Operators see whose.`);
 }
 
 /** With the time up to which it is known, this stays true when the database stops.
@@ -145,7 +199,11 @@ async function clusterView(_at, asked) {
         section("Backups", "", backupsOf(cluster.snapshots)),
         section("Policies", "", whenKnown(recalled("api/v1/policies?consistency=stale"), "This", policies)),
         section("Sessions", "", sessionsOf(cluster)),
-        element("section", "", nodesOf(rights).map((part) => part.cloneNode(true))),
+        element(
+          "section",
+          "",
+          nodesOf(rights).map((part) => part.cloneNode(true)),
+        ),
       ],
       section(`State of ${cluster.node}`, "", stateOf(cluster)),
     );

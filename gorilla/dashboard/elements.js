@@ -126,7 +126,8 @@ const figure = (number) => number.toLocaleString("en");
 const count = (number, one, many) => `${figure(number)} ${number === 1 ? one : many}`;
 
 /** @type {(parts: Parts, last?: string) => Parts} */
-const listed = (parts, last = " or ") => parts.map((part, at) => [at > 0 && (at < parts.length - 1 ? ", " : last), part]);
+const listed = (parts, last = " or ") =>
+  parts.map((part, at) => [at > 0 && (at < parts.length - 1 ? ", " : last), part]);
 
 /** @typedef {Parts | {key: string | number, cells: Parts}} Row */
 

@@ -9,7 +9,8 @@ const HEARD_S_MAX = 2;
 /** @typedef {["warn" | "bad", ...Parts]} Alarm */
 
 /** @type {(member: MemberBody, cluster: ClusterBody) => boolean} */
-const isUp = (member, cluster) => member.name === cluster.node || (member.connected && (member.heard ?? 0) <= HEARD_S_MAX);
+const isUp = (member, cluster) =>
+  member.name === cluster.node || (member.connected && (member.heard ?? 0) <= HEARD_S_MAX);
 
 /** @param {ClusterBody} cluster */
 const awayIn = (cluster) => cluster.members.filter((member) => !isUp(member, cluster));
@@ -37,7 +38,9 @@ const historyProbe = () => recalled("api/v1/history?limit=1", { everyMs: KEPT_MS
  * @param {HistoryHealthBody} history */
 function isHistoryInDoubt(history) {
   const hasFailed = [...answers.values()].some(({ failure }) => failure?.code === "archive_unavailable");
-  return history.configured && !history.failingSince && (history.behind === null || hasFailed || place().view === "cluster");
+  return (
+    history.configured && !history.failingSince && (history.behind === null || hasFailed || place().view === "cluster")
+  );
 }
 
 /** @type {(cluster: ClusterBody) => Alarm | null} */
@@ -54,23 +57,39 @@ function databaseAlarm({ snapshots, history, node }) {
   if (failing.length) {
     const since = clock(Math.min(...failing.map((one) => one.since)));
     const what = failing.map((one) => one.effect).join(", and ");
-    return ["warn", bold("The database has failed since ", since, ":"), ` ${what}. Locks still work. The log of ${node} has the error.`];
+    return [
+      "warn",
+      bold("The database has failed since ", since, ":"),
+      ` ${what}. Locks still work. The log of ${node} has the error.`,
+    ];
   }
   const behind = history.behind ?? probe?.answer?.completeUpTo?.behind ?? 0;
   if (behind <= BEHIND_MAX) return null;
-  return ["warn", bold(`The history is ${count(behind, "event", "events")} behind.`), " Locks still work. Check the nodes' logs and the database."];
+  return [
+    "warn",
+    bold(`The history is ${count(behind, "event", "events")} behind.`),
+    " Locks still work. Check the nodes' logs and the database.",
+  ];
 }
 
 /** @type {(cluster: ClusterBody) => Alarm} */
 function leaderAlarm(cluster) {
   if (spareOf(cluster) >= 0) {
-    return ["bad", bold("No leader:"), " the nodes are electing one. Until then, no lock can be acquired, extended or released."];
+    return [
+      "bad",
+      bold("No leader:"),
+      " the nodes are electing one. Until then, no lock can be acquired, extended or released.",
+    ];
   }
   const away = awayIn(cluster);
   const isAlone = away.length === cluster.members.length - 1;
   return [
     "bad",
-    bold(isAlone ? "This node can't see the others" : `This node sees only ${nodesUp(cluster)}`, silentSince(away), "."),
+    bold(
+      isAlone ? "This node can't see the others" : `This node sees only ${nodesUp(cluster)}`,
+      silentSince(away),
+      ".",
+    ),
     " It can't grant, extend or release locks, and what it shows may be out of date.",
     [" If the others see each other, they can. Look at ", listed(away.map(pageOf)), "."],
   ];
@@ -80,7 +99,9 @@ function leaderAlarm(cluster) {
 function memberAlarm(cluster) {
   const away = awayIn(cluster);
   const effect = spareOf(cluster) > 0 ? " Locks still work." : " Locks work until another node fails.";
-  return away.length ? ["warn", bold("This node can't reach ", listed(away.map(pageOf)), silentSince(away), "."), effect] : null;
+  return away.length
+    ? ["warn", bold("This node can't reach ", listed(away.map(pageOf)), silentSince(away), "."), effect]
+    : null;
 }
 
 /** Whether the cluster has labels and outcomes.
@@ -97,22 +118,31 @@ function alarms(cluster, findings, failure) {
     const why = cluster.starting ? ` It says: ${cluster.starting}.` : " Its log says what it is waiting for.";
     return [["bad", bold("This node belongs to no cluster yet."), why]];
   }
-  if (cluster.starting) return [["warn", bold("This node is starting:"), ` ${cluster.starting}. Another node may already take requests.`]];
+  if (cluster.starting)
+    return [["warn", bold("This node is starting:"), ` ${cluster.starting}. Another node may already take requests.`]];
   if (!cluster.leader) return [leaderAlarm(cluster)];
   if (cluster.draining) return [["warn", bold("This node takes no new requests:"), " it is drained, or stopping."]];
   const told = [memberAlarm(cluster), databaseAlarm(cluster)].filter((alarm) => alarm !== null);
   for (const { check, grade, about, text, remedy } of findings) {
-    if ((check === "tls" || check === "access") && grade !== "ok") told.push(["warn", `${about}: `, withClocks(text), ` ${remedy}`]);
+    if ((check === "tls" || check === "access") && grade !== "ok")
+      told.push(["warn", `${about}: `, withClocks(text), ` ${remedy}`]);
   }
   // Behind a load balancer, a node of 0.1.0 may answer: it has no findings.
   if (failure && failure.status !== 404) {
-    told.push(["warn", "This node has not answered with its findings, so troubles of its certificate or access are not shown."]);
+    told.push([
+      "warn",
+      "This node has not answered with its findings, so troubles of its certificate or access are not shown.",
+    ]);
   }
   return told;
 }
 
 /** @param {Alarm[]} told */
-const banners = (told) => update(byId("banner"), told.map(([grade, ...parts]) => element("div", `banner ${grade}`, parts)));
+const banners = (told) =>
+  update(
+    byId("banner"),
+    told.map(([grade, ...parts]) => element("div", `banner ${grade}`, parts)),
+  );
 
 /** @type {(grade: "well" | "warn" | "bad", text: string) => void} */
 function showDot(grade, text) {

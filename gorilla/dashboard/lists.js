@@ -24,7 +24,9 @@ function prefixTab({ prefix, locks }) {
  * @param {string} prefix */
 function listTitle(prefix) {
   const steps = prefix.split(/(?<=[/:])/);
-  const up = steps.map((step, at) => (at < steps.length - 1 ? link(listAddress({ prefix: steps.slice(0, at + 1).join("") }), named(step)) : named(step)));
+  const up = steps.map((step, at) =>
+    at < steps.length - 1 ? link(listAddress({ prefix: steps.slice(0, at + 1).join("") }), named(step)) : named(step),
+  );
   return element("h1", "", prefix ? [link(listAddress({}), "Locks"), " that begin with ", up] : "Locks");
 }
 
@@ -35,13 +37,20 @@ async function askList(prefix, sort, after) {
     if (found instanceof Failure) return () => whyNot(found);
     const holds = sort === "held" ? found.heldLongest : found.mostWaited;
     const more = holds.length >= RANKED_MAX && `These are the first ${RANKED_MAX}. Choose a prefix to see others.`;
-    return () => [holds.length ? lockTable("Held locks", holds.slice(0, RANKED_MAX)) : remark("None."), more && remark(more), partRemark(found)];
+    return () => [
+      holds.length ? lockTable("Held locks", holds.slice(0, RANKED_MAX)) : remark("None."),
+      more && remark(more),
+      partRemark(found),
+    ];
   }
   const query = { prefix, cursor: after, limit: SHOWN_MAX, consistency: "stale" };
   /** @type {LockListBody | RunsListBody | Failure} */
   const page = await orFailure(ask(withQuery(sort === "jobs" ? "api/v1/runs" : "api/v1/locks", query)));
   if (page instanceof Failure) return () => whyNot(page);
-  const rows = () => (sort === "jobs" ? jobTable(/** @type {RunsBody[]} */ (page.locks)) : lockTable("Held locks", /** @type {HeldLockBody[]} */ (page.locks)));
+  const rows = () =>
+    sort === "jobs"
+      ? jobTable(/** @type {RunsBody[]} */ (page.locks))
+      : lockTable("Held locks", /** @type {HeldLockBody[]} */ (page.locks));
   return () => [
     page.locks.length ? rows() : remark("None."),
     page.cursor && fold(listAddress({ prefix, sort, after: page.cursor }), "Next page"),
@@ -58,10 +67,19 @@ async function listView(query) {
       Object.assign(link(listAddress({ prefix, sort: name }), label), { ariaCurrent: name === sort ? "true" : null }),
     );
     /** @type {Recalled<PrefixListBody>} */
-    const { answer, failure } = recalled(withQuery("api/v1/prefixes", { prefix, cursor: below, limit: PREFIXES_MAX_SHOWN }), { everyMs: KEPT_MS_MAX });
+    const { answer, failure } = recalled(
+      withQuery("api/v1/prefixes", { prefix, cursor: below, limit: PREFIXES_MAX_SHOWN }),
+      { everyMs: KEPT_MS_MAX },
+    );
     const more = answer?.cursor && link(listAddress({ prefix, sort, below: answer.cursor }), "more");
-    const prefixes = answer?.prefixes.length || more ? element("p", "tabs", answer.prefixes.map(prefixTab), more) : null;
-    return [listTitle(prefix), element("p", "tabs", sorts), element("div", "", answer || failure ? prefixes : loading()), rows()];
+    const prefixes =
+      answer?.prefixes.length || more ? element("p", "tabs", answer.prefixes.map(prefixTab), more) : null;
+    return [
+      listTitle(prefix),
+      element("p", "tabs", sorts),
+      element("div", "", answer || failure ? prefixes : loading()),
+      rows(),
+    ];
   };
 }
 
@@ -69,7 +87,8 @@ async function listView(query) {
 const folded = (text) => text.normalize().toUpperCase().toLowerCase();
 
 /** @type {(hold: HeldLockBody, text: string) => boolean} */
-const hasText = ({ resource, owner, reason = "" }, text) => [resource, owner, reason].some((each) => folded(each).includes(folded(text)));
+const hasText = ({ resource, owner, reason = "" }, text) =>
+  [resource, owner, reason].some((each) => folded(each).includes(folded(text)));
 
 /** @type {(text: string) => Promise<SearchBody>} */
 async function searchedHere(text) {
@@ -84,10 +103,14 @@ function foundParts({ locks, isComplete }, text) {
   const others = locks.filter((hold) => !own.includes(hold));
   return [
     own.length > 0 && element("section", "", lockTable("Found", own)),
-    others.length > 0 && section(["Locks that “", named(text), "” is waiting for"], "", lockTable("Waited for", others)),
-    !locks.length && isComplete && element("p", "", "Nothing that is held or waited for has this in its name, owner or reason."),
+    others.length > 0 &&
+      section(["Locks that “", named(text), "” is waiting for"], "", lockTable("Waited for", others)),
+    !locks.length &&
+      isComplete &&
+      element("p", "", "Nothing that is held or waited for has this in its name, owner or reason."),
     !isComplete && remark("There may be more: add to what you search for."),
-    !locks.some((hold) => hold.resource === text) && remark("If it is the name of a lock: ", lockLink(text), " shows who had it before."),
+    !locks.some((hold) => hold.resource === text) &&
+      remark("If it is the name of a lock: ", lockLink(text), " shows who had it before."),
   ];
 }
 
@@ -95,6 +118,11 @@ function foundParts({ locks, isComplete }, text) {
 async function findView({ query }) {
   const text = query.get("q");
   if (!text) return listView(query);
-  const found = await orFailure(askOr(withQuery("api/v1/search", { q: text, limit: SHOWN_MAX }), () => searchedHere(text)));
-  return () => [element("h1", "", "Held locks with “", named(text), "”"), found instanceof Failure ? whyNot(found) : foundParts(found, text)];
+  const found = await orFailure(
+    askOr(withQuery("api/v1/search", { q: text, limit: SHOWN_MAX }), () => searchedHere(text)),
+  );
+  return () => [
+    element("h1", "", "Held locks with “", named(text), "”"),
+    found instanceof Failure ? whyNot(found) : foundParts(found, text),
+  ];
 }

@@ -16,7 +16,9 @@ const lockTop = (name, ...acts) => element("div", "top", element("h1", "", lockN
  * @type {(hold: HeldLockBody) => string[][]} */
 function notesOf({ metadata }) {
   const notes = Array.isArray(metadata) ? metadata : [];
-  const pairs = notes.flatMap((one) => (one && typeof one === "object" && !Array.isArray(one) ? Object.entries(one) : [["Note", one]]));
+  const pairs = notes.flatMap((one) =>
+    one && typeof one === "object" && !Array.isArray(one) ? Object.entries(one) : [["Note", one]],
+  );
   return pairs.map(([name, value]) => [name, typeof value === "string" ? value : JSON.stringify(value)]);
 }
 
@@ -36,27 +38,58 @@ function headline({ holders, concern, lastRun }, why) {
   const [first] = holders;
   if (concern?.run) {
     const { label, owner, at } = concern.run;
-    return ["The run for ", bold(named(label)), " ", element("em", "", runEnd(concern.run)), " at ", clock(at), ", on ", named(owner), "."];
+    return [
+      "The run for ",
+      bold(named(label)),
+      " ",
+      element("em", "", runEnd(concern.run)),
+      " at ",
+      clock(at),
+      ", on ",
+      named(owner),
+      ".",
+    ];
   }
   if (!first) {
     const pause = why.lockDelay
       ? [" ", named(why.lockDelay.owner), " lost it and may still be at work, so a policy keeps it free for another "]
       : " A policy delays the next grant for another ";
-    const last = lastRun && [" The run for ", bold(named(lastRun.label)), ` ${runEnd(lastRun)} at `, clock(lastRun.at), "."];
+    const last = lastRun && [
+      " The run for ",
+      bold(named(lastRun.label)),
+      ` ${runEnd(lastRun)} at `,
+      clock(lastRun.at),
+      ".",
+    ];
     return ["Nobody holds this lock.", why.cooling ? [pause, left(why.cooling), "."] : last];
   }
   if (concern?.kind === "silent") {
-    return [element("em", "", "No sign of life"), " from ", bold(named(concern.owner)), " for ", element("em", "", age(concern.since)), "."];
+    return [
+      element("em", "", "No sign of life"),
+      " from ",
+      bold(named(concern.owner)),
+      " for ",
+      element("em", "", age(concern.since)),
+      ".",
+    ];
   }
   const length = concern ? element("em", "", age(first.createdAt)) : age(first.createdAt);
   const usual = concern && [" It usually takes ", usualOf(concern), "."];
   if (holders.length === 1) return [bold(named(first.owner)), " has held this lock for ", length, ".", usual];
-  return [`${figure(holders.length)} hold this lock; `, bold(named(first.owner)), " has had it longest, for ", length, ".", usual];
+  return [
+    `${figure(holders.length)} hold this lock; `,
+    bold(named(first.owner)),
+    " has had it longest, for ",
+    length,
+    ".",
+    usual,
+  ];
 }
 
 /** @param {LockStateBody} state */
 function signOfLife({ holders, concern }) {
-  if (concern?.kind === "silent") return "It may have stopped, or be working without extending the lock: find out before you force a release. ";
+  if (concern?.kind === "silent")
+    return "It may have stopped, or be working without extending the lock: find out before you force a release. ";
   if (concern?.run) return "Nobody has taken over. The next job that asks for this label runs. ";
   if (holders.length !== 1) return null;
   const [{ session, createdAt, createdAtMs, updatedAt, updatedAtMs }] = holders;
@@ -75,17 +108,39 @@ function queueSentence({ waiters, moreWaiters = 0, held }) {
 /** What a holder, or the first in the queue, waits for itself.
  * @param {ExplanationBody} why */
 function chains({ holders, firstWaitsFor = [], resource }) {
-  const links = [...holders.flatMap((holder) => holder.waitsFor), ...firstWaitsFor.filter((one) => one.waitsFor !== resource)];
-  return links.map((one) => sentence(named(one.owner), " is itself waiting for ", lockLink(one.waitsFor), one.holds ? ", held by " : ", behind ", named(one.heldBy), "."));
+  const links = [
+    ...holders.flatMap((holder) => holder.waitsFor),
+    ...firstWaitsFor.filter((one) => one.waitsFor !== resource),
+  ];
+  return links.map((one) =>
+    sentence(
+      named(one.owner),
+      " is itself waiting for ",
+      lockLink(one.waitsFor),
+      one.holds ? ", held by " : ", behind ",
+      named(one.heldBy),
+      ".",
+    ),
+  );
 }
 
 /** @type {(state: LockStateBody, why: ExplanationBody) => HTMLElement} */
 function verdict(state, why) {
   const { holders, concern } = state;
-  const hold = holders.find((one) => one.fencingToken === concern?.fencingToken) ?? (holders.length === 1 ? holders[0] : null);
+  const hold =
+    holders.find((one) => one.fencingToken === concern?.fencingToken) ?? (holders.length === 1 ? holders[0] : null);
   const work = hold && workLink(hold);
-  const words = [element("p", "lead", headline(state, why)), sentence(signOfLife(state), queueSentence(state)), chains(why)];
-  return element("div", concern ? "verdict concern" : "verdict", element("div", "", words), work && Object.assign(work, { className: "button main" }));
+  const words = [
+    element("p", "lead", headline(state, why)),
+    sentence(signOfLife(state), queueSentence(state)),
+    chains(why),
+  ];
+  return element(
+    "div",
+    concern ? "verdict concern" : "verdict",
+    element("div", "", words),
+    work && Object.assign(work, { className: "button main" }),
+  );
 }
 
 /** Without a leader, this node knows only how it was. No holder is to blame for its silence.
@@ -93,7 +148,18 @@ function verdict(state, why) {
 function pausedVerdict({ holders }) {
   const who = holders.length > 1 ? figure(holders.length) : holders.length ? bold(named(holders[0].owner)) : "Nobody";
   const lead = element("p", "lead", who, " held this lock when this node last had a leader.");
-  return element("div", "verdict paused", element("div", "", lead, sentence("Nobody can acquire, extend or release it here now, and it does not end by itself until there is a leader.")));
+  return element(
+    "div",
+    "verdict paused",
+    element(
+      "div",
+      "",
+      lead,
+      sentence(
+        "Nobody can acquire, extend or release it here now, and it does not end by itself until there is a leader.",
+      ),
+    ),
+  );
 }
 
 /** @type {(hold: HeldLockBody, isServed: boolean) => Part} */
@@ -109,7 +175,19 @@ function holdFacts(hold, isServed) {
     ["Identity", hold.identity && named(hold.identity)],
     ["Session", hold.session],
     ["Fencing token", hold.fencingToken],
-    ["Asked to release", asked && element("span", "warn", "by ", named(asked.by), " at ", clock(asked.at), asked.reason && [": ", worded(asked.reason)])],
+    [
+      "Asked to release",
+      asked &&
+        element(
+          "span",
+          "warn",
+          "by ",
+          named(asked.by),
+          " at ",
+          clock(asked.at),
+          asked.reason && [": ", worded(asked.reason)],
+        ),
+    ],
   ]);
 }
 
@@ -119,15 +197,28 @@ function holdersPart({ holders, concern, mode, limit }, isServed) {
   const told = holders.filter((hold, at) => at < HOLDERS_MAX || hold.fencingToken === concern?.fencingToken);
   const hasActs = isServed && mayBreak(holders[0].resource);
   const rows = told.map((hold) => {
-    const summary = element("summary", hold.fencingToken === concern?.fencingToken ? "warn" : "", named(hold.owner), hold.reason && [" · ", named(hold.reason)]);
-    return { key: hold.fencingToken, cells: [element("details", "", summary, holdFacts(hold, isServed)), age(hold.createdAt), actButton(true, hold)] };
+    const summary = element(
+      "summary",
+      hold.fencingToken === concern?.fencingToken ? "warn" : "",
+      named(hold.owner),
+      hold.reason && [" · ", named(hold.reason)],
+    );
+    return {
+      key: hold.fencingToken,
+      cells: [element("details", "", summary, holdFacts(hold, isServed)), age(hold.createdAt), actButton(true, hold)],
+    };
   });
   const more = holders.length - told.length;
   return section(
     "Holders",
     mode === "shared" ? "they share it" : `${figure(holders.length)} of ${figure(limit)} taken`,
     table("Holders", [["Holder", "text"], ["Held for", "num"], ...(hasActs ? [["End it", "act"]] : [])], rows),
-    more > 0 && remark(`${count(more, "other holds", "others hold")} it, too. `, element("code", "", "gorilla lock show"), " lists all."),
+    more > 0 &&
+      remark(
+        `${count(more, "other holds", "others hold")} it, too. `,
+        element("code", "", "gorilla lock show"),
+        " lists all.",
+      ),
   );
 }
 
@@ -135,18 +226,33 @@ function holdersPart({ holders, concern, mode, limit }, isServed) {
  * @type {(waiter: WaiterBody, state: LockStateBody) => Part} */
 function wishOf({ anyOf, resources, mode = "exclusive", limit = 1 }, state) {
   const others = (anyOf ?? resources ?? []).filter((resource) => resource !== state.resource);
-  const names = [...others.slice(0, NAMED_MAX).map(lockLink), ...(others.length > NAMED_MAX ? [`${others.length - NAMED_MAX} more`] : [])];
+  const names = [
+    ...others.slice(0, NAMED_MAX).map(lockLink),
+    ...(others.length > NAMED_MAX ? [`${others.length - NAMED_MAX} more`] : []),
+  ];
   if (anyOf) return ["takes this lock or ", names.length ? listed(names) : "another", ", whichever is free first"];
   if (resources) return ["needs it together with ", names.length ? listed(names, " and ") : "others"];
   if (mode === state.mode && limit === state.limit) return null;
-  return mode === "shared" ? "wants to share it" : limit > 1 ? `wants it with up to ${limit} holders` : "wants it alone";
+  return mode === "shared"
+    ? "wants to share it"
+    : limit > 1
+      ? `wants it with up to ${limit} holders`
+      : "wants it alone";
 }
 
 /** @type {(state: LockStateBody, estimate: number | null) => Part} */
 function queuePart(state, estimate) {
   const rows = state.waiters.slice(0, WAITERS_MAX).map((waiter) => {
-    const notes = [waiter.reason && worded(waiter.reason), wishOf(waiter, state), waiter.ready && "its turn has come"].filter(Boolean);
-    return [waiter.position, [bold(named(waiter.owner)), notes.map((note, at) => [at > 0 && " · ", note])], age(waiter.since)];
+    const notes = [
+      waiter.reason && worded(waiter.reason),
+      wishOf(waiter, state),
+      waiter.ready && "its turn has come",
+    ].filter(Boolean);
+    return [
+      waiter.position,
+      [bold(named(waiter.owner)), notes.map((note, at) => [at > 0 && " · ", note])],
+      age(waiter.since),
+    ];
   });
   const more = state.waiters.length - rows.length + (state.moreWaiters ?? 0);
   return (
@@ -154,9 +260,21 @@ function queuePart(state, estimate) {
     section(
       "Waiting",
       "first come, first served",
-      table("Waiting, in this order", [["No.", "place"], ["Owner", "text"], ["Waiting for", "num"]], rows),
+      table(
+        "Waiting, in this order",
+        [
+          ["No.", "place"],
+          ["Owner", "text"],
+          ["Waiting for", "num"],
+        ],
+        rows,
+      ),
       more > 0 && remark(`${count(more, "more waits", "more wait")} behind them.`),
-      estimate ? remark(`Whoever joins the queue now gets the lock in about ${duration(estimate)}, judging by how long it was held recently.`) : null,
+      estimate
+        ? remark(
+            `Whoever joins the queue now gets the lock in about ${duration(estimate)}, judging by how long it was held recently.`,
+          )
+        : null,
     )
   );
 }
@@ -167,9 +285,19 @@ function endOf(hold) {
   const { endedBy, forcedBy, endReason, outcome, onceFor } = hold;
   /** @returns {Part} */
   function how() {
-    if (endedBy === "forced") return element("span", "bad", "force-released", forcedBy && [" by ", named(forcedBy)], endReason && [": ", worded(endReason)]);
+    if (endedBy === "forced")
+      return element(
+        "span",
+        "bad",
+        "force-released",
+        forcedBy && [" by ", named(forcedBy)],
+        endReason && [": ", worded(endReason)],
+      );
     if (endedBy === "expired") return element("span", "bad", "lost: not extended in time");
-    if (endedBy === "session") return endReason === SESSION_RAN_OUT ? element("span", "bad", "lost: its session ran out") : "ended with its session";
+    if (endedBy === "session")
+      return endReason === SESSION_RAN_OUT
+        ? element("span", "bad", "lost: its session ran out")
+        : "ended with its session";
     if (outcome) return element("span", outcome === "failed" ? "warn" : "", outcome, howItEnded(hold));
     return endedBy === "unknown" ? "its end is not known" : !endedBy && "still held";
   }
@@ -178,14 +306,17 @@ function endOf(hold) {
 }
 
 /** @param {HoldEntryBody} hold */
-const lengthOf = (hold) => (hold.endedAt === null ? age(hold.grantedAt) : hold.held !== undefined && duration(hold.held));
+const lengthOf = (hold) =>
+  hold.endedAt === null ? age(hold.grantedAt) : hold.held !== undefined && duration(hold.held);
 
 /** @type {(holds: HoldEntryBody[], state: LockStateBody) => Part} */
 function pastHolds(holds, { holders, concern }) {
   /** The history is a moment behind: it must not contradict what the node says.
    * @type {HoldEntryBody[]} */
   const known = holds.map((hold) =>
-    hold.endedBy || holders.some((one) => one.fencingToken === hold.fencingToken) ? hold : { ...hold, endedBy: "released", endedAt: "" },
+    hold.endedBy || holders.some((one) => one.fencingToken === hold.fencingToken)
+      ? hold
+      : { ...hold, endedBy: "released", endedAt: "" },
   );
   const lengths = known.map((hold) => (hold.endedBy ? (hold.held ?? 0) : (now() - instant(hold.grantedAt)) / 1000));
   const rows = known.map((hold, at) => {
@@ -211,24 +342,57 @@ function historyPart(state, cluster) {
   const version = `${state.fencingToken} ${state.holders.length}`;
   /** @type {Recalled<HistoryBody>} */
   const known = recalled(withQuery("api/v1/history", { resource: state.resource, limit: HOLDS_MAX }), { version });
-  const holds = whenKnown(known, "The history", ({ entries }) => pastHolds(entries.filter((entry) => entry.kind === "hold"), state));
+  const holds = whenKnown(known, "The history", ({ entries }) =>
+    pastHolds(
+      entries.filter((entry) => entry.kind === "hold"),
+      state,
+    ),
+  );
   return Object.assign(section("Who had it", "the bars show for how long", holds), { id: "holds" });
 }
 
 /** @param {LockStateBody} state */
 function resultParts({ checkpoint, lastRun }) {
   const lines = checkpoint && JSON.stringify(checkpoint.checkpoint, null, 2).split("\n");
-  const value = element("pre", "", element("code", "", lines?.map((line) => [line, document.createTextNode("\n")])));
+  const value = element(
+    "pre",
+    "",
+    element(
+      "code",
+      "",
+      lines?.map((line) => [line, document.createTextNode("\n")]),
+    ),
+  );
   return [
-    lastRun && section("Last scheduled run", "", facts([["For", named(lastRun.label)], ["Outcome", runEnd(lastRun)], ["Run by", named(lastRun.owner)], ["Ended", clock(lastRun.at, true)]])),
-    checkpoint && section("Checkpoint", "the next holder gets it", Object.assign(value, { tabIndex: 0 }), facts([["Saved by", named(checkpoint.savedBy)], ["At", clock(checkpoint.savedAt, true)]])),
+    lastRun &&
+      section(
+        "Last scheduled run",
+        "",
+        facts([
+          ["For", named(lastRun.label)],
+          ["Outcome", runEnd(lastRun)],
+          ["Run by", named(lastRun.owner)],
+          ["Ended", clock(lastRun.at, true)],
+        ]),
+      ),
+    checkpoint &&
+      section(
+        "Checkpoint",
+        "the next holder gets it",
+        Object.assign(value, { tabIndex: 0 }),
+        facts([
+          ["Saved by", named(checkpoint.savedBy)],
+          ["At", clock(checkpoint.savedAt, true)],
+        ]),
+      ),
   ];
 }
 
 /** @type {(at: Place) => Promise<Painter>} */
 async function lockView({ name }) {
   // A browser takes these two for steps in the path, however they are written.
-  if (name === "." || name === "..") return () => [lockTop(name), sentence("A browser can't ask for a lock with this name; other programs can.")];
+  if (name === "." || name === "..")
+    return () => [lockTop(name), sentence("A browser can't ask for a lock with this name; other programs can.")];
   const path = `api/v1/locks/${encodeURIComponent(name)}`;
   /** @type {Promise<[LockStateBody, ExplanationBody]>} */
   const asked = Promise.all([ask(`${path}?consistency=stale`), ask(`${path}/explain?consistency=stale`)]);
@@ -239,8 +403,20 @@ async function lockView({ name }) {
     const isServed = isServing(cluster);
     const { holders } = state;
     followAct(state, isServed);
-    const main = [holders.length > 1 && holdersPart(state, isServed), queuePart(state, isServed && !state.concern ? why.estimate : null), historyPart(state, cluster)];
-    const side = [holders.length === 1 && section("This hold", "", holdFacts(holders[0], isServed)), resultParts(state), isServed && whyNoActs(state)];
-    return [lockTop(name, isServed && actsOn(state)), isServed ? verdict(state, why) : pausedVerdict(state), columns(main, side)];
+    const main = [
+      holders.length > 1 && holdersPart(state, isServed),
+      queuePart(state, isServed && !state.concern ? why.estimate : null),
+      historyPart(state, cluster),
+    ];
+    const side = [
+      holders.length === 1 && section("This hold", "", holdFacts(holders[0], isServed)),
+      resultParts(state),
+      isServed && whyNoActs(state),
+    ];
+    return [
+      lockTop(name, isServed && actsOn(state)),
+      isServed ? verdict(state, why) : pausedVerdict(state),
+      columns(main, side),
+    ];
   };
 }

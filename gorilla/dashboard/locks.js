@@ -53,7 +53,8 @@ async function countedHere(prefix) {
 }
 
 /** @type {(query: {prefix?: string, limit?: number, leaders?: string}) => Promise<Overview | Failure>} */
-const askOverview = (query) => orFailure(askOr(withQuery("api/v1/overview", query), () => countedHere(query.prefix ?? "")));
+const askOverview = (query) =>
+  orFailure(askOr(withQuery("api/v1/overview", query), () => countedHere(query.prefix ?? "")));
 
 /** @param {Overview} found */
 const partRemark = (found) => found.isPart && remark(`This node can only count the first ${figure(PAGE_MAX)} holds.`);
@@ -62,31 +63,55 @@ const partRemark = (found) => found.isPart && remark(`This node can only count t
 function holderOf({ owner, reason, limit = 1, holders = 1 }) {
   if (limit === 1 && holders === 1) return [named(owner), reason && [" · ", named(reason)]];
   if (limit === 1) return [`${figure(holders)} share it; `, named(owner), " was first"];
-  const seats = Array.from({ length: limit <= SEATS_MAX ? limit : 0 }, (_, at) => element("i", at < holders ? "" : "free"));
+  const seats = Array.from({ length: limit <= SEATS_MAX ? limit : 0 }, (_, at) =>
+    element("i", at < holders ? "" : "free"),
+  );
   return [seats.length > 0 && element("span", "seats", seats), `${figure(holders)} of ${figure(limit)} taken`];
 }
 
-/** @type {(title: string, holds: HeldLockBody[], length?: {heading: string, of: (hold: HeldLockBody) => Part}) => HTMLElement} */
-function lockTable(title, holds, length = { heading: "Held for", of: (hold) => age(hold.createdAt) }) {
+/** @typedef {{heading: string, of: (hold: HeldLockBody) => Part}} LengthColumn */
+
+/** @type {LengthColumn} */
+const HELD_FOR = { heading: "Held for", of: (hold) => age(hold.createdAt) };
+
+/** @type {(title: string, holds: HeldLockBody[], length?: LengthColumn) => HTMLElement} */
+function lockTable(title, holds, length = HELD_FOR) {
   const rows = firstHolds(holds).map((hold) => ({
     key: hold.resource,
     cells: [lockLink(hold.resource), holderOf(hold), length.of(hold), hold.waiting ? figure(hold.waiting) : ""],
   }));
-  return table(title, [["Lock", "name"], ["Holder", "who"], [length.heading, "num"], ["Waiting", "num few"]], rows);
+  return table(
+    title,
+    [
+      ["Lock", "name"],
+      ["Holder", "who"],
+      [length.heading, "num"],
+      ["Waiting", "num few"],
+    ],
+    rows,
+  );
 }
 
 /** @param {ConcernBody} concern */
-const usualOf = ({ usualMin, usualMax }) => usualMin !== undefined && usualMax !== undefined && range(usualMin, usualMax);
+const usualOf = ({ usualMin, usualMax }) =>
+  usualMin !== undefined && usualMax !== undefined && range(usualMin, usualMax);
 
 /** @param {RunBody} run */
-const runEnd = (run) => ({ succeeded: "succeeded", failed: `failed${howItEnded(run)}`, lost: "lost its lock", unknown: "ended" })[run.outcome];
+const runEnd = (run) =>
+  ({ succeeded: "succeeded", failed: `failed${howItEnded(run)}`, lost: "lost its lock", unknown: "ended" })[
+    run.outcome
+  ];
 
 /** @param {ConcernBody} concern */
 function concernCard(concern) {
   const { kind, resource, owner, since, run, queue } = concern;
   const usual = kind === "overdue" && usualOf(concern);
-  const what = run ? `The last run ${runEnd(run)}` : [kind === "silent" ? "No sign of life for " : "Held for ", age(since)];
-  const next = queue ? ["First in the queue: ", named(queue.reason ?? queue.owner)] : run && ["Not done for ", named(run.label)];
+  const what = run
+    ? `The last run ${runEnd(run)}`
+    : [kind === "silent" ? "No sign of life for " : "Held for ", age(since)];
+  const next = queue
+    ? ["First in the queue: ", named(queue.reason ?? queue.owner)]
+    : run && ["Not done for ", named(run.label)];
   const beside = queue ? `${figure(queue.waiting)} waiting` : clock(since);
   const card = link(
     lockAddress(resource),
@@ -101,10 +126,20 @@ function concernCard(concern) {
  * @type {(found: Overview, cluster: ClusterBody) => Part} */
 function concernsPart({ concerns, concernCount = 0 }, cluster) {
   if (!isServing(cluster)) {
-    return element("section", "", element("h1", "", "Locks, as this node knew them last"), remark("Which of them need a look can't be told now."));
+    return element(
+      "section",
+      "",
+      element("h1", "", "Locks, as this node knew them last"),
+      remark("Which of them need a look can't be told now."),
+    );
   }
   if (!concerns) return element("h1", "", "Locks");
-  if (!concerns.length) return element("section", "", element("h1", "", seenPrefixes() ? "None of your locks needs a look" : "No lock needs a look"));
+  if (!concerns.length)
+    return element(
+      "section",
+      "",
+      element("h1", "", seenPrefixes() ? "None of your locks needs a look" : "No lock needs a look"),
+    );
   const cards = concerns.map(concernCard);
   const more = cards.splice(CONCERNS_SHOWN);
   const unlisted = concernCount - concerns.length;
@@ -114,13 +149,27 @@ function concernsPart({ concerns, concernCount = 0 }, cluster) {
     "",
     element("h1", "", `${count(concernCount, "lock needs", "locks need")} a look`),
     element("ul", "look", cards),
-    more.length > 0 && element("details", "", element("summary", "fold", `${figure(more.length + unlisted)} more`), element("ul", "look", more), unlisted > 0 && remark(`${figure(unlisted)} are not shown. `, element("code", "", "gorilla lock top --prefix"), " shows those of one prefix.")),
+    more.length > 0 &&
+      element(
+        "details",
+        "",
+        element("summary", "fold", `${figure(more.length + unlisted)} more`),
+        element("ul", "look", more),
+        unlisted > 0 &&
+          remark(
+            `${figure(unlisted)} are not shown. `,
+            element("code", "", "gorilla lock top --prefix"),
+            " shows those of one prefix.",
+          ),
+      ),
   );
 }
 
 /** @param {Overview} found */
 function queuesPart({ mostWaited, queues = [], concerns = [] }) {
-  const others = mostWaited.filter((hold) => !concerns.slice(0, CONCERNS_SHOWN).some((one) => one.resource === hold.resource));
+  const others = mostWaited.filter(
+    (hold) => !concerns.slice(0, CONCERNS_SHOWN).some((one) => one.resource === hold.resource),
+  );
   /** @param {HeldLockBody} hold */
   function longestWait(hold) {
     const queue = queues.find((one) => one.resource === hold.resource);
@@ -151,7 +200,9 @@ function allLocksPart(found) {
     "longest held first",
     prefixes.length > 0 && element("p", "tabs", prefixes.slice(0, PREFIXES_SHOWN).map(prefixTab), more),
     oldest.length > 0 && lockTable("Held longest", oldest),
-    leaders.map(({ prefix, locks }) => fold(listAddress({ prefix }), [count(locks, "elected leader", "elected leaders"), " in ", named(prefix)])),
+    leaders.map(({ prefix, locks }) =>
+      fold(listAddress({ prefix }), [count(locks, "elected leader", "elected leaders"), " in ", named(prefix)]),
+    ),
     fold(listAddress({}), "Show all by name"),
     partRemark(found),
   );
@@ -165,18 +216,41 @@ function jobsPart(cluster, { concerns = [] }) {
   /** @type {Recalled<RunsListBody>} */
   const { answer } = recalled(path, { everyMs: KEPT_MS_MAX, version: concerns.map((one) => one.resource).join() });
   if (!answer?.locks.length) return null;
-  return section("Scheduled jobs", "the last run of each", jobTable(answer.locks), answer.cursor && fold(listAddress({ sort: "jobs" }), "Show more"));
+  return section(
+    "Scheduled jobs",
+    "the last run of each",
+    jobTable(answer.locks),
+    answer.cursor && fold(listAddress({ sort: "jobs" }), "Show more"),
+  );
 }
 
 /** @param {RunsBody[]} jobs */
 function jobTable(jobs) {
   /** @param {RunBody} run */
-  const told = (run) => [element("span", ["failed", "lost"].includes(run.outcome) ? "warn" : "", runEnd(run)), " · ", named(run.label), " · ", named(run.owner)];
+  const told = (run) => [
+    element("span", ["failed", "lost"].includes(run.outcome) ? "warn" : "", runEnd(run)),
+    " · ",
+    named(run.label),
+    " · ",
+    named(run.owner),
+  ];
   const rows = jobs.map(({ resource, last, running }) => ({
     key: resource,
-    cells: [lockLink(resource), running ? ["running · ", named(running)] : last && told(last), !running && last && clock(last.at)],
+    cells: [
+      lockLink(resource),
+      running ? ["running · ", named(running)] : last && told(last),
+      !running && last && clock(last.at),
+    ],
   }));
-  return table("Scheduled jobs", [["Lock", "name"], ["Last run", "who"], ["Ended", "num when"]], rows);
+  return table(
+    "Scheduled jobs",
+    [
+      ["Lock", "name"],
+      ["Last run", "who"],
+      ["Ended", "num when"],
+    ],
+    rows,
+  );
 }
 
 /** The history is not asked: for rare ends, it would go through all holds, for everybody who has the page open.
@@ -184,7 +258,9 @@ function jobTable(jobs) {
 function latelyPart({ mishaps, mishapsSince }) {
   /** @type {Recalled<IncidentsBody>} */
   const { answer, failure } = recalled(withQuery("api/v1/incidents", { limit: LISTED }), { everyMs: MINUTE_MS });
-  const recent = [...ofMishaps(mishaps ?? [], LISTED), ...(answer ? ofIncidents(answer) : [])].filter((one) => one.ms > now() - DAY_MS);
+  const recent = [...ofMishaps(mishaps ?? [], LISTED), ...(answer ? ofIncidents(answer) : [])].filter(
+    (one) => one.ms > now() - DAY_MS,
+  );
   const since = mishapsSince && instant(mishapsSince) > now() - DAY_MS && mishapsSince;
   return section(
     "The last 24 hours",

@@ -116,11 +116,13 @@ async function remembered(path) {
 }
 
 /** @type {<Answer>(known: Recalled<Answer>, what: string, show: (answer: Answer) => Part) => Part} */
-const whenKnown = ({ answer, failure }, what, show) => (answer ? show(answer) : failure ? whyNot(failure, what) : loading());
+const whenKnown = ({ answer, failure }, what, show) =>
+  answer ? show(answer) : failure ? whyNot(failure, what) : loading();
 
 /** This node's address, for people and programs. */
 const nodeAddress = () => new URL(".", location.href).href.replace(/\/$/, "");
 
 /** The same view on another node, at the address that the members know it by.
  * @param {{name: string, http: string}} member */
-const pageOf = ({ name, http }) => link(`${/^https?:/.test(http) ? "" : `${location.protocol}//`}${http}/${location.hash}`, name);
+const pageOf = ({ name, http }) =>
+  link(`${/^https?:/.test(http) ? "" : `${location.protocol}//`}${http}/${location.hash}`, name);

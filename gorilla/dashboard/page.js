@@ -44,7 +44,8 @@ function decoded(text) {
 /** @returns {Place} */
 function place() {
   const [, view = "", rest = ""] = /^#?\/?([^/?]*)(.*)$/s.exec(location.hash) ?? [];
-  if (view === "lock" && rest.length > 1) return { view, name: decoded(rest.slice(1)).normalize(), query: new URLSearchParams() };
+  if (view === "lock" && rest.length > 1)
+    return { view, name: decoded(rest.slice(1)).normalize(), query: new URLSearchParams() };
   const query = new URLSearchParams(rest.slice(rest.indexOf("?") + 1));
   return { view: VIEWS.has(view) && view !== "lock" ? view : "", name: "", query };
 }
@@ -121,7 +122,11 @@ async function refresh(isCurrent) {
 function outOfDate(reason) {
   const { cluster, painter, seenAt } = shown;
   const others = cluster?.members.filter((member) => member.name !== cluster.node) ?? [];
-  const since = seenAt > 0 && [" Last seen at ", clock(seenAt, true), painter ? "; the data below is out of date." : "."];
+  const since = seenAt > 0 && [
+    " Last seen at ",
+    clock(seenAt, true),
+    painter ? "; the data below is out of date." : ".",
+  ];
   banners([["bad", bold(reason), since, others.length > 0 && [" Go on at ", listed(others.map(pageOf)), "."]]]);
   showDot("bad", "No answer");
   shown.isStale = true;
@@ -217,7 +222,8 @@ function openFound(event) {
 
 /** @param {KeyboardEvent} event */
 function reachForSearch(event) {
-  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target instanceof HTMLInputElement || dialog().open) return;
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target instanceof HTMLInputElement || dialog().open)
+    return;
   event.preventDefault();
   searchField().select();
 }

@@ -12,7 +12,12 @@ const pastAddress = (at, prefix) =>
 /** @type {(typed: string, prefix: string) => HTMLElement} */
 function pastForm(typed, prefix) {
   const how = { autocomplete: "off", maxLength: 255 };
-  const at = Object.assign(element("input"), { ...how, name: "at", value: typed, placeholder: "03:12, or yesterday 22:10" });
+  const at = Object.assign(element("input"), {
+    ...how,
+    name: "at",
+    value: typed,
+    placeholder: "03:12, or yesterday 22:10",
+  });
   const begins = Object.assign(element("input"), { ...how, name: "prefix", value: prefix, placeholder: "any" });
   const fields = [element("label", "", `Time (${zoneName()})`, at), element("label", "", "Lock begins with", begins)];
   const form = element("form", "line", fields, element("button", "main", "Show"));
@@ -25,7 +30,8 @@ function pastForm(typed, prefix) {
 
 /** As it is typed. In the hour that summer time repeats, that takes the offset.
  * @param {number} ms */
-const typedTime = (ms) => (readTime(written(ms), clocks.isUtc) === ms ? written(ms) : `${written(ms)} ${offsetName(ms)}`);
+const typedTime = (ms) =>
+  readTime(written(ms), clocks.isUtc) === ms ? written(ms) : `${written(ms)} ${offsetName(ms)}`;
 
 /** Asks for all that belongs on the timeline. Each kind has its own query, so that no flood buries a forced release.
  * @param {ClusterBody} cluster
@@ -35,12 +41,17 @@ function troublesOf(cluster, query) {
   const kinds = [{ ended: "forced" }, { ended: "expired" }, { ended: "session" }, { kind: "wait" }];
   if (hasResults(cluster)) kinds.push({ outcome: "failed" });
   /** @type {Recalled<HistoryBody>[]} */
-  const pages = cluster.history.configured ? kinds.map((kind) => recalled(withQuery("api/v1/history", { ...query, ...kind }))) : [];
+  const pages = cluster.history.configured
+    ? kinds.map((kind) => recalled(withQuery("api/v1/history", { ...query, ...kind })))
+    : [];
   /** @type {Recalled<IncidentsBody>} */
   const incidents = recalled(withQuery("api/v1/incidents", query));
   const all = [...pages, incidents];
   return {
-    happenings: [...pages.flatMap(({ answer }) => (answer ? ofPage(answer) : [])), ...(incidents.answer ? ofIncidents(incidents.answer) : [])],
+    happenings: [
+      ...pages.flatMap(({ answer }) => (answer ? ofPage(answer) : [])),
+      ...(incidents.answer ? ofIncidents(incidents.answer) : []),
+    ],
     isLoading: all.some(({ answer, failure }) => !answer && !failure),
     // A node of 0.1.0 knows of no incidents.
     failure: all.find(({ failure }) => failure && failure.status !== 404)?.failure,
@@ -57,14 +68,31 @@ function troublesPart(cluster, at, prefix) {
   const happenings = found.happenings.filter((one) => one.ms <= to);
   const begins = at !== null && history?.since && at - AROUND_MS < instant(history.since) ? history.since : null;
   const isWhole = history && !found.isLoading && !found.failure && !begins && !history.gaps.length;
-  const period = at !== null && ["from ", clock(at - AROUND_MS), " to ", clock(Math.min(to, now())), `, ${offsetName(at)}`];
+  const period = at !== null && [
+    "from ",
+    clock(at - AROUND_MS),
+    " to ",
+    clock(Math.min(to, now())),
+    `, ${offsetName(at)}`,
+  ];
   return section(
     "Timeline",
     period || "the latest first",
-    begins && element("p", "note", "The history begins at ", clock(begins), ". What was held or went wrong before is not known."),
-    history?.gaps.map((gap) => element("p", "note", "Events are missing from ", clock(gap.from, true), " to ", clock(gap.to, true), ".")),
+    begins &&
+      element(
+        "p",
+        "note",
+        "The history begins at ",
+        clock(begins),
+        ". What was held or went wrong before is not known.",
+      ),
+    history?.gaps.map((gap) =>
+      element("p", "note", "Events are missing from ", clock(gap.from, true), " to ", clock(gap.to, true), "."),
+    ),
     happenings.length > 0 && timeline(happenings, Number.POSITIVE_INFINITY, true),
-    isWhole && !happenings.some((one) => one.resource) && element("p", "", "No lock was lost or forced away, no run failed, and nobody waited in vain."),
+    isWhole &&
+      !happenings.some((one) => one.resource) &&
+      element("p", "", "No lock was lost or forced away, no run failed, and nobody waited in vain."),
     found.isLoading && loading(),
     found.failure && whyNot(found.failure, "The history"),
     !cluster.history.configured && remark(NO_HISTORY),
@@ -93,7 +121,9 @@ const heldRow = (hold) => [
 /** @type {(at: number | null, prefix: string) => Part} */
 function heldPart(at, prefix) {
   /** @type {Recalled<HistoryBody>} */
-  const known = recalled(withQuery("api/v1/history", { limit: ENTRIES_MAX, prefix, at: at === null ? "" : utcStamp(at) }));
+  const known = recalled(
+    withQuery("api/v1/history", { limit: ENTRIES_MAX, prefix, at: at === null ? "" : utcStamp(at) }),
+  );
   const { answer } = known;
   // The timeline says why.
   if (!answer || (at !== null && answer.since && at < instant(answer.since))) return null;
@@ -101,7 +131,18 @@ function heldPart(at, prefix) {
   return section(
     at === null ? "Latest holders" : ["Held at ", clock(at, true)],
     "",
-    holds.length ? table("Held", [["Lock", "name"], ["Holder, and the end", "text"], ["From", "when"], ["Held for", "num"]], holds.map(heldRow)) : remark("Nothing."),
+    holds.length
+      ? table(
+          "Held",
+          [
+            ["Lock", "name"],
+            ["Holder, and the end", "text"],
+            ["From", "when"],
+            ["Held for", "num"],
+          ],
+          holds.map(heldRow),
+        )
+      : remark("Nothing."),
     answer.cursor && remark(`Only the latest ${ENTRIES_MAX} are shown. Say what the lock begins with to see others.`),
   );
 }
@@ -116,7 +157,14 @@ async function pastView({ query }) {
   return (cluster) => {
     const form = pastForm(at === null ? text : typedTime(at), prefix);
     if (text && at === null) {
-      return [form, element("p", "bad", "This is not a time. Write 03:12, yesterday 22:10, 2026-05-04 03:12, or 03:12+01:00 for another zone.")];
+      return [
+        form,
+        element(
+          "p",
+          "bad",
+          "This is not a time. Write 03:12, yesterday 22:10, 2026-05-04 03:12, or 03:12+01:00 for another zone.",
+        ),
+      ];
     }
     if (at !== null && at - AROUND_MS > now()) return [form, element("p", "bad", "This time has not come yet.")];
     const utc = at !== null && offsetMs(at) !== 0 && ` (${utcStamp(at).slice(11, 16)} UTC)`;

@@ -38,20 +38,40 @@ function endOfHold(hold) {
     return {
       kind: `forced ${forcedBy} ${endReason}`,
       tone: "bad",
-      words: (who, what) => ["Forced:", [" ", by, " took ", what, " from ", who], endReason && [": “", worded(endReason), "”"]],
+      words: (who, what) => [
+        "Forced:",
+        [" ", by, " took ", what, " from ", who],
+        endReason && [": “", worded(endReason), "”"],
+      ],
     };
   }
   if (endedBy === "expired") {
-    return { kind: endedBy, tone: "bad", words: (who, what) => ["Lost:", " ", who, " did not extend ", what, " in time"] };
+    return {
+      kind: endedBy,
+      tone: "bad",
+      words: (who, what) => ["Lost:", " ", who, " did not extend ", what, " in time"],
+    };
   }
   if (endedBy === "session" && endReason === SESSION_RAN_OUT) {
-    return { kind: endedBy, tone: "bad", words: (who, what) => ["Lost:", " the session of ", who, " ran out with ", what] };
+    return {
+      kind: endedBy,
+      tone: "bad",
+      words: (who, what) => ["Lost:", " the session of ", who, " ran out with ", what],
+    };
   }
   if (hold.outcome !== "failed") return null;
   return {
     kind: `failed ${onceFor} ${howItEnded(hold)}`,
     tone: "warn",
-    words: (who, what) => ["Failed:", " ", what, onceFor && [" for ", named(onceFor)], ", run by ", who, howItEnded(hold)],
+    words: (who, what) => [
+      "Failed:",
+      " ",
+      what,
+      onceFor && [" for ", named(onceFor)],
+      ", run by ",
+      who,
+      howItEnded(hold),
+    ],
   };
 }
 
@@ -63,7 +83,14 @@ function ofEntry(entry) {
     return end ? [{ ...common, ...end }] : [];
   }
   const why = WAIT_ENDS.get(entry.why) ?? entry.why;
-  return [{ ...common, kind: entry.why, tone: "", words: (who, what) => ["Waited in vain:", " ", who, " for ", what, `; ${why}`] }];
+  return [
+    {
+      ...common,
+      kind: entry.why,
+      tone: "",
+      words: (who, what) => ["Waited in vain:", " ", who, " for ", what, `; ${why}`],
+    },
+  ];
 }
 
 /** @typedef {NonNullable<OverviewBody["mishaps"]>[number]} Mishap */
@@ -91,13 +118,24 @@ const ofIncidents = ({ incidents, cursor }) =>
 /** @type {(incident: IncidentBody) => Happening} */
 function ofIncident({ kind, member = "", leader = "", previousLeader, holder = "", owner, resource, ...incident }) {
   const leaderlessS = (incident.lastAtMs - incident.firstAtMs) / 1000;
-  const before = [previousLeader && [" after ", named(previousLeader)], leaderlessS >= 1 && `; nobody had led for ${duration(leaderlessS)}`];
+  const before = [
+    previousLeader && [" after ", named(previousLeader)],
+    leaderlessS >= 1 && `; nobody had led for ${duration(leaderlessS)}`,
+  ];
   /** @type {Record<IncidentBody["kind"], Happening["words"]>} */
   const words = {
     election: () => [[named(leader), " began to lead"], before],
     member_lost: () => [[named(member), " was lost:"], " it had stopped, or could not be reached"],
     member_back: () => [[named(member), " was back"]],
-    deadlock: (who, what) => ["Deadlock refused:", " ", who, " would have waited for ", what, " for ever, behind ", named(holder)],
+    deadlock: (who, what) => [
+      "Deadlock refused:",
+      " ",
+      who,
+      " would have waited for ",
+      what,
+      " for ever, behind ",
+      named(holder),
+    ],
   };
   return {
     ms: incident.lastAtMs,
@@ -147,7 +185,11 @@ function timelineRow(group, withSeconds) {
   const who = [named(owner), others > 0 && ` and ${count(others, "other", "others")}`];
   const what = locks > 1 ? [`${figure(locks)} locks`, prefix && [" in ", bold(named(prefix))]] : lockLink(resource);
   const [headline, ...rest] = words(who, what);
-  const often = times > 1 && [` ${isCut ? "At least " : ""}${figure(times)} times`, group.length > 1 && [" since ", clock(firstMs, withSeconds)], "."];
+  const often = times > 1 && [
+    ` ${isCut ? "At least " : ""}${figure(times)} times`,
+    group.length > 1 && [" since ", clock(firstMs, withSeconds)],
+    ".",
+  ];
   const earlier = isCut && [" ", link(pastAddress(firstMs - AROUND_MS, place().query.get("prefix")), "Earlier ones")];
   const sentence = element("span", "", element("span", tone, bold(headline)), rest, ".", often, earlier);
   return element("li", "", clock(ms, withSeconds), sentence);
@@ -159,5 +201,9 @@ function timeline(happenings, rowsMax, withSeconds) {
   const groups = grouped(ordered, (one) => `${one.kind} ${beginningOf(one.resource ?? "")}`)
     .flatMap((group) => (distinct(group, "resource") > NAMED_MAX ? [group] : grouped(group, (one) => one.resource)))
     .sort(([one], [other]) => other.ms - one.ms);
-  return element("ol", "timeline", groups.slice(0, rowsMax).map((group) => timelineRow(group, withSeconds)));
+  return element(
+    "ol",
+    "timeline",
+    groups.slice(0, rowsMax).map((group) => timelineRow(group, withSeconds)),
+  );
 }

@@ -27,7 +27,10 @@ const offsetMs = (ms) => (clocks.isUtc ? 0 : -new Date(ms).getTimezoneOffset() *
 
 /** As "2026-05-04 03:12:00", in the zone that is shown.
  * @param {number} ms */
-const written = (ms) => utcStamp(ms + offsetMs(ms)).slice(0, 19).replace("T", " ");
+const written = (ms) =>
+  utcStamp(ms + offsetMs(ms))
+    .slice(0, 19)
+    .replace("T", " ");
 
 /** @param {number} ms */
 function offsetName(ms) {
@@ -116,7 +119,8 @@ const age = (time) => counting("since", instant(time));
 const left = (seconds) => counting("until", Math.round(now() / 1000 + seconds) * 1000);
 
 function countOn() {
-  for (const made of document.querySelectorAll("[data-since], [data-until]")) countIn(/** @type {HTMLElement} */ (made));
+  for (const made of document.querySelectorAll("[data-since], [data-until]"))
+    countIn(/** @type {HTMLElement} */ (made));
 }
 
 /** Hours east of UTC, by the abbreviations that have one common meaning. */
@@ -140,7 +144,8 @@ function zoneMinutes(zone) {
 /** Reads a time as milliseconds since 1970; null if it is none. Without a day, it is the latest that has been.
  * @type {(text: string, isUtc: boolean) => number | null} `isUtc`: a time without a zone is not this device's. */
 function readTime(text, isUtc) {
-  const [, day, hour, minute, second, half, zone] = TYPED_TIME.exec(text.trim().toLowerCase().replace(/\s+/g, " ")) ?? [];
+  const [, day, hour, minute, second, half, zone] =
+    TYPED_TIME.exec(text.trim().toLowerCase().replace(/\s+/g, " ")) ?? [];
   if (!hour || (half && Number(hour) > 12)) return null;
   const hours = half ? (Number(hour) % 12) + (half === "p" ? 12 : 0) : Number(hour);
   const eastMs = zone ? zoneMinutes(zone) * MINUTE_MS : isUtc ? 0 : null;

@@ -210,6 +210,9 @@ class TableReader:
         """Return the session that ``session_id`` proves, or None."""
         return self._state.sessions.get(session_id)
 
+    def session_of(self, lease: Lease) -> Session | None:
+        return self._state.sessions.numbered(lease.session) if lease.session else None
+
     def first_sessions(self, count: int) -> list[tuple[Session, int]]:
         """Return the first ``count`` sessions, each with the number of its leases."""
         sessions = self._state.sessions

@@ -269,6 +269,48 @@ class WaiterBody(WireBody, frozen=True, kw_only=True):
     ) = UNSET
 
 
+class QueueBody(WireBody, frozen=True, kw_only=True):
+    """How many wait for a lock, and the first of them."""
+
+    resource: Resource
+    waiting: Annotated[int, Meta(ge=1)]
+    owner: Owner
+    reason: Reason | UnsetType = UNSET
+    since: Timestamp
+    since_ms: Milliseconds
+
+
+class ConcernBody(WireBody, frozen=True, kw_only=True):
+    """Why a lock needs a look."""
+
+    resource: Resource
+    kind: Annotated[
+        Literal["silent", "overdue", "failed"],
+        Meta(
+            description="silent: somebody waits, and the holder has given no sign of life for "
+            "long. overdue: somebody waits, and it is held far longer than usual. failed: its last "
+            "run for a label failed or was lost, and nobody has taken over."
+        ),
+    ]
+    owner: Owner
+    fencing_token: FencingToken
+    since: Annotated[
+        Timestamp, Meta(description="The last sign of life, the grant, or the end of the run.")
+    ]
+    since_ms: Milliseconds
+    length: Annotated[Seconds, Meta(description="Of the silence, or of the hold.")] | UnsetType = (
+        UNSET
+    )
+    usual_min: (
+        Annotated[Seconds, Meta(description="The shortest usual hold, if known.")] | UnsetType
+    ) = UNSET
+    usual_max: (
+        Annotated[Seconds, Meta(description="The longest usual hold, if known.")] | UnsetType
+    ) = UNSET
+    queue: QueueBody | UnsetType = UNSET
+    run: RunBody | UnsetType = UNSET
+
+
 class LockStateBody(WireBody, frozen=True, kw_only=True):
     """The state of one lock, held or free."""
 
@@ -293,6 +335,7 @@ class LockStateBody(WireBody, frozen=True, kw_only=True):
         Annotated[RunBody, Meta(description="The last hold for a label (onceFor) that ended.")]
         | UnsetType
     ) = UNSET
+    concern: ConcernBody | UnsetType = UNSET
 
 
 class HolderBody(WireBody, frozen=True, kw_only=True):

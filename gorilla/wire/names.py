@@ -1,6 +1,10 @@
 """Comparison of names: the spellings that Unicode allows for one text are one name, in NFC."""
 
+from typing import Final
 from unicodedata import normalize
+
+ELECTIONS: Final = "elections/"
+"""The prefix of the locks that elected leaders hold."""
 
 
 def composed(name: str) -> str:

@@ -5,10 +5,11 @@ from typing import Final
 import msgspec
 
 LINE_BYTES_MAX: Final = 8 * 1024
-"""Longest request line, and longest single header."""
+"""Longest request line."""
 
 HEADER_BYTES_MAX: Final = 16 * 1024
-"""All headers of a request together."""
+"""All headers of a request together. One may take all of it: browsers send every cookie of a host,
+and a login in front of the nodes adds up to 12 kB."""
 
 HEADERS_MAX: Final = 100
 

@@ -31,7 +31,9 @@ from gorilla.wire.fields import BODY_BYTES_MAX
 HEAD_END: Final = b"\r\n\r\n"
 
 INVALID_CODING: Final = "The body's transfer coding is invalid."
-_TOO_LARGE: Final = f"The headers together exceed {HEADER_BYTES_MAX} bytes."
+_TOO_LARGE: Final = (
+    f"The headers together exceed {HEADER_BYTES_MAX} bytes. In a browser, delete cookies."
+)
 
 Headers = CIMultiDictProxy[str]
 
@@ -122,7 +124,7 @@ def parser_factory() -> Callable[[], asyncio.Protocol]:
         logger=_aiohttp_log,
         access_log=None,
         max_line_size=LINE_BYTES_MAX,
-        max_field_size=LINE_BYTES_MAX,
+        max_field_size=HEADER_BYTES_MAX,
         max_headers=HEADERS_MAX,
         # A compressed body is refused as a media type; nothing is ever inflated.
         auto_decompress=False,
@@ -244,8 +246,11 @@ class Parser(asyncio.Transport):
     def _malformed(
         self, size: int, detail: str = "This is not a well-formed HTTP/1.1 request."
     ) -> BrokenRequestError:
-        if max(map(len, self._channel.buffer[:size].split(b"\r\n"))) > LINE_BYTES_MAX:
-            detail = f"The request line or a header exceeds {LINE_BYTES_MAX} bytes."
+        line, _, headers = self._channel.buffer[:size].partition(b"\r\n")
+        if len(line) > LINE_BYTES_MAX:
+            detail = f"The request line exceeds {LINE_BYTES_MAX} bytes."
+        elif len(headers) > HEADER_BYTES_MAX:
+            detail = _TOO_LARGE
         return BrokenRequestError(detail)
 
     @override

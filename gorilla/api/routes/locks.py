@@ -137,6 +137,7 @@ class LockRoutes(Routes):
 
     def __init__(self, deps: ApiDependencies) -> None:
         self._locks = deps.locks
+        self._concerns = deps.overviews.concerns
         self._incidents = None if deps.audit is None else deps.audit.trail.incidents
 
     async def _read_acquire(self, call: Call) -> _Acquire:
@@ -443,14 +444,15 @@ class LockRoutes(Routes):
     async def show(self, call: Call, resource: str, stale: bool) -> LockStateBody:
         """Look at any lock.
 
-        Says who holds the lock, without tokens. A lock that nobody ever held is reported as free.
+        Says who holds the lock, without tokens, and whether it needs a look. A lock that nobody
+        ever held is reported as free.
 
         Returns:
             The lock's state.
         """
         view = await self._locks.show(resource, stale=stale)
         call.report_age(view.age_ms, stale=stale)
-        return lock_state_body(view)
+        return lock_state_body(view, self._concerns.of(view.lock))
 
     @route(
         "GET",

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
     from gorilla.wire.incidents import IncidentsBody
     from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
-    from gorilla.wire.overviews import OverviewBody, SearchBody
+    from gorilla.wire.overviews import OverviewBody, PrefixListBody, SearchBody
 
 
 class AsyncEvents:
@@ -244,6 +244,27 @@ class AsyncPlainCalls:
         from gorilla.client.calls import overviews
 
         return await self._value(overviews.overview(prefix, limit), endpoint)
+
+    async def prefixes(
+        self,
+        prefix: str | None = None,
+        *,
+        limit: int | None = None,
+        cursor: str | None = None,
+        endpoint: str | None = None,
+    ) -> PrefixListBody:
+        """Return how the names of held locks go on, up to the next ``/`` or ``:``, with counts.
+
+        Args:
+            prefix: Prefix of their names.
+            limit: The most prefixes to return; by default 20.
+            cursor: The cursor of the previous page.
+            endpoint: The node to ask; None: any.
+
+        """
+        from gorilla.client.calls import overviews
+
+        return await self._value(overviews.prefixes(prefix, limit, cursor), endpoint)
 
     async def search(
         self, text: str, *, limit: int | None = None, endpoint: str | None = None

@@ -12,7 +12,6 @@ from gorilla.client.calls.options import names_of
 from gorilla.client.core.hold import HoldRegistry, OnLost
 from gorilla.client.core.lock import (
     ELECTION_S,
-    ELECTIONS,
     AsyncLockOptions,
     lock_of_election,
     parse_options,
@@ -22,6 +21,7 @@ from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
 from gorilla.client.errors import wrong_type
 from gorilla.wire.bodies import HeldLockBody
+from gorilla.wire.names import ELECTIONS
 
 
 class MakesAsyncLocks:

@@ -11,19 +11,14 @@ from gorilla.client._sync.locks import HeldGroup, HeldLock, Holder, Lock
 from gorilla.client.calls import locks
 from gorilla.client.calls.options import names_of
 from gorilla.client.core.hold import HoldRegistry, OnLost
-from gorilla.client.core.lock import (
-    ELECTION_S,
-    ELECTIONS,
-    LockOptions,
-    lock_of_election,
-    parse_options,
-)
+from gorilla.client.core.lock import ELECTION_S, LockOptions, lock_of_election, parse_options
 from gorilla.client.core.ports import run_now
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase, SessionHolder, SessionSpec
 from gorilla.client.errors import wrong_type
 from gorilla.wire.bodies import HeldLockBody
+from gorilla.wire.names import ELECTIONS
 
 
 class MakesLocks:

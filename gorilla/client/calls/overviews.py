@@ -3,7 +3,7 @@
 from typing import Final
 
 from gorilla.client.calls.call import Call, read
-from gorilla.wire.overviews import OverviewBody, SearchBody
+from gorilla.wire.overviews import OverviewBody, PrefixListBody, SearchBody
 
 LOOK_S: Final = 5.0
 """How long a node may take to go through all locks (seconds)."""
@@ -13,6 +13,12 @@ def overview(prefix: str | None = None, limit: int | None = None) -> Call[Overvi
     """Ask for an overview of the held locks."""
     query = {"prefix": prefix, "limit": limit}
     return read("/api/v1/overview", OverviewBody, query, wait_s=LOOK_S)
+
+
+def prefixes(prefix: str | None, limit: int | None, cursor: str | None) -> Call[PrefixListBody]:
+    """Ask for a page of the prefixes below a prefix."""
+    query = {"prefix": prefix, "limit": limit, "cursor": cursor}
+    return read("/api/v1/prefixes", PrefixListBody, query)
 
 
 def search(text: str, limit: int | None = None) -> Call[SearchBody]:

@@ -27,7 +27,7 @@ from gorilla.client.log import log
 from gorilla.client.outer_holds import HeldOutside, holds_of, refuse_endless
 from gorilla.client.periods import label_of, period_of, zone_of
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
-from gorilla.wire.names import composed
+from gorilla.wire.names import ELECTIONS, composed
 
 H = TypeVar("H", bound=HoldBase)
 
@@ -92,9 +92,6 @@ class AsyncLockOptions(LockOptions, total=False):
     """Whether the task that entered the block is cancelled when the lock is lost; the block then
     ends with :class:`LockLost`."""
 
-
-ELECTIONS: Final = "elections/"
-"""Prefix of the names of the locks behind elections."""
 
 ELECTION_S: Final = 10.0
 """How long leadership outlives its last extension (seconds)."""

@@ -301,6 +301,17 @@ METRICS: Final = (
     ),
     Declaration(
         "gauge",
+        "lock_concerns",
+        "Locks that need a look (the alarm), by kind: silent, overdue or failed. 0 while this node "
+        "has no leader.",
+        lambda node: {
+            (kind.value,): count
+            for kind, count in node.services.overviews.concerns.counts().items()
+        },
+        labels=("kind",),
+    ),
+    Declaration(
+        "gauge",
         "waiting_here",
         "Requests that wait for locks on this node.",
         lambda node: len(node.services.locks.waits),

@@ -24,6 +24,7 @@ from gorilla.service.events import EventLog, EventService, MemberRecorder
 from gorilla.service.history.queries import NOT_CONFIGURED, SWITCHED_OFF, HistoryService
 from gorilla.service.history.records import Retention
 from gorilla.service.history.writer import HistoryWriter
+from gorilla.service.locks.concerns import ConcernSettings, ConcernWatch
 from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
@@ -36,6 +37,7 @@ from gorilla.service.replication.upgrade import UpgradeFinaliser
 from gorilla.service.settings import LockSettings
 from gorilla.service.snapshots.archive import StoredSnapshot
 from gorilla.service.snapshots.writer import SnapshotWriter
+from gorilla.wire.names import ELECTIONS, composed
 
 if TYPE_CHECKING:
     from gorilla.storage.history import PostgresHistory
@@ -133,7 +135,10 @@ class Services:
             certificate=lambda: None if certificate is None else certificate.health(),
         )
         self.locks = LockService(commands, reads)
-        self.overviews = OverviewService(self.locks, reads, self.events, loop)
+        concerns = ConcernWatch(
+            self.locks, consensus, loop, _concern_settings(config), self.history
+        )
+        self.overviews = OverviewService(self.locks, reads, self.events, loop, concerns)
         self.sessions = SessionService(commands, reads)
         self.tokens = TokenService(commands, reads)
         self.feed = EventFeed(
@@ -152,6 +157,7 @@ class Services:
             "history": self._write_history,
             "check of the cluster version": self._upgrade.run,
             "record of the members": self._members.run,
+            "search for locks that need a look": self.overviews.run,
             **({} if self._issuers is None else {"keys of issuers": self._issuers.run}),
         }
 
@@ -224,6 +230,13 @@ def _lock_settings(config: ClusterConfig) -> LockSettings:
         max_wait_ms=round(config.locks.max_wait_s * 1000),
         request_deadline_s=config.locks.request_deadline_s,
         leader_grace_s=config.locks.leader_grace_s,
+    )
+
+
+def _concern_settings(config: ClusterConfig) -> ConcernSettings:
+    leaders = map(composed, config.locks.leader_prefixes.replace(",", " ").split())
+    return ConcernSettings(
+        after_ms=round(config.locks.concern_after_s * 1000), leader_prefixes=(ELECTIONS, *leaders)
     )
 
 

@@ -70,7 +70,7 @@ class ConcernKind(StrEnum):
 class ConcernSettings(msgspec.Struct, frozen=True, kw_only=True):
     after_ms: int = 60_000
     """No shorter hold is overdue, and no shorter silence counts."""
-    leader_prefixes: tuple[str, ...] = ("elections/",)
+    leader_prefixes: tuple[str, ...] = ()
     """Locks that are meant to be held for ever while others wait."""
 
 
@@ -83,17 +83,16 @@ class Queue(msgspec.Struct, frozen=True):
 
 
 class Concern(msgspec.Struct, frozen=True, kw_only=True):
-    """Why a lock needs a look. It has a ``run`` if it failed, and otherwise a ``lease``."""
+    """Why a lock needs a look."""
 
     kind: ConcernKind
     lock: str
+    hold: Lease | Run
     since_wall_ms: int
     """The last sign of life, the grant of the hold that is overdue, or the end of the run."""
     length_ms: int = 0
     """Of the silence, or of the hold that is overdue."""
-    lease: Lease | None = None
     usual: Usual | None = None
-    run: Run | None = None
     queue: Queue | None = None
 
 
@@ -120,16 +119,16 @@ def concern_of(
         run = None if waiters else table.results.failed_run(lock)
         if run is None:
             return None
-        return Concern(kind=ConcernKind.FAILED, lock=lock, since_wall_ms=run.wall_ms, run=run)
+        return Concern(kind=ConcernKind.FAILED, lock=lock, since_wall_ms=run.wall_ms, hold=run)
     # A device is taken out of a pool by holding its lock; that stops nobody who takes any of them.
-    if all(map(_has_choice, islice(waiters.values(), QUEUE_HEAD))):
+    if all(waiter.is_any for waiter in islice(waiters.values(), QUEUE_HEAD)):
         return None
     found = partial(Concern, lock=lock, usual=usual, queue=queue_of(table, lock))
     for lease in holders:
         if silent_ms := _silent_ms(table, lease, usual, settings):
             since_ms = (table.session_of(lease) or lease).updated_wall_ms
             return found(
-                kind=ConcernKind.SILENT, lease=lease, since_wall_ms=since_ms, length_ms=silent_ms
+                kind=ConcernKind.SILENT, hold=lease, since_wall_ms=since_ms, length_ms=silent_ms
             )
     oldest = holders[0]
     held_ms = table.now_ms - oldest.granted_ms
@@ -138,11 +137,7 @@ def concern_of(
     if held_ms < max(settings.after_ms, OVERDUE_FACTOR * usual[1]):
         return None
     since_ms = oldest.created_wall_ms
-    return found(kind=ConcernKind.OVERDUE, lease=oldest, since_wall_ms=since_ms, length_ms=held_ms)
-
-
-def _has_choice(waiter: Waiter) -> bool:
-    return len(waiter.locks) > 1 and not waiter.is_group
+    return found(kind=ConcernKind.OVERDUE, hold=oldest, since_wall_ms=since_ms, length_ms=held_ms)
 
 
 def _silent_ms(
@@ -247,10 +242,10 @@ class ConcernWatch:
     def _candidates(self) -> Iterator[str]:
         """Yield each lock that may need a look once, and an empty name for each that is skipped."""
         table = self._locks.replica.table
-        failed = [lock for lock, _ in table.results.failed_runs()]
+        failed = [lock for lock, _ in islice(table.results.failed_runs(), FOUND_MAX)]
         seen: set[str] = set()
         for waiter in table.waiters.copy_waiters():
-            for lock in ("",) if _has_choice(waiter) else waiter.locks:
+            for lock in ("",) if waiter.is_any else waiter.locks:
                 yield "" if lock in seen else lock
                 seen.add(lock)
         yield from failed

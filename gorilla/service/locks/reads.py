@@ -92,8 +92,8 @@ class LockReader:
     def __init__(self, reads: ReadPoints, replica: LockReplica) -> None:
         self._reads = reads
         self.replica = replica
-        self._hold_times = HoldTimes()
-        replica.watch(self._hold_times.on_events)
+        self.hold_times = HoldTimes()
+        replica.watch(self.hold_times.on_events)
 
     def name_fault(self, lock: str, holder: str) -> str | None:
         """Return why ``holder`` can't have a lock of this name, or None.
@@ -214,7 +214,7 @@ class LockReader:
         found = explain(table, lock, owner, now_ms, session=session)
         if may_see is not None:
             found = restricted(found, may_see)
-        return msgspec.structs.replace(found, estimate_ms=self._hold_times.estimate_ms(found))
+        return msgspec.structs.replace(found, estimate_ms=self.hold_times.estimate_ms(found))
 
     async def list(
         self,
@@ -302,6 +302,10 @@ class HoldTimes:
                     held_ms[event.lock] = (*known[1 - HOLDS_REMEMBERED :], event.held_ms)
         while len(held_ms) > LOCKS_REMEMBERED:
             held_ms.popitem(last=False)
+
+    def lengths_ms(self, lock: str) -> Sequence[int]:
+        """Return for how long the latest holds of ``lock`` lasted."""
+        return self._held_ms.get(lock, ())
 
     def estimate_ms(self, found: Explanation) -> int | None:
         """Return the estimated time until the lock is granted; None when there is no estimate.

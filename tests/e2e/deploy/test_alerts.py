@@ -174,6 +174,11 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
     ("GorillaMemberBehind", shown("gorilla_raft_applied_index", "7", "follower"), set()),
     ("GorillaLeaderChanges", shown("gorilla_raft_term", "10+1"), set()),
     ("GorillaRequestsFail", shown(ANSWERS_503, "0+6000"), set()),
+    (
+        "GorillaLocksNeedALook",
+        shown('gorilla_lock_concerns{kind="silent"}', "1", "follower"),
+        set(),
+    ),
     ("GorillaWaitsGrow", shown("gorilla_waiters", "1000+10"), set()),
     ("GorillaLimitNear", shown("gorilla_locks_held", f"{LOCKS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_running_gaps", f"{GAPS_MAX * 0.85}"), set()),

@@ -26,6 +26,7 @@ PATHS = {
     "/api/v1/runs/{resource}": {"get", "delete"},
     "/api/v1/any-lock": {"post"},
     "/api/v1/overview": {"get"},
+    "/api/v1/prefixes": {"get"},
     "/api/v1/search": {"get"},
     "/api/v1/fencing/{resource}": {"post"},
     "/api/v1/groups/{group}": {"put", "delete"},

@@ -1,13 +1,15 @@
 """The overview of all held locks, and the search through them, over HTTP."""
 
 import asyncio
+from urllib.parse import urlencode
 
 import pytest
 
 from gorilla.domain.access import Right
 from gorilla.service.locks import overviews, overviews as lock_search, overviews as overview_figures
+from gorilla.service.locks.concerns import ConcernSettings
 from tests.support.api.access import grant, guarded_api
-from tests.support.api.server import running_api
+from tests.support.api.server import running_api, until
 from tests.support.client.faces import FACES, face_of
 from tests.support.service.node import Node, acquired
 
@@ -204,3 +206,89 @@ async def test_the_client_has_both_calls(kind):
 
     assert (shown.locks, [one.resource for one in shown.held_longest]) == (2, ["shop/a"])
     assert ([one.resource for one in found.locks], found.is_complete) == (["shop/a"], False)
+
+
+async def test_a_failed_job_needs_a_look_until_it_is_run_again_and_only_for_who_may_see_it():
+    async with guarded_api() as api:
+        await api.allow("shop", grant(Right.LOOK, prefixes=("shop/",)))
+
+        async def run(lock, end=None):
+            body = {"owner": "cron-1", "timeout": 60, "onceFor": "night"}
+            held = (await api.ask("root", "POST", f"/api/v1/locks/{lock}", json=body)).json
+            if end:
+                await api.ask("root", "DELETE", f"/api/v1/locks/{lock}/{held['token']}?{end}")
+            await api.node.concerns.sweep()
+
+        async def overview(who):
+            return (await api.ask(who, "GET", "/api/v1/overview")).json
+
+        await run("pay%2Froll", "signal=SIGKILL")
+        await run("shop%2Ffeed", "exitCode=3")
+        await run("shop%2Fmail", "exitCode=0")
+        whole, own = await overview("root"), await overview("shop")
+        shown = (await api.ask("shop", "GET", "/api/v1/locks/shop%2Ffeed")).json
+        await run("shop%2Ffeed")
+        later = await overview("shop")
+
+    assert (names(whole["concerns"]), whole["concernCount"]) == (["pay/roll", "shop/feed"], 2)
+    assert (own["concerns"], own["concernCount"]) == ([shown["concern"]], 1)
+    assert (shown["concern"]["kind"], shown["concern"]["run"]["exitCode"]) == ("failed", 3)
+    assert (names(whole["mishaps"]), names(own["mishaps"])) == (
+        ["shop/feed", "pay/roll"],
+        ["shop/feed"],
+    )
+    assert (later["concerns"], later["concernCount"]) == ([], 0)
+
+
+async def test_a_device_that_is_taken_out_of_a_pool_needs_no_look():
+    async with running_api() as api:
+        watch = api.node.concerns
+        watch.settings = ConcernSettings(after_ms=1)
+        for lock in ("gpu0", "gpu1"):
+            await api.ask("POST", f"/api/v1/locks/{lock}", json={"owner": lock, "timeout": 2})
+        asked = {"owner": "anna", "timeout": 60, "wait": 30}
+        pool = api.ask("POST", "/api/v1/any-lock", json={**asked, "resources": ["gpu0", "gpu1"]})
+        one = api.ask("POST", "/api/v1/locks/gpu1", json={**asked, "owner": "ben"})
+        waits = [asyncio.create_task(each) for each in (pool, one)]
+        await until(lambda: len(api.node.replica.table.waiters) == 2)
+        api.node.clock.skew_s += 1.1
+        await acquired(api.node, "carla", "later")
+        found = [watch.of(lock) is not None for lock in ("gpu0", "gpu1")]
+        for wait in waits:
+            wait.cancel()
+    assert found == [False, True]
+
+
+async def test_elected_leaders_can_be_kept_apart():
+    async with running_api() as api:
+        for lock in ("elections/a", "elections/b", "job"):
+            await acquired(api.node, "anna", lock)
+        listed = (await api.ask("GET", "/api/v1/overview?limit=1")).json
+        apart = (await api.ask("GET", "/api/v1/overview?limit=1&leaders=apart")).json
+    assert (names(listed["heldLongest"]), names(apart["heldLongest"])) == (["elections/a"], ["job"])
+    assert apart["leaders"] == [{"prefix": "elections/", "locks": 2}]
+
+
+async def test_prefixes_below_a_prefix_come_page_by_page_and_count_what_the_caller_may_see(
+    monkeypatch,
+):
+    monkeypatch.setattr(overviews, "NAMES_PASSED_MAX", 3)
+    async with guarded_api() as api:
+        await api.allow("some", grant(Right.LOOK, prefixes=("t/a/1", "t/c:")))
+        for lock in ["t/0", "t/1", "t/2", "t/3", "t/a/1", "t/a/2/x", "t/b/", "t/c:1", "t/d", "u/1"]:
+            await acquired(api.node, "anna", lock)
+
+        async def below(who, prefix):
+            found, query = {}, {"prefix": prefix, "limit": 2}
+            while query.get("cursor", "") is not None:
+                page = (await api.ask(who, "GET", f"/api/v1/prefixes?{urlencode(query)}")).json
+                assert found.keys().isdisjoint(one["prefix"] for one in page["prefixes"])
+                found |= {one["prefix"]: one["locks"] for one in page["prefixes"]}
+                query["cursor"] = page["cursor"]
+            return found
+
+        assert await below("root", "") == {"t/": 9, "u/": 1}
+        assert await below("root", "t/") == {"t/a/": 2, "t/b/": 1, "t/c:": 1}
+        assert await below("root", "t/a") == {"t/a/": 2}
+        assert await below("some", "") == {"t/": 2}
+        assert await below("some", "t/") == {"t/a/": 1, "t/c:": 1}

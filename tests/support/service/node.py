@@ -31,6 +31,7 @@ from gorilla.service.audit.records import AuditStore
 from gorilla.service.cluster import ClusterService
 from gorilla.service.errors import NoLeaderError
 from gorilla.service.events import EventLog, EventService
+from gorilla.service.locks.concerns import ConcernSettings, ConcernWatch
 from gorilla.service.locks.overviews import OverviewService
 from gorilla.service.locks.service import LockService
 from gorilla.service.locks.sessions import SessionService
@@ -41,6 +42,7 @@ from gorilla.service.replication.replica import LockReplica
 from gorilla.service.replication.submission import Submitter
 from gorilla.service.settings import LockSettings
 from gorilla.tls.names import ClientCertificate
+from gorilla.wire.names import ELECTIONS
 from tests.support.domain.builders import raised
 
 ORIGIN = "gorilla-1/a"
@@ -324,7 +326,11 @@ class Node:
         self.noted: list[NoteAccessTokens] = []
         self.cluster = ClusterService(self.consensus, self.replica, self.clock, "1.2.3")
         self.event_log = EventLog(self.replica)
-        self.overviews = OverviewService(self.locks, reads, self.event_log, self.loop)
+        leaders = ConcernSettings(leader_prefixes=(ELECTIONS,))
+        self.concerns = ConcernWatch(self.locks, self.consensus, self.loop, leaders)
+        self.overviews = OverviewService(
+            self.locks, reads, self.event_log, self.loop, self.concerns
+        )
         self.events = EventService(self.event_log, self.consensus, self.cluster)
         if elected:
             self.consensus.elect()

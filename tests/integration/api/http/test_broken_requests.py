@@ -54,8 +54,8 @@ BROKEN = {
     "fragment": b"GET /_health#x HTTP/1.1\r\n" + HOST + b"Connection: close\r\n\r\n",
     "long target": b"GET /" + LONG + b" HTTP/1.1\r\n" + HOST + b"\r\n",
     "long query": b"GET /?" + LONG + b" HTTP/1.1\r\n" + HOST + b"\r\n",
-    "long header": b"GET / HTTP/1.1\r\n" + HOST + b"X: " + LONG + b"\r\n\r\n",
-    "long header name": b"GET / HTTP/1.1\r\n" + HOST + LONG + b": x\r\n\r\n",
+    "long header": b"GET / HTTP/1.1\r\n" + HOST + b"X: " + 2 * LONG + b"\r\n\r\n",
+    "long header name": b"GET / HTTP/1.1\r\n" + HOST + 2 * LONG + b": x\r\n\r\n",
     "many headers": b"GET / HTTP/1.1\r\n" + HOST + b"X: y\r\n" * 101 + b"\r\n",
     "large headers": b"GET / HTTP/1.1\r\n" + HOST + (b"X: " + b"y" * 4_000 + b"\r\n") * 5 + b"\r\n",
     "space before colon": b"GET / HTTP/1.1\r\n" + HOST + b"X : y\r\n\r\n",
@@ -83,8 +83,19 @@ async def test_broken_requests_get_a_problem_and_the_connection_ends(name: str, 
     async with running_api() as api:
         answer = await send_raw(api.port, BROKEN[name])
     _expect_refusal(answer)
-    assert ("exceeds 8192 bytes" in answer.json["detail"]) == name.startswith("long ")
+    assert ("exceeds 8192 bytes" in answer.json["detail"]) == (
+        name in {"long target", "long query"}
+    )
+    assert "exceed 16384 bytes" in answer.json["detail"] or not name.startswith("long header")
     assert not caplog.records
+
+
+@pytest.mark.parametrize("path", ["/", "/api/v1/cluster"])
+async def test_the_cookies_of_a_login_in_front_of_the_node_do_no_harm(path: str) -> None:
+    head = b"GET %s HTTP/1.1\r\n%sConnection: close\r\n" % (path.encode(), HOST)
+    async with running_api() as api:
+        answer = await send_raw(api.port, head + b"Cookie: a=" + b"c" * 12_000 + b"\r\n\r\n")
+    assert answer.status == 200
 
 
 async def test_what_tls_still_delivers_while_the_connection_ends_is_not_served() -> None:

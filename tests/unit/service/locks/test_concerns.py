@@ -1,0 +1,228 @@
+"""The rule for locks that need a look, on a lock table whose time the test sets."""
+
+import asyncio
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from gorilla.service.errors import StorageUnavailableError
+from gorilla.service.history.records import Hold
+from gorilla.service.locks import concerns
+from gorilla.service.locks.concerns import ConcernKind, ConcernWatch, usual_of
+from gorilla.service.settings import LockSettings
+from tests.support.service.node import Node, on_virtual_time
+
+MINUTE_S = 60
+DAY_MS = 86_400_000
+ALL = ("",)
+
+
+class Office(Node):
+    """A node whose callers hold, extend and wait for as long as a test says."""
+
+    def __init__(self, **more):
+        super().__init__(settings=LockSettings(max_wait_ms=DAY_MS), **more)
+        self.tasks = []
+
+    async def take(self, lock, holder="anna", ttl_s=600, **more):
+        return (
+            await self.locks.acquire(lock=lock, holder=holder, ttl_ms=ttl_s * 1000, **more)
+        ).lease
+
+    async def hold(self, lock, seconds, holder="anna"):
+        """Hold a lock for so long, and extend it as a client does."""
+        lease = await self.take(lock, holder, ttl_s=60)
+        for _ in range(seconds // 20):
+            await asyncio.sleep(20)
+            lease = await self.take(lock, holder, ttl_s=60)
+        return lease
+
+    async def usually(self, lock, *minutes):
+        for length in minutes:
+            lease = await self.hold(lock, length * MINUTE_S)
+            await self.locks.release(lock=lock, secret=lease.secret)
+
+    async def queue(self, lock, holder="ben", **more):
+        waiting = self.locks.acquire(
+            lock=lock, holder=holder, ttl_ms=60_000, wait_ms=DAY_MS, **more
+        )
+        self.tasks.append(asyncio.ensure_future(waiting))
+        await asyncio.sleep(0.1)
+
+    def kind(self, lock):
+        found = self.concerns.of(lock)
+        return found and found.kind
+
+    async def swept(self, scope=ALL, limit=20, watch=None):
+        watch = watch or self.concerns
+        await watch.sweep()
+        found, count = watch.listed(scope, limit)
+        return [one.lock for one in found], count
+
+
+@pytest.mark.parametrize(
+    ("lengths", "usual"),
+    [([], None), ([4, 5], None), ([5, 4, 9], (4, 9)), ([4, 49, 5, 0, 5], (4, 5))],
+)
+def test_one_hold_that_hung_does_not_change_what_is_usual(lengths, usual):
+    assert usual_of(lengths) == usual
+
+
+@on_virtual_time
+async def test_a_hold_is_overdue_when_it_lasts_far_longer_than_usual_while_somebody_waits():
+    node = Office()
+    await node.usually("deploy", 4, 5, 4)
+    await node.hold("deploy", 14 * MINUTE_S)
+    await node.queue("deploy", reason="hotfix")
+    assert await node.swept() == ([], 0)
+
+    await node.hold("deploy", 2 * MINUTE_S)
+
+    assert await node.swept() == (["deploy"], 1)
+    found = node.concerns.of("deploy")
+    assert (found.kind, found.hold.holder, found.length_ms // 60_000) == ("overdue", "anna", 16)
+    assert [round(one / 60_000) for one in found.usual] == [4, 5]
+    assert (found.queue.length, found.queue.first.reason) == (1, "hotfix")
+    assert node.concerns.counts() == {"overdue": 1, "silent": 0, "failed": 0}
+
+    # It is over at once, not with the next sweep.
+    await node.locks.release(lock="deploy", secret=found.hold.secret)
+    assert node.concerns.listed(ALL, 20) == ([], 0)
+
+
+@pytest.mark.parametrize(
+    ("lock", "before", "is_waited_for"),
+    [("nobody-waits", (1, 1, 1), False), ("new", (1, 1), True), ("elections/a", (1, 1, 1), True)],
+)
+def test_a_long_hold_alone_is_no_cause_for_concern(lock, before, is_waited_for):
+    @on_virtual_time
+    async def run():
+        node = Office()
+        await node.usually(lock, *before)
+        await node.take(lock, ttl_s=60)
+        if is_waited_for:
+            await node.queue(lock)
+        await node.hold(lock, 10 * MINUTE_S)
+        assert len(node.replica.table.waiters) == is_waited_for
+        assert (await node.swept(), node.kind(lock)) == (([], 0), None)
+
+    run()
+
+
+@on_virtual_time
+async def test_a_holder_is_silent_after_half_of_its_timeout_and_until_it_extends():
+    node = Office()
+    session = (await node.sessions.open(holder="carla", ttl_ms=600_000)).session
+    await node.take("alone")
+    await node.take("elections/a")
+    await node.take("in-session", "carla", ttl_s=0, session=session.id)
+    for holder in ("anna", "dora"):
+        await node.take("shared", holder, slots=0)
+    locks = ["alone", "elections/a", "in-session", "shared"]
+    for number, lock in enumerate(locks):
+        await node.queue(lock, f"waiter-{number}")
+    await asyncio.sleep(290)
+    assert await node.swept() == ([], 0)
+
+    await node.take("shared", "anna", slots=0)
+    await asyncio.sleep(20)
+    assert await node.swept() == (locks, 4)
+    assert {node.kind(lock) for lock in locks} == {ConcernKind.SILENT}
+    assert node.concerns.of("shared").hold.holder == "dora"
+    assert await node.swept(scope=("a", "e", "i"), limit=1) == (["alone"], 3)
+
+    await node.take("alone")
+    await node.sessions.keep(session.id)
+    assert await node.swept() == (["elections/a", "shared"], 2)
+
+
+@on_virtual_time
+async def test_who_never_extends_is_not_silent_for_as_long_as_it_usually_takes():
+    node = Office()
+    await node.usually("report", 7, 8, 7)
+    await node.take("report")
+    await node.queue("report")
+    await asyncio.sleep(7 * MINUTE_S)
+    assert node.kind("report") is None
+    await asyncio.sleep(2 * MINUTE_S)
+    assert node.kind("report") is ConcernKind.SILENT
+
+
+@on_virtual_time
+async def test_no_holder_is_blamed_for_the_time_without_a_majority():
+    node = Office()
+    await node.take("silent-before")
+    await node.queue("silent-before")
+    await asyncio.sleep(310)
+    await node.take("db")
+    await node.queue("db", "carla")
+    assert await node.swept() == (["silent-before"], 1)
+
+    node.consensus.lose_leader()
+    await asyncio.sleep(400)
+    assert (node.concerns.listed(ALL, 20), node.kind("silent-before")) == (None, None)
+    assert not any(node.concerns.counts().values())
+
+    node.consensus.elect()
+    assert len(node.replica.table.waiters) == 2
+    assert (node.kind("silent-before"), node.kind("db")) == (ConcernKind.SILENT, None)
+    node.consensus.caught_up = False
+    assert node.concerns.listed(ALL, 20) is None
+
+
+class Recorded:
+    """A history in which every lock was held three times for a minute."""
+
+    def __init__(self):
+        self.asked = []
+        self.is_down = False
+
+    async def ask(self, query):
+        self.asked.append(query.resource)
+        if self.is_down:
+            raise StorageUnavailableError("the database is down")
+        hold = Hold(fencing_token=1, resource="", owner="", granted_ms=0, is_grant_known=True)
+        entries = 3 * [msgspec.structs.replace(hold, held_ms=60_000)]
+        return SimpleNamespace(found=SimpleNamespace(entries=entries))
+
+
+@on_virtual_time
+async def test_a_node_that_has_just_started_learns_from_the_history_what_is_usual():
+    node, history = Office(), Recorded()
+    watch = ConcernWatch(node.locks, node.consensus, node.loop, node.concerns.settings, history)
+    await node.take("deploy", ttl_s=60)
+    await node.queue("deploy")
+    await watch.sweep()
+    assert history.asked == []
+
+    await node.hold("deploy", 4 * MINUTE_S)
+    history.is_down = True
+    assert [await node.swept(watch=watch) for _ in range(2)] == 2 * [([], 0)]
+    history.is_down = False
+    await node.hold("deploy", MINUTE_S)
+    await watch.sweep()
+    assert [await node.swept(watch=watch) for _ in range(2)] == 2 * [(["deploy"], 1)]
+    assert history.asked == ["deploy", "deploy"]
+
+
+@on_virtual_time
+async def test_a_sweep_looks_only_at_locks_with_waiters_and_rests_longer_for_many(monkeypatch):
+    node = Office()
+    for number in range(50):
+        await node.take(f"held/{number}")
+    await node.queue("held/7")
+    await asyncio.sleep(310)
+    looked_at, holders = set(), node.replica.table.holders
+    monkeypatch.setattr(
+        node.replica.table, "holders", lambda one: looked_at.add(one) or holders(one)
+    )
+    assert await node.concerns.sweep() == concerns.SWEEP_PAUSE_S
+    assert looked_at == {"held/7"}
+
+    for number in range(10, 50):
+        await node.queue(f"held/{number}", f"waiter-{number}")
+    monkeypatch.setattr(concerns, "STEP_LEASES", 2)
+    monkeypatch.setattr(concerns, "FOUND_MAX", 30)
+    assert await node.concerns.sweep() > 40 * concerns.STEP_PAUSE_S
+    assert node.concerns.counts()[ConcernKind.SILENT] == 30
