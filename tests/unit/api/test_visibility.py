@@ -6,11 +6,8 @@ import itertools
 import re
 
 from gorilla.domain.access import Right
-from gorilla.service.access.authentication import ConfiguredRule
-from gorilla.service.access.authentication import RuleKind
-from tests.support.api.access import ALL
-from tests.support.api.access import grant
-from tests.support.api.access import guarded_api
+from gorilla.service.access.authentication import ConfiguredRule, RuleKind
+from tests.support.api.access import ALL, grant, guarded_api
 from tests.support.api.history import history_of
 from tests.support.api.server import until
 from tests.support.api.streams import watching
@@ -24,8 +21,6 @@ EVERYBODY_SEES_IT_IN = {
     *("listLocks", "showLock", "explainLock", "getOverview", "searchLocks", "watchEvents"),
     *("showSession", "listPolicies", "listHistory", "listIncidents", "listTokens", "showToken"),
     *("acquireLock", "acquireLocks", "acquireAnyLock", "runBatch", "listAudit"),
-||||||| base
-    *("acquireLock", "acquireLocks", "runBatch", "listAudit"),
     "listPrefixes",
 }
 """Calls that tell an operator of all locks the hidden names; so the test does lead to them."""
