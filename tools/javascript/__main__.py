@@ -18,11 +18,17 @@ HERE: Final = Path(__file__).parent
 ROOT: Final = HERE.parents[1]
 TOOLS: Final = ROOT / ".venv" / "javascript"
 
-FOLDERS: Final = ("gorilla/dashboard", "clients/javascript")
+FOLDERS: Final = ("gorilla/dashboard", "clients/javascript", "tests/e2e/javascript")
 SUFFIXES: Final = {".js", ".mjs", ".ts", ".mts"}
 _OLD: Final = ("caller", "live", "rights", "start")
 UNCHECKED: Final = {f"gorilla/dashboard/{name}.js" for name in _OLD}
 """Scripts that are older than the checks. One that is written anew leaves this list."""
+UNCHECKED_CLIENT: Final = {
+    "clients/javascript/gorilla.mjs",
+    "tests/e2e/javascript/faulty.mjs",
+    "tests/e2e/javascript/gorilla.test.mjs",
+}
+"""Likewise. The client's types are in a file of their own, which a test compares with it."""
 
 MARK: Final = "// @ts-check"
 """TypeScript reports the errors of a script only if it has this line."""
@@ -33,7 +39,7 @@ INSTALL: Final = ("npm", "ci", "--prefer-offline", "--ignore-scripts", "--no-aud
 def main(*, write: bool) -> int:
     """Return the exit code."""
     os.environ["PATH"] = search_path()
-    if not _install():
+    if not install():
         say("the scripts are not checked: this needs npm (make programs) and its registry")
         return 1 if os.environ.get("GORILLA_TEST_STRICT") else 0
     scripts = _scripts()
@@ -55,10 +61,11 @@ def main(*, write: bool) -> int:
 def _scripts() -> list[str]:
     paths = (path for folder in FOLDERS for path in (ROOT / folder).rglob("*"))
     found = (path for path in paths if path.suffix in SUFFIXES and "node_modules" not in path.parts)
-    return sorted({path.relative_to(ROOT).as_posix() for path in found} - UNCHECKED)
+    names = {path.relative_to(ROOT).as_posix() for path in found}
+    return sorted(names - UNCHECKED - UNCHECKED_CLIENT)
 
 
-def _install() -> bool:
+def install() -> bool:
     """Install what the lock file names, unless it is there; return whether it is now."""
     lock, installed = HERE / "package-lock.json", TOOLS / "installed.json"
     if installed.exists() and _text(installed) == _text(lock):

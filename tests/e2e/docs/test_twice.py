@@ -4,6 +4,7 @@ import contextlib
 import os
 import re
 import select
+import shutil
 import signal
 import socket
 import socketserver
@@ -84,7 +85,7 @@ class Terminal(socketserver.ThreadingTCPServer):
             **variables,
         }
         home.mkdir()
-        (home / "gorilla.mjs").write_bytes((DOCS / "examples" / "gorilla.mjs").read_bytes())
+        shutil.copy(ROOT / "clients" / "javascript" / "gorilla.mjs", home)
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def paste(self, block: Block) -> None:

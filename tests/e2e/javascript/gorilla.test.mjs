@@ -1,5 +1,5 @@
-// docs/examples/gorilla.mjs against real nodes. NODES: their URLs; PIDS: their processes; DEAD: a
-// URL at which nobody listens.
+// The package against real nodes. NODES: their URLs; PIDS: their processes; DEAD: a URL at which
+// nobody listens.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import http from "node:http";
@@ -11,7 +11,7 @@ import {
   OutcomeUnknown,
   Refused,
   Unavailable,
-} from "../../../docs/examples/gorilla.mjs";
+} from "gorilla-lock";
 import { boundingNode, busyNode, proxyOf, refusingNode } from "./faulty.mjs";
 
 const nodes = process.env.NODES.split(",");

@@ -1,4 +1,4 @@
-"""``docs/examples/gorilla.mjs`` in a real browser, in a page that came over plain HTTP.
+"""``clients/javascript/gorilla.mjs`` in a real browser, in a page that came over plain HTTP.
 
 Such a page has less than others, unless its host is the browser's own machine: this one's is not.
 """
@@ -18,7 +18,7 @@ from tests.support.tree import ROOT
 pytestmark = pytest.mark.e2e
 
 HOST = "shop.example"
-MODULE = ROOT / "docs" / "examples" / "gorilla.mjs"
+MODULE = ROOT / "clients" / "javascript" / "gorilla.mjs"
 PAGE = """<!doctype html><meta charset="utf-8"><pre>begun</pre>
 <script type="module">
 const tell = (text) => document.querySelector("pre").append("\\n", text);

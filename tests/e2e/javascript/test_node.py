@@ -1,11 +1,13 @@
-"""``docs/examples/gorilla.mjs`` in Node.js, against real nodes.
+"""The package in ``clients/javascript``, as ``npm pack`` makes it, in Node.js against real nodes.
 
-The cases are in ``javascript/gorilla.test.mjs``; each is run by itself. The last one kills a node.
+The cases are beside this file; each is run by itself. The last one kills a node.
 """
 
 import os
 import re
+import shutil
 import subprocess
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -13,12 +15,35 @@ import pytest
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.cluster.real_cluster import running_nodes
+from tests.support.tree import ROOT
+from tools.javascript.__main__ import TOOLS, install
 
-pytestmark = [pytest.mark.e2e, pytest.mark.needs("node")]
+pytestmark = [pytest.mark.e2e, pytest.mark.needs("node", "npm")]
 
-CASES = Path(__file__).parent / "gorilla.test.mjs"
-NAMES = re.findall(r'(?m)^test\("([^"]+)"', CASES.read_text(encoding="utf-8"))
-DEADLINE_S = 60
+HERE = Path(__file__).parent
+NAMES = re.findall(r'(?m)^test\("([^"]+)"', (HERE / "gorilla.test.mjs").read_text(encoding="utf-8"))
+DEADLINE_S = 120
+
+
+def run(*command: str | Path, **options) -> str:
+    ran = subprocess.run(
+        command, capture_output=True, text=True, timeout=DEADLINE_S, check=False, **options
+    )
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    return ran.stdout
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory) -> Path:
+    """A project with the cases, in which the package is installed."""
+    directory = tmp_path_factory.mktemp("project")
+    npm = (needs.program("npm"), "--offline", "--no-audit", f"--cache={directory / 'cache'}")
+    (directory / "package.json").write_text("{}")
+    packed = run(*npm, "pack", ROOT / "clients" / "javascript", cwd=directory).strip()
+    run(*npm, "install", f"./{packed}", cwd=directory)
+    for cases in HERE.glob("*.m[jt]s"):
+        shutil.copy(cases, directory)
+    return directory
 
 
 @pytest.fixture(scope="module")
@@ -36,22 +61,30 @@ def test_the_cases_are_found():
     assert len(NAMES) == len(set(NAMES)) == 22
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_javascript(name: str, environment):
-    ran = subprocess.run(
-        [
-            needs.program("node"),
-            "--test-force-exit",
-            "--test-name-pattern",
-            f"^{re.escape(name)}$",
-            str(CASES),
-        ],
-        env=environment,
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
+def test_the_package_has_the_version_of_the_project():
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    package = (ROOT / "clients" / "javascript" / "package.json").read_text()
 
-    assert ran.returncode == 0, ran.stdout
-    assert re.search(r"^\S* ?pass 1$", ran.stdout, re.MULTILINE), ran.stdout
+    assert f'"version": "{version.replace(".dev", "-dev.")}"' in package
+
+
+def test_typescript(project, environment):
+    if not install():
+        needs.lacks("TypeScript", "let npm reach its registry")
+    modules = TOOLS / "node_modules"
+    options = ("--strict", "--skipLibCheck", "--module", "node16", "--target", "es2022")
+    types = ("--typeRoots", modules / "@types", "--types", "node")
+    run(modules / ".bin" / "tsc", *options, *types, "jobs.test.mts", cwd=project)
+
+    printed = run(needs.program("node"), project / "jobs.test.mjs", env=environment)
+
+    assert re.search(r"^\S* ?pass 6$", printed, re.MULTILINE), printed
+
+
+@pytest.mark.parametrize("name", NAMES)
+def test_javascript(name: str, project, environment):
+    only = ("--test-force-exit", "--test-name-pattern", f"^{re.escape(name)}$")
+
+    printed = run(needs.program("node"), *only, project / "gorilla.test.mjs", env=environment)
+
+    assert re.search(r"^\S* ?pass 1$", printed, re.MULTILINE), printed

@@ -121,7 +121,8 @@ def follow(
         "NO_COLOR": "1",
         **settings,
     }
-    shutil.copytree(ROOT / "docs" / "examples", directory, dirs_exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
+    shutil.copy(ROOT / "clients" / "javascript" / "gorilla.mjs", directory)
     interpreters: dict[tuple[str, bool], _Interpreter] = {}
     try:
         for number, block in enumerate(blocks):

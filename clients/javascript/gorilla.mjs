@@ -16,6 +16,8 @@ const NOT_SENT = new Set(["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "EHOSTUNREAC
 /** Never the same twice; `crypto.randomUUID` is missing in pages that came over plain HTTP. */
 const newId = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
+const pathOf = (resource) => `/api/v1/locks/${encodeURIComponent(resource)}`;
+
 export class GorillaError extends Error {
   get name() {
     return this.constructor.name;
@@ -99,11 +101,35 @@ export class Gorilla {
    * LockLost, and `lock.signal` is aborted, so that the work can stop.
    */
   async withLock(resource, options, work) {
-    const lock = await this.acquire(resource, options);
+    return this.#during(await this.acquire(resource, options), work);
+  }
+
+  /** As `withLock`, with the first of `resources` that is free; `lock.resource` says which. */
+  async withAnyLock(resources, options, work) {
+    return this.#during(await this.acquireAny(resources, options), work);
+  }
+
+  /** As `withLock`, unless work for `label` has succeeded; waits for whoever is at it now. */
+  async runOnce(resource, label, options, work) {
+    if (typeof label !== "string") throw new TypeError("label: must be a string, such as a date");
+    let lock;
     try {
-      return await Promise.race([Promise.resolve(lock).then(work), lock.lost]);
+      lock = await this.acquire(resource, { wait: Infinity, ...options, onceFor: label });
+    } catch (error) {
+      if (error.code !== "already_done") throw error;
+      return { ran: false, done: error.problem.done };
+    }
+    return { ran: true, value: await this.#during(lock, work) };
+  }
+
+  async #during(lock, work) {
+    const hasLabel = lock.onceFor !== undefined;
+    try {
+      const value = await Promise.race([Promise.resolve(lock).then(work), lock.lost]);
+      if (hasLabel && !lock.isReleased) await lock.finish();
+      return value;
     } finally {
-      await lock.release();
+      await lock.release({ failed: hasLabel });
     }
   }
 
@@ -112,15 +138,27 @@ export class Gorilla {
    * @param {{timeout?: number, wait?: number, owner?: string, signal?: AbortSignal, mode?: string,
    *   limit?: number, metadata?: unknown, reason?: string, reuse?: boolean}} options
    */
-  async acquire(resource, { timeout = 30, wait = 0, owner, reuse, signal, ...more } = {}) {
+  async acquire(resource, options) {
+    return this.#acquire(pathOf(resource), [resource], options);
+  }
+
+  /** As `acquire`, for the first of `resources` that is free. */
+  async acquireAny(resources, options) {
+    if (!Array.isArray(resources)) throw new TypeError("resources: must be an array of names");
+    return this.#acquire("/api/v1/any-lock", resources, { ...options, resources });
+  }
+
+  async #acquire(path, resources, options = {}) {
+    const { timeout = 30, wait = 0, owner, onceFor, signal, ...rest } = options;
+    const { reuse = onceFor === undefined ? undefined : false, ...more } = rest;
     const id = newId();
-    const who = { owner: owner ?? `${this.#name}/${id}`, ...(reuse === false && { reuse }) };
+    const who = { owner: owner ?? `${this.#name}/${id}`, ...(reuse === false && { reuse }), onceFor };
     // Where reuse is off, also by a policy, this keeps its attempts from being each other's rivals.
     const key = () => `instance=${id};${newId()}`;
-    const path = `/api/v1/locks/${encodeURIComponent(resource)}`;
     let granted;
     try {
       granted = await this.#queue(path, { ...who, timeout, ...more }, wait, { key, signal });
+      const { resource, token } = granted.body;
       if (granted.body.repeated && owner !== undefined && reuse === undefined) {
         console.warn(
           `gorilla: ${owner} already held ${resource}: if another job has the same owner, both are ` +
@@ -129,11 +167,13 @@ export class Gorilla {
       }
       // After a wait the lease counts from the grant, which nobody here saw: ask what is left.
       const isLate = granted.body.waited !== undefined;
-      const answer = isLate ? await this.ask("GET", `${path}/${granted.body.token}`) : granted;
-      return new Lock(this, answer, timeout);
+      const answer = isLate ? await this.ask("GET", `${pathOf(resource)}/${token}`) : granted;
+      return new Lock(this, answer, timeout, onceFor);
     } catch (error) {
       const isNothing = !granted && (error instanceof Refused || error instanceof Unavailable);
-      if (!isNothing && (owner === undefined || reuse === false)) this.#undo(path, who, key);
+      if (!isNothing && (owner === undefined || reuse === false)) {
+        for (const resource of resources) this.#undo(pathOf(resource), who, key);
+      }
       throw error;
     }
   }
@@ -260,13 +300,19 @@ export class Lock {
   #reject;
   #expiry;
   #extending;
+  #extension; // the latest one, until its answer is taken in
+  #saves = 0;
 
-  constructor(gorilla, answer, timeout) {
+  constructor(gorilla, answer, timeout, onceFor) {
     this.#gorilla = gorilla;
     this.#timeout = timeout;
     this.resource = answer.body.resource;
     this.owner = answer.body.owner;
     this.fencingToken = answer.body.fencingToken;
+    this.onceFor = onceFor;
+    this.checkpoint = answer.body.checkpoint;
+    this.checkpointSavedBy = answer.body.checkpointSavedBy;
+    this.checkpointSavedAt = answer.body.checkpointSavedAt;
     /** Rejects with LockLost when the lock is lost; never resolves. */
     this.lost = new Promise((_, reject) => (this.#reject = reject));
     this.lost.catch(() => undefined); // who does not look at it is not told twice
@@ -284,18 +330,83 @@ export class Lock {
     return this.#isOver ? 0 : Math.max(0, this.#leaseMs - this.#sent.ago) / 1000;
   }
 
+  /** Whether `release` or `finish` was called before it was lost. */
+  get isReleased() {
+    return this.#isOver && !this.signal.aborted;
+  }
+
   /** Let the lock go. Whether that is sure; if not, it expires. */
-  async release() {
-    if (this.#isOver) return false;
+  async release({ failed = false } = {}) {
+    if (this.#isOver || !(await this.#stop(RELEASE_MS))) return false;
+    return this.#delete(failed ? "?failed=true" : "");
+  }
+
+  /** Save a JSON value for the next holder; null removes it. A lock that is lost saves nothing. */
+  async saveCheckpoint(checkpoint) {
+    const body = this.#saving(checkpoint);
+    for (;;) {
+      this.#requireHeld();
+      const token = this.#token;
+      try {
+        const answer = await this.#ask("PUT", { body: () => body, key: undefined }, "/checkpoint");
+        return this.#saved(body, answer);
+      } catch (error) {
+        if (error.code === "checkpoint_outdated" && body.sequence < this.#saves) return;
+        if (error.code !== "lock_not_found") throw error;
+        // A save must not hold up an extension, so one may have replaced the token meanwhile.
+        await this.#extension?.catch(() => undefined);
+        if (this.#token === token) this.#lose(error.message);
+      }
+    }
+  }
+
+  /** Release it after work that succeeded, which makes its label done. Rejects unless that is sure. */
+  async finish({ checkpoint } = {}) {
+    const body = checkpoint === undefined ? undefined : { ...this.#saving(checkpoint), release: true };
+    this.#requireHeld();
+    if (!(await this.#stop(DEADLINE_MS))) throw new Unavailable("an extension gets no answer");
+    try {
+      if (!body) return void (await this.#ask("DELETE", {}, "?outcome=succeeded"));
+      this.#saved(body, await this.#ask("PUT", { body: () => body }, "/checkpoint?outcome=succeeded"));
+    } catch (error) {
+      if (error.code === "lock_not_found") throw new LockLost(this, error.message);
+      if (!(error instanceof OutcomeUnknown)) await this.#delete("");
+      throw error;
+    }
+  }
+
+  #saving(checkpoint) {
+    const json = JSON.stringify(checkpoint);
+    if (json === undefined) throw new TypeError("checkpoint: must be a JSON value; null removes it");
+    // A copy: each attempt must send the same.
+    return { checkpoint: JSON.parse(json), sequence: ++this.#saves };
+  }
+
+  #saved({ checkpoint, sequence }, { body }) {
+    if (sequence < this.#saves) return;
+    this.checkpoint = checkpoint ?? undefined;
+    this.checkpointSavedBy = checkpoint === null ? undefined : body.savedBy;
+    this.checkpointSavedAt = checkpoint === null ? undefined : body.savedAt;
+  }
+
+  #requireHeld() {
+    this.signal.throwIfAborted();
+    if (this.#isOver) throw new LockLost(this, "it was released");
+  }
+
+  /** Extend no more. Whether the token is known in time: an extension under way replaces it. */
+  async #stop(ms) {
     this.#stopping.abort();
     clearTimeout(this.#expiry);
-    // An extension that is under way replaces the token that the release needs.
     const patience = new AbortController();
-    const late = pause(RELEASE_MS, patience.signal).then(() => "late");
+    const late = pause(ms, patience.signal).then(() => "late");
     const isLate = (await Promise.race([this.#extending, late])) === "late";
     patience.abort();
-    if (isLate) return false;
-    return this.#ask("DELETE", { deadline: RELEASE_MS }).then(
+    return !isLate;
+  }
+
+  #delete(query) {
+    return this.#ask("DELETE", { deadline: RELEASE_MS }, query).then(
       () => true,
       (error) => error.status === 404,
     );
@@ -305,8 +416,8 @@ export class Lock {
     return this.#stopping.signal.aborted;
   }
 
-  #ask(method, options) {
-    const path = `/api/v1/locks/${encodeURIComponent(this.resource)}/${this.#token}`;
+  #ask(method, options, rest = "") {
+    const path = `${pathOf(this.resource)}/${this.#token}${rest}`;
     return this.#gorilla.ask(method, path, { key: newId(), ...options });
   }
 
@@ -341,7 +452,8 @@ export class Lock {
       const deadline = this.#leaseMs - this.#sent.ago;
       const body = () => ({ timeout: this.#timeout });
       try {
-        this.#renew(await this.#ask("PUT", { body, deadline, attempt: deadline / 3 }));
+        const asking = this.#ask("PUT", { body, deadline, attempt: deadline / 3 });
+        await (this.#extension = asking.then((answer) => this.#renew(answer)));
       } catch (error) {
         // A refusal is final; without an answer, its time is over by now.
         return this.#lose(error.message);
