@@ -47,6 +47,11 @@ class Page(Protocol):
         """Value of its Content-Security-Policy header."""
         ...
 
+    @property
+    def frame_style(self) -> str:
+        """Its colours and its header as CSS, for the other pages of a node."""
+        ...
+
 
 class ApiDependencies(msgspec.Struct, frozen=True, kw_only=True):
     """The dependencies of the handlers. The composition root fills them in."""

@@ -17,6 +17,7 @@ class DashboardPage(msgspec.Struct, frozen=True):
 
     html: bytes
     security_policy: str
+    frame_style: str
 
 
 @cache
@@ -30,7 +31,7 @@ def dashboard_page(*, has_actions: bool = True) -> DashboardPage:
     text = _INLINE.sub(_filled, _text_of("page.html"))
     if not has_actions:
         text = text.replace("<body>", '<body data-actions="off">', 1)
-    return DashboardPage(text.encode(), _policy_of(text))
+    return DashboardPage(text.encode(), _policy_of(text), _text_of("frame.css"))
 
 
 def _filled(element: re.Match[str]) -> str:

@@ -1,17 +1,34 @@
 """The API document (OpenAPI 3.1). It is generated from the routes and bodies, so it can't drift."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable
+from collections.abc import Iterator
+from collections.abc import Sequence
 from itertools import groupby
-from typing import Any, Final
+from typing import Any
+from typing import Final
 
 import msgspec
 
-from gorilla.api.declaration import Need, Route, Success
-from gorilla.api.document.schemas import REFERENCE, Schema, plain, shared
-from gorilla.api.parameters import AGE_HEADER, CONSISTENCY, PATH_PARAMETERS, Parameter
-from gorilla.wire.idempotency import HEADER, KEY_CHARS_MAX, KEY_PATTERN, REPLAYED_HEADER
+from gorilla.api.declaration import Need
+from gorilla.api.declaration import Route
+from gorilla.api.declaration import Success
+from gorilla.api.document.examples import answer_example
+from gorilla.api.document.examples import problem_example
+from gorilla.api.document.schemas import REFERENCE
+from gorilla.api.document.schemas import Schema
+from gorilla.api.document.schemas import plain
+from gorilla.api.document.schemas import shared
+from gorilla.api.parameters import AGE_HEADER
+from gorilla.api.parameters import CONSISTENCY
+from gorilla.api.parameters import PATH_PARAMETERS
+from gorilla.api.parameters import Parameter
+from gorilla.wire.idempotency import HEADER
+from gorilla.wire.idempotency import KEY_CHARS_MAX
+from gorilla.wire.idempotency import KEY_PATTERN
+from gorilla.wire.idempotency import REPLAYED_HEADER
 from gorilla.wire.problem_body import ProblemBody
-from gorilla.wire.problems import PROBLEMS, ProblemCode
+from gorilla.wire.problems import PROBLEMS
+from gorilla.wire.problems import ProblemCode
 
 _PROBLEM_TYPE: Final = "application/problem+json"
 _STREAM: Final = "StreamBody"
@@ -50,14 +67,18 @@ _ACCESS_TOKEN: Final = {
 }
 
 _DESCRIPTION: Final = (
-    "A distributed lock service. Every node serves every call. A write is answered once a majority "
-    "of the nodes has it on disk. 503 means that nothing was done. After 504 (outcome_unknown), "
-    "the outcome is unknown, and you can safely repeat the request. Problems are RFC 9457 "
-    "documents whose code says what is wrong; x-problems lists all codes. A path that does not "
-    "exist is answered with 404 not_found, and a method that a path does not serve with 405 "
-    "method_not_allowed and the Allow header. HEAD works wherever GET does. In a body, null for an "
-    "optional field is the same as no field. Times are UTC. Each is also given in milliseconds "
-    "since 1970, in a field of the same name with Ms at the end."
+    "Gorilla is a distributed lock service. A lock is a name that one owner holds at a time, for a "
+    "timeout. You never create a lock: you acquire it, extend it while you work, and release it. "
+    "If your program dies, the lock expires.\n\n"
+    "Every node serves every call. A write is answered once a majority of the nodes has it on "
+    "disk. 503 means that nothing was done. After 504 (outcome_unknown), the outcome is unknown, "
+    "and you can safely repeat the request.\n\n"
+    "Problems are RFC 9457 documents whose code says what is wrong; x-problems lists all codes. A "
+    "path that does not exist is answered with 404 not_found, and a method that a path does not "
+    "serve with 405 method_not_allowed and the Allow header.\n\n"
+    "HEAD works wherever GET does. In a body, null for an optional field is the same as no field. "
+    "Times are UTC. Each is also given in milliseconds since 1970, in a field of the same name "
+    "with Ms at the end."
 )
 
 _KEY_PARAMETER: Final[dict[str, object]] = {
@@ -206,7 +227,7 @@ def _responses(route: Route) -> dict[str, Any]:
         str(success.status): {
             "description": success.description,
             "headers": _headers((*age, *replayed)),
-            **_content(success),
+            **_content(success, answer_example(route.operation_id)),
             **_links(success),
         }
     }
@@ -243,7 +264,7 @@ def _problem_response(status: int, codes: list[ProblemCode]) -> dict[str, Any]:
         "content": {
             _PROBLEM_TYPE: {
                 "schema": _reference(ProblemBody),
-                "examples": {code.value: {"value": _example(code)} for code in sorted(codes)},
+                "examples": {code.value: {"value": problem_example(code)} for code in sorted(codes)},
             }
         },
     }
@@ -258,10 +279,11 @@ def _headers(more: Iterable[tuple[str, str]], *, required: bool = False) -> dict
     return {**shared, **own}
 
 
-def _content(success: Success) -> dict[str, Any]:
+def _content(success: Success, example: object) -> dict[str, Any]:
     media_type = success.media_type
     if success.body is not None:
-        return {"content": {"application/json": {"schema": _reference(success.body)}}}
+        shown = {} if example is None else {"example": example}
+        return {"content": {"application/json": {"schema": _reference(success.body), **shown}}}
     if success.events:
         # OpenAPI 3.1 has no way to describe the parts of a stream.
         data = {"$ref": REFERENCE.format(name=_STREAM)}
@@ -287,67 +309,3 @@ def _links(success: Success) -> dict[str, Any]:
 
 def _reference(body: type[msgspec.Struct]) -> dict[str, str]:
     return {"$ref": REFERENCE.format(name=body.__name__)}
-
-
-def _example(code: ProblemCode) -> dict[str, object]:
-    kind = PROBLEMS[code]
-    return {
-        "type": f"urn:gorilla:problem:{code}",
-        "title": kind.title,
-        "status": kind.status,
-        "detail": kind.detail,
-        "code": code.value,
-        "errorMessage": kind.detail,
-        "requestId": "0f3a5c7e9b1d-2a",
-        **_EXAMPLE_MEMBERS.get(code, {}),
-    }
-
-
-_EXAMPLE_MEMBERS: Final[dict[ProblemCode, dict[str, object]]] = {
-    ProblemCode.INVALID_REQUEST: {
-        "errors": [{"field": "timeout", "message": "must be more than 0 and a finite number"}]
-    },
-    ProblemCode.LOCK_HELD: {
-        "holder": {
-            "owner": "worker-2",
-            "expireAt": "2025-05-04T10:11:12",
-            "fencingToken": 41,
-        },
-        "retryAfter": 12.5,
-    },
-    ProblemCode.HOLDER_CHANGED: {
-        "holder": {
-            "owner": "worker-3",
-            "expireAt": "2025-05-04T10:12:12",
-            "fencingToken": 42,
-        },
-    },
-    ProblemCode.TIMEOUT_TOO_SHORT: {"remaining": 21.25},
-    ProblemCode.CHANGE_REFUSED: {"reason": "no_quorum"},
-    ProblemCode.WAIT_TIMEOUT: {"waited": 10},
-    ProblemCode.ALREADY_DONE: {
-        "resource": "cron/backup",
-        "done": {
-            "label": "2025-05-04",
-            "owner": "worker-3",
-            "fencingToken": 42,
-            "at": "2025-05-04T10:12:12",
-            "atMs": 1_746_353_532_000,
-            "outcome": "succeeded",
-        },
-    },
-    ProblemCode.COOLING_DOWN: {"retryAfter": 2.5},
-    ProblemCode.QUOTA_EXCEEDED: {"bound": "waiters_per_lock_max"},
-    ProblemCode.MODE_CONFLICT: {
-        "conflict": {"resource": "reports", "why": "upgrade", "mode": "shared"}
-    },
-    ProblemCode.POLICY_REFUSED: {
-        "policy": {"prefix": "deploy/", "rule": "maxHolders", "allowed": 2}
-    },
-    ProblemCode.DEADLOCK: {
-        "cycle": [
-            {"owner": "anna", "waitsFor": "b", "heldBy": "bert", "holds": True},
-            {"owner": "bert", "waitsFor": "a", "heldBy": "anna", "holds": True},
-        ]
-    },
-}

@@ -13,84 +13,126 @@ import msgspec
 from gorilla.shell import quoted
 
 _STYLE: Final = """
-:root{color-scheme:light dark;--line:#8884;--soft:#8882;--key:#0a66c2;background:#fff;color:#1b1f24}
-@media(prefers-color-scheme:dark){:root{--key:#79b8ff;background:#14171a;color:#e6e9ec}}
-body{font:15px/1.5 system-ui,sans-serif;max-width:60rem;margin:0 auto;padding:1rem}
-h1{margin:.5rem 0}h2{margin-top:2.5rem;border-bottom:1px solid var(--line)}
-details{border:1px solid var(--line);border-radius:6px;margin:.5rem 0;padding:.4rem .8rem}
-summary{cursor:pointer}summary code{font-size:1rem;overflow-wrap:anywhere}
-.method{display:inline-block;min-width:4.5rem;font-weight:700;color:var(--key)}
+main.wide{max-width:60rem;padding-top:32px;padding-bottom:48px}
+h2{font-size:17px;margin:36px 0 8px}h3{font-size:14px;margin:20px 0 4px}p{margin:8px 0}
+main a{text-decoration:underline}
+details{border-top:1px solid var(--line);padding:8px 0}
+summary{cursor:pointer}summary code{overflow-wrap:anywhere;margin-right:8px}
+.method{display:inline-block;min-width:4.2rem;font-weight:650;color:var(--soft)}
 code,pre{font:13px/1.45 ui-monospace,monospace}
-pre{background:var(--soft);padding:.6rem;border-radius:6px;overflow:auto}
-table{border-collapse:collapse;width:100%;margin:.6rem 0}
-td,th{border-bottom:1px solid var(--line);padding:.25rem .5rem .25rem 0;text-align:left;
-vertical-align:top}
-td:last-child,pre{overflow-wrap:anywhere}pre{white-space:pre-wrap}a{color:var(--key)}
+pre{background:var(--sunk);padding:10px;border-radius:7px;margin:8px 0;white-space:pre-wrap}
+.command{position:relative}.command pre{padding-right:72px}
+.command button{position:absolute;top:6px;right:6px;font:inherit;font-size:12px;padding:2px 8px;
+color:var(--soft);background:var(--card);border:1px solid var(--firm);border-radius:6px}
+table{border-collapse:collapse;width:100%;margin:12px 0}
+td,th{border-bottom:1px solid var(--line);padding:4px 8px 4px 0;text-align:left;vertical-align:top}
+th{color:var(--dim);font-size:12px;font-weight:400}
+td:last-child,pre{overflow-wrap:anywhere}
 @media(max-width:40rem){
-tr{display:block;border-bottom:1px solid var(--line);padding:.25rem 0}
+tr{display:block;border-bottom:1px solid var(--line);padding:4px 0}
 th{border:0}th+th{display:none}
-td{display:inline-block;border:0;padding:0 .7rem 0 0}td:last-child{display:block}}
+td{display:inline-block;border:0;padding:0 12px 0 0}td:last-child{display:block}}
 """
 
 _SCRIPT: Final = """
 document.querySelector("#address").textContent = new URL(".", location).href.replace(/\\/$/, "");
+for (const button of document.querySelectorAll(".command button")) {
+  button.addEventListener("click", () => {
+    getSelection().selectAllChildren(button.previousSibling);
+    button.textContent = document.execCommand("copy") ? "Copied" : "Selected";
+    setTimeout(() => (button.textContent = "Copy"), 2000);
+  });
+}
+for (const summary of document.querySelectorAll("summary")) {
+  summary.addEventListener("click", () => history.replaceState(0, "", `#${summary.parentNode.id}`));
+}
+const open = () => document.querySelector("details:target")?.setAttribute("open", "");
+addEventListener("hashchange", open);
+addEventListener("load", open);
 """
-"""Puts the address of the node into the examples. Behind a proxy, only the browser knows it."""
+"""Puts the address of the node into the examples (behind a proxy, only the browser knows it), makes
+the buttons copy (``navigator.clipboard`` is missing over plain HTTP), and keeps the open call in
+the address."""
 
-_SECRETS: Final = {"token": "$TOKEN", "group": "$GROUP", "session": "$SESSION"}
-"""Parameters of the path that only an earlier answer has, as variables of a shell."""
+_SECRETS: Final = {"token": "TOKEN", "group": "GROUP", "session": "SESSION"}
+"""Parameters of the path that only an earlier answer has, and their variables in a shell."""
 
 _QUERY: Final = {"reason": "it hangs", "prefix": "deploy/", "q": "shop"}
 """Examples for the parameters that a query must have."""
 
-_VARIABLES: Final = """G=<span id="address">http://127.0.0.1:4000</span>
-AUTH="Authorization:${GORILLA_TOKEN:+ Bearer $GORILLA_TOKEN}"  # your access token, if you need one
-TOKEN=…    # from the answer to an acquire
-GROUP=…    # from the answer to an acquire of several locks
-SESSION=…  # the id from the answer to the opening of a session"""
+_SETUP: Final = r"""G=<span id="address">http://127.0.0.1:4000</span>
+AUTH="Authorization:${GORILLA_TOKEN:+ Bearer $GORILLA_TOKEN}"
+field() { a=$(cat); printf '%s\n' "$a" &gt;&amp;2
+  printf %s "$a" | sed -n "s/.*\"$1\":\"\([^\"]*\)\".*/\1/p"; }"""
+
+_STEPS: Final = {
+    "acquireLock": (
+        "Acquire the lock",
+        "The answer has a `token`, the secret that proves your hold. If somebody else has the "
+        "lock, the answer is 409 `lock_held`, and says who.",
+    ),
+    "extendLock": (
+        "Extend it before its timeout is over",
+        "**Extending replaces the token.** The old one no longer works, so keep the new one.",
+    ),
+    "releaseLock": ("Release it", "Use the latest token. The answer is 204, without a body."),
+}
 
 _CODE: Final = re.compile(r"`([^`]+)`")
+_STRONG: Final = re.compile(r"\*\*([^*]+)\*\*")
 _EACH_PROBLEM: Final = re.compile(r" (?=`\w+`: )")
+
+
+def docs_page(document: dict[str, Any], first: Sequence[str], frame_style: str) -> tuple[bytes, str]:
+    """Render an OpenAPI document as a whole page; return it with its security policy.
+
+    Args:
+        document: The document.
+        first: The operations that come first.
+        frame_style: The colours and the header of the page at ``/``, as CSS.
+
+    """
+    info, style = document["info"], frame_style + _STYLE
+    introduction, *rules = info["description"].split("\n\n")
+    calls = {call[2]["operationId"]: call for call in _calls(document)}
+    parts = [
+        '<!doctype html><html lang="en"><head><meta charset="utf-8">',
+        '<meta name="viewport" content="width=device-width,initial-scale=1">',
+        f"<title>API · {escape(info['title'])}</title><style>{style}</style></head><body>",
+        f'<header><div class="wide"><a class="cluster" href="./">{escape(info["title"])}</a><nav>',
+        '<a href="./">Now</a><a href="docs" aria-current="page">API</a>',
+        '<a href="openapi.json">OpenAPI</a></nav></div></header><main class="wide">',
+        f"<h1>The API of {escape(info['title'])} {escape(info['version'])}</h1>",
+        f"<p>{escape(introduction)}</p><h2>Try it</h2>",
+        "<p>Paste this into a shell first; all examples use it. <code>field</code> shows an answer "
+        "and picks one value from it. Where access is enforced, set <code>GORILLA_TOKEN</code> "
+        "before.</p>",
+        _command(_SETUP),
+    ]
+    for number, (name, (title, text)) in enumerate(_STEPS.items(), 1):
+        parts += [f"<h3>{number}. {title}</h3><p>{_prose(text)}</p>", _example(*calls[name])]
+    parts += ["<h2>Everyday calls</h2>", *(_operation(*calls[name], document) for name in first)]
+    for tag in document["tags"]:
+        title = escape(tag["name"].capitalize())
+        parts.append(f"<h2>{title}</h2><p>{escape(tag['description'])}</p>")
+        parts += [
+            _operation(*call, document)
+            for name, call in calls.items()
+            if tag["name"] in call[2]["tags"] and name not in first
+        ]
+    parts += ["<h2>For all calls</h2>", *(f"<p>{escape(rule)}</p>" for rule in rules)]
+    parts += [_problems(document["x-problems"]), f"</main><script>{_SCRIPT}</script></body></html>"]
+    policy = (
+        f"default-src 'none'; script-src {_digest(_SCRIPT)}; style-src {_digest(style)}; "
+        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    )
+    return "".join(parts).encode(), policy
 
 
 def _digest(source: str) -> str:
     """Return what allows a script or a style with this text in a security policy."""
     digest = base64.b64encode(hashlib.sha256(source.encode()).digest()).decode()
     return f"'sha256-{digest}'"
-
-
-SECURITY_POLICY: Final = (
-    f"default-src 'none'; script-src {_digest(_SCRIPT)}; style-src {_digest(_STYLE)}; "
-    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-)
-
-
-def docs_page(document: dict[str, Any], first: Sequence[str]) -> str:
-    """Render an OpenAPI document as a whole page, beginning with the operations ``first``."""
-    info = document["info"]
-    parts = [
-        '<!doctype html><html lang="en"><head><meta charset="utf-8">',
-        '<meta name="viewport" content="width=device-width,initial-scale=1">',
-        f"<title>{escape(info['title'])}</title><style>{_STYLE}</style></head><body><main>",
-        f"<h1>{escape(info['title'])} <small>{escape(info['version'])}</small></h1>",
-        f"<p>{escape(info['description'])}</p>",
-        '<p><a href="./">The locks of this cluster</a> · <a href="openapi.json">This document for '
-        "programs</a></p>",
-        f"<p>The examples use these variables:</p><pre>{_VARIABLES}</pre>",
-        "<p>Where access is enforced, set <code>GORILLA_TOKEN</code> first.</p>",
-    ]
-    calls = list(_calls(document))
-    everyday = [call for name in first for call in calls if call[2]["operationId"] == name]
-    parts += ["<h2>Everyday calls</h2>", *(_operation(*call, document) for call in everyday)]
-    for tag in document["tags"]:
-        parts.append(f"<h2>{escape(tag['name'])}</h2><p>{escape(tag['description'])}</p>")
-        parts += [
-            _operation(*call, document)
-            for call in calls
-            if tag["name"] in call[2]["tags"] and call not in everyday
-        ]
-    parts += [_problems(document["x-problems"]), f"</main><script>{_SCRIPT}</script></body></html>"]
-    return "".join(parts)
 
 
 def _calls(document: dict[str, Any]) -> Iterator[tuple[str, str, dict[str, Any]]]:
@@ -114,15 +156,34 @@ def _operation(method: str, path: str, operation: dict[str, Any], document: dict
         for status, answer in operation["responses"].items()
     ]
     return (
-        f'<details><summary><span class="method">{escape(method.upper())}</span> '
+        f'<details id="{escape(operation["operationId"])}">'
+        f'<summary><span class="method">{escape(method.upper())}</span> '
         f"<code>{escape(path)}</code> {escape(operation['summary'])}</summary>"
         f"<p>{_prose(operation['description'])}</p>"
-        f'<pre class="curl">{escape(_curl(method, path, operation))}</pre>'
+        + _example(method, path, operation)
         + _table(("Field", "In", "Type", "Meaning"), fields)
         + _table(("Field of the answer", "Type", "Meaning"), answer_fields)
         + _table(("Status", "Meaning"), answers)
         + "</details>"
     )
+
+
+def _example(method: str, path: str, operation: dict[str, Any]) -> str:
+    """Return the command of a call, and its answer if the document has an example."""
+    answer = _success(operation).get("content", {}).get("application/json", {}).get("example")
+    command = _command(escape(_curl(method, path, operation)))
+    if answer is None:
+        return command
+    shown = msgspec.json.format(msgspec.json.encode(answer), indent=0).decode()
+    return f'{command}<pre class="answer">{escape(shown)}</pre>'
+
+
+def _command(html: str) -> str:
+    return f'<div class="command"><pre>{html}</pre><button type="button">Copy</button></div>'
+
+
+def _success(operation: dict[str, Any]) -> dict[str, Any]:
+    return next(answer for status, answer in operation["responses"].items() if status < "300")
 
 
 def _table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
@@ -135,8 +196,8 @@ def _table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 
 def _prose(text: str) -> str:
-    """Return a text as HTML, with its code as such."""
-    return _CODE.sub(r"<code>\1</code>", escape(text))
+    """Return a text as HTML, with its code and emphasis as such."""
+    return _STRONG.sub(r"<strong>\1</strong>", _CODE.sub(r"<code>\1</code>", escape(text)))
 
 
 def _curl(method: str, path: str, operation: dict[str, Any]) -> str:
@@ -145,11 +206,11 @@ def _curl(method: str, path: str, operation: dict[str, Any]) -> str:
     for parameter in operation.get("parameters", ()):
         name = parameter["name"]
         if parameter["in"] == "path":
-            value = _SECRETS.get(name) or quote(str(parameter["example"]), safe="")
-            path = path.replace(f"{{{name}}}", value)
+            example = quote(str(parameter["example"]), safe="")
+            path = path.replace(f"{{{name}}}", f"${_SECRETS[name]}" if name in _SECRETS else example)
         elif parameter["in"] == "query" and parameter["required"]:
             query[name] = _QUERY.get(name, "…")
-    words = ["curl"] if method == "get" else ["curl", "-X", method.upper()]
+    words = ["curl", "-sS"] if method == "get" else ["curl", "-sS", "-X", method.upper()]
     words.append(f'"$G{path}{"?" if query else ""}{urlencode(query)}"')
     if "security" not in operation:
         words.append('-H "$AUTH"')
@@ -157,6 +218,10 @@ def _curl(method: str, path: str, operation: dict[str, Any]) -> str:
         example = operation["requestBody"]["content"]["application/json"]["example"]
         body = quoted(msgspec.json.encode(example).decode())
         words += ["-H 'Content-Type: application/json'", f"\\\n    -d {body}"]
+    for link in _success(operation).get("links", {}).values():
+        for name in _SECRETS.keys() & link["parameters"]:
+            field = link["parameters"][name].rpartition("/")[2]
+            return f"{_SECRETS[name]}=$({' '.join(words)} | field {field})"
     return " ".join(words)
 
 
@@ -180,8 +245,7 @@ def _answer_fields(
     operation: dict[str, Any], document: dict[str, Any]
 ) -> Iterator[tuple[str, str, str]]:
     """Yield what the answer has if the call succeeds: the name, the type, and what it means."""
-    success = next(answer for status, answer in operation["responses"].items() if status < "300")
-    content = success.get("content", {}).get("application/json", {"schema": {}})
+    content = _success(operation).get("content", {}).get("application/json", {"schema": {}})
     for name, schema in _resolved(content["schema"], document).get("properties", {}).items():
         yield name, _kind(schema, document, is_required=False), _meaning(schema, document)
 

@@ -49,7 +49,7 @@ def all_routes(
     )
     # These two are about all calls, including themselves.
     declared = (*first, *DocumentRoutes.declared(), *last, *BatchRoutes.declared())
-    documents = DocumentRoutes(declared, deps.version)
+    documents = DocumentRoutes(declared, deps.version, deps.dashboard)
     batch = BatchRoutes(declared, metrics, access)
     return (*first, *documents.bound(), *last, *batch.bound())
 

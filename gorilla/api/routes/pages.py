@@ -9,7 +9,7 @@ from gorilla.api.calls import Call
 from gorilla.api.declaration import PUBLIC, Route, Routes, route
 from gorilla.api.dependencies import Page
 from gorilla.api.document.openapi import document_of
-from gorilla.api.document.page import SECURITY_POLICY, docs_page
+from gorilla.api.document.page import docs_page
 from gorilla.api.http.answers import JSON, Answer, encode_json
 
 _HTML: Final = "text/html; charset=utf-8"
@@ -35,18 +35,15 @@ class _WebPage:
         return Answer(200, self._compressed, _HTML, headers=headers)
 
 
-def _describe(routes: Sequence[Route], version: str) -> tuple[bytes, _WebPage]:
-    document = document_of(routes, version)
-    everyday = sorted((one.everyday, one.operation_id) for one in routes if one.everyday)
-    page = docs_page(document, [operation_id for _, operation_id in everyday])
-    return encode_json(document), _WebPage(page.encode(), SECURITY_POLICY)
-
-
 class DocumentRoutes(Routes):
     tag = "people"
 
-    def __init__(self, routes: Sequence[Route], version: str) -> None:
-        self._openapi, self._docs = _describe(routes, version)
+    def __init__(self, routes: Sequence[Route], version: str, dashboard: Page) -> None:
+        document = document_of(routes, version)
+        everyday = sorted((one.everyday, one.operation_id) for one in routes if one.everyday)
+        first = [operation_id for _, operation_id in everyday]
+        self._openapi = encode_json(document)
+        self._docs = _WebPage(*docs_page(document, first, dashboard.frame_style))
 
     @route(
         "GET",

@@ -50,6 +50,11 @@ _NO_PROOF: Final = (
     " with `gorilla token create`."
 )
 
+_NO_PROOF_HERE: Final = (
+    "This call needs an access token, in the header Authorization: Bearer …, although this node"
+    " serves locks without one. `gorillad token bootstrap` creates the first."
+)
+
 _UNKNOWN: Final = "The token is not known to this cluster: it was revoked, replaced or mistyped."
 
 FINALISE: Final = (
@@ -282,6 +287,8 @@ class AccessControl:
             NotServedError: This can't be decided now.
 
         """
+        if proof is None and self.mode is AccessMode.OPEN:
+            raise UnauthenticatedError(_NO_PROOF_HERE)
         if proof is None:
             raise UnauthenticatedError(
                 f"This node asks for a token. {FINALISE}" if self.awaits_upgrade else _NO_PROOF

@@ -1,0 +1,153 @@
+"""Examples of answers for the API document: those of the everyday calls, and of problems."""
+
+from typing import Final
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from gorilla.wire.bodies import HeldLockBody, LockBody, LockListBody, LockStateBody
+from gorilla.wire.lock_views import (
+    ExplainedHolderBody,
+    ExplanationBody,
+    ForcedBody,
+    ReleasedHoldBody,
+)
+from gorilla.wire.problems import PROBLEMS, ProblemCode
+
+_GRANTED: Final = LockBody(
+    id=41,
+    owner="worker-1",
+    resource="deploy/production",
+    token="n1xQb0Jb6hT3jKp7Vv2YwE9s",  # noqa: S106 - an example
+    timeout=30,
+    metadata=msgspec.Raw(b'["build",7]'),
+    created_at="2025-05-04T10:10:42",
+    created_at_ms=1746353442000,
+    updated_at="2025-05-04T10:10:42",
+    updated_at_ms=1746353442000,
+    expire_at="2025-05-04T10:11:12",
+    expire_at_ms=1746353472000,
+    fencing_token=41,
+)
+_HELD: Final = HeldLockBody(
+    **{k: v for k, v in asdict(_GRANTED).items() if k in HeldLockBody.__struct_fields__}
+)
+
+_ANSWERS: Final[dict[str, msgspec.Struct]] = {
+    "acquireLock": replace(_GRANTED, repeated=False),
+    "extendLock": replace(
+        _GRANTED,
+        token="Zk4Rw8Lc2mHs7Tq0Ua5XdB3e",  # noqa: S106 - an example
+        timeout=60,
+        updated_at="2025-05-04T10:10:52",
+        updated_at_ms=1746353452000,
+        expire_at="2025-05-04T10:11:52",
+        expire_at_ms=1746353512000,
+    ),
+    "showLock": LockStateBody(
+        resource=_HELD.resource,
+        held=True,
+        mode="exclusive",
+        limit=1,
+        holders=(_HELD,),
+        waiters=(),
+        fencing_token=_HELD.fencing_token,
+    ),
+    "explainLock": ExplanationBody(
+        resource=_HELD.resource,
+        owner=None,
+        held=True,
+        position=None,
+        ready=False,
+        ahead=0,
+        holders=(
+            ExplainedHolderBody(
+                owner=_HELD.owner,
+                since=_HELD.created_at,
+                since_ms=_HELD.created_at_ms,
+                until=_HELD.expire_at,
+                until_ms=_HELD.expire_at_ms,
+                remaining=_HELD.timeout,
+                fencing_token=_HELD.fencing_token,
+                waits_for=(),
+            ),
+        ),
+        estimate=None,
+        sentence="'worker-1' holds 'deploy/production' for at most 30s more, unless it is "
+        "extended.",
+    ),
+    "listLocks": LockListBody(locks=(_HELD,), cursor=None),
+    "forceRelease": ForcedBody(
+        resource=_HELD.resource,
+        released=(ReleasedHoldBody(owner=_HELD.owner, fencing_token=_HELD.fencing_token),),
+    ),
+}
+
+
+def answer_example(operation_id: str) -> object:
+    """Return an answer to the example of a call, as JSON values; None: there is none."""
+    return msgspec.json.decode(msgspec.json.encode(_ANSWERS.get(operation_id)))
+
+
+def problem_example(code: ProblemCode) -> dict[str, object]:
+    kind = PROBLEMS[code]
+    return {
+        "type": f"urn:gorilla:problem:{code}",
+        "title": kind.title,
+        "status": kind.status,
+        "detail": kind.detail,
+        "code": code.value,
+        "errorMessage": kind.detail,
+        "requestId": "0f3a5c7e9b1d-2a",
+        **_EXAMPLE_MEMBERS.get(code, {}),
+    }
+
+
+_EXAMPLE_MEMBERS: Final[dict[ProblemCode, dict[str, object]]] = {
+    ProblemCode.INVALID_REQUEST: {
+        "errors": [{"field": "timeout", "message": "must be more than 0 and a finite number"}]
+    },
+    ProblemCode.LOCK_HELD: {
+        "holder": {
+            "owner": "worker-2",
+            "expireAt": "2025-05-04T10:11:12",
+            "fencingToken": 41,
+        },
+        "retryAfter": 12.5,
+    },
+    ProblemCode.HOLDER_CHANGED: {
+        "holder": {
+            "owner": "worker-3",
+            "expireAt": "2025-05-04T10:12:12",
+            "fencingToken": 42,
+        },
+    },
+    ProblemCode.TIMEOUT_TOO_SHORT: {"remaining": 21.25},
+    ProblemCode.CHANGE_REFUSED: {"reason": "no_quorum"},
+    ProblemCode.WAIT_TIMEOUT: {"waited": 10},
+    ProblemCode.ALREADY_DONE: {
+        "resource": "cron/backup",
+        "done": {
+            "label": "2025-05-04",
+            "owner": "worker-3",
+            "fencingToken": 42,
+            "at": "2025-05-04T10:12:12",
+            "atMs": 1_746_353_532_000,
+            "outcome": "succeeded",
+        },
+    },
+    ProblemCode.COOLING_DOWN: {"retryAfter": 2.5},
+    ProblemCode.QUOTA_EXCEEDED: {"bound": "waiters_per_lock_max"},
+    ProblemCode.MODE_CONFLICT: {
+        "conflict": {"resource": "reports", "why": "upgrade", "mode": "shared"}
+    },
+    ProblemCode.POLICY_REFUSED: {
+        "policy": {"prefix": "deploy/", "rule": "maxHolders", "allowed": 2}
+    },
+    ProblemCode.DEADLOCK: {
+        "cycle": [
+            {"owner": "anna", "waitsFor": "b", "heldBy": "bert", "holds": True},
+            {"owner": "bert", "waitsFor": "a", "heldBy": "anna", "holds": True},
+        ]
+    },
+}
