@@ -3,6 +3,8 @@
 Import paths of earlier releases keep working: the two hooks here consult :mod:`gorilla.moved` when
 a module or a name is not found. This module is loaded before ``own_modules_first``, so it imports
 only what the interpreter has loaded anyway.
+
+PYTEST_DONT_REWRITE: pytest would warn if a program loads this package before pytest's plugins.
 """
 
 import sys

@@ -42,6 +42,7 @@ ROOMS = {
     "api", "cli", "client", "config", "consensus", "daemon", "dashboard", "domain",
     "module_path", "moved", "logs", "service", "storage", "text", "wire",
     "tls", "identity", "diagnosis", "extras", "shell", "durations", "values",
+    "pytest_plugin", "testing",
 }  # fmt: skip
 
 

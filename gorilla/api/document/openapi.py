@@ -1,34 +1,18 @@
 """The API document (OpenAPI 3.1). It is generated from the routes and bodies, so it can't drift."""
 
-from collections.abc import Iterable
-from collections.abc import Iterator
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
-from typing import Any
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from gorilla.api.declaration import Need
-from gorilla.api.declaration import Route
-from gorilla.api.declaration import Success
-from gorilla.api.document.examples import answer_example
-from gorilla.api.document.examples import problem_example
-from gorilla.api.document.schemas import REFERENCE
-from gorilla.api.document.schemas import Schema
-from gorilla.api.document.schemas import plain
-from gorilla.api.document.schemas import shared
-from gorilla.api.parameters import AGE_HEADER
-from gorilla.api.parameters import CONSISTENCY
-from gorilla.api.parameters import PATH_PARAMETERS
-from gorilla.api.parameters import Parameter
-from gorilla.wire.idempotency import HEADER
-from gorilla.wire.idempotency import KEY_CHARS_MAX
-from gorilla.wire.idempotency import KEY_PATTERN
-from gorilla.wire.idempotency import REPLAYED_HEADER
+from gorilla.api.declaration import Need, Route, Success
+from gorilla.api.document.examples import answer_example, problem_example
+from gorilla.api.document.schemas import REFERENCE, Schema, plain, shared
+from gorilla.api.parameters import AGE_HEADER, CONSISTENCY, PATH_PARAMETERS, Parameter
+from gorilla.wire.idempotency import HEADER, KEY_CHARS_MAX, KEY_PATTERN, REPLAYED_HEADER
 from gorilla.wire.problem_body import ProblemBody
-from gorilla.wire.problems import PROBLEMS
-from gorilla.wire.problems import ProblemCode
+from gorilla.wire.problems import PROBLEMS, ProblemCode
 
 _PROBLEM_TYPE: Final = "application/problem+json"
 _STREAM: Final = "StreamBody"
@@ -264,7 +248,9 @@ def _problem_response(status: int, codes: list[ProblemCode]) -> dict[str, Any]:
         "content": {
             _PROBLEM_TYPE: {
                 "schema": _reference(ProblemBody),
-                "examples": {code.value: {"value": problem_example(code)} for code in sorted(codes)},
+                "examples": {
+                    code.value: {"value": problem_example(code)} for code in sorted(codes)
+                },
             }
         },
     }

@@ -83,7 +83,9 @@ _STRONG: Final = re.compile(r"\*\*([^*]+)\*\*")
 _EACH_PROBLEM: Final = re.compile(r" (?=`\w+`: )")
 
 
-def docs_page(document: dict[str, Any], first: Sequence[str], frame_style: str) -> tuple[bytes, str]:
+def docs_page(
+    document: dict[str, Any], first: Sequence[str], frame_style: str
+) -> tuple[bytes, str]:
     """Render an OpenAPI document as a whole page; return it with its security policy.
 
     Args:
@@ -207,7 +209,9 @@ def _curl(method: str, path: str, operation: dict[str, Any]) -> str:
         name = parameter["name"]
         if parameter["in"] == "path":
             example = quote(str(parameter["example"]), safe="")
-            path = path.replace(f"{{{name}}}", f"${_SECRETS[name]}" if name in _SECRETS else example)
+            path = path.replace(
+                f"{{{name}}}", f"${_SECRETS[name]}" if name in _SECRETS else example
+            )
         elif parameter["in"] == "query" and parameter["required"]:
             query[name] = _QUERY.get(name, "…")
     words = ["curl", "-sS"] if method == "get" else ["curl", "-sS", "-X", method.upper()]

@@ -458,6 +458,13 @@ class HoldBase(HeldView):
             self._hold.lose(LossReason.NOT_FOUND)
             self.nudge()
 
+    def note_ended(self, endpoint: str, numbers: set[int]) -> None:
+        """Learn that the holds with these fencing tokens have ended at that node; for tests."""
+        is_meant = any(lock.fencing_token in numbers for lock in self._kind.locks)
+        if is_meant and not self.is_over and endpoint in self._requester.settings.endpoints:
+            self._hold.lose(LossReason.NOT_FOUND)
+            self.nudge()
+
     async def after_extension(self) -> None:
         await self._call_back("on_extended", self._callbacks.on_extended, self)
 

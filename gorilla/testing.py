@@ -1,0 +1,148 @@
+"""A real node for the tests of programs that use locks; ``gorilla.pytest_plugin`` has fixtures."""
+
+import gc
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final, Self
+
+from gorilla.client import Client, ClientSettings, GorillaError, LockNotFound
+from gorilla.client.core.hold import HoldBase
+
+__all__ = ["ThrowawayNode"]
+
+_HOST: Final = "127.0.0.1"
+_START_S_MAX: Final = 120.0
+_STARTS_MAX: Final = 3
+_POLL_S: Final = 0.05
+_LOG_CHARS_SHOWN: Final = 2_000
+_BY: Final = "gorilla.testing"
+
+
+class ThrowawayNode:
+    """A cluster of one node on a free port, without a database, for the time of a ``with`` block.
+
+    It needs the extra ``server``. Its process ends with this one, even if that is killed.
+
+    Attributes:
+        url: The address of its API.
+
+    """
+
+    url: str
+
+    def __enter__(self) -> Self:
+        """Start it, and wait until it serves.
+
+        Raises:
+            RuntimeError: It did not start; the message has the end of its log.
+
+        """
+        with ExitStack() as stack:
+            directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="gorilla-"))
+            self._directory = Path(directory)
+            # Another process may take a port between its choice and the start.
+            if not any(self._start(stack) for _ in range(_STARTS_MAX)):
+                raise RuntimeError(f"Gorilla's node for tests ended:\n{self._log()}")
+            self._client = stack.enter_context(self.client())
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        """End it, and delete its data."""
+        self._stack.close()
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables with which clients and the command line use this node, and no context."""
+        return {
+            "GORILLA_ENDPOINTS": self.url,
+            "GORILLA_CONFIG_FILE": str(self._directory / "config.toml"),
+        }
+
+    def client(self) -> Client:
+        """Return a new client of this node, such as a rival; close it when you are done."""
+        return Client(settings=ClientSettings(endpoints=(self.url,)))
+
+    def lose(self, resource: str, *, noticed: bool = True) -> None:
+        """Take a lock away from its holders, as if they had been cut off for too long.
+
+        Args:
+            resource: The name of the lock.
+            noticed: Whether holders in this process know it at once, so that their next
+                ``check()`` raises ``LockLost``. If not, and in other processes, they learn of it
+                with their next request: until then they are the holders that fencing is for.
+
+        Raises:
+            ValueError: Nobody holds the lock.
+
+        """
+        if not self._client.show(resource).held:
+            raise ValueError(f"resource: nobody holds {resource!r}, so nobody can lose it")
+        forced = self._client.force_release(resource, "a test made it get lost", _BY)
+        if noticed:
+            ended = {hold.fencing_token for hold in forced.released}
+            # Clients keep no list of themselves, and the code under test may have its own.
+            for found in gc.get_objects():
+                if issubclass(type(found), HoldBase):
+                    found.note_ended(self.url, ended)
+
+    def reset(self) -> None:
+        """Remove all locks, policies, checkpoints and labels. Fencing tokens keep rising."""
+        client = self._client
+        for policy in client.policies.list().policies:
+            client.policies.drop(policy.prefix)
+        for resource in {held.resource for held in client.list_locks()}:
+            with suppress(LockNotFound):
+                client.force_release(resource, "the test is over", _BY)
+
+    def _start(self, stack: ExitStack) -> bool:
+        """Start the node; return whether it serves, or else has ended."""
+        with socket.create_server((_HOST, 0)) as http, socket.create_server((_HOST, 0)) as peer:
+            http_port, peer_port = http.getsockname()[1], peer.getsockname()[1]
+        self.url = f"http://{_HOST}:{http_port}"
+        environment = {
+            **{k: v for k, v in os.environ.items() if not k.startswith(("GORILLA_", "OTEL_"))},
+            "GORILLA_CLUSTER_NAME": self._directory.name,  # tells it from a node that took the port
+            "GORILLA_MEMBERS": f"n1={_HOST}:{http_port}/{_HOST}:{peer_port}",
+            "GORILLA_NODE_DATA_DIR": str(self._directory / str(http_port)),
+        }
+        with (self._directory / "log").open("wb") as log:
+            process = subprocess.Popen(
+                [
+                    sys.executable,
+                    "-m",
+                    "gorilla.daemon",
+                    "run",
+                    "--node",
+                    "n1",
+                    "--stop-with-stdin",
+                ],
+                cwd=self._directory,
+                env=environment,
+                stdin=subprocess.PIPE,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,  # after Ctrl-C, tests still release their locks
+            )
+        stack.enter_context(process)
+        stack.callback(process.kill)
+        until_s = time.monotonic() + _START_S_MAX
+        with Client(settings=ClientSettings(endpoints=(self.url,), deadline_s=1)) as client:
+            while process.poll() is None:
+                with suppress(GorillaError):
+                    view = client.cluster.status()
+                    if view.name == self._directory.name and view.cluster_version > 1:
+                        return True
+                if time.monotonic() > until_s:
+                    raise RuntimeError(f"Gorilla's node for tests does not serve:\n{self._log()}")
+                time.sleep(_POLL_S)
+        return False
+
+    def _log(self) -> str:
+        return (self._directory / "log").read_text(errors="replace")[-_LOG_CHARS_SHOWN:]
