@@ -100,15 +100,20 @@ class ThrowawayNode:
         for resource in {held.resource for held in client.list_locks()}:
             with suppress(LockNotFound):
                 client.force_release(resource, "the test is over", _BY)
+        for checkpoint in list(client.checkpoints.list()):
+            client.checkpoints.delete(checkpoint.resource)
+        for runs in list(client.runs.list()):
+            client.runs.forget(runs.resource, None)
 
     def _start(self, stack: ExitStack) -> bool:
         """Start the node; return whether it serves, or else has ended."""
         with socket.create_server((_HOST, 0)) as http, socket.create_server((_HOST, 0)) as peer:
             http_port, peer_port = http.getsockname()[1], peer.getsockname()[1]
         self.url = f"http://{_HOST}:{http_port}"
+        name = f"test-{os.urandom(8).hex()}"  # tells it from another node that took the port
         environment = {
             **{k: v for k, v in os.environ.items() if not k.startswith(("GORILLA_", "OTEL_"))},
-            "GORILLA_CLUSTER_NAME": self._directory.name,  # tells it from a node that took the port
+            "GORILLA_CLUSTER_NAME": name,
             "GORILLA_MEMBERS": f"n1={_HOST}:{http_port}/{_HOST}:{peer_port}",
             "GORILLA_NODE_DATA_DIR": str(self._directory / str(http_port)),
         }
@@ -137,7 +142,7 @@ class ThrowawayNode:
             while process.poll() is None:
                 with suppress(GorillaError):
                     view = client.cluster.status()
-                    if view.name == self._directory.name and view.cluster_version > 1:
+                    if view.name == name and view.cluster_version > 1:
                         return True
                 if time.monotonic() > until_s:
                     raise RuntimeError(f"Gorilla's node for tests does not serve:\n{self._log()}")

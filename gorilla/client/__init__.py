@@ -87,6 +87,7 @@ if TYPE_CHECKING:
         WaitTimeout,
     )
     from gorilla.client.fencing import Admission, FencingGuard, OlderHolderActing, StaleFencingToken
+    from gorilla.client.periods import label_of
     from gorilla.client.settings import ClientSettings
     from gorilla.wire.access import (
         CallerBody,
@@ -332,6 +333,7 @@ __all__ = [
     "WaitTimeout",
     "WaiterBody",
     "install_command",
+    "label_of",
 ]
 
 _NAMES_BY_MODULE = {
@@ -359,6 +361,7 @@ _NAMES_BY_MODULE = {
         "WaitReplaced WaitTimeout"
     ),
     "client.fencing": "Admission FencingGuard OlderHolderActing StaleFencingToken",
+    "client.periods": "label_of",
     "client.settings": "ClientSettings",
     "extras": "install_command",
     "wire.access": "CallerBody ConfiguredRuleBody GrantBody TokenBody TokenListBody",
