@@ -35,15 +35,18 @@ class _WebPage:
         return Answer(200, self._compressed, _HTML, headers=headers)
 
 
+def _describe(routes: Sequence[Route], version: str, style: str) -> tuple[bytes, _WebPage]:
+    document = document_of(routes, version)
+    everyday = sorted((one.everyday, one.operation_id) for one in routes if one.everyday)
+    page = docs_page(document, [operation_id for _, operation_id in everyday], style)
+    return encode_json(document), _WebPage(*page)
+
+
 class DocumentRoutes(Routes):
     tag = "people"
 
     def __init__(self, routes: Sequence[Route], version: str, dashboard: Page) -> None:
-        document = document_of(routes, version)
-        everyday = sorted((one.everyday, one.operation_id) for one in routes if one.everyday)
-        first = [operation_id for _, operation_id in everyday]
-        self._openapi = encode_json(document)
-        self._docs = _WebPage(*docs_page(document, first, dashboard.frame_style))
+        self._openapi, self._docs = _describe(routes, version, dashboard.frame_style)
 
     @route(
         "GET",

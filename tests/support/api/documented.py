@@ -8,10 +8,10 @@ _describe = pages._describe
 _made: dict[tuple[str, ...], Any] = {}
 
 
-def _describe_once(routes: Any, version: str) -> Any:
+def _describe_once(routes: Any, version: str, style: str) -> Any:
     key = (version, *(route.operation_id for route in routes))
     if key not in _made:
-        _made[key] = _describe(routes, version)
+        _made[key] = _describe(routes, version, style)
     return _made[key]
 
 
