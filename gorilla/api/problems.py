@@ -30,6 +30,7 @@ from gorilla.domain.outcomes import (
     TtlTooShort,
 )
 from gorilla.domain.state.waiters import EXCLUSIVE
+from gorilla.durations import duration
 from gorilla.service.access.quotas import LimitReachedError, RateExceededError
 from gorilla.service.access.rights import ForbiddenError
 from gorilla.service.errors import (
@@ -242,8 +243,8 @@ def _too_short(outcome: TtlTooShort) -> ProblemError:
     remaining = seconds(outcome.remaining_ms)
     return ProblemError(
         ProblemCode.TIMEOUT_TOO_SHORT,
-        f"The new timeout is shorter than the {remaining} s that the lock has left; an extension "
-        "can't shorten it.",
+        f"The new timeout is shorter than the {duration(remaining)} that the lock has left; an "
+        "extension can't shorten it.",
         extra={"remaining": remaining},
     )
 
@@ -327,8 +328,8 @@ def _cooling(outcome: Cooling) -> ProblemError:
     left = seconds(outcome.remaining_ms)
     return ProblemError(
         ProblemCode.COOLING_DOWN,
-        f"The policy of {outcome.lock!r} allows the next grant in {left} s: ask again then, or "
-        "queue (wait).",
+        f"The policy of {outcome.lock!r} allows the next grant in {duration(left)}: ask again "
+        "then, or queue (wait).",
         extra={"resource": outcome.lock, "retryAfter": left},
     )
 
@@ -355,8 +356,8 @@ def _delayed(outcome: Delayed) -> ProblemError:
     return ProblemError(
         ProblemCode.COOLING_DOWN,
         f"{outcome.holder!r} lost {outcome.lock!r} without a release, and may still be at work. "
-        f"The lockDelay of its policy allows the next grant in {left} s: ask again then, or queue "
-        "(wait).",
+        f"The lockDelay of its policy allows the next grant in {duration(left)}: ask again then, "
+        "or queue (wait).",
         extra={"resource": outcome.lock, "retryAfter": left, "lockDelay": delay},
     )
 
@@ -376,8 +377,8 @@ def _timed_out(outcome: TimedOut) -> ProblemError:
     waited = seconds(outcome.waited_ms)
     return ProblemError(
         ProblemCode.WAIT_TIMEOUT,
-        f"The lock was not granted within {waited} s, and the place in the queue is given up: ask "
-        "again with a longer wait.",
+        f"The lock was not granted within {duration(waited)}, and the place in the queue is given "
+        "up: ask again with a longer wait.",
         extra={"waited": waited},
     )
 
@@ -397,8 +398,9 @@ def _time_over(outcome: WaitEnded) -> ProblemError:
         kept_until_ms=place.kept_until_wall_ms,
     )
     detail = (
-        f"The lock was not granted within {problem.extra['waited']} s. Place {place.position} in "
-        f"the queue is kept for {kept} s: ask again as the same owner to continue from there."
+        f"The lock was not granted within {duration(outcome.waited_ms / 1_000)}. Place "
+        f"{place.position} in the queue is kept for {duration(kept)}: ask again as the same owner "
+        "to continue from there."
     )
     return ProblemError(problem.code, detail, extra={**problem.extra, "place": body})
 

@@ -30,6 +30,7 @@ SLASH: Final = (
 )
 """The hint for a path that may contain a name with a slash."""
 
+_LAST_SLASH: Final = "Leave out the / at its end, or add the name or token that is missing there."
 _TWICE: Final = "It contains /api/v1 twice: remove it from the address that the client was given."
 _BEGINNING: Final = "The paths of the API begin with /api/v1/."
 _NAME: Final = "{resource}"
@@ -87,12 +88,15 @@ class Router:
 
     def _not_allowed(self, method: str, path: str, allow: str) -> ProblemError:
         hint = SLASH if method in self._meant(path) else ""
+        hint = _LAST_SLASH if path.endswith("/") else hint
         detail = f"This path does not serve {method}; it serves {allow}. {hint}".rstrip()
         return ProblemError(ProblemCode.METHOD_NOT_ALLOWED, detail, headers=(("Allow", allow),))
 
     def _not_found(self, path: str) -> ProblemError:
         detail = PROBLEMS[ProblemCode.NOT_FOUND].detail
-        if self._meant(path):
+        if path.endswith("/") and path.startswith("/api/v1/"):
+            detail = f"{detail} {_LAST_SLASH}"
+        elif self._meant(path):
             detail = f"{detail} {SLASH}"
         elif path.startswith("/api/v1/api/v1/"):
             detail = f"{detail} {_TWICE}"

@@ -9,7 +9,16 @@ from typing import Final, NamedTuple, NoReturn
 import click
 from typing_extensions import override
 
-from gorilla.cli.failures import OTHER_NODES, CommandError, Exit, Failure, OutputClosed, explained
+from gorilla.cli.failures import (
+    CHECKS,
+    ONE_NODE,
+    OTHER_NODES,
+    CommandError,
+    Exit,
+    Failure,
+    OutputClosed,
+    explained,
+)
 from gorilla.cli.invocation import COMPLETE_VARIABLE, PROGRAM, Cli
 from gorilla.cli.options import Noun
 from gorilla.cli.terminal.output import Output, close_quietly
@@ -60,6 +69,17 @@ class Root(Noun):
         return found
 
     @override
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        if args[0] not in NOUNS and not ctx.resilient_parsing:
+            from gorilla.cli.mistakes import unknown_noun  # noqa: PLC0415 - after a mistake
+
+            if message := unknown_noun(args[0], self, ctx):
+                ctx.fail(message)
+        return super().resolve_command(ctx, args)
+
+    @override
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Commands"):
             formatter.write_dl([(name, noun.text) for name, noun in NOUNS.items()])
@@ -106,12 +126,17 @@ def root() -> None:
 
 
 def _advised(cli: Cli, error: BaseException) -> Failure:
-    """Explain ``error``, with how to name other nodes if the default one gave no answer."""
+    """Explain ``error``, with what to check if no node answered."""
     failure = _failure_of(error)
     is_answered = getattr(error, "refusal", None) is not None
-    if failure.code is Exit.UNAVAILABLE and cli.has_default_endpoint and not is_answered:
-        return failure._replace(sentence=f"{failure.sentence} {OTHER_NODES}")
-    return failure
+    if failure.code not in {Exit.UNAVAILABLE, Exit.UNKNOWN} or is_answered:
+        return failure
+    advice = [text for cause, text in CHECKS.items() if cause in failure.sentence]
+    if failure.code is Exit.UNAVAILABLE and cli.has_default_endpoint:
+        advice.append(OTHER_NODES)
+    elif failure.code is Exit.UNAVAILABLE and advice and cli.has_one_endpoint:
+        advice.append(ONE_NODE)
+    return failure._replace(sentence=" ".join([failure.sentence, *advice]))
 
 
 def _failure_of(error: BaseException) -> Failure:
@@ -132,6 +157,10 @@ def _of_click(error: click.ClickException) -> Failure:
         return Failure(message, Exit.USAGE)
     if not isinstance(error, click.UsageError):
         return Failure(message, Exit.IO)
+    if isinstance(error, click.NoSuchOption) and error.ctx is not None:
+        from gorilla.cli.mistakes import unknown_option  # noqa: PLC0415 - after a mistake
+
+        message = unknown_option(error.option_name, error.ctx)
     path = error.ctx.command_path if error.ctx is not None else PROGRAM
     sentence = message if message.endswith("?") else f"{message.rstrip('.')}."
     return Failure(f"{sentence} See: {path} --help", Exit.USAGE)

@@ -72,6 +72,14 @@ OTHER_NODES: Final = (
     "Only the default address was asked. To use other nodes, name them all: export "
     "GORILLA_ENDPOINTS=URL,URL,URL (gorillad up and make run print this line)."
 )
+ONE_NODE: Final = "If the cluster has other nodes, name them too: GORILLA_ENDPOINTS=URL,URL,URL."
+
+CHECKS: Final = {
+    "connection refused": "Is Gorilla running there, and on that port?",
+    "closed the connection without an answer": "If that is the port between the nodes (4100 by "
+    "default), use that of the API (4000).",
+}
+"""What to check, by the reason why a node gave no answer."""
 
 
 PACKAGES: Final = frozenset({"click", "rich", "tomlkit", "yaml"})

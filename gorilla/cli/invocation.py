@@ -123,6 +123,11 @@ class Cli:
         return self._settings is not None and self._settings.values["endpoints"].source == "default"
 
     @property
+    def has_one_endpoint(self) -> bool:
+        """Whether the settings were resolved, and name a single address."""
+        return self._settings is not None and len(self._settings.endpoints) == 1
+
+    @property
     def _color(self) -> bool | None:
         return False if self.given.no_color else None
 

@@ -11,6 +11,7 @@ from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.outcomes import Lease
 from gorilla.domain.state.deadlocks import chain
 from gorilla.domain.table import TableReader
+from gorilla.durations import duration
 
 HOLDERS_SHOWN: Final = 10
 
@@ -161,7 +162,8 @@ def _sentence(found: Explanation) -> str:
         return f"The turn of {who} has come: {found.lock!r} is kept for it until it is taken."
     words = []
     if found.own_ms is not None:
-        words.append(f"{who} already holds {found.lock!r}, for {found.own_ms / 1_000:g} s more.")
+        left = duration(found.own_ms / 1_000)
+        words.append(f"{who} already holds {found.lock!r}, for {left} more.")
     if found.holders or found.own_ms is None:
         words.append(_hold_sentence(found))
     if found.first:
@@ -173,7 +175,7 @@ def _sentence(found: Explanation) -> str:
     if found.delay_ms:
         words.append(f"{found.lost_by!r} lost it without a release, and may still be at work.")
     if found.cooling_ms:
-        words.append(f"Its policy allows the next grant in {found.cooling_ms / 1_000:g} s.")
+        words.append(f"Its policy allows the next grant in {duration(found.cooling_ms / 1_000)}.")
     chains = [holder.waits_for for holder in found.holders]
     # The chain of the first waiter counts only if no holder of this lock explains the wait.
     chains += [found.first_waits_for] if not found.holders else []
@@ -192,7 +194,7 @@ def _hold_sentence(found: Explanation) -> str:
     first = found.holders[0]
     why = f" ({first.reason})" if first.reason else ""
     hold = f" and {found.others - 1} more hold" if found.others > 1 else " holds"
-    left_s = first.remaining_ms / 1_000
+    left = duration(first.remaining_ms / 1_000)
     where = ""
     if first.holder == found.owner:
         where = " in another session, or in none,"
@@ -201,6 +203,6 @@ def _hold_sentence(found: Explanation) -> str:
         elif first.instance != found.instance:
             where = " in another job with the same owner name,"
     return (
-        f"{first.holder!r}{why}{hold} {found.lock!r}{where} for at most {left_s:g} s more, unless "
+        f"{first.holder!r}{why}{hold} {found.lock!r}{where} for at most {left} more, unless "
         "it is extended."
     )

@@ -277,6 +277,12 @@ class Body:
             return None
 
 
+_QUOTES: Final = (
+    ". JSON needs double quotes, which a shell may have removed, as on Windows: put the body into "
+    "a file, and send that with curl -d @FILE."
+)
+
+
 def _object_of(body: bytes) -> dict[str, msgspec.Raw]:
     if not body:
         raise ProblemError(ProblemCode.INVALID_JSON, "The body is empty; it must be a JSON object.")
@@ -294,7 +300,8 @@ def _object_of(body: bytes) -> dict[str, msgspec.Raw]:
         raise ProblemError(ProblemCode.INVALID_JSON, "The body is nested too deeply.") from error
     except msgspec.DecodeError as error:
         what = "UTF-16; send it as UTF-8." if b"\0" in body else f"not JSON: {error}"
-        detail = f"The body is {what}"
+        lacks_quotes = body.startswith(b"'") or (body.startswith(b"{") and b'"' not in body)
+        detail = f"The body is {what}{_QUOTES if lacks_quotes else ''}"
         raise ProblemError(ProblemCode.INVALID_JSON, detail) from error
 
 

@@ -75,7 +75,10 @@ PROBLEMS: Final[dict[ProblemCode, ProblemKind]] = {
     ),
     ProblemCode.FORBIDDEN: ProblemKind(403, "Forbidden", "The caller may not do this."),
     ProblemCode.LOCK_NOT_FOUND: ProblemKind(
-        404, "Lock not found", "The token does not belong to any hold of this lock."
+        404,
+        "Lock not found",
+        "The token does not belong to any hold of this lock: the lock was released, has expired or "
+        "was forced away, or an extension has replaced the token.",
     ),
     ProblemCode.SESSION_NOT_FOUND: ProblemKind(
         404,
@@ -161,7 +164,10 @@ PROBLEMS: Final[dict[ProblemCode, ProblemKind]] = {
         413, "Body too large", "The body is larger than 65536 bytes."
     ),
     ProblemCode.UNSUPPORTED_MEDIA_TYPE: ProblemKind(
-        415, "Unsupported media type", "The body must be application/json in UTF-8, uncompressed."
+        415,
+        "Unsupported media type",
+        "The body must be application/json in UTF-8, uncompressed. Send the header Content-Type: "
+        "application/json; curl -d alone declares a form.",
     ),
     ProblemCode.RATE_LIMITED: ProblemKind(
         429, "Rate limited", "Too many requests; the Retry-After header says when to try again."

@@ -44,7 +44,7 @@ for (const button of document.querySelectorAll(".command button")) {
   });
 }
 for (const summary of document.querySelectorAll("summary")) {
-  summary.addEventListener("click", () => history.replaceState(0, "", `#${summary.parentNode.id}`));
+  summary.addEventListener("click", () => history.replaceState(0, "", "#" + summary.parentNode.id));
 }
 const open = () => document.querySelector("details:target")?.setAttribute("open", "");
 addEventListener("hashchange", open);

@@ -37,6 +37,16 @@ HUNG_UP: Final = "it closed the connection without an answer"
 TOO_LARGE: Final = f"the answer has more than {BODY_BYTES_MAX} bytes"
 
 _USER_AGENT: Final = f"gorilla-client/{__version__}"
+_NO_TLS: Final = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"})
+_NAME_AUTHORITY: Final = ", so set GORILLA_CA_FILE (ca_file) to the certificate of its authority"
+_REMEDIES: Final = {
+    "self-signed": _NAME_AUTHORITY,
+    "self signed": _NAME_AUTHORITY,
+    "local issuer": _NAME_AUTHORITY,
+    "mismatch": ", so use an address that the certificate names",
+}
+"""By a word of OpenSSL's reason for rejecting a certificate."""
+
 _KEEPALIVE: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 3, "TCP_KEEPCNT": 3}
 _UNACKNOWLEDGED_MS: Final = 15_000
 
@@ -160,7 +170,10 @@ def _of_system(cause: BaseException) -> str | None:
         # Errors of libraries that derive from this one have no text of their own.
         refused, reason = getattr(cause, "verify_message", ""), getattr(cause, "reason", "")
         if refused:
-            return f"its certificate was rejected: {refused}"
+            remedy = next((text for word, text in _REMEDIES.items() if word in refused), "")
+            return f"its certificate was rejected: {refused.rstrip('.')}{remedy}"
+        if reason in _NO_TLS:
+            return "it does not speak TLS, so use http://, or give the node a certificate"
         return f"TLS failed: {reason.replace('_', ' ').lower()}" if reason else None
     if isinstance(cause, socket.gaierror):
         return "its host name is unknown"

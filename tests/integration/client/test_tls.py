@@ -59,7 +59,7 @@ async def test_a_node_whose_certificate_is_not_trusted_is_told_nothing(kind, fil
         stub(says(OK), tls=server(files)) as node,
         face_of(kind, node.url, ca_file=ca_file, deadline_s=2.0) as face,
     ):
-        with pytest.raises(Unavailable, match="its certificate was rejected: self"):
+        with pytest.raises(Unavailable, match=r"was rejected: self.*, so set GORILLA_CA_FILE"):
             await face(lambda c: c.release("a", "t"))
 
     assert node.requests == []
@@ -69,7 +69,7 @@ async def test_a_certificate_for_another_name_is_not_accepted(kind, files):
     async with stub(says(OK), tls=server(files)) as node:
         url = node.url.replace("127.0.0.1", "localhost")
         async with face_of(kind, url, ca_file=str(files / "node.pem"), deadline_s=1.0) as face:
-            with pytest.raises(Unavailable, match="its certificate was rejected: Hostname mism"):
+            with pytest.raises(Unavailable, match=r"was rejected: Hostname mism.*, so use an"):
                 await face(lambda c: c.release("a", "t"))
 
     assert node.requests == []

@@ -77,7 +77,7 @@ def test_the_first_waiter_gets_its_turn_at_the_end_of_the_delay_and_is_told_why(
     assert ready(line.do(Force("db", "why"))) == []
     assert explain(line.table, "db", "bob", line.now_ms).sentence == (
         "Nobody else holds 'db'. 'ann' lost it without a release, and may still be at work. Its "
-        "policy allows the next grant in 3 s."
+        "policy allows the next grant in 3s."
     )
     assert line.table.next_expiry_ms() == line.now_ms + 3_000
     assert ready(line.do(NOTHING, 3_000)) == ["s-bob-db"]

@@ -56,9 +56,9 @@ async def test_words_for_an_owner_that_has_the_lock_itself():
     newcomer, _ = await node.locks.explain("db", None)
     other = node.locks.explained_now("db", "ann", opened.session.id)
 
-    assert told.sentence == "'ann' already holds 'db', for 10 s more."
+    assert told.sentence == "'ann' already holds 'db', for 10s more."
     assert told.own_ms == 10_000
-    assert newcomer.sentence == "'ann' holds 'db' for at most 10 s more, unless it is extended."
+    assert newcomer.sentence == "'ann' holds 'db' for at most 10s more, unless it is extended."
     assert "'ann' holds 'db' in another session, or in none" in other.sentence
 
 
