@@ -42,7 +42,8 @@ class Call:
         query_text: The query, likewise.
         headers: Those of the request; an operation of a batch has its own.
         caller: The sender; anybody while access is open.
-        content: The body as it arrived, once it was read.
+        arrived: The body, if it has arrived in full.
+        content: The body, once it was read.
         replayed: Whether the outcome is that of an earlier request with the same key.
 
     """
@@ -53,6 +54,7 @@ class Call:
         "_is_escaped",
         "_path",
         "_query",
+        "arrived",
         "caller",
         "content",
         "errors",
@@ -76,6 +78,7 @@ class Call:
         self.query_text = query
         self.errors = Errors()
         self.caller = ANYBODY
+        self.arrived = request.body
         self.content = b""
         self.replayed = False
         self._query: Query | None = None
@@ -187,7 +190,7 @@ class Call:
         """
         if self._body is None:
             route = self.route
-            self.content = await self._read()
+            self.content = await self.request.read() if self.arrived is None else self.arrived
             # A call without parameters ignores the query, but not fields of the body in it.
             read: Callable[[bytes, Errors], Body] = Body
             if self.query_text and not route.query:
@@ -211,19 +214,17 @@ class Call:
         key = self.header(HEADER, key_of, None) if HEADER in self.headers else None
         if key is None:
             return None
-        segments = self._path.split("/")
+        segments, content = self._path.split("/"), b""
+        if self.route.body is not None:
+            content = (self.arrived or b"") if self._body is None else self._body.content
         fingerprint = fingerprint_of(
             self.route.method,
             list(map(decoded_if_valid, segments)) if self._is_escaped else segments,
             parse_query(self.query_text) if self.query_text else {},
-            b"" if self._body is None else self._body.content,
+            content,
             self.caller.holder_identity,
         )
         return Key(key, fingerprint)
-
-    async def _read(self) -> bytes:
-        content = self.request.body
-        return await self.request.read() if content is None else content
 
     # For handlers
 
@@ -238,7 +239,7 @@ class Call:
 
     def unwrap(self, outcome: object) -> object:
         """Return the outcome itself; if it is a repeated one, the answer says so."""
-        if isinstance(outcome, Replayed):
+        if type(outcome) is Replayed:
             self.replayed = True
             return outcome.outcome
         return outcome

@@ -8,7 +8,10 @@ from typing import Final
 
 import msgspec
 
-from gorilla.wire.idempotency import REPEATED_BODIES_MAX, REPEATED_BYTES_MAX
+REPEATED_BYTES_MAX: Final = 1_024
+REPEATED_BODIES_MAX: Final = 1_024
+"""A job sends the same body again and again. A node remembers what it has made of so many bodies of
+at most so many bytes."""
 
 _FINGERPRINT_BYTES: Final = 16
 

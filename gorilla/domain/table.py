@@ -200,7 +200,7 @@ class TableReader:
 
     def find(self, lock: str, secret: str) -> Lease | None:
         """Return the lease of ``lock`` that ``secret`` proves, or None."""
-        return held_locks.find(self._state, lock, secret)
+        return self._state.records.find(lock, secret)
 
     def group(self, secret: str) -> list[Lease]:
         """Return the leases of the group with this secret, in order of their tokens."""

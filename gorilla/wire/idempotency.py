@@ -11,11 +11,6 @@ REPLAYED_HEADER: Final = "Idempotency-Replayed"
 KEY_CHARS_MAX: Final = 255
 KEY_PATTERN: Final = r"^[ -~]*$"
 
-REPEATED_BYTES_MAX: Final = 1_024
-REPEATED_BODIES_MAX: Final = 1_024
-"""A job sends the same body again and again. A node remembers what it has made of so many bodies of
-at most so many bytes."""
-
 INSTANCE_PREFIX: Final = "instance="
 """The beginning of a key that names an instance (see :func:`key_in`)."""
 

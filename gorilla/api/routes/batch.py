@@ -35,7 +35,7 @@ _NO_WAIT: Final = (
 class _OperationCall(Call):
     """An operation of a batch: it has its own body and key, and shares connection and caller."""
 
-    __slots__ = ("_operation",)
+    __slots__ = ()
 
     def __init__(self, batch: Call, operation: Operation, router: Router) -> None:
         path, query = split_target(operation.path)
@@ -45,17 +45,13 @@ class _OperationCall(Call):
         self.headers = CIMultiDictProxy(
             CIMultiDict({} if operation.key is None else {HEADER: operation.key})
         )
-        self._operation = operation
+        self.arrived = operation.body
 
     @override
     def admit(self, *, waits: bool) -> None:
         if waits:
             raise InvalidFieldsError([FieldError("wait", _NO_WAIT)])
         super().admit(waits=False)
-
-    @override
-    async def _read(self) -> bytes:
-        return self._operation.body
 
 
 async def _operations_of(call: Call) -> list[Operation]:

@@ -14,6 +14,7 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from gorilla.api.acquires import AcquireReader, Asked
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
     LOOK,
@@ -66,14 +67,12 @@ from gorilla.service.replication.submission import Key
 from gorilla.wire.bodies import HolderBody, LockBody, LockListBody, LockStateBody
 from gorilla.wire.idempotency import INSTANCE_PREFIX
 from gorilla.wire.lock_requests import (
-    EXCLUSIVE,
     ONE_OF_TIMEOUT_AND_SESSION,
     AcquireAllBody,
     AcquireAnyBody,
     AcquireBody,
     ExtendBody,
     GroupBody,
-    slots_of,
 )
 from gorilla.wire.lock_views import ExplanationBody
 from gorilla.wire.outer_holds import outer_holds_of
@@ -112,70 +111,19 @@ _NOT_GRANTED: Final = (
 _NONE_FREE: Final = (Code.LOCK_HELD, Code.COOLING_DOWN)
 
 
-class _Acquire(msgspec.Struct):
-    """A request for one lock, for several or for any one, in the terms of the lock service."""
-
-    locks: tuple[str, ...]
-    is_group: bool
-    is_any: bool
-    holder: str
-    session: str
-    ttl_ms: int
-    metadata: bytes
-    slots: int
-    wait_ms: int
-    keep_ms: int
-    reason: str
-    key: Key | None
-    reuse: bool | None
-    outer: tuple[tuple[str, int, int], ...] = ()
-    once_for: str = ""
-
-
 class LockRoutes(Routes):
     tag = "locks"
 
     def __init__(self, deps: ApiDependencies) -> None:
         self._locks = deps.locks
+        self._reader = AcquireReader()
         self._concerns = deps.overviews.concerns
         self._incidents = None if deps.audit is None else deps.audit.trail.incidents
 
-    async def _read_acquire(self, call: Call) -> _Acquire:
-        """Read an acquire, whose fields depend on each other, and whose names on its holder."""
-        errors, rules, has_list = call.errors, call.route.rules, not call.segments
-        is_any = call.route.body is AcquireAnyBody
-        locks: tuple[str, ...] = () if has_list else (call.path_value("resource"),)
-        body = await call.body()
-        if has_list:
-            locks = body.required("resources", rules["resources"]) or ()
-        owner = body.required("owner", rules["owner"]) or ""
-        in_session = body.has("session")
-        session = body.optional("session", rules["session"], "")
-        if in_session:
-            ttl_ms = body.optional("timeout", rules["timeout"], 0)
-        else:
-            ttl_ms = body.required("timeout", rules["timeout"]) or 0
-        if body.has("keepPlace") and not body.has("wait"):
-            errors.add("keepPlace", "requires wait: say how long to queue, or leave keepPlace out")
-        metadata = body.optional("metadata", rules["metadata"], b"[]")
-        mode = body.optional("mode", rules["mode"], EXCLUSIVE)
-        asked = _Acquire(
-            locks=locks,
-            is_group=has_list and not is_any,
-            is_any=is_any,
-            holder=owner,
-            session=session,
-            ttl_ms=ttl_ms,
-            metadata=metadata,
-            slots=slots_of(mode, body.optional("limit", rules["limit"], 1), errors),
-            wait_ms=body.optional("wait", rules["wait"], 0),
-            keep_ms=body.optional("keepPlace", rules["keepPlace"], 0),
-            reason=body.optional("reason", rules["reason"], ""),
-            key=call.key(),
-            reuse=body.optional("reuse", rules["reuse"], None),
-        )
-        if "onceFor" in body.untaken and not is_any:
-            _take_label(call, asked)
+    async def _read_acquire(self, call: Call) -> Asked:
+        """Read an acquire, whose holder and names depend on the state."""
+        asked = await self._reader.read(call)
+        locks, owner, session = asked.locks, asked.holder, asked.session
         if asked.wait_ms:
             asked.outer = call.header(OUTER_HOLDS.name, outer_holds_of, ())
         if asked.reuse is False or not self._locks.allows_reuse(locks):
@@ -188,10 +136,10 @@ class LockRoutes(Routes):
         for number, lock in enumerate(locks):
             if (fault := self._locks.name_fault(lock, asked.holder)) is None:
                 continue
-            if has_list:
-                errors.add("resources", f"number {number} {fault}")
+            if call.segments:
+                call.errors.add("resource", fault)
             else:
-                errors.add("resource", fault)
+                call.errors.add("resources", f"number {number} {fault}")
         return asked
 
     @route(
@@ -209,9 +157,7 @@ class LockRoutes(Routes):
         problems=_NOT_GRANTED,
         everyday=1,
     )
-    async def acquire(
-        self, call: Call, asked: Annotated[_Acquire, Reader(_read_acquire)]
-    ) -> LockBody:
+    async def acquire(self, call: Call, asked: Annotated[Asked, Reader(_read_acquire)]) -> LockBody:
         """Acquire a lock.
 
         Grants the lock if nobody holds it. If the owner already holds it, the answer has the same
@@ -293,7 +239,7 @@ class LockRoutes(Routes):
         problems=_NOT_GRANTED,
     )
     async def acquire_group(
-        self, call: Call, asked: Annotated[_Acquire, Reader(_read_acquire)]
+        self, call: Call, asked: Annotated[Asked, Reader(_read_acquire)]
     ) -> GroupBody:
         """Acquire several locks at once.
 
@@ -331,7 +277,7 @@ class LockRoutes(Routes):
         problems=_NOT_GRANTED,
     )
     async def acquire_any(
-        self, call: Call, asked: Annotated[_Acquire, Reader(_read_acquire)]
+        self, call: Call, asked: Annotated[Asked, Reader(_read_acquire)]
     ) -> LockBody:
         """Acquire any one of several locks.
 
@@ -481,7 +427,7 @@ class LockRoutes(Routes):
         call.report_age(age_ms, stale=stale)
         return explanation_body(found)
 
-    async def _grant(self, call: Call, asked: _Acquire, kind: type[G]) -> G:
+    async def _grant(self, call: Call, asked: Asked, kind: type[G]) -> G:
         """Return the grant of one lock or of a group, or raise why there is none."""
         caller, request = call.caller, call.request
         if caller is not ANYBODY:
@@ -505,14 +451,19 @@ class LockRoutes(Routes):
             hung_up=caller.until_over(request.hung_up()) if asked.wait_ms else None,
             is_gone=request.is_gone,
         )
-        outcome = call.unwrap(
-            await (acquiring if caller is ANYBODY else self._guarded(caller, asked, acquiring))
-        )
+        if caller is ANYBODY:
+            outcome: object = await acquiring
+        else:
+            outcome = await self._within_limits(caller, asked, acquiring)
+            if caller.is_over:
+                await self._give_back(outcome)
+                caller.check_valid()
+        outcome = call.unwrap(outcome)
         if isinstance(outcome, kind):
             return outcome
         raise self._not_granted(call, asked, outcome)
 
-    def _require(self, caller: Caller, asked: _Acquire) -> None:
+    def _require(self, caller: Caller, asked: Asked) -> None:
         for lock in asked.locks:
             caller.require(Right.LOCK, lock, holders.owner_of(asked.holder))
         if asked.wait_ms:
@@ -521,28 +472,25 @@ class LockRoutes(Routes):
             # It may get them much later, so they are not counted as asked for.
             caller.require_room(Used.LOCKS, self._more_locks(asked))
 
-    def _more_locks(self, asked: _Acquire) -> int:
+    def _more_locks(self, asked: Asked) -> int:
         """Return how many more locks the holder would have."""
         new = self._locks.not_held(asked.holder, asked.locks)
         return int(new == len(asked.locks)) if asked.is_any else new
 
-    async def _guarded(
-        self, caller: Caller, asked: _Acquire, acquiring: Coroutine[Any, Any, object]
-    ) -> object:
-        """Acquire within the caller's limits; if its proof ends meanwhile, it keeps nothing new."""
+    def _within_limits(
+        self, caller: Caller, asked: Asked, acquiring: Coroutine[Any, Any, object]
+    ) -> Coroutine[Any, Any, object]:
         if asked.wait_ms:
-            outcome = await caller.within(Used.WAITS, lambda: 1, acquiring)
-        else:
-            more = partial(self._more_locks, asked)
-            outcome = await caller.within(Used.LOCKS, more, acquiring)
-        if caller.is_over:
-            for lease in _new_leases(outcome):
-                with contextlib.suppress(GorillaError):  # it then expires by itself
-                    await self._locks.release(lease.lock, lease.secret)
-            caller.check_valid()
-        return outcome
+            return caller.within(Used.WAITS, lambda: 1, acquiring)
+        return caller.within(Used.LOCKS, partial(self._more_locks, asked), acquiring)
 
-    def _not_granted(self, call: Call, asked: _Acquire, outcome: object) -> ProblemError:
+    async def _give_back(self, outcome: object) -> None:
+        """Release the new leases of a caller whose proof ended while it asked."""
+        for lease in _new_leases(outcome):
+            with contextlib.suppress(GorillaError):  # it then expires by itself
+                await self._locks.release(lease.lock, lease.secret)
+
+    def _not_granted(self, call: Call, asked: Asked, outcome: object) -> ProblemError:
         """Return the problem of a refusal, explained if the lock is held or was waited for."""
         caller, replayed = call.caller, call.replayed
         if isinstance(outcome, Deadlock):
@@ -578,7 +526,7 @@ class LockRoutes(Routes):
         )
         return ProblemError(problem.code, detail, extra={**problem.extra, "bound": "slots_max"})
 
-    def _explained(self, locks: tuple[str, ...], asked: _Acquire, caller: Caller) -> Explanation:
+    def _explained(self, locks: tuple[str, ...], asked: Asked, caller: Caller) -> Explanation:
         """Explain the first of the locks that others block."""
         first: Explanation | None = None
         for lock in locks:
@@ -590,17 +538,6 @@ class LockRoutes(Routes):
         return first
 
 
-def _take_label(call: Call, asked: _Acquire) -> None:
-    asked.once_for = call.field("onceFor", "")
-    if not asked.once_for:
-        return
-    if asked.slots != 1:
-        call.errors.add("onceFor", "needs an exclusive lock: leave out mode and limit")
-    if asked.reuse is None:
-        # Machines with the same crontab line often have the same owner name, too.
-        asked.reuse = False
-
-
 def _new_leases(outcome: object) -> tuple[Lease, ...]:
     """Return the leases that a request began; a repeated outcome has none."""
     if isinstance(outcome, Granted | GrantedAll) and outcome.is_new:
@@ -608,7 +545,7 @@ def _new_leases(outcome: object) -> tuple[Lease, ...]:
     return ()
 
 
-def _repeated(granted: Granted | GrantedAll, asked: _Acquire) -> bool | UnsetType:
+def _repeated(granted: Granted | GrantedAll, asked: Asked) -> bool | UnsetType:
     """Return the field ``repeated``; the answer to a plain first request stays as it always was."""
     if not granted.is_new:
         return True

@@ -74,7 +74,7 @@ def acquire(state: WorkingState, command: Acquire, origin: str, retry: Retry = N
     lock = command.lock
     plain = not (command.session or state.policies.by_prefix or state.gaps.current.due_ms)
     plain = plain and lock not in state.delays.ends.due_ms
-    if plain and lock not in state.waiters.queues and state.records.get(lock) is None:
+    if plain and lock not in state.waiters.queues and lock not in state.records:
         return state.refusal() or grant_plain(state, command)
     return _ask(state, command, (lock,), origin, retry)
 

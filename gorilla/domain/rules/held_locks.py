@@ -39,14 +39,8 @@ from gorilla.domain.state.working_state import WorkingState
 _NOT_FOUND = NotFound()
 
 
-def find(state: WorkingState, lock: str, secret: str) -> Lease | None:
-    """Return the lease of ``lock`` that ``secret`` proves, or None."""
-    record = state.records.get(lock)
-    return None if record is None else record.lease_with(secret)
-
-
 def release(state: WorkingState, command: Release) -> Fresh:
-    lease = find(state, command.lock, command.secret)
+    lease = state.records.find(command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
     state.end(lease)
@@ -65,7 +59,7 @@ def release_failed(state: WorkingState, command: ReleaseFailed) -> Fresh:
         leases = state.grouped(command.secret)
         outcome = _end_all(state, leases)
     else:
-        lease = find(state, command.lock, command.secret)
+        lease = state.records.find(command.lock, command.secret)
         leases = [] if lease is None else [lease]
         outcome = release(state, Release(command.lock, command.secret))
     for lease in leases:
@@ -76,7 +70,7 @@ def release_failed(state: WorkingState, command: ReleaseFailed) -> Fresh:
 def take_back(state: WorkingState, command: TakeBack) -> Fresh:
     """End a grant whose caller had gone, except for leases that their owner has heard of since."""
     if command.lock:
-        lease = find(state, command.lock, command.secret)
+        lease = state.records.find(command.lock, command.secret)
         leases = [] if lease is None else [lease]
     else:
         leases = state.grouped(command.secret)
@@ -93,7 +87,7 @@ def _end_all(state: WorkingState, leases: list[Lease]) -> Fresh:
 
 
 def renew(state: WorkingState, command: Renew) -> Fresh:
-    lease = find(state, command.lock, command.secret)
+    lease = state.records.find(command.lock, command.secret)
     if lease is None:
         return _NOT_FOUND
     refusal = _renewal_refusal(state, lease, command.ttl_ms, command.holder)

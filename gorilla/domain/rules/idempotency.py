@@ -27,7 +27,6 @@ from gorilla.domain.outcomes import (
     SessionAlive,
 )
 from gorilla.domain.rules.acquire import Retry
-from gorilla.domain.rules.held_locks import find
 from gorilla.domain.state.idempotency_keys import (
     REQUEST_BYTES,
     KeyRecord,
@@ -104,6 +103,6 @@ def _as_of_now(state: WorkingState, outcome: Fresh) -> Fresh:
             return msgspec.structs.replace(outcome, remaining_ms=left_ms)
         case _:
             return outcome
-    alive = [find(state, lease.lock, lease.secret) for lease in leases]
+    alive = [state.records.find(lease.lock, lease.secret) for lease in leases]
     left = [0 if lease is None else state.remaining_ms(lease) for lease in alive]
     return msgspec.structs.replace(outcome, remaining_ms=min(left))

@@ -29,7 +29,6 @@ from gorilla.domain.outcomes import (
     Saved,
 )
 from gorilla.domain.rules import gaps
-from gorilla.domain.rules.held_locks import find
 from gorilla.domain.state.results import Checkpoint, Work
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.state.working_state import Used, WorkingState
@@ -41,7 +40,7 @@ UNUSED: Final = "no label was asked for in the time for which labels are kept"
 
 def save(state: WorkingState, command: SaveCheckpoint) -> Fresh:
     """Save a checkpoint for the exclusive holder, and release if it says so; both, or neither."""
-    lease = find(state, command.lock, command.secret)
+    lease = state.records.find(command.lock, command.secret)
     if lease is None:
         return NotFound()
     refusal = _save_refusal(state, lease, command)
@@ -97,7 +96,7 @@ def _set_checkpoint(state: WorkingState, lock: str, new: Checkpoint | None) -> C
 def finish(state: WorkingState, command: Finish) -> Fresh:
     """Release a lease, or the rest of a group, with the outcome of its work."""
     if command.lock:
-        lease = find(state, command.lock, command.secret)
+        lease = state.records.find(command.lock, command.secret)
         leases = [] if lease is None else [lease]
     else:
         leases = state.grouped(command.secret)

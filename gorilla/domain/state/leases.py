@@ -148,13 +148,6 @@ class LockRecord(Record, frozen=True):
                 return lease
         return None
 
-    def lease_with(self, secret: str) -> Lease | None:
-        """Return the lease that ``secret`` proves, or None."""
-        for lease in self.holders:
-            if lease.secret == secret:
-                return lease
-        return None
-
 
 PARTS: Final = 4_096
 """Number of parts of the records. A change after a freeze copies one, of some hundred records at a
@@ -226,6 +219,18 @@ class LockRecords:
     def get(self, lock: str) -> LockRecord | None:
         """Return the record of a lock in use, or None when it is free."""
         return self._parts[hash(lock) & _MASK].get(lock)
+
+    def __contains__(self, lock: str) -> bool:
+        """Return whether ``lock`` has a holder."""
+        return lock in self._parts[hash(lock) & _MASK]
+
+    def find(self, lock: str, secret: str) -> Lease | None:
+        """Return the lease of ``lock`` that ``secret`` proves, or None."""
+        part = self._parts[hash(lock) & _MASK]
+        for lease in part[lock].holders if lock in part else ():
+            if lease.secret == secret:
+                return lease
+        return None
 
     def holders(self, lock: str) -> tuple[Lease, ...]:
         """Return the leases of ``lock``, none when it is free."""

@@ -5,6 +5,7 @@ Refusals are return values; a request that can't be served raises (:mod:`~gorill
 
 import asyncio
 import contextlib
+from collections.abc import Awaitable
 from hashlib import blake2b
 
 import msgspec
@@ -199,9 +200,11 @@ class LockService(LockReader):
             command = AcquireV3(
                 locks, *terms, not (is_any or isinstance(lock, str)), outer, once_for
             )
+            names = "".join(locks)
+        elif isinstance(lock, str):
+            command, names = Acquire(lock, *terms), lock
         else:
-            command = Acquire(lock, *terms) if isinstance(lock, str) else AcquireAll(lock, *terms)
-        names = lock if isinstance(lock, str) else "".join(lock)
+            command, names = AcquireAll(lock, *terms), "".join(lock)
         acquire = self._acquire if names.isascii() else self._acquire_by_every_spelling
         return await acquire(command, keep_ms, key, hung_up, is_gone)
 
@@ -210,16 +213,25 @@ class LockService(LockReader):
         capped_ms = min(wait_ms, self._settings.max_wait_ms, limits.WAIT_MS_MAX - keep_ms)
         return capped_ms + keep_ms if capped_ms else 0
 
-    async def _acquire(
+    def _acquire(
         self,
         command: AcquireCommand,
         keep_ms: int,
         key: Key | None,
         hung_up: asyncio.Future[None] | None,
         is_gone: IsGone | None,
+    ) -> Awaitable[Outcome | WaitEnded]:
+        if command.wait_ms:
+            return self._wait(command, keep_ms, key, hung_up)
+        return self._commands.submit(command, key, is_gone)
+
+    async def _wait(
+        self,
+        command: AcquireCommand,
+        keep_ms: int,
+        key: Key | None,
+        hung_up: asyncio.Future[None] | None,
     ) -> Outcome | WaitEnded:
-        if not command.wait_ms:
-            return await self._commands.submit(command, key, is_gone)
         result = await self.waits.acquire(command, key, hung_up, keep_ms)
         return aged(result.outcome, self._loop.time() - result.asked_s)
 

@@ -110,44 +110,24 @@ class ProposalCounts(msgspec.Struct):
     """Commands that the table did not apply because it no longer knew this origin."""
 
 
-class Proposal:
+class Proposal(msgspec.Struct, eq=False):
     """A command without an outcome. Its times are loop time, in seconds."""
 
-    __slots__ = (
-        "command",
-        "deadline_s",
-        "done",
-        "due_s",
-        "grace_ends_s",
-        "is_gone",
-        "number",
-        "offers",
-        "sent_to",
-        "submitted_s",
-    )
+    number: int
+    command: Command
+    submitted_s: float
+    deadline_s: float
+    grace_ends_s: float
+    due_s: float
+    """When it is offered again, or given up."""
+    done: OnOutcome
+    is_gone: IsGone | None
+    offers: tuple[int, ...] = ()
+    """Offers that carried it and were not refused. While there is one, it may be applied."""
+    sent_to: LeaderKey | None = None
 
-    def __init__(
-        self,
-        number: int,
-        command: Command,
-        submitted_s: float,
-        deadline_s: float,
-        grace_ends_s: float,
-        done: OnOutcome,
-        is_gone: IsGone | None,
-    ) -> None:
-        self.number = number
-        self.command = command
-        self.submitted_s = submitted_s
-        self.deadline_s = deadline_s
-        self.done = done
-        self.is_gone = is_gone
-        self.grace_ends_s = grace_ends_s
-        self.due_s = min(grace_ends_s, deadline_s)
-        """When it is offered again, or given up."""
-        self.offers: list[int] = []
-        """Offers that carried it and were not refused. While there is one, it may be applied."""
-        self.sent_to: LeaderKey | None = None
+    def leave(self, offer: int) -> None:
+        self.offers = tuple(other for other in self.offers if other != offer)
 
     @property
     def is_exposed(self) -> bool:
@@ -250,7 +230,8 @@ class Proposals:
         self._admit(command, now_s, deadline_s)
         number, self._next_number = self._next_number, self._next_number + 1
         grace_ends_s = now_s + self._bounds.leader_grace_s
-        pending = Proposal(number, command, now_s, deadline_s, grace_ends_s, done, is_gone)
+        due_s = min(grace_ends_s, deadline_s)
+        pending = Proposal(number, command, now_s, deadline_s, grace_ends_s, due_s, done, is_gone)
         self._pending[number] = self._queue[number] = pending
         if pending.due_s < self._timer_s:
             self._set_timer(pending.due_s)
@@ -286,7 +267,7 @@ class Proposals:
     def resolve(self, number: int, outcome: Outcome) -> None:
         """Take the outcome of a command of this origin, once its entry is applied."""
         pending = self._pending.get(number)
-        if isinstance(outcome, Forgotten):
+        if type(outcome) is Forgotten:
             if pending is not None:
                 self._reconsider(pending)
             return
@@ -310,7 +291,7 @@ class Proposals:
         for pending in refused.commands:
             if offer not in pending.offers:
                 continue
-            pending.offers.remove(offer)
+            pending.leave(offer)
             if not pending.offers:
                 self._exposed -= 1
                 pending.grace_ends_s = now_s + self._bounds.leader_grace_s
@@ -411,7 +392,7 @@ class Proposals:
                 silence_s = min(silence_s * 2 ** len(pending.offers), bounds.resend_after_s_max)
             else:
                 self._exposed += 1
-            pending.offers.append(offer)
+            pending.offers += (offer,)
             pending.sent_to = self._leader
             resend_s = now_s + silence_s
             pending.due_s = min(pending.deadline_s, resend_s)
@@ -421,7 +402,7 @@ class Proposals:
     def _take_back(self, offer: int) -> None:
         """Undo :meth:`_expose` for an offer that was not sent."""
         for pending in self._offers.pop(offer).commands:
-            pending.offers.remove(offer)
+            pending.leave(offer)
             if pending.offers:
                 self.counts.offered_again -= 1
             else:
@@ -537,7 +518,7 @@ class Proposals:
             offer.unresolved -= 1
             if not offer.unresolved:
                 del self._offers[number]
-        pending.offers = []
+        pending.offers = ()
 
 
 def first_offer_of(origin: str) -> int:

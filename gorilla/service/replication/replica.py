@@ -194,6 +194,8 @@ class LockReplica:
         return max(min(expiry_ms, mark_ms, cleanup_ms or mark_ms), self._rests_until_ms)
 
     def _accepts(self, data: bytes) -> bool:
+        if is_plain_batch(data):
+            return True
         try:
             batch = codec.decode_batch(data)
             fault = codec.validate_batch(batch) or self._level_fault(batch)

@@ -9,7 +9,7 @@ from gorilla.domain import limits
 from gorilla.domain.commands import Batch
 from gorilla.domain.outcomes import Outcome
 from gorilla.domain.rules import acquire, held_locks, sessions
-from gorilla.domain.state.leases import LockRecord
+from gorilla.domain.state.leases import LockRecords
 from gorilla.domain.table import LockTable
 from gorilla.service.errors import NoLeaderError
 from gorilla.service.replication import proposals
@@ -92,7 +92,9 @@ def early_expiry() -> AbstractContextManager[None]:
 
 def any_token_works() -> AbstractContextManager[None]:
     """Take every token of a lock for its holder's."""
-    return replaced(LockRecord, lease_with=lambda self, _secret: self.holders[0])
+    return replaced(
+        LockRecords, find=lambda self, lock, _secret: next(iter(self.holders(lock)), None)
+    )
 
 
 def time_jumps_at_election() -> AbstractContextManager[None]:

@@ -1,0 +1,101 @@
+"""The path and the body of a request for locks, whose fields depend on each other."""
+
+import msgspec
+from msgspec.structs import replace
+
+from gorilla.api.calls import Call
+from gorilla.api.fingerprints import REPEATED_BODIES_MAX, REPEATED_BYTES_MAX
+from gorilla.service.replication.submission import Key
+from gorilla.wire.fields import Body
+from gorilla.wire.lock_requests import EXCLUSIVE, AcquireAnyBody, slots_of
+
+
+class Asked(msgspec.Struct):
+    """A request for one lock, for several or for any one, in the terms of the lock service."""
+
+    locks: tuple[str, ...]
+    is_group: bool
+    is_any: bool
+    holder: str
+    session: str
+    ttl_ms: int
+    metadata: bytes
+    slots: int
+    wait_ms: int
+    keep_ms: int
+    reason: str
+    key: Key | None
+    reuse: bool | None
+    outer: tuple[tuple[str, int, int], ...] = ()
+    once_for: str = ""
+
+
+class AcquireReader:
+    """Reads requests for locks. A job sends the same body each time, which is checked only once."""
+
+    def __init__(self) -> None:
+        self._known: dict[bytes | None, Asked] = {}
+        """Valid bodies of requests for one lock."""
+
+    async def read(self, call: Call) -> Asked:
+        if not call.segments:
+            return _asked(call, await call.body(), ())
+        locks = (call.path_value("resource"),)
+        # With a query, the same body may be refused.
+        if call.arrived in self._known and not call.query_text:
+            return replace(self._known[call.arrived], locks=locks, key=call.key())
+        body = await call.body()
+        asked = _asked(call, body, locks)
+        if not (call.errors or body.untaken) and len(body.content) <= REPEATED_BYTES_MAX:
+            if len(self._known) >= REPEATED_BODIES_MAX:
+                self._known.clear()
+            self._known[body.content] = replace(asked)
+        return asked
+
+
+def _asked(call: Call, body: Body, locks: tuple[str, ...]) -> Asked:
+    """Take the fields of a body; without ``locks``, it names them."""
+    errors, rules, has_list = call.errors, call.route.rules, not locks
+    is_any = call.route.body is AcquireAnyBody
+    if has_list:
+        locks = body.required("resources", rules["resources"]) or ()
+    owner = body.required("owner", rules["owner"]) or ""
+    in_session = body.has("session")
+    session = body.optional("session", rules["session"], "")
+    if in_session:
+        ttl_ms = body.optional("timeout", rules["timeout"], 0)
+    else:
+        ttl_ms = body.required("timeout", rules["timeout"]) or 0
+    if body.has("keepPlace") and not body.has("wait"):
+        errors.add("keepPlace", "requires wait: say how long to queue, or leave keepPlace out")
+    metadata = body.optional("metadata", rules["metadata"], b"[]")
+    mode = body.optional("mode", rules["mode"], EXCLUSIVE)
+    asked = Asked(
+        locks=locks,
+        is_group=has_list and not is_any,
+        is_any=is_any,
+        holder=owner,
+        session=session,
+        ttl_ms=ttl_ms,
+        metadata=metadata,
+        slots=slots_of(mode, body.optional("limit", rules["limit"], 1), errors),
+        wait_ms=body.optional("wait", rules["wait"], 0),
+        keep_ms=body.optional("keepPlace", rules["keepPlace"], 0),
+        reason=body.optional("reason", rules["reason"], ""),
+        key=call.key(),
+        reuse=body.optional("reuse", rules["reuse"], None),
+    )
+    if not is_any:
+        _take_label(call, asked)
+    return asked
+
+
+def _take_label(call: Call, asked: Asked) -> None:
+    asked.once_for = call.field("onceFor", "")
+    if not asked.once_for:
+        return
+    if asked.slots != 1:
+        call.errors.add("onceFor", "needs an exclusive lock: leave out mode and limit")
+    if asked.reuse is None:
+        # Machines with the same crontab line often have the same owner name, too.
+        asked.reuse = False
