@@ -192,6 +192,7 @@ _BASE = (
         clients=0,
         resources=1,
         machines=5,
+        events_remembered=10,  # or 200 nights spend most of their time on digests of the state
     ),
     _RECORDING,
     replace(

@@ -9,8 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from gorilla.domain.commands import (
-    Acquire,
-    AcquireAll,
+    AcquireCommand,
     Claim,
     Command,
     DropPolicy,
@@ -19,6 +18,8 @@ from gorilla.domain.commands import (
     Policy,
     ReleaseFailed,
     SetPolicy,
+    is_for_group,
+    locks_in,
 )
 from gorilla.domain.events import (
     Acquired,
@@ -240,20 +241,20 @@ def _follow(state: State, entry: Effects, step: Step, event: Event) -> None:
 def _new_wait(state: State, entry: Effects, step: Step, event: QueuedEvent) -> Wait:
     assert step.command is not None
     command = plain(step.command)
-    assert isinstance(command, Acquire | AcquireAll)
+    assert isinstance(command, AcquireCommand)
     session = state.sessions.get(command.session)
     return Wait(
         event.ticket,
         command.holder,
         0 if session is None else session.number,
-        (command.lock,) if isinstance(command, Acquire) else command.locks,
+        locks_in(command),
         command.slots,
         command.secret,
         step.origin,
         step.command.key if isinstance(step.command, Once) else "",
         entry.now_ms + event.wait_ms,
         entry.at,
-        isinstance(command, AcquireAll),
+        is_for_group(command),
     )
 
 
@@ -282,7 +283,7 @@ def _settle(state: State, step: Step) -> tuple[int, ...]:
         case SessionEnded():
             session = state.sessions.pop(command.session, None)  # type: ignore[union-attr]
             return () if session is None else (session.number,)
-        case Queued(ticket=ticket) if isinstance(command, Acquire | AcquireAll):
+        case Queued(ticket=ticket) if isinstance(command, AcquireCommand):
             wait = state.waits.get(ticket)
             if wait is not None and wait.secret != command.secret:
                 _asked_again(state, step, wait, command)
@@ -305,7 +306,7 @@ def _settle_rules(state: State, command: Plain, step: Step) -> None:
                 state.cooling.pop(event.lock, None)
 
 
-def _asked_again(state: State, step: Step, wait: Wait, command: Acquire | AcquireAll) -> None:
+def _asked_again(state: State, step: Step, wait: Wait, command: AcquireCommand) -> None:
     """Its owner asks for what it queues for, perhaps at another node: that is its caller now."""
     wait.secret, wait.origin = command.secret, step.origin
     wait.key = step.command.key if isinstance(step.command, Once) else ""

@@ -8,7 +8,11 @@ have the same numbers and tokens, and no key is told to be another request's.
 
 from collections.abc import Iterator
 
-from gorilla.domain.commands import Acquire, AcquireAll, Claim, Once
+from gorilla.domain.commands import (
+    AcquireCommand,
+    Claim,
+    Once,
+)
 from gorilla.domain.events import LeftEvent, WaitEndReason
 from gorilla.domain.outcomes import (
     Granted,
@@ -48,7 +52,7 @@ def _superseded(scene: Scene, keys: dict[int, str]) -> str:
     """
     assert scene.step is not None
     command, outcome = scene.step.command, scene.step.outcome
-    if command is None or not isinstance(plain(command), Acquire | AcquireAll):
+    if command is None or not isinstance(plain(command), AcquireCommand):
         return ""
     own = command.key if isinstance(command, Once) else ""
     if isinstance(outcome, Queued):

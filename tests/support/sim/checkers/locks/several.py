@@ -6,7 +6,7 @@ lock grants that one; and what is told to be granted is what was granted.
 
 from collections.abc import Iterator
 
-from gorilla.domain.commands import Acquire, AcquireAll, Claim
+from gorilla.domain.commands import Acquire, AcquireAll, AcquireV3, Claim
 from gorilla.domain.events import Acquired
 from tests.support.sim.record.history import Ask, Asked, History, Result
 from tests.support.sim.record.lock_log import Scene, new_leases, plain, scenes
@@ -49,7 +49,7 @@ def _whole(scene: Scene) -> Iterator[str]:
     asked: tuple[str, ...] = ()
     if isinstance(command, Claim):
         asked = scene.granted.locks if scene.granted is not None else ()
-    elif isinstance(command, AcquireAll):
+    elif isinstance(command, AcquireAll | AcquireV3):
         asked = command.locks
     elif isinstance(command, Acquire):
         asked = (command.lock,)

@@ -8,7 +8,7 @@ come between, which allows fewer holders than there are, may some be stuck alrea
 
 from collections.abc import Iterator
 
-from gorilla.domain.commands import Acquire, AcquireAll
+from gorilla.domain.commands import AcquireCommand, locks_in
 from gorilla.domain.outcomes import Deadlock, Queued
 from tests.support.domain.wait_graphs import Plain, Wait, is_true
 from tests.support.sim.record.history import History
@@ -44,8 +44,8 @@ def _false(scene: Scene, refused: Deadlock) -> Iterator[str]:
     assert scene.step is not None
     assert scene.step.command is not None
     command = plain(scene.step.command)
-    assert isinstance(command, Acquire | AcquireAll)
-    locks = (command.lock,) if isinstance(command, Acquire) else command.locks
+    assert isinstance(command, AcquireCommand)
+    locks = locks_in(command)
     session = scene.state.sessions.get(command.session)
     party = (command.holder, 0 if session is None else session.number)
     graph = _graph(scene.state)

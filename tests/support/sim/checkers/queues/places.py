@@ -7,7 +7,7 @@ over, nor, when nothing goes wrong, to the table.
 
 from collections.abc import Iterator
 
-from gorilla.domain.commands import Acquire, AcquireAll
+from gorilla.domain.commands import AcquireCommand, is_for_group, locks_in
 from gorilla.domain.events import LeftEvent, WaitEndReason
 from gorilla.domain.outcomes import Queued
 from tests.support.sim.record.history import Ask, History, Step
@@ -41,10 +41,10 @@ def _lost(step: Step, replaced: list[Wait]) -> Iterator[str]:
     if step.command is None or not isinstance(step.outcome, Queued):
         return
     command = plain(step.command)
-    if not isinstance(command, Acquire | AcquireAll):
+    if not isinstance(command, AcquireCommand):
         return
-    is_group = isinstance(command, AcquireAll)
-    locks = command.locks if isinstance(command, AcquireAll) else (command.lock,)
+    is_group = is_for_group(command)
+    locks = locks_in(command)
     for wait in replaced:
         is_same = (wait.locks, wait.slots, wait.is_group) == (locks, command.slots, is_group)
         if is_same and wait.ticket != step.outcome.ticket:
