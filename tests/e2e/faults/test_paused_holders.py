@@ -25,22 +25,24 @@ WORKERS, TIMEOUT_S, PAUSE_S, DELAY_S = 5, 2, 4, 5
 READS_BETWEEN_PAUSES = 10
 
 WORKER = f"""
-import itertools, json, os, sys, time
+import itertools, json, logging, os, sys, time
 from gorilla.client import Client, GorillaError
 
 def store(*request):
     print(json.dumps(request), flush=True)
     return json.loads(sys.stdin.readline())
 
+logging.disable(logging.WARNING)
 lock, *endpoints = sys.argv[1:]
 with Client(endpoints) as client:
     for number in itertools.count():
         try:
             with client.lock(lock, timeout={TIMEOUT_S}, wait=60) as held:
-                numbers = store(held.fencing_token, None)
+                token = held.fencing_token
+                numbers = store(token, None)
                 time.sleep(0.1)
                 if numbers is not None:
-                    store(held.fencing_token, [*numbers, f"{{os.getpid()}}-{{number}}"])
+                    store(token, [*numbers, f"{{os.getpid()}}-{{number}}"])
         except GorillaError:
             continue  # it learns of the loss only after its write
 """
