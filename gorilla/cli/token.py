@@ -162,7 +162,11 @@ def grants_of(rights: Sequence[str], prefixes: Sequence[str], owners: Sequence[s
         if not words or not set(words) <= set(RIGHTS):
             known = ", ".join(RIGHTS)
             raise click.UsageError(f"--may {text}: the rights are {known}, like lock:deploy/")
-        where = (RULE_PREFIX.convert(prefix, None, None),) if colon else tuple(prefixes) or ("",)
+        try:
+            RULE_PREFIX.convert(prefix, None, None)
+        except click.BadParameter as error:
+            raise click.UsageError(f"--may {listed}: the prefix {error.message}") from error
+        where = (prefix,) if colon else tuple(prefixes) or ("",)
         by_prefixes.setdefault(where, []).extend(words)
     grants: list[Grant] = []
     for where, may in by_prefixes.items():

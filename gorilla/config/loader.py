@@ -43,7 +43,11 @@ MEMBERS_VARIABLE: Final = "GORILLA_MEMBERS"
 OTHER_VARIABLES: Final = ("GORILLA_CONFIG", "GORILLA_NODE", MEMBERS_VARIABLE)
 """Variables without a key in the file: the path of the file, the node's name, the members."""
 
-_RULES: Final = {"token": TokenConfig, "issuer": IssuerConfig, "certificate": CertificateConfig}
+_RULES: Final[dict[str, type[msgspec.Struct]]] = {
+    "token": TokenConfig,
+    "issuer": IssuerConfig,
+    "certificate": CertificateConfig,
+}
 """The keys of ``[access]`` that are lists of tables."""
 
 

@@ -162,8 +162,8 @@ def read_value(setting: Setting, raw: object, source: str) -> object:
     shown = "" if setting.is_secret or setting.name == "sha256" else _short(raw)
     is_path = setting.name.endswith(("_file", "_dir")) or setting.name == "keys"
     try:
-        kind = Annotated[setting.type, setting.meta]
-        return msgspec.convert(_meant(setting, raw), kind, strict=not isinstance(raw, str))
+        meant, is_text = _meant(setting, raw), isinstance(raw, str)
+        return msgspec.convert(meant, Annotated[setting.type, setting.meta], strict=not is_text)
     except msgspec.ValidationError as error:
         raise ValueProblemError(Problem(source, shown, _expectation(setting))) from error
     except ValueError as error:

@@ -54,10 +54,8 @@ def path_of(written: str | os.PathLike[str]) -> str:
     if text != trimmed(text) and not os.path.lexists(text):
         text = trimmed(text)
     if re.fullmatch(r"([\"']).*\1|[“„].*[”“]", text):
-        raise ValueError(
-            f"has quotes that are part of the path {text} (docker run --env-file keeps them);"
-            " remove them"
-        )
+        kept = "docker run --env-file keeps them"
+        raise ValueError(f"has quotes that are part of the path ({kept}); remove them")
     if not text.startswith("~"):
         return text
     try:

@@ -76,5 +76,5 @@ def note_on_file(name: str | Path, secret: str) -> str:
 
 
 def shown_url(url: str) -> str:
-    """Return a URL without its password and its query."""
-    return re.sub(r"(?s)\A([^/@]*//)?.*@", r"\1", url).partition("?")[0]
+    """Return a URL without its user, password and query."""
+    return re.sub(r"(?s)\A([^/@]*//|(?=[^@]*:)).*@", r"\1", url).partition("?")[0]

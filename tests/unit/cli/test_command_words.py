@@ -114,3 +114,9 @@ def test_options_of_the_command_are_not_completed_as_ours():
 
     assert "--no-wait" in offered("run", "a")
     assert offered("run", "a", "pg_dump") == set()
+
+
+def test_an_option_with_a_long_dash_is_not_taken_for_the_name_of_a_lock():
+    ran = gorilla("lock", "acquire", "x", "\u2014shared")
+
+    assert (ran.code, "write --shared" in ran.err) == (2, True)
