@@ -15,6 +15,7 @@ from gorilla.values.files import file_of, path_of
 from gorilla.values.lengths import seconds_of
 from gorilla.values.lists import items_of
 from gorilla.values.numbers import whole_of
+from gorilla.values.prefixes import prefix_fault
 
 PREFIX: Final = "GORILLA_"
 """Of all variables that are settings."""
@@ -183,6 +184,10 @@ def _meant(setting: Setting, raw: object) -> object:
         return file_of(raw)
     if setting.name.endswith("_dir"):
         return path_of(raw)
+    if setting.name.endswith("_prefixes"):
+        if fault := next(filter(None, map(prefix_fault, items_of(raw))), None):
+            raise ValueError(fault)
+        return ",".join(items_of(raw))
     if setting.name == "sha256":
         return raw.lower().removesuffix("-").rstrip(" *")  # sha256sum names its input
     if get_origin(setting.type) is Literal:

@@ -122,7 +122,7 @@ Tidying such a file [changes the secret](../operations/tls.md#replace-certificat
 
 A prefix means all locks whose names begin with it. An owner is a name, or the beginning of one
 followed by `*`. Neither is ever trimmed or split: give several by repeating the option, or in a
-TOML or JSON list.
+TOML or JSON list. Only `locks.leader_prefixes` is a list in one text.
 
 | written | new policy or token | `[access]` | `--prefix` of a search |
 | --- | --- | --- | --- |

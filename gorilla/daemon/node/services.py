@@ -37,6 +37,7 @@ from gorilla.service.replication.upgrade import UpgradeFinaliser
 from gorilla.service.settings import LockSettings
 from gorilla.service.snapshots.archive import StoredSnapshot
 from gorilla.service.snapshots.writer import SnapshotWriter
+from gorilla.values.lists import items_of
 from gorilla.wire.names import ELECTIONS, composed
 
 if TYPE_CHECKING:
@@ -234,7 +235,7 @@ def _lock_settings(config: ClusterConfig) -> LockSettings:
 
 
 def _concern_settings(config: ClusterConfig) -> ConcernSettings:
-    leaders = map(composed, config.locks.leader_prefixes.replace(",", " ").split())
+    leaders = map(composed, items_of(config.locks.leader_prefixes))
     return ConcernSettings(
         after_ms=round(config.locks.concern_after_s * 1000), leader_prefixes=(ELECTIONS, *leaders)
     )

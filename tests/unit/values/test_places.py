@@ -197,6 +197,11 @@ FORMS: dict[str, dict[Any, object]] = {
         **dict.fromkeys(('"deploy/"', "“deploy/”"), Odd("leave out the quotes")),
         "48.1,11.5": Odd("only one", is_fault=False),
     },
+    "prefixes in one text": {
+        **dict.fromkeys(("a/,b/", " a/, b/,", "a/;b/", "\ufeffa/ b/"), "a/,b/"),
+        "a/,b/*": Refused("leave out the *"),
+        '"a/"': Refused("leave out the quotes"),
+    },
     "owner": {
         **{text: text for text in ("ci-*", "*", "Anna Miller", "cn=a,dc=b")},
         "anna,bert": _COMMA,
@@ -257,6 +262,7 @@ KINDS = {
     r".*(HOST|host)": "host",
     r".*(URL|endpoints?)": "URL",
     r"(--)?prefix(es)?\b.*": "prefix",
+    r".*_prefixes": "prefixes in one text",
     r"owners|--owner NAME\.\.\.": "owner",
     r"token|--token TEXT": "token",
 }
