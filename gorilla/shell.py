@@ -4,8 +4,8 @@ import re
 from itertools import groupby
 from typing import Final
 
-_PLAIN: Final = re.compile(r"[\w@+:,./-][\w@%+=:,./-]*", re.ASCII)
-_QUOTABLE: Final = re.compile(r"[^'\\]+|(['\\])")
+_PLAIN: Final = r"(?a)[\w@+:,./-][\w@%+=:,./-]*"
+_QUOTABLE: Final = r"[^'\\]+|(['\\])"
 
 
 def quoted(value: object) -> str:
@@ -15,7 +15,7 @@ def quoted(value: object) -> str:
     zsh expands a word that begins with ``=``.
     """
     text = str(value)
-    if _PLAIN.fullmatch(text):
+    if re.fullmatch(_PLAIN, text):
         return text
     # A command substitution would drop a line break.
     runs = groupby(text, lambda one: one.isprintable() or one == "\n")
@@ -28,7 +28,7 @@ def command(*words: object) -> str:
 
 
 def _seen(text: str) -> str:
-    return _QUOTABLE.sub(lambda found: f"\\{found[0]}" if found[1] else f"'{found[0]}'", text)
+    return re.sub(_QUOTABLE, lambda found: f"\\{found[0]}" if found[1] else f"'{found[0]}'", text)
 
 
 def _unseen(text: str) -> str:

@@ -22,23 +22,25 @@ _UNITS: Final = {word: Decimal(size) for size, words in _WORDS.items() for word 
 _DASHES: Final = dict.fromkeys(map(ord, "\u2010\u2011\u2012\u2013\u2014\u2212"), "-")
 """The characters that word processors and web pages put for a minus sign."""
 
+# The patterns are compiled on use: every command reads a length, and most are of the usual form.
+_USUAL: Final = r"([0-9]+(?:\.[0-9]+)?)([smhd]?)"
 _FLAGS: Final = re.ASCII | re.IGNORECASE
 _NUMBER: Final = r"[0-9]+(?:[.,][0-9]+)?"
-_PART: Final = re.compile(rf"({_NUMBER}) ?([a-z]+)", _FLAGS)
-_PARTS: Final = re.compile(rf"{_PART.pattern}(?:(?:,| and)? ?{_PART.pattern})*", _FLAGS)
-_ISO_8601: Final = re.compile(rf"P((?:{_NUMBER}[DW])*)(?:T((?:{_NUMBER}[HMS])+))?", _FLAGS)
-_CLOCK: Final = re.compile(r"([0-9]+):([0-5][0-9]):([0-5][0-9](?:\.[0-9]+)?)", re.ASCII)
+_PART: Final = rf"({_NUMBER}) ?([a-z]+)"
+_PARTS: Final = rf"{_PART}(?:(?:,| and)? ?{_PART})*"
+_ISO_8601: Final = rf"P((?:{_NUMBER}[DW])*)(?:T((?:{_NUMBER}[HMS])+))?"
+_CLOCK: Final = r"([0-9]+):([0-5][0-9]):([0-5][0-9](?:\.[0-9]+)?)"
 
 _DOUBTS: Final = (
-    (re.compile(r"-.*"), "it is negative"),
-    (re.compile(r"[0-9]+:[0-9]+"), "hours or minutes? Use 1h30m or 1m30s"),
+    (r"-.*", "it is negative"),
+    (r"[0-9]+:[0-9]+", "hours or minutes? Use 1h30m or 1m30s"),
     (
-        re.compile(r"(?:.*[^0-9])?[1-9][0-9]{0,2},[0-9]{3}(?![0-9]).*"),
+        r"(?:.*[^0-9])?[1-9][0-9]{0,2},[0-9]{3}(?![0-9]).*",
         "thousands or a fraction? Leave out the comma",
     ),
-    (re.compile(r"(?:[0-9.,]+ ?[DdWw],? ?)*[0-9.,]+ ?M"), "minutes or months? Use 5min, or days"),
+    (r"(?:[0-9.,]+ ?[DdWw],? ?)*[0-9.,]+ ?M", "minutes or months? Use 5min, or days"),
     (
-        re.compile(r"P[^T]*[0-9][MY].*|.*[0-9] ?(?:mon?|months?|y|yrs?|years?)\b.*", _FLAGS),
+        r"(?ai)P[^T]*[0-9][MY].*|.*[0-9] ?(?:mon?|months?|y|yrs?|years?)\b.*",
         "months and years vary in length, so use days",
     ),
 )
@@ -58,9 +60,12 @@ def seconds_of(text: str) -> float:
 
     """
     typed = plain(text)
-    if remedy := doubt_in(typed):
+    if usual := re.fullmatch(_USUAL, typed):
+        seconds = float(Decimal(usual[1]) * _UNITS[usual[2] or "s"])
+    elif remedy := doubt_in(typed):
         raise ValueError(f"{text!r} is not a length of time: {remedy}")
-    seconds = _seconds_of(_spelled(typed))
+    else:
+        seconds = _seconds_of(_spelled(typed))
     if not math.isfinite(seconds):
         raise ValueError(f"{text!r} is not a length of time; {EXAMPLES}")
     return seconds
@@ -68,22 +73,23 @@ def seconds_of(text: str) -> float:
 
 def doubt_in(typed: str) -> str:
     """Return what to write instead, if ``typed`` is ambiguous or no length; else nothing."""
-    return next((remedy for doubt, remedy in _DOUBTS if doubt.fullmatch(typed)), "")
+    return next((remedy for doubt, remedy in _DOUBTS if re.fullmatch(doubt, typed)), "")
 
 
 def _spelled(typed: str) -> str:
     """Return it with units, if it was in another notation: ``PT5M``, ``1:30:00``."""
-    if found := _ISO_8601.fullmatch(typed):
+    if found := re.fullmatch(_ISO_8601, typed, _FLAGS):
         return "".join(part or "" for part in found.groups()).lower()
-    if found := _CLOCK.fullmatch(typed):
+    if found := re.fullmatch(_CLOCK, typed):
         return "{}h{}m{}s".format(*found.groups())
     return typed
 
 
 def _seconds_of(typed: str) -> float:
     """Return the seconds; not a finite number if it is no length."""
-    if _PARTS.fullmatch(typed):
-        parts = [(number.replace(",", "."), unit.lower()) for number, unit in _PART.findall(typed)]
+    if re.fullmatch(_PARTS, typed, _FLAGS):
+        found = re.findall(_PART, typed, _FLAGS)
+        parts = [(number.replace(",", "."), unit.lower()) for number, unit in found]
         if all(unit in _UNITS for _, unit in parts):
             return float(sum(Decimal(number) * _UNITS[unit] for number, unit in parts))
         return math.nan

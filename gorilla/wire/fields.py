@@ -7,7 +7,7 @@ Each ``…_of`` function takes the raw JSON of one value and returns the value, 
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
-from fractions import Fraction
+from decimal import ROUND_CEILING, Context
 from itertools import accumulate
 from typing import Final, TypeVar
 
@@ -45,6 +45,7 @@ _NUMBER_CHARS_MAX: Final = 400
 _ERRORS_MAX: Final = 32
 _FIELD_NAME_CHARS_MAX: Final = 64
 
+_UPWARD: Final = Context(rounding=ROUND_CEILING)
 _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _WHOLE_SECONDS: Final = re.compile(rb"[1-9][0-9]{0,7}")
 """Most times are such numbers, which need no rounding and no lowering."""
@@ -157,7 +158,7 @@ def _milliseconds_of(raw: bytes, *, may_be_0: bool) -> int:
     if not 0 < value < math.inf:
         least = "0 or more" if may_be_0 else "more than 0"
         raise FieldRuleError(f"must be {least} and a finite number")
-    return min(math.ceil(Fraction(text) * 1_000), TIMEOUT_MS_MAX)
+    return min(math.ceil(_UPWARD.multiply(_UPWARD.create_decimal(text), 1_000)), TIMEOUT_MS_MAX)
 
 
 def owner_of(raw: bytes) -> str:

@@ -23,6 +23,7 @@ import msgspec
 from gorilla.cli.run.kernel import Watch, adopt_orphans, hurry, name_process
 from gorilla.cli.run.plan import ENDS, Leftovers, Plan, Step, Why
 from gorilla.cli.run.processes import (
+    IGNORED_BY_GUARD,
     Command,
     CommandNotStarted,
     Process,
@@ -57,11 +58,6 @@ STDERR_S_MAX: Final = 0.1
 """Time limit of a write to stderr, which may be a full pipe or a terminal stopped by Ctrl-S
 (seconds)."""
 
-_IGNORED: Final = (
-    signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2,
-    signal.SIGALRM, signal.SIGPIPE, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
-)  # fmt: skip
-
 
 class Guard(msgspec.Struct, frozen=True):
     """The wrapper's view of the guard."""
@@ -80,7 +76,7 @@ def start_guard(command: Command) -> Guard:
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.flush()
-    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, IGNORED_BY_GUARD)
     pid = os.fork()
     if pid == 0:
         _be_guard(command, ours, theirs)
@@ -111,7 +107,7 @@ class _WakeupPipe:
     """A pipe that becomes readable when a child has ended. The guard ignores all other signals."""
 
     def __init__(self) -> None:
-        for number in _IGNORED:
+        for number in IGNORED_BY_GUARD:
             signal.signal(number, signal.SIG_IGN)
         self.file, write_end = os.pipe()
         for end in (self.file, write_end):

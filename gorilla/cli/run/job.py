@@ -3,7 +3,7 @@
 import errno
 import os
 import signal
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 import msgspec
 
@@ -22,9 +22,6 @@ from gorilla.client.core.clock import now_s
 from gorilla.client.errors import GorillaError, LockLost, RequestRefused
 from gorilla.client.log import log
 from gorilla.durations import duration
-
-if TYPE_CHECKING:
-    from gorilla.client import Client
 
 GIVE_UP_S: Final = 3.0
 """Time limit for releasing a lock that may have been granted to an abandoned wait (seconds)."""
@@ -76,7 +73,6 @@ class Job:
         self._cli = cli
         self._words = words
         self._options = options
-        self._watch_client: Client | None = None
         self._token_watcher: TokenWatcher | None = None
         self._was_granted = False
         for name in OPTIONAL_VARIABLES:
@@ -156,11 +152,8 @@ class Job:
 
     def _watch_revocation(self, lock: AcquiredLock) -> RevocationWatcher:
         """Watch for a revocation of the lock, if that is faster than the next extension."""
-        if self._watch_client is None:
-            # A separate client: what it learns about nodes must not influence extensions.
-            self._watch_client = self._cli.client(deadline_s=self._cli.settings.deadline_s)
         holds = {one.resource: one.fencing_token for one in lock.holds}
-        watcher = RevocationWatcher(self._watch_client, self._options.owner, holds)
+        watcher = RevocationWatcher(self._cli.client().settings, self._options.owner, holds)
         if lock.timeout_s >= TIMEOUT_S_MIN:
             watcher.follow(self.wrapper.lost)
         return watcher

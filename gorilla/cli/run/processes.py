@@ -16,9 +16,14 @@ from gorilla.cli.run.kernel import Watch, die_with_parent
 
 # -- starting the command, as if our caller had started it directly
 
-_NOT_OURS: Final = frozenset({signal.SIGKILL, signal.SIGSTOP})
+IGNORED_BY_GUARD: Final = frozenset({
+    signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2,
+    signal.SIGALRM, signal.SIGPIPE, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU,
+})  # fmt: skip
 _OF_PYTHON: Final = frozenset({signal.SIGPIPE, signal.SIGXFSZ})
 """Python ignores these; a command expects them as they usually are."""
+_CHANGED: Final = IGNORED_BY_GUARD | _OF_PYTHON | {signal.SIGCHLD}
+"""The signals that the guard treats differently than our caller did."""
 
 _NAME_A_PROCESS: Final = ("LISTEN_PID", "WATCHDOG_PID")
 """Variables in which systemd names the process that its sockets, or its watchdog, are for."""
@@ -47,7 +52,7 @@ class Inherited(msgspec.Struct, frozen=True):
     @classmethod
     def now(cls) -> "Inherited":
         """Return the current state, before anything is changed."""
-        numbers = signal.valid_signals() - _NOT_OURS - _OF_PYTHON
+        numbers = _CHANGED - _OF_PYTHON
         return cls(
             ignored=frozenset(n for n in numbers if signal.getsignal(n) is signal.SIG_IGN),
             blocked=frozenset(signal.pthread_sigmask(signal.SIG_BLOCK, ())),
@@ -69,10 +74,8 @@ class Inherited(msgspec.Struct, frozen=True):
 
     def restore(self) -> None:
         """Restore the inherited state in a process that is about to become the command."""
-        for number in signal.valid_signals() - _NOT_OURS:
-            with contextlib.suppress(OSError, ValueError):  # some signals belong to the C library
-                kept = signal.SIG_IGN if number in self.ignored else signal.SIG_DFL
-                signal.signal(number, kept)
+        for number in _CHANGED:
+            signal.signal(number, signal.SIG_IGN if number in self.ignored else signal.SIG_DFL)
         with contextlib.suppress(OSError):
             os.setpriority(os.PRIO_PROCESS, 0, self.niceness)
         signal.set_wakeup_fd(-1)

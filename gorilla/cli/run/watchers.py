@@ -46,12 +46,9 @@ class RevocationWatcher:
 
     """
 
-    def __init__(self, client: Client, owner: str, holds: Mapping[str, int]) -> None:
-        """Watch ``holds``, the fencing tokens by lock.
-
-        ``client`` must not be used for extensions, so that neither delays the other.
-        """
-        self._client = client
+    def __init__(self, settings: ClientSettings, owner: str, holds: Mapping[str, int]) -> None:
+        """Watch ``holds``, the fencing tokens by lock."""
+        self._settings = settings
         self._owner = owner
         self._holds = holds
         self._guard = threading.Lock()
@@ -76,14 +73,19 @@ class RevocationWatcher:
     def _follow(self, on_lost: Callable[[], object]) -> None:
         if self._over.wait(BEGIN_S):
             return
-        if self._has_ended():
-            self._report(None, on_lost)
-            return
+        # A client of its own: it must neither delay extensions nor influence where they go.
+        with contextlib.suppress(ValueError), Client(settings=self._settings) as client:
+            if self._has_ended(client):
+                self._report(None, on_lost)
+            else:
+                self._read_events(client, on_lost)
+
+    def _read_events(self, client: Client, on_lost: Callable[[], object]) -> None:
         prefix = os.path.commonprefix(list(self._holds))  # noqa: RUF071 - names are no paths
         with self._guard:
             if self._over.is_set():
                 return
-            stream = self._stream = self._client.events(prefix or None, self._owner, _TYPES)
+            stream = self._stream = client.events(prefix or None, self._owner, _TYPES)
         while not self._over.is_set():
             try:
                 for event in stream:
@@ -97,11 +99,11 @@ class RevocationWatcher:
             except GorillaError:
                 return  # the request was refused, or the client was closed
 
-    def _has_ended(self) -> bool:
+    def _has_ended(self, client: Client) -> bool:
         """Return whether a hold is known to have ended before the watch began."""
         with contextlib.suppress(GorillaError):
             return any(
-                all(one.fencing_token != token for one in self._client.show(resource).holders)
+                all(one.fencing_token != token for one in client.show(resource).holders)
                 for resource, token in self._holds.items()
             )
         return False

@@ -23,10 +23,9 @@ ROWS_AT_ONCE: Final = 500
 
 CLEAR_LINE: Final = "\r\x1b[K"
 
-_DECIMAL: Final = re.compile(r"-?[0-9]+\.[0-9]+")
-_NOT_TEXT: Final = re.compile(
-    r"[-+]?(?:\.[0-9_]+|[0-9][0-9_]*(?:\.[0-9_]*)?)(?:e[-+]?[0-9_]+)?|[-+]?0[box][0-9a-f_]+|[yn]",
-    re.IGNORECASE,
+_DECIMAL: Final = r"-?[0-9]+\.[0-9]+"
+_NOT_TEXT: Final = (
+    r"[-+]?(?:\.[0-9_]+|[0-9][0-9_]*(?:\.[0-9_]*)?)(?:e[-+]?[0-9_]+)?|[-+]?0[box][0-9a-f_]+|[yn]"
 )
 """What other readers of YAML (1.2, Go) take for a number or a boolean, although PyYAML does not."""
 
@@ -333,13 +332,19 @@ def _dumper() -> "type[yaml.SafeDumper]":
         """Writes numbers in their original text, and texts so that all readers see texts."""
 
     def represent(dumper: Dumper, number: _Typed) -> yaml.Node:
-        if _DECIMAL.fullmatch(number.text):
+        if re.fullmatch(_DECIMAL, number.text):
             return dumper.represent_scalar("tag:yaml.org,2002:float", number.text)
         return dumper.represent_float(float(number))
 
     def represent_text(dumper: Dumper, text: str) -> yaml.Node:
         # Only double quotes have escapes.
-        style = '"' if not text.isprintable() else "'" if _NOT_TEXT.fullmatch(text) else None
+        style = (
+            '"'
+            if not text.isprintable()
+            else "'"
+            if re.fullmatch(_NOT_TEXT, text, re.IGNORECASE)
+            else None
+        )
         return dumper.represent_scalar("tag:yaml.org,2002:str", text, style)
 
     Dumper.add_representer(_Typed, represent)

@@ -19,9 +19,9 @@ STYLES: Final = {
     "strong": "1",
     "remedy": "1",
 }
-_OUTER_SPACES: Final = re.compile(r"\A +| +\Z")
+_OUTER_SPACES: Final = r"\A +| +\Z"
 _BREAK_AFTER: Final = "/-_.:,;@+"
-_COMMAND: Final = re.compile(
+_COMMAND: Final = (
     r"(?<![^\s(`])(?:(?:gorillad?|chmod|chown|curl|export|kill|pip|uv|--[a-z-]+) \S|GRANT |CREATE )"
 )
 """The beginning of a command, or of an option with its value, in a message of ours or a node's."""
@@ -73,7 +73,7 @@ def cell_len(text: str) -> int:
 
 def with_visible_spaces(text: str) -> str:
     """Return a printable text in which leading and trailing spaces are visible too."""
-    return _OUTER_SPACES.sub(lambda found: "\\x20" * len(found[0]), visible(text))
+    return re.sub(_OUTER_SPACES, lambda found: "\\x20" * len(found[0]), visible(text))
 
 
 def laid_out(view: View, width: int | None, *, color: bool = False) -> list[str]:
@@ -217,7 +217,7 @@ def _prose(text: str, width: int | None) -> list[str]:
 
     Pasted into a shell, each piece of a wrapped command would run by itself.
     """
-    found = _COMMAND.search(text)
+    found = re.search(_COMMAND, text)
     if found is None or width is None or cell_len(text) <= width:
         return wrapped_to(text, width)
     start = text.rfind(" ", 0, found.start()) + 1

@@ -1,7 +1,7 @@
 """Calls on single locks."""
 
 from collections.abc import Callable, Hashable
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -32,7 +32,9 @@ from gorilla.wire.lock_requests import (
     ExtendBody,
     LiftGapBody,
 )
-from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
+
+if TYPE_CHECKING:
+    from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
 
 T = TypeVar("T")
 
@@ -121,8 +123,10 @@ def show(resource: str, *, stale: bool = False) -> Call[LockStateBody]:
 
 def explain(
     resource: str, owner: str | None = None, *, stale: bool = False
-) -> Call[ExplanationBody]:
+) -> Call["ExplanationBody"]:
     """Ask why ``owner``, or a new owner, can't have a lock now."""
+    from gorilla.wire.lock_views import ExplanationBody  # noqa: PLC0415  not for a plain lock
+
     query = {"owner": owner, "consistency": consistency(stale=stale)}
     return read(f"{_lock(resource)}/explain", ExplanationBody, query)
 
@@ -165,8 +169,10 @@ def force(
     key: str | None = None,
     *,
     fencing_token: int | None = None,
-) -> Call[ForcedBody]:
+) -> Call["ForcedBody"]:
     """End all holds of a lock by force, or only the one with this fencing token."""
+    from gorilla.wire.lock_views import ForcedBody  # noqa: PLC0415  not for a plain lock
+
     query = {"reason": tidy_reason(reason), "by": by, "fencingToken": fencing_token}
     # A second time, it might end the hold of the next owner.
     forced = decoder(ForcedBody)
@@ -189,8 +195,10 @@ def request_release(
     return write("POST", path, decoder(AskedHoldersBody), body, key=key)
 
 
-def check_fencing(resource: str, fencing_token: int, *, stale: bool = False) -> Call[FencingBody]:
+def check_fencing(resource: str, fencing_token: int, *, stale: bool = False) -> Call["FencingBody"]:
     """Ask whether a fencing token belongs to a present holder; changes nothing."""
+    from gorilla.wire.lock_views import FencingBody  # noqa: PLC0415  not for a plain lock
+
     return ask(
         f"/api/v1/fencing/{segment(resource, 'resource')}",
         decoder(FencingBody),

@@ -166,6 +166,8 @@ def outcome_of(options: ReleaseOptions) -> dict[str, str | int | bool | None]:
 
 def _exit_of(code: int | None, signal: str | int | None) -> tuple[int | None, str | None]:
     """Check them here: a release that the cluster refuses would leave the lock held."""
+    if type(code) is int and code == 0 and signal is None:
+        return 0, None
     from signal import Signals  # noqa: PLC0415  only few releases need these
 
     from gorilla.wire.results import EXIT_CODE_MAX, signal_of  # noqa: PLC0415

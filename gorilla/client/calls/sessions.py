@@ -1,6 +1,6 @@
 """Calls on sessions."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET
 
@@ -13,36 +13,41 @@ from gorilla.client.calls.call import (
     segment,
     write,
 )
-from gorilla.wire.sessions import (
-    OpenSessionBody,
-    SessionBody,
-    SessionListBody,
-    SessionStateBody,
-)
+
+if TYPE_CHECKING:
+    from gorilla.wire.sessions import SessionBody, SessionListBody, SessionStateBody
 
 _SESSIONS: Final = "/api/v1/sessions"
 
 
 def open(  # noqa: A001  the name of the operation
     owner: str, ttl_s: float, metadata: object = UNSET, key: str | None = None
-) -> Call[SessionBody]:
+) -> Call["SessionBody"]:
     """Open a session that outlives each heartbeat by ``ttl_s``."""
+    from gorilla.wire.sessions import OpenSessionBody, SessionBody  # noqa: PLC0415  not for a plain lock
+
     body = OpenSessionBody(owner=owner, ttl=ttl_s, metadata=metadata)
     return never_twice(write("POST", _SESSIONS, decoder(SessionBody), body, key=key))
 
 
-def keep(session: str, key: str | None = None) -> Call[SessionBody]:
+def keep(session: str, key: str | None = None) -> Call["SessionBody"]:
     """Send a heartbeat for a session."""
+    from gorilla.wire.sessions import SessionBody  # noqa: PLC0415  not for a plain lock
+
     return write("PUT", _session(session), decoder(SessionBody), key=key)
 
 
-def show(session: str) -> Call[SessionStateBody]:
+def show(session: str) -> Call["SessionStateBody"]:
     """Ask how long a session still lives, and what is held in it."""
+    from gorilla.wire.sessions import SessionStateBody  # noqa: PLC0415  not for a plain lock
+
     return read(_session(session), SessionStateBody)
 
 
-def listed(limit: int | None = None) -> Call[SessionListBody]:
+def listed(limit: int | None = None) -> Call["SessionListBody"]:
     """Ask for the sessions that began first."""
+    from gorilla.wire.sessions import SessionListBody  # noqa: PLC0415  not for a plain lock
+
     return read(_SESSIONS, SessionListBody, {"limit": limit})
 
 

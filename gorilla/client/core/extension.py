@@ -33,10 +33,11 @@ from gorilla.client.errors import (
 from gorilla.client.log import log
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
-from gorilla.wire.sessions import SessionBody, SessionStateBody
 
 if TYPE_CHECKING:
     import msgspec
+
+    from gorilla.wire.sessions import SessionBody, SessionStateBody
 
 T = TypeVar("T")
 
@@ -153,8 +154,8 @@ class Group(Kind[GroupBody]):
         return locks.status(first.resource, first.token)
 
 
-class SessionKind(Kind[SessionBody]):
-    def __init__(self, body: SessionBody) -> None:
+class SessionKind(Kind["SessionBody"]):
+    def __init__(self, body: "SessionBody") -> None:
         self.body = body
 
     @property
@@ -173,7 +174,7 @@ class SessionKind(Kind[SessionBody]):
         return self.body.remaining
 
     @override
-    def extend(self, timeout_s: float) -> Call[SessionBody]:
+    def extend(self, timeout_s: float) -> Call["SessionBody"]:
         return sessions.keep(self.body.id)
 
     @override
@@ -181,7 +182,7 @@ class SessionKind(Kind[SessionBody]):
         return sessions.end(self.body.id)
 
     @override
-    def status(self) -> Call[SessionStateBody]:
+    def status(self) -> Call["SessionStateBody"]:
         return sessions.show(self.body.id)
 
 
@@ -314,7 +315,7 @@ class Extension:
         if call is not None:
             await self.send(call, deadline_s)
 
-    async def status(self) -> LockBody | SessionStateBody:
+    async def status(self) -> "LockBody | SessionStateBody":
         await self.resolve(self.requester.settings.deadline_s)
         call: Call[LockBody | SessionStateBody] = self.kind.status()
         try:

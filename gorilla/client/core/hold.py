@@ -8,7 +8,7 @@ import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from math import inf
-from typing import Any, Final, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, TypeVar
 from weakref import finalize, ref
 
 from msgspec import UNSET, Raw, Struct, UnsetType, json
@@ -27,7 +27,9 @@ from gorilla.client.log import log
 from gorilla.durations import duration
 from gorilla.wire.bodies import LockBody, ReleaseRequestBody
 from gorilla.wire.names import composed
-from gorilla.wire.sessions import SessionStateBody
+
+if TYPE_CHECKING:
+    from gorilla.wire.sessions import SessionStateBody
 
 T = TypeVar("T")
 
@@ -415,7 +417,7 @@ class HoldBase(HeldView):
         if is_extended and hold.is_held:
             await self.after_extension()
 
-    async def look_up(self) -> LockBody | SessionStateBody:
+    async def look_up(self) -> "LockBody | SessionStateBody":
         """Ask the cluster for its state."""
         async with self._turn():
             return await self._extension.status()

@@ -4,7 +4,7 @@ import threading
 from abc import abstractmethod
 from functools import partial
 from math import isfinite
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakSet
 
 from msgspec import UNSET, Struct
@@ -24,7 +24,9 @@ from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.errors import GorillaError, LockLost, wrong_type
 from gorilla.client.log import log
-from gorilla.wire.sessions import SessionBody
+
+if TYPE_CHECKING:
+    from gorilla.wire.sessions import SessionBody
 
 
 class SessionSpec(Struct, frozen=True, kw_only=True):
@@ -54,7 +56,7 @@ async def open_session(acquisition: Acquisition, spec: SessionSpec, owner: str) 
     requester = acquisition.requester
     call = sessions.open(owner, spec.ttl_s, UNSET if spec.metadata is None else spec.metadata)
 
-    async def end(opened: SessionBody) -> None:
+    async def end(opened: "SessionBody") -> None:
         await requester.ask(sessions.end(opened.id), deadline_s=CLEANUP_S, attempt_s=CLEANUP_S / 2)
 
     acquisition.undo = partial(undo, requester, [call], end)
