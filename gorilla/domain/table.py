@@ -202,6 +202,10 @@ class TableReader:
         """Return the lease of ``lock`` that ``secret`` proves, or None."""
         return self._state.records.find(lock, secret)
 
+    def knows_request(self, key: str, fingerprint: bytes) -> bool:
+        """Return whether the request with this idempotency key and fingerprint was made before."""
+        return idempotency.is_known(self._state, key, fingerprint)
+
     def group(self, secret: str) -> list[Lease]:
         """Return the leases of the group with this secret, in order of their tokens."""
         return self._state.grouped(secret)

@@ -431,7 +431,7 @@ class LockRoutes(Routes):
         """Return the grant of one lock or of a group, or raise why there is none."""
         caller, request = call.caller, call.request
         if caller is not ANYBODY:
-            self._require(caller, asked)
+            await self._require(caller, asked)
         call.admit(waits=bool(asked.wait_ms))
         acquiring = self._locks.acquire(
             lock=asked.locks if asked.is_group or asked.is_any else asked.locks[0],
@@ -463,26 +463,30 @@ class LockRoutes(Routes):
             return outcome
         raise self._not_granted(call, asked, outcome)
 
-    def _require(self, caller: Caller, asked: Asked) -> None:
+    async def _require(self, caller: Caller, asked: Asked) -> None:
         for lock in asked.locks:
             caller.require(Right.LOCK, lock, holders.owner_of(asked.holder))
         if asked.wait_ms:
             # A name can be given again with other rights, so the same identity is not enough.
             asked.outer = tuple(hold for hold in asked.outer if caller.may(Right.LOCK, hold[0]))
             # It may get them much later, so they are not counted as asked for.
-            caller.require_room(Used.LOCKS, self._more_locks(asked))
+            is_repeat = partial(self._locks.is_repeat, asked.key)
+            await caller.require_room(Used.LOCKS, self._more_locks(asked), is_repeat)
 
     def _more_locks(self, asked: Asked) -> int:
         """Return how many more locks the holder would have."""
         new = self._locks.not_held(asked.holder, asked.locks)
         return int(new == len(asked.locks)) if asked.is_any else new
 
+    def _more_waits(self, asked: Asked) -> int:
+        return int(not self._locks.has_place(asked.holder, asked.session, asked.locks))
+
     def _within_limits(
         self, caller: Caller, asked: Asked, acquiring: Coroutine[Any, Any, object]
     ) -> Coroutine[Any, Any, object]:
-        if asked.wait_ms:
-            return caller.within(Used.WAITS, lambda: 1, acquiring)
-        return caller.within(Used.LOCKS, partial(self._more_locks, asked), acquiring)
+        what = Used.WAITS if asked.wait_ms else Used.LOCKS
+        more = partial(self._more_waits if asked.wait_ms else self._more_locks, asked)
+        return caller.within(what, more, acquiring, partial(self._locks.is_repeat, asked.key))
 
     async def _give_back(self, outcome: object) -> None:
         """Release the new leases of a caller whose proof ended while it asked."""

@@ -1,5 +1,6 @@
 """Calls on what holds leave behind: checkpoints, and the runs for labels."""
 
+from functools import partial
 from itertools import chain, islice
 from typing import Annotated, Final
 
@@ -123,7 +124,8 @@ class ResultRoutes(Routes):
 
         command = SaveCheckpoint(resource, token, value, sequence, release, ending)
         saving = self._locks.save_checkpoint(command, key)
-        outcome = call.unwrap(await call.caller.within(Used.CHECKPOINTS, more, saving))
+        is_repeat = partial(self._locks.is_repeat, key)
+        outcome = call.unwrap(await call.caller.within(Used.CHECKPOINTS, more, saving, is_repeat))
         if isinstance(outcome, Mismatch):
             detail = (
                 f"Others may hold {lock!r} at the same time, so this hold can't save a checkpoint: "

@@ -1,5 +1,6 @@
 """Calls on sessions."""
 
+from functools import partial
 from typing import Final
 
 from gorilla.api.calls import Call
@@ -38,6 +39,7 @@ class SessionRoutes(Routes):
 
     def __init__(self, deps: ApiDependencies) -> None:
         self._sessions = deps.sessions
+        self._locks = deps.locks
 
     @route(
         "POST",
@@ -71,7 +73,9 @@ class SessionRoutes(Routes):
             key=key,
             is_gone=call.request.is_gone,
         )
-        alive = call.expect(await caller.within(Used.SESSIONS, lambda: 1, opening), SessionAlive)
+        is_repeat = partial(self._locks.is_repeat, key)
+        outcome = await caller.within(Used.SESSIONS, lambda: 1, opening, is_repeat)
+        alive = call.expect(outcome, SessionAlive)
         return session_body(alive.session, alive.remaining_ms, may_be_over=call.replayed)
 
     @route(

@@ -66,6 +66,16 @@ def once(state: WorkingState, command: Once, execute: Callable[[Plain, Retry], F
     return outcome
 
 
+def is_known(state: WorkingState, key: str, fingerprint: bytes) -> bool:
+    """Return whether this request was made before, so that it will do nothing new."""
+    records = (state.keys.get(one, state.now_ms) for one in (key, _own_key(key, fingerprint)))
+    return any(one is not None and is_same_request(one.fingerprint, fingerprint) for one in records)
+
+
+def _own_key(key: str, fingerprint: bytes) -> str:
+    return f"{key}{SEPARATOR}{fingerprint[REQUEST_BYTES:].hex()}"
+
+
 def _key_of_identity(state: WorkingState, command: Once) -> str:
     """Return the key under which the request of an identity is remembered.
 
@@ -74,7 +84,7 @@ def _key_of_identity(state: WorkingState, command: Once) -> str:
     enforce access.
     """
     identity = command.fingerprint[REQUEST_BYTES:]
-    own = f"{command.key}{SEPARATOR}{identity.hex()}"
+    own = _own_key(command.key, command.fingerprint)
     if state.keys.find(own, state.now_ms) is not None:
         return own
     plain = state.keys.find(command.key, state.now_ms)

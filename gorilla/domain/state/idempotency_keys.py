@@ -87,6 +87,10 @@ class KeyMemory:
             self._make_room(now_ms)
         else:
             self.forget_old(now_ms, len(self._records))
+        return self.get(key, now_ms)
+
+    def get(self, key: str, now_ms: int) -> KeyRecord | None:
+        """Do as :meth:`find`, but change nothing."""
         record = self._records.get(key)
         if record is None or now_ms - record.at_ms > self._bounds.key_kept_ms:
             return None

@@ -5,7 +5,7 @@ tickets. So the oldest wait is first in each of its queues, and waits for severa
 each other for good.
 
 So is a wait for any one of several locks. Its turn reserves only one of them: in the other queues
-it then keeps its place, but blocks nobody (docs/adr/0028-any-free-lock-and-outer-holds.md).
+it then keeps its place, but blocks nobody (docs/adr/0029-any-free-lock-and-outer-holds.md).
 """
 
 from bisect import bisect_left

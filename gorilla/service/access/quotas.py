@@ -7,7 +7,7 @@ moment, and by what it gets after a wait.
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -17,6 +17,10 @@ from gorilla.service.errors import GorillaError
 from gorilla.service.time import EventLoop
 
 T = TypeVar("T")
+
+IsRepeat = Callable[[], Awaitable[bool]]
+"""Tells whether a request was made before under its idempotency key. It then needs no room, and a
+refusal would say that nothing was done although the first one took effect."""
 
 BURST_S: Final = 1.0
 """Time for which an identity may save up requests."""
@@ -78,7 +82,7 @@ class Quotas:
         self._spent: dict[str, float] = {}
         """For each identity: the loop time at which it has all its requests again."""
 
-    def require_room(self, what: Used, identity: str, more: int) -> None:
+    async def require_room(self, what: Used, identity: str, more: int, is_repeat: IsRepeat) -> None:
         """Refuse an identity that would have too much now.
 
         Raises:
@@ -86,11 +90,17 @@ class Quotas:
 
         """
         most = self._most[what]
-        if most and more and self._usage().of(what, identity) + more > most:
+        is_full = most and more and self._usage().of(what, identity) + more > most
+        if is_full and not await is_repeat():
             raise self._full((what, identity))
 
     async def within(
-        self, what: Used, identity: str, more: Callable[[], int], ask: Coroutine[Any, Any, T]
+        self,
+        what: Used,
+        identity: str,
+        more: Callable[[], int],
+        ask: Coroutine[Any, Any, T],
+        is_repeat: IsRepeat,
     ) -> T:
         """Return the outcome of ``ask`` if the identity may have that much more of something.
 
@@ -105,7 +115,7 @@ class Quotas:
         key, wanted = (what, identity), 0
         try:
             if self._most[what]:
-                wanted = await self._room(key, more)
+                wanted = await self._room(key, more, is_repeat)
                 self._asked[key] += wanted
             return await ask
         finally:
@@ -113,7 +123,9 @@ class Quotas:
             if wanted:
                 self._end(key, wanted)
 
-    async def _room(self, key: tuple[Used, str], more: Callable[[], int]) -> int:
+    async def _room(
+        self, key: tuple[Used, str], more: Callable[[], int], is_repeat: IsRepeat
+    ) -> int:
         """Return how much more the identity would have, once it is sure that it may."""
         most, until_s = self._most[key[0]], self._loop.time() + UNDECIDED_S_MAX
         while wanted := more():
@@ -124,6 +136,8 @@ class Quotas:
                 break
             left_s = until_s - self._loop.time()
             if has + wanted > most or left_s <= 0:
+                if await is_repeat():
+                    return 0
                 raise self._full(key)
             self._decided = self._decided or asyncio.get_running_loop().create_future()
             await asyncio.wait((self._decided,), timeout=left_s)

@@ -24,7 +24,7 @@ from gorilla.domain.limits import OWNER_CHARS_MAX
 from gorilla.domain.state.policies import matches
 from gorilla.domain.state.working_state import Used
 from gorilla.domain.table import LockTable
-from gorilla.service.access.quotas import Quotas
+from gorilla.service.access.quotas import IsRepeat, Quotas
 from gorilla.service.errors import AccessError
 from gorilla.wire.names import composed, spellings
 
@@ -369,7 +369,7 @@ class Caller:
         if not locks and identity_of(holder) not in {"", name}:
             self._refuse(ForbiddenError(name, Right.LOCK, where="the session of another identity"))
 
-    def require_room(self, what: Used, more: int) -> None:
+    async def require_room(self, what: Used, more: int, is_repeat: IsRepeat) -> None:
         """Check that the caller may have ``more`` of something now.
 
         Raises:
@@ -377,10 +377,10 @@ class Caller:
 
         """
         if self._quotas is not None:
-            self._quotas.require_room(what, self.identity.name, more)
+            await self._quotas.require_room(what, self.identity.name, more, is_repeat)
 
     def within(
-        self, what: Used, more: Callable[[], int], ask: Coroutine[Any, Any, T]
+        self, what: Used, more: Callable[[], int], ask: Coroutine[Any, Any, T], is_repeat: IsRepeat
     ) -> Coroutine[Any, Any, T]:
         """Return ``ask`` so that it raises a ``LimitReachedError`` if the caller has no room.
 
@@ -390,8 +390,9 @@ class Caller:
             ask: The request, which is not begun otherwise.
 
         """
-        quotas = self._quotas
-        return ask if quotas is None else quotas.within(what, self.identity.name, more, ask)
+        if self._quotas is None:
+            return ask
+        return self._quotas.within(what, self.identity.name, more, ask, is_repeat)
 
     def require_grants(self, grants: tuple[AccessGrant, ...], *, are_stored: bool = False) -> None:
         """Check that the caller may do everything that ``grants`` allow, and so may pass them on.

@@ -124,6 +124,21 @@ class LockService(LockReader):
         if not await self._has(level):
             raise UpgradeUnfinishedError(level, self.replica.table.cluster_version)
 
+    async def is_repeat(self, key: Key | None) -> bool:
+        """Return whether a request was made before, at any node. Raises as :meth:`status`."""
+        if key is None:
+            return False
+        if not self.replica.table.knows_request(key.key, key.fingerprint):
+            await self._reads.confirmed_ms()  # this node may lag behind
+        return self.replica.table.knows_request(key.key, key.fingerprint)
+
+    def has_place(self, holder: str, session: str, locks: tuple[str, ...]) -> bool:
+        """Return whether the holder has a wait that one for ``locks`` would continue or replace."""
+        known = self.replica.table.session(session)
+        party = (holder, 0 if known is None else known.number)
+        waits = self.replica.table.waiters.of_party_at(party, locks)
+        return any(set(wait.locks) <= set(locks) for wait in waits)
+
     def not_held(self, holder: str, locks: tuple[str, ...]) -> int:
         """Return how many of ``locks`` the holder does not have yet."""
         held = self.replica.table.holders
