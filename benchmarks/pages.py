@@ -74,7 +74,7 @@ async def shown_s(page: Page, url: str) -> float:
     """How long it takes until the locks are shown (seconds)."""
     started_s = time.monotonic()
     await page.open(f"{url}/")
-    await page.until("All locks", "#view", within_s=60)
+    await page.until("longest held first", "#view", within_s=60)
     taken_s = time.monotonic() - started_s
     await page.open("about:blank")
     return taken_s

@@ -32,7 +32,7 @@ from tests.support.cluster.filled import fill
 from tests.support.cluster.nodes import Nodes
 
 SETTLING_S: Final = 5.0
-VIEW: Final = ("/api/v1/cluster", "/api/v1/overview")
+VIEW: Final = ("/api/v1/cluster", "/api/v1/overview?limit=16&leaders=apart")
 EVENTS: Final = (
     "/api/v1/events?types=acquired,released,expired,forced,queued,left,release_requested,"
     "gap_lifted,member"

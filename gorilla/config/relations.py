@@ -16,6 +16,7 @@ from gorilla.config.sections import (
 )
 from gorilla.config.values import Problem, is_url
 from gorilla.values.addresses import Address, check_written
+from gorilla.values.lists import items_of
 from gorilla.values.prefixes import prefix_fault
 from gorilla.values.secrets import shown_url
 
@@ -141,6 +142,9 @@ def _elections(config: ClusterConfig) -> Iterator[Problem]:
 
 def _limits(config: ClusterConfig) -> Iterator[Problem]:
     locks, journal = config.locks, config.journal
+    for prefix in items_of(locks.leader_prefixes):
+        if fault := prefix_fault(prefix):
+            yield Problem("locks.leader_prefixes", repr(prefix), fault)
     if locks.request_deadline_s <= locks.leader_grace_s:
         yield Problem(
             "locks.request_deadline_s",

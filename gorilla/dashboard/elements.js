@@ -70,14 +70,16 @@ function named(text) {
   return made;
 }
 
-/** The name of a lock: its prefix is grey, and a line may end after each slash.
+/** A line may end after each slash.
+ * @param {string} text */
+const breakable = (text) => text.split(/(?<=\/)/).map((step) => [step, element("wbr")]);
+
+/** The name of a lock; its prefix is grey.
  * @param {string} resource */
 function lockName(resource) {
   const made = named(resource);
-  const steps = readable(resource).split(/(?<=\/)/);
-  const last = steps.pop();
-  const prefix = steps.map((step) => [step, element("wbr")]);
-  made.replaceChildren(...nodesOf([steps.length > 0 && element("span", "prefix", prefix), last]));
+  const [, prefix, last] = /^(.*\/(?=.))?(.*)$/s.exec(readable(resource)) ?? [];
+  made.replaceChildren(...nodesOf([prefix && element("span", "prefix", breakable(prefix)), last]));
   return made;
 }
 
@@ -98,7 +100,7 @@ const aroundAddresses = (text) =>
 function worded(text) {
   const made = named(text);
   const pieces = aroundAddresses(readable(text));
-  made.replaceChildren(...nodesOf(pieces.map((piece, at) => (at % 2 ? linkOut(piece, piece) : piece))));
+  made.replaceChildren(...nodesOf(pieces.map((piece, at) => (at % 2 ? linkOut(piece, breakable(piece)) : piece))));
   return made;
 }
 

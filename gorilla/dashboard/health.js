@@ -23,12 +23,28 @@ const spareOf = (cluster) => Math.ceil(cluster.members.length / 2) - 1 - awayIn(
 const nodesUp = (cluster) =>
   `${cluster.members.length - awayIn(cluster).length} of ${count(cluster.members.length, "node", "nodes")}`;
 
-/** Since when all of some members are silent. In minutes, or a screen reader would hear the banner again and again.
+/** By name: when this page last saw a member up, and when it saw it go. The node forgets that with the connection.
+ * @type {Map<string, {upAt: number, goneAt?: number}>} */
+const sightings = new Map();
+
+/** @param {ClusterBody} cluster */
+function noteMembers(cluster) {
+  for (const member of cluster.members) {
+    const seen = sightings.get(member.name);
+    if (isUp(member, cluster)) sightings.set(member.name, { upAt: now() });
+    else if (seen && now() - seen.upAt < MINUTE_MS) seen.goneAt ??= now();
+  }
+}
+
+/** Since when all of some members are away, if the page saw the last one go.
  * @param {MemberBody[]} members */
 function silentSince(members) {
-  const heardS = Math.min(...members.map((member) => member.heard ?? Number.POSITIVE_INFINITY));
-  return Number.isFinite(heardS) && [" since ", clock(Math.floor((now() - 1000 * heardS) / MINUTE_MS) * MINUTE_MS)];
+  const sinceMs = Math.max(...members.map(({ name }) => sightings.get(name)?.goneAt ?? 0));
+  return sinceMs > 0 && [" since ", clock(sinceMs)];
 }
+
+/** @param {Recalled<unknown>} known */
+const isUnread = ({ failure }) => failure?.code === "archive_unavailable" || failure?.isTimeout;
 
 /** The smallest query of the history: it tells whether the database answers.
  * @returns {Recalled<HistoryBody>} */
@@ -37,7 +53,7 @@ const historyProbe = () => recalled("api/v1/history?limit=1", { everyMs: KEPT_MS
 /** The node that writes the history notices nothing while there is nothing to write, and the others never do.
  * @param {HistoryHealthBody} history */
 function isHistoryInDoubt(history) {
-  const hasFailed = [...answers.values()].some(({ failure }) => failure?.code === "archive_unavailable");
+  const hasFailed = [...answers.values()].some(isUnread);
   return (
     history.configured && !history.failingSince && (history.behind === null || hasFailed || place().view === "cluster")
   );
@@ -46,12 +62,11 @@ function isHistoryInDoubt(history) {
 /** @type {(cluster: ClusterBody) => Alarm | null} */
 function databaseAlarm({ snapshots, history, node }) {
   const probe = isHistoryInDoubt(history) ? historyProbe() : null;
-  const isUnread = probe?.failure?.code === "archive_unavailable";
   /** @type {[string | number | null | undefined, string][]} */
   const effects = [
     [snapshots.failingSince, "no backups are stored"],
     [history.failingSince, "the history is not written"],
-    [isUnread ? probe.failingSince : null, "the history can't be read"],
+    [probe && isUnread(probe) ? probe.failingSince : null, "the history can't be read"],
   ];
   const failing = effects.flatMap(([since, effect]) => (since ? [{ since: instant(since), effect }] : []));
   if (failing.length) {

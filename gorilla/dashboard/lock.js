@@ -155,9 +155,7 @@ function pausedVerdict({ holders }) {
       "div",
       "",
       lead,
-      sentence(
-        "Nobody can acquire, extend or release it here now, and it does not end by itself until there is a leader.",
-      ),
+      sentence("Nobody can acquire, extend or release it here now, so silence is not the fault of a holder."),
     ),
   );
 }
@@ -327,9 +325,13 @@ function pastHolds(holds, { holders, concern }) {
       "li",
       concern?.kind === "overdue" && concern.fencingToken === hold.fencingToken ? "long" : "",
       clock(hold.grantedAt),
-      element("div", "what", named(hold.owner), hold.reason && element("span", "", " · ", worded(hold.reason))),
+      element(
+        "div",
+        "what",
+        named(hold.owner),
+        element("span", "", hold.reason && [" · ", worded(hold.reason)], end && [" · ", end]),
+      ),
       element("span", "num", lengthOf(hold)),
-      end && element("div", "end", end),
       bar,
     );
   });

@@ -4,7 +4,7 @@
 const PAGE_MAX = 1000;
 const CONCERNS_SHOWN = 6;
 const PREFIXES_SHOWN = 6;
-const ROWS_SHOWN = 10;
+const ROWS_SHOWN = 8;
 const SEATS_MAX = 12;
 const LATELY_SHOWN = 6;
 /** The length of the lists of an overview. */

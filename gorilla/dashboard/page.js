@@ -108,6 +108,9 @@ async function refresh(isCurrent) {
   const [cluster, examined] = await Promise.all([asked, findings.catch(withoutFindings)]);
   if (!isCurrent()) return;
   Object.assign(shown, { cluster, examined });
+  // What failed while the node was away says nothing about its database.
+  if (shown.isStale) answers.clear();
+  noteMembers(cluster);
   noteMode(cluster.access?.mode);
   paint();
   const painter = await opened;

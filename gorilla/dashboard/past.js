@@ -2,6 +2,9 @@
 // What happened: the timeline around a time, who led then, and who held what.
 
 const ENTRIES_MAX = 100;
+const LATEST_SHOWN = 20;
+/** The history is usually a second or two behind. */
+const BEHIND_MS_MAX = 10000;
 const NO_HISTORY = "This cluster keeps no history: it has no database for it.";
 
 /** An address has the whole instant, so that it means the same tomorrow and in another country.
@@ -67,7 +70,9 @@ function troublesPart(cluster, at, prefix) {
   const { history, ...found } = troublesOf(cluster, { limit: ENTRIES_MAX, prefix, ...within });
   const happenings = found.happenings.filter((one) => one.ms <= to);
   const begins = at !== null && history?.since && at - AROUND_MS < instant(history.since) ? history.since : null;
-  const isWhole = history && !found.isLoading && !found.failure && !begins && !history.gaps.length;
+  const complete = history?.completeUpTo;
+  const isBehind = complete?.behind && instant(complete.at) < Math.min(to, now() - BEHIND_MS_MAX);
+  const isWhole = history && !isBehind && !found.isLoading && !found.failure && !begins && !history.gaps.length;
   const period = at !== null && [
     "from ",
     clock(at - AROUND_MS),
@@ -113,17 +118,16 @@ function leaderAt(at) {
 /** @param {HoldEntryBody} hold */
 const heldRow = (hold) => [
   lockLink(hold.resource),
-  [named(hold.owner), hold.reason && [" · ", worded(hold.reason)], element("div", "", endOf(hold))],
+  [named(hold.owner), hold.reason && [" · ", worded(hold.reason)], endOf(hold) && [" · ", endOf(hold)]],
   clock(hold.grantedAt, true),
   lengthOf(hold),
 ];
 
 /** @type {(at: number | null, prefix: string) => Part} */
 function heldPart(at, prefix) {
+  const limit = at === null && !prefix ? LATEST_SHOWN : ENTRIES_MAX;
   /** @type {Recalled<HistoryBody>} */
-  const known = recalled(
-    withQuery("api/v1/history", { limit: ENTRIES_MAX, prefix, at: at === null ? "" : utcStamp(at) }),
-  );
+  const known = recalled(withQuery("api/v1/history", { limit, prefix, at: at === null ? "" : utcStamp(at) }));
   const { answer } = known;
   // The timeline says why.
   if (!answer || (at !== null && answer.since && at < instant(answer.since))) return null;
@@ -143,7 +147,7 @@ function heldPart(at, prefix) {
           holds.map(heldRow),
         )
       : remark("Nothing."),
-    answer.cursor && remark(`Only the latest ${ENTRIES_MAX} are shown. Say what the lock begins with to see others.`),
+    answer.cursor && remark(`Only the latest ${limit} are shown. Say what the lock begins with to see others.`),
   );
 }
 

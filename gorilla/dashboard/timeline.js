@@ -183,15 +183,14 @@ function timelineRow(group, withSeconds) {
   const times = group.reduce((sum, one) => sum + (one.times ?? 1), 0);
   const [others, locks, prefix] = [distinct(group, "owner") - 1, distinct(group, "resource"), beginningOf(resource)];
   const who = [named(owner), others > 0 && ` and ${count(others, "other", "others")}`];
-  const what = locks > 1 ? [`${figure(locks)} locks`, prefix && [" in ", bold(named(prefix))]] : lockLink(resource);
-  const [headline, ...rest] = words(who, what);
-  const often = times > 1 && [
-    ` ${isCut ? "At least " : ""}${figure(times)} times`,
-    group.length > 1 && [" since ", clock(firstMs, withSeconds)],
-    ".",
+  const several = [isCut && "at least ", `${figure(locks)} locks`, prefix && [" in ", bold(named(prefix))]];
+  const [headline, ...rest] = words(who, locks > 1 ? several : lockLink(resource));
+  const often = [
+    times > locks && `, ${isCut ? "at least " : ""}${figure(times)} times`,
+    ms - firstMs >= MINUTE_MS && [times > locks ? " since " : ", since ", clock(firstMs, withSeconds)],
   ];
   const earlier = isCut && [" ", link(pastAddress(firstMs - AROUND_MS, place().query.get("prefix")), "Earlier ones")];
-  const sentence = element("span", "", element("span", tone, bold(headline)), rest, ".", often, earlier);
+  const sentence = element("span", "", element("span", tone, bold(headline)), rest, often, ".", earlier);
   return element("li", "", clock(ms, withSeconds), sentence);
 }
 

@@ -369,7 +369,7 @@ def _database(view: ClusterBody) -> Iterator[Finding]:
     elif failing := troubles.failing_snapshots(view):
         yield bad(Check.DATABASE, "snapshots", f"{failing}.", repair)
     elif snapshots.stored_at is None:
-        text = "No snapshot is stored yet."
+        text = f"{view.node} knows of no stored snapshot."
         yield warning(Check.DATABASE, "snapshots", text, "Store one: gorilla snapshot create.")
     else:
         yield ok(Check.DATABASE, "snapshots", f"The newest is from {snapshots.stored_at} UTC.")

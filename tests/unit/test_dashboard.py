@@ -37,7 +37,9 @@ def test_every_address_is_relative_so_that_the_page_works_below_a_path():
         "api/v1/cluster",
         "api/v1/locks",
     }
-    assert not re.findall(r"""\b(?:ask|askOr|fetch|link|remembered)\(["'`]/""", script)
+    assert not re.findall(
+        r"""\b(?:ask|askOr|fetch|link|recalled|remembered|withQuery)\(["'`]/""", script
+    )
     assert not re.findall(r"""(?:href|src|action)="/""", html)
 
 

@@ -12,7 +12,7 @@ import msgspec
 
 from gorilla.cli.failures import Exit, explained
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import held_s, or_none, time_left
+from gorilla.cli.lock.views import concern_text, held_s, or_none, time_left
 from gorilla.cli.options import (
     PREFIX,
     Seconds,
@@ -36,7 +36,7 @@ from gorilla.cli.terminal.times import read_stamp, wall_now, wire_time
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused, Unavailable
 from gorilla.durations import duration
-from gorilla.wire.bodies import HeldLockBody, LockStateBody, WireBody
+from gorilla.wire.bodies import ConcernBody, HeldLockBody, LockStateBody, WireBody
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.events import (
     AcquiredEventBody,
@@ -100,6 +100,7 @@ class TopContent(WireBody, frozen=True, kw_only=True):
     waits: tuple[WaitEntry, ...]
     holds: tuple[HoldEntry, ...]
     lengths: tuple[Lengths, ...]
+    concerns: tuple[ConcernBody, ...] = ()
 
 
 class Samples:
@@ -262,8 +263,11 @@ ROWS_PLAIN: Final = 10
 """Rows per part if there is no terminal to limit them."""
 
 
-_FRAME_LINES: Final = 2 + 3 * PARTS + 1
-"""The head; for each part a blank line, a title and the names of the columns; the cursor."""
+_PART_LINES: Final = 3
+"""A blank line, a title and the names of the columns."""
+
+_FRAME_LINES: Final = 2 + _PART_LINES * PARTS + 1
+"""The head, the usual parts and the cursor."""
 
 _REASON: Final = Column("REASON", flexible=True)
 _NAMES: Final = (Column("RESOURCE", flexible=True), Column("OWNER", flexible=True))
@@ -273,11 +277,13 @@ def page(content: TopContent, width: int | None, *, rows: int, color: bool) -> l
     """Return the lines of a page, whose parts have ``rows`` rows together at most."""
     lines = _head(content, width)
     parts = [
+        ("Need a look", _concerns_table(content), ""),
         ("Most contended", _contended_table(content), "Nobody waits for a lock."),
         ("Longest waits", _waits_table(content), ""),
         ("Longest held", _holds_table(content), "No lock is held."),
         ("Recent holds and waits", _lengths_table(content), "No lock was released recently."),
     ]
+    rows -= _PART_LINES if content.concerns else 0
     shares = fair_shares([len(table.rows) for _, table, _ in parts], rows)
     for (title, table, nothing), share in zip(parts, shares, strict=True):
         if table.rows:
@@ -299,6 +305,13 @@ def _head(content: TopContent, width: int | None) -> list[str]:
     sessions = counted(cluster.sessions, "session")
     second = f"{cluster.held} held  {cluster.waiting} waiting  {sessions}"
     return [*laid_out(first, width), *laid_out(second, width)]
+
+
+def _concerns_table(content: TopContent) -> Table:
+    rows: list[list[Cell]] = [
+        [one.resource, Styled(concern_text(one), "warn")] for one in content.concerns
+    ]
+    return Table((Column("RESOURCE", flexible=True), Column("WHY", flexible=True)), rows, cuts=True)
 
 
 def _contended_table(content: TopContent) -> Table:
@@ -437,14 +450,17 @@ class Collector:
 
     def collect(self) -> TopContent:
         cluster = self._client.cluster.status()
-        waited_for, holds = self._top_locks()
+        waited_for, holds, concerns = self._top_locks()
         names = most_contended(waited_for, STATES_MAX)
         states = [self._client.show(name, stale=True) for name in names]
         with self._guard:
-            return top_content(cluster, holds, states, self._samples, wall_now())
+            content = top_content(cluster, holds, states, self._samples, wall_now())
+        return msgspec.structs.replace(content, concerns=concerns)
 
-    def _top_locks(self) -> tuple[Sequence[HeldLockBody], Sequence[HeldLockBody]]:
-        """Return the locks that are waited for most, and those that are held longest."""
+    def _top_locks(
+        self,
+    ) -> tuple[Sequence[HeldLockBody], Sequence[HeldLockBody], tuple[ConcernBody, ...]]:
+        """Return the locks that are waited for most, are held longest, and need a look."""
         try:
             found = self._client.overview(self._prefix, limit=HOLDS_MAX)
         except (NotFound, Unavailable):
@@ -452,8 +468,8 @@ class Collector:
             # in time. Its first locks have to do.
             listed = self._client.list_locks(prefix=self._prefix, page=1_000, stale=True)
             locks = list(itertools.islice(listed, LOCKS_MAX))
-            return locks, locks
-        return found.most_waited, found.held_longest
+            return locks, locks, ()
+        return found.most_waited, found.held_longest, or_none(found.concerns) or ()
 
 
 @click.command(
@@ -466,7 +482,7 @@ class Collector:
 @option("--interval SECONDS", "Time between two updates.", Seconds(least=0.2), default=REFRESH_S)
 @click.pass_obj
 def top(cli: Cli, /, prefix: str | None, *, once: bool, interval: float) -> int:
-    """Show the most contended locks, the longest waits and holds.
+    """Show the locks that need a look, and the longest waits and holds.
 
     On a terminal, the page is updated until you press Ctrl-C; elsewhere, one page follows the
     other. The times of past holds and waits come from the history of the last 15 minutes, and from

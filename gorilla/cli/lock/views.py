@@ -9,7 +9,14 @@ from msgspec import UnsetType
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, joined
 from gorilla.cli.terminal.times import between, shown
 from gorilla.durations import duration
-from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody, RunBody, WaiterBody
+from gorilla.wire.bodies import (
+    ConcernBody,
+    HeldLockBody,
+    LockBody,
+    LockStateBody,
+    RunBody,
+    WaiterBody,
+)
 from gorilla.wire.events import ReleasedEventBody
 from gorilla.wire.history import HoldEntryBody
 from gorilla.wire.lock_requests import SHARED, GroupBody
@@ -151,6 +158,10 @@ def state(body: LockStateBody) -> tuple[View, ...]:
             [
                 ("resource", body.resource),
                 ("state", _state(body)),
+                (
+                    "needs a look",
+                    Styled(concern_text(body.concern), "warn") if body.concern else None,
+                ),
                 ("largest fencing token", body.fencing_token or "none is remembered"),
                 ("last run", run_text(or_none(body.last_run))),
                 (
@@ -169,6 +180,24 @@ def state(body: LockStateBody) -> tuple[View, ...]:
     if more := or_none(body.more_waiters):
         views.append(f"{more} more wait behind these.")
     return tuple(views)
+
+
+def concern_text(concern: ConcernBody) -> str:
+    """Return why a lock needs a look."""
+    run, queue = or_none(concern.run), or_none(concern.queue)
+    if run is not None:
+        how = or_none(run.signal) or (f"exit code {run.exit_code}" if run.exit_code else "")
+        end = "lost its lock" if run.outcome == "lost" else f"failed ({how})" if how else "failed"
+        return f"the run for {run.label} {end} at {shown(run.at)} UTC, on {run.owner}"
+    length = duration(or_none(concern.length) or 0)
+    if concern.kind == "silent":
+        text = f"no sign of life from {concern.owner} for {length}"
+    else:
+        usual = (duration(or_none(one) or 0) for one in (concern.usual_min, concern.usual_max))
+        text = (
+            f"{concern.owner} has held it for {length}, usually {' to '.join(dict.fromkeys(usual))}"
+        )
+    return text if queue is None else f"{text}; {queue.waiting} waiting"
 
 
 def _state(body: LockStateBody) -> Cell:

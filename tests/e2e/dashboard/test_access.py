@@ -200,6 +200,8 @@ async def test_the_page_has_the_alarm_of_open_access(nodes, tmp_path):
             cluster = view(access=access if mode else msgspec.UNSET, cluster_version=version)
             found = examine(NodeReport(about="n1", view=cluster)).findings
             arguments = msgspec.json.encode([cluster, found]).decode()
-            alarms = await page.evaluate(f"alarms(...{arguments}).join()")
+            alarms = await page.evaluate(
+                f"nodesOf(alarms(...{arguments})).map((one) => one.data).join('')"
+            )
             assert told in alarms
             assert bool(alarms) is bool(told)

@@ -23,6 +23,7 @@ from tests.support.dashboard.cases import (
 pytestmark = pytest.mark.e2e
 
 DIALOG = "#act[open]"
+JOB = "https://ci.example/job/7"
 
 
 async def press(page: Page, label: str, within: str = "#view") -> None:
@@ -37,13 +38,16 @@ async def test_a_hold_is_ended_from_the_page_and_only_the_one_that_was_shown(tmp
     async with running_page(tmp_path) as (nodes, page):
         url = nodes.url("n1")
         held = await ask(url, "POST", f"locks/{HOSTILE_PATH}", owner="<i>anna</i>", timeout=600)
-        async with on_a_thread(queueing(url, HOSTILE_PATH, "ben", "carla")):
+        async with on_a_thread(
+            queueing(url, HOSTILE_PATH, "ben", "carla", metadata=[{"job": JOB}])
+        ):
             await page.open(f"{url}/#/lock/{HOSTILE_PATH}")
             await page.until("Force release…", "#view")
             await press(page, "Force release…")
             told = await page.text(DIALOG)
             assert "<i>anna</i> loses this lock at once. ben is next in the queue." in told
             assert "it may go on working" in told
+            assert f"{HOSTILE} in gorilla" in told
             await look(page, tmp_path, "page-force")
 
             # A reason is needed.
@@ -73,6 +77,8 @@ async def test_a_hold_is_ended_from_the_page_and_only_the_one_that_was_shown(tmp
             await press(page, "Force release", DIALOG)
             await page.until("ben no longer holds this lock.", "#done")
             await page.until("carla has held this lock", "#view .lead")
+            # Whoever has to make sure that it has stopped still finds it.
+            assert await page.evaluate("document.querySelector('#done a').href") == JOB
         refused = [one for one in faults(page) if "status of 409" not in one]
         assert refused == []
 
@@ -95,15 +101,15 @@ async def test_whoever_is_about_to_force_a_release_sees_what_happens_meanwhile(t
             assert await page.evaluate("document.querySelector('#act [name=reason]').value")
             # The history is a moment behind: it must not contradict what the page says.
             assert "anna" not in [
-                row.split("\t")[0]
-                for row in await page.texts("#holds tbody tr")
+                row.split(" · ")[0]
+                for row in await page.texts("#holds .what")
                 if "still held" in row
             ]
-            await page.until("released", "#holds", within_s=8)
+            await page.until("ben · still held", "#holds", within_s=8)
 
             # One step back leaves the dialog, too.
             await page.evaluate("location.hash = '#/past'")
-            await page.until("What went wrong", "#view")
+            await page.until("Timeline", "#view")
             assert await page.text(DIALOG) == ""
         assert faults(page) == []
 
@@ -128,7 +134,7 @@ async def test_a_holder_is_asked_for_its_lock(tmp_path):
         assert done.returncode == 0, done
         await press(page, "Request release", DIALOG)
         await page.until("anna was asked to release this lock.", "#done")
-        await page.until("a hotfix waits", "#view .card")
+        await page.until("a hotfix waits", "#view aside")
         (holder,) = (await ask(url, "GET", "locks/db"))["holders"]
         assert holder["fencingToken"] == held["fencingToken"]
         assert holder["releaseRequested"]["by"] == "zoe"

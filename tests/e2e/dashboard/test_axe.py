@@ -32,12 +32,13 @@ TURNS = itertools.cycle(LOOKS)
 """In ``make ci``, each view gets one of the looks."""
 
 VIEWS = {
-    "now": ("#/", "Most waited for"),
+    "now": ("#/", "1 lock needs a look"),
     "found": ("#/find?q=anna", "reports"),
     "listed": ("#/find?prefix=", "reports"),
-    "shared": ("#/lock/reports", "and 1 other have held this lock"),
+    "shared": ("#/lock/reports", "2 hold this lock"),
     "free": ("#/lock/nobody/has/it", "Nobody holds this lock"),
-    "past": ("#/past", "What went wrong"),
+    "failed": ("#/lock/cron/backup", "Checkpoint"),
+    "past": ("#/past", "Lost: carla"),
     "cluster": ("#/cluster", "Findings"),
     "start": ("#/start", "Acquire a lock for a minute"),
 }
@@ -71,6 +72,10 @@ async def test_every_view_is_for_everybody(tmp_path, database):
         await ask(url, "POST", "locks/lost", owner="carla", timeout=1)
         await ask(url, "PUT", "policies?prefix=deploy%2F", maxTimeout=3600)
         await ask(url, "POST", "snapshots")
+        run = await ask(url, "POST", "locks/cron%2Fbackup", owner="c", timeout=60, onceFor="night")
+        held = f"locks/cron%2Fbackup/{run['token']}"
+        await ask(url, "PUT", f"{held}/checkpoint", checkpoint={"lastId": 7})
+        await ask(url, "DELETE", f"{held}?exitCode=2")
         for name, (address, text) in VIEWS.items():
             await page.evaluate(f"location.hash = '{address}'")
             await page.until(text, "#view")
@@ -79,7 +84,7 @@ async def test_every_view_is_for_everybody(tmp_path, database):
         follower = next(name for name in nodes.names if name != nodes.leader())
         others = [name for name in nodes.names if name != follower]
         await page.open(f"{nodes.url(follower)}/")
-        await page.until("Held longest", "#view")
+        await page.until("longest held first", "#view")
         nodes.kill(others[0])
         await page.until(f"This node can't reach {others[0]}", "#banner")
         found += await check(page, source, tmp_path, "one-gone")
@@ -101,7 +106,7 @@ async def test_a_lock_with_a_queue_and_what_is_done_about_it_are_for_everybody(t
         await ask(url, "POST", "locks/deploy%2Fshop", **shop)
         async with on_a_thread(queueing(url, "deploy%2Fshop", "ci-15", "ci-16")):
             await page.open(f"{url}/#/lock/deploy/shop")
-            await page.until("2 are waiting", "#view .lead")
+            await page.until("2 are waiting", "#view .verdict")
             found = await check(page, source, tmp_path, "lock")
             for label in ("Request", "Force"):
                 await Person(page).click(f"{label} release…")

@@ -61,7 +61,7 @@ async def test_the_cluster_view_says_what_the_doctor_finds(tmp_path):
         nodes.kill(lost)
         await page.until(f"{leader} has no connection to it.", "table[aria-label=Findings]")
         rows = await page.texts("table[aria-label=Findings] tbody tr")
-        assert rows[0].split("\t")[:2] == ["bad", lost]
+        assert rows[0].startswith(f"bad: {lost}")
         # What was opened stays open when the page is drawn again.
         await page.until("2 of 3 members are up and 2 are needed", "#well")
         assert await page.evaluate("document.querySelector('#well').open") is True

@@ -56,11 +56,11 @@ async def test_what_happened_at_a_time_is_seen_with_the_keyboard_alone(tmp_path,
         await page.until("No lock is held", "#view")
         await person.tab_to("What happened")
         await person.press("Enter")
-        await page.until("force-released by zoe", "#view")
+        await page.until("zoe took db from anna", "#view")
         await person.tab_to("at")
         await person.type(datetime.now(UTC).strftime("%H:%M"))
         await person.press("Enter")
         await page.until("Held at", "#view")
-        await page.until("force-released by zoe: it hangs", "#view")
+        await page.until("zoe took db from anna: “it hangs”", "#view")
         print(f"\nwhat happened at a time, with the keyboard alone: {person}")
         assert faults(page) == []

@@ -36,23 +36,24 @@ async def test_a_lock_has_an_address_that_says_who_has_it_and_who_had_it(tmp_pat
             await page.until(HOSTILE, "#view table")
             await page.evaluate("document.querySelector('#view td a').click()")
             await page.until("<i>anna</i> has held this lock for", "#view .lead")
-            lead = await page.text("#view .lead")
-            assert ": <u>release</u>. 2 are waiting, the first for " in lead
+            assert "2 are waiting, the first for " in await page.text("#view .verdict")
+            assert "<u>release</u>" in await page.text("#view aside")
             assert await page.text("#view h1") == HOSTILE
-            assert await page.evaluate("document.title") == f"{HOSTILE} · Gorilla"
+            assert await page.evaluate("document.title") == f"{HOSTILE} · gorilla"
 
-            rows = await page.texts("table[aria-label^=Waiting] tbody tr")
-            assert [row.split("\t")[:2] for row in rows] == [["1", "<b>ben</b>"], ["2", "carla"]]
-            assert rows[0].endswith("exclusive\t<s>hotfix</s>")
-            links = "[...document.querySelectorAll('#view .card a')].map((one) => one.href)"
+            rows = await page.texts("table[aria-label^=Waiting] td.text")
+            assert rows == ["<b>ben</b>\n<s>hotfix</s>", "carla\n<s>hotfix</s>"]
+            links = "[...document.querySelectorAll('#view aside a')].map((one) => one.href)"
             assert await page.evaluate(links) == [PIPELINE]
-            assert "<i>by hand</i>" in await page.text("#view .card")
+            assert "<i>by hand</i>" in await page.text("#view aside")
 
             await page.until("by zoe: its disk died", "#view")
             await page.until("still held", "#view")
-            ends = [row.split("\t") for row in await page.texts("table[aria-label^=Latest] tr")]
-            assert [row[0] for row in ends[1:]] == ["<i>anna</i>", "lost", "first"]
-            assert ends[3][3] == "released"
+            assert await page.texts("#holds .what") == [
+                "<i>anna</i> · <u>release</u> · still held",
+                "lost · force-released by zoe: its disk died",
+                "first",
+            ]
             await look(page, tmp_path, "page-lock")
 
             # The address is all that a colleague, or the same tab after a reload, needs.
@@ -92,9 +93,9 @@ async def test_names_that_look_alike_are_told_apart(tmp_path):
         for owner in ("ci", "ci ", "c\u200bi", "\u202eic"):
             await ask(url, "POST", "locks/a", owner=owner, timeout=60, mode="shared")
         await page.open(f"{url}/#/lock/a")
-        await page.until("ci and 3 others have held this lock", "#view .lead")
-        cards = await page.texts("#view .card h2")
-        assert cards == ["ci", r"ci\x20", r"c\u200bi", r"\u202eic"]
+        await page.until("4 hold this lock; ci has had it longest", "#view .lead")
+        owners = await page.texts("#view summary")
+        assert owners == ["ci", r"ci\x20", r"c\u200bi", r"\u202eic"]
         assert faults(page) == []
 
 
@@ -107,8 +108,8 @@ async def test_what_an_owner_writes_has_links_that_work_and_is_read_as_it_was_wr
         await ask(url, "POST", "locks/a", owner="שחרור\u202eabc", **more)
         await page.open(f"{url}/#/lock/a")
         await page.until("has held this lock", "#view .lead")
-        assert written in await page.text("#view .lead")
-        links = "[...document.querySelectorAll('#view :is(.lead, .card) a')].map((a) => a.href)"
+        assert written in await page.text("#view aside")
+        links = "[...document.querySelectorAll('#view aside a')].map((a) => a.href)"
         expected = [PIPELINE, "https://wiki.example/Lock_(x)", PIPELINE]
         assert await page.evaluate(links) == expected
         # What is written out is not turned round by the letters before it.
@@ -123,14 +124,12 @@ async def test_a_lock_tells_whether_its_owner_lives(tmp_path):
         session = await ask(url, "POST", "sessions", owner="ben", ttl=60)
         await ask(url, "POST", "locks/kept", owner="ben", session=session["id"])
         await page.open(f"{url}/#/lock/silent")
-        await page.until("Last sign of life from anna: ", "#view .note.ok")
-        await page.until("unless it is extended", "#view .card")
-        silent = "signOfLife({ owner: 'x', updatedAt: new Date(Date.now() - 9e5).toISOString(),"
-        silent += " expireAt: new Date(Date.now() + 9e5).toISOString() }).textContent"
-        told = await page.evaluate(silent)
-        assert told.startswith("No sign of life from x for 15 min. It may have stopped")
+        await page.until("It has not extended the lock yet.", "#view .verdict")
+        await page.until("unless it is extended", "#view aside")
+        await ask(url, "POST", "locks/silent", owner="anna", timeout=600)
+        await page.until("It extended the lock", "#view .verdict")
         await page.evaluate("location.hash = '#/lock/kept'")
-        await page.until("ben keeps this lock with a session", "#view .note.ok")
+        await page.until("It keeps the lock with a session", "#view .verdict")
         # It waits for what anna has: whoever waits for it should know.
         queue = queueing(url, "silent", "ben", session=session["id"])
         async with on_a_thread(queue):
@@ -146,10 +145,12 @@ async def test_a_lock_with_many_holders_still_shows_its_queue(tmp_path):
             await ask(url, "POST", "locks/licence", owner=f"sim-{number}", **slots)
         async with on_a_thread(queueing(url, "licence", "ben")):
             await page.open(f"{url}/#/lock/licence")
-            await page.until("sim-0 and 59 others have held this lock", "#view .lead")
-            assert len(await page.texts("#view .card")) == 24
+            await page.until("60 hold this lock; sim-0 has had it longest", "#view .lead")
+            assert len(await page.texts("#view summary")) == 24
             assert "36 others hold it, too." in await page.text("#view")
             await look(page, tmp_path, "page-shared")
-            bottom = "document.querySelector('table').getBoundingClientRect().bottom"
+            bottom = (
+                "document.querySelector('[aria-label^=Waiting]').getBoundingClientRect().bottom"
+            )
             assert await page.evaluate(bottom) < 2500
         assert faults(page) == []

@@ -18,6 +18,8 @@ from tests.support.storage.postgres import FAST, reachable_directory
 
 pytestmark = pytest.mark.e2e
 
+ALARMS = "element('p', '', alarms(%s)).textContent"
+
 
 async def test_the_page_shows_members_leader_and_locks_as_they_change(tmp_path):
     async with running_page(tmp_path) as (nodes, page):
@@ -28,18 +30,15 @@ async def test_the_page_shows_members_leader_and_locks_as_they_change(tmp_path):
         for number in range(12):
             await ask(url, "POST", f"locks/deploy-{number:02}", owner=f"t-{number}", timeout=600)
         await page.open(f"{nodes.url(follower)}/")
-        await page.until("Held longest", "#view")
+        await page.until("All 13 locks", "#view")
         assert "deploy-00" in await page.text("#view")
         await page.evaluate("location.hash = '#/find?prefix='")
         await page.until("deploy-11", "#view table")
         rows = await page.texts("#view tbody tr")
         assert len(rows) == 13
         assert [row for row in rows if HOSTILE in row and "<i>anna</i>" in row]
-        health = await page.text("#health")
-        assert "All is well" in health
-        assert f"{leader} leads" in health
-        assert "3 of 3 nodes up, 1 more may fail" in health
-        assert "13 locks held, 0 waiting" in health
+        await page.until("3 of 3 nodes", "#health.well")
+        assert await page.evaluate("document.querySelector('#health').title") == f"{leader} leads"
         await look(page, tmp_path, "page")
 
         await ask(url, "POST", "locks/zebra", owner="later", timeout=600)
@@ -48,7 +47,7 @@ async def test_the_page_shows_members_leader_and_locks_as_they_change(tmp_path):
         await page.until_gone(HOSTILE, "#view")
 
         await page.evaluate("location.hash = '#/cluster'")
-        await page.until("Cluster id", "#view")
+        await page.until("3 of 3 nodes up, 1 more may fail", "#view")
         members = [row.split("\t") for row in await page.texts("table[aria-label=Nodes] tbody tr")]
         assert [member[0] for member in members] == nodes.names
         assert [member[0] for member in members if member[1] == "leader"] == [leader]
@@ -91,7 +90,7 @@ async def test_a_node_that_is_cut_off_or_gone_says_so_and_leads_to_the_others(tm
         await page.until("This node can't be reached", "#banner")
         await page.until("the data below is out of date", "#banner")
         assert await page.evaluate(links) == pages
-        assert "All is well" not in await page.text()
+        assert await page.text("#health.bad") == "No answer"
         assert "kept" in await page.text("#view")
         await look(page, tmp_path, "page-gone")
         # What is below another address is not what was shown before.
@@ -103,7 +102,7 @@ async def test_a_node_that_is_cut_off_or_gone_says_so_and_leads_to_the_others(tm
 
         nodes.start()
         await page.until_gone("can't", "#banner", within_s=60)
-        await page.until("All is well", "#health", within_s=60)
+        await page.until("3 of 3 nodes", "#health.well", within_s=60)
         await page.until("kept", "#view")
 
 
@@ -125,24 +124,26 @@ async def test_the_page_of_every_node_tells_that_the_history_fails(tmp_path, ser
         follower = next(name for name in nodes.names if name != leader)
         async with browser_page() as page:
             for name in (leader, follower):
-                await page.open(f"{nodes.url(name)}/")
-                await page.until("up to date", "#health", within_s=30)
+                await page.open(f"{nodes.url(name)}/#/cluster")
+                await page.until("complete up to", "#view aside", within_s=30)
                 assert await page.text("#banner") == ""
             for behind, told in ((8192, ""), (8193, "The history is 8,193 events behind")):
                 health = json.dumps({"configured": True, "behind": behind, "failingSince": None})
-                alarm = await page.evaluate(f"historyAlarm({health})")
-                assert alarm.startswith(told)
+                alarm = await page.evaluate(
+                    ALARMS % f"{{ ...shown.cluster, history: {health} }}, []"
+                )
+                assert told in alarm
                 assert bool(alarm) is bool(told)
             await asyncio.to_thread(server.stop)
             await asyncio.to_thread(acquire, nodes.url(leader), "goes-on")
-            await page.until("has failed to write the history since", "#banner", within_s=30)
-            await page.until("goes-on", "#view")
+            await page.until("The database has failed since", "#banner", within_s=30)
             await page.open(f"{nodes.url(leader)}/")
-            await page.until("has failed to write the history since", "#banner", within_s=30)
+            await page.until("The database has failed since", "#banner", within_s=30)
+            await page.until("goes-on", "#view")
+            assert len(await page.texts("#banner > div")) == 1
             await look(page, tmp_path, "page-history")
             await asyncio.to_thread(server.start)
-            await page.until_gone("history", "#banner", within_s=60)
-            await page.until("up to date", "#health", within_s=30)
+            await page.until("3 of 3 nodes", "#health.well", within_s=60)
 
 
 async def test_the_page_tells_of_a_certificate_that_ends_or_cannot_be_renewed(tmp_path):
@@ -173,21 +174,21 @@ async def test_the_page_is_shown_whatever_is_answered_for_the_findings(tmp_path)
     async with running_page(tmp_path, 1) as (nodes, page):
         url = nodes.url("n1")
         await page.open(f"{url}/")
-        await page.until("All is well", "#health")
+        await page.until("1 of 1 node", "#health.well")
         of_n2 = {"check": "tls", "grade": "bad", "about": "n2", "text": "It ended.", "remedy": ""}
         for number, (answer, health, banner) in enumerate((
-            ("new Response('', {status: 502})", "Needs attention", "has not answered with its"),
-            ("new Response('', {status: 404})", "All is well", ""),
-            ("Promise.reject(new TypeError())", "Needs attention", "has not answered with its"),
-            (f"Response.json({json.dumps({'findings': [of_n2]})})", "Needs attention", "n2: It e"),
+            ("new Response('', {status: 502})", "warn", "has not answered with its"),
+            ("new Response('', {status: 404})", "well", ""),
+            ("Promise.reject(new TypeError())", "warn", "has not answered with its"),
+            (f"Response.json({json.dumps({'findings': [of_n2]})})", "warn", "n2: It e"),
         )):  # fmt: skip
             await page.evaluate(ANSWER_FINDINGS.replace("ANSWER", answer))
             await ask(url, "POST", f"locks/lock-{number}", owner="anna", timeout=600)
             await page.until(f"lock-{number}", "#view")
-            await page.until(health, "#health")
+            await page.until("1 of 1 node", f"#health.{health}")
             await page.until(banner, "#banner")
 
         cluster = await ask(url, "GET", "cluster")
-        cluster["snapshots"]["failingSince"] = "2026-01-02T03:04:05.000"
-        alarms = await page.evaluate(f"alarms({json.dumps(cluster)}, [], {{status: 404}}).join()")
-        assert "Storing in the database has failed since" in alarms
+        cluster["snapshots"]["failingSince"] = "2026-01-02T03:04:05"
+        alarms = await page.evaluate(ALARMS % f"{json.dumps(cluster)}, [], {{status: 404}}")
+        assert "The database has failed since 2026-01-02" in alarms

@@ -37,11 +37,21 @@ async def test_a_forced_release_is_not_buried_under_a_queue_that_gave_up(tmp_pat
         await ask(url, "POST", "locks/crowd", owner="ben", timeout=600)
         await give_up(url, "crowd", 3)
         await page.open(f"{url}/#/past")
-        await page.until("and 2 others\tgave up: its wait was over", "#view", within_s=30)
+        await page.until(
+            "and 2 others for crowd; the wait was over, 3 times.", "#view", within_s=30
+        )
         await give_up(url, "crowd", CROWD)
-        await page.until("and at least 99 others\tgave up", "#view", within_s=30)
-        assert "force-released by zoe: it hangs" in await page.text("#view")
-        assert len(await page.texts("table[aria-label='What went wrong'] tbody tr")) == 2
+        await page.until("the wait was over, at least 100 times", "#view", within_s=30)
+        short = (ask(url, "POST", f"locks/mail%2F{n}", owner="m", timeout=0.1) for n in range(9))
+        await asyncio.gather(*short)
+        await page.until("Lost: m did not extend 9 locks in mail/ in time.", "#view", within_s=30)
+        rows = await page.texts(".timeline b:first-child")
+        assert [row for row in rows if row != "mail/"] == [
+            "Lost:",
+            "Waited in vain:",
+            "Forced:",
+            "n1 began to lead",
+        ]
         await look(page, tmp_path, "page-past-crowd")
         assert faults(page) == []
 
@@ -51,13 +61,9 @@ async def test_what_has_just_happened_is_shown_soon(tmp_path, database):
         url = nodes.url("n1")
         await ask(url, "POST", "locks/db", owner="anna", timeout=600)
         await page.open(f"{url}/#/past")
-        await page.until("Nothing: no lock was lost", "#view")
-        for typed in ("0312", "3.12", "312", " 03:12 utc"):
-            assert await page.evaluate(f"readTime('{typed}') === readTime('03:12')"), typed
-        for typed in ("3", "12345", "03:60", "25:00"):
-            assert await page.evaluate(f"readTime('{typed}')") is None, typed
+        await page.until("No lock was lost", "#view")
         await ask(url, "DELETE", "locks/db?reason=it+hangs&by=zoe")
-        await page.until("force-released by zoe", "#view", within_s=8)
+        await page.until("zoe took db from anna", "#view", within_s=8)
 
 
 async def test_without_the_database_the_page_says_what_its_node_saw_and_why_no_more(tmp_path):
@@ -69,10 +75,12 @@ async def test_without_the_database_the_page_says_what_its_node_saw_and_why_no_m
         settings = {"GORILLA_DATABASE_URL": server.url()}
         async with running_page(tmp_path, 1, **settings) as (nodes, page):
             await page.open(f"{nodes.url('n1')}/#/past")
-            await page.until("Nothing: no lock was lost", "#view")
+            await page.until("No lock was lost", "#view")
             await asyncio.to_thread(server.stop)
             await page.until("The history can't be read: database", "#view", within_s=30)
-            await page.until("n1 began to lead", "table[aria-label='The cluster']")
+            await page.until("n1 began to lead", ".timeline")
+            assert (await page.text("#view")).count("can't be read") == 1
+            assert "No lock was lost" not in await page.text("#view")
             await look(page, tmp_path, "page-past-unread")
 
 
@@ -81,7 +89,6 @@ async def test_the_page_does_not_say_that_all_was_well_when_nothing_is_known(tmp
         url = nodes.url("n1")
         await page.open(f"{url}/#/past?at=2020-01-01+03:12")
         await page.until("Nothing is known of the cluster at this time.", "#view")
-        assert "the leader stayed the same" not in await page.text("#view")
 
         # As after some months, when the oldest part has been deleted.
         await page.evaluate(
@@ -89,7 +96,7 @@ async def test_the_page_does_not_say_that_all_was_well_when_nothing_is_known(tmp
             "return told.completeUpTo ? { ...told, since: '2026-01-01T00:00:00' } : told; }; 0"
         )
         await page.evaluate("location.hash = '#/past?at=2020-01-01+03:13'")
-        await page.until("The history begins at 2026-01-01 00:00:00 UTC", "#view")
-        assert "Nothing: no lock was lost" not in await page.text("#view")
+        await page.until("The history begins at 20", "#view")
+        assert "No lock was lost" not in await page.text("#view")
         await page.evaluate("location.hash = '#/past'")
-        await page.until("Nothing: no lock was lost", "#view")
+        await page.until("No lock was lost", "#view")

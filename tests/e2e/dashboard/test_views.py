@@ -28,9 +28,7 @@ async def test_now_shows_what_is_waited_for_and_finds_locks_by_owner_and_reason(
             assert row.split("\t")[3] == "2"
             longest = await page.texts("table[aria-label^=Held] td:first-child")
             assert longest[0] == "deploy/web"
-            assert await page.texts("#view .chip") == [
-                *("cron/ 3", "deploy/ 1", "in the order of their names")
-            ]
+            assert await page.texts("#view .tabs a") == ["cron/ 3", "deploy/ 1"]
             await look(page, tmp_path, "page-now")
 
             # Whoever looks for a job that is stuck finds what it waits for.
@@ -50,12 +48,12 @@ async def test_now_shows_what_is_waited_for_and_finds_locks_by_owner_and_reason(
             await page.evaluate("history.back()")
             await page.until("BATCH-1", "#view h1")
             await page.evaluate("history.back()")
-            await page.until("Most waited for", "#view")
+            await page.until("most waited for first", "#view")
             assert faults(page) == []
 
             # A node that is still counting its locks shows the first ones.
             await page.evaluate(
-                "ask = () => Promise.reject(Object.assign(new Error(), { code: 'overloaded' }));"
+                "ask = () => Promise.reject(failureOf('', { code: 'overloaded' }));"
                 "askOr('x', () => 'the first').then((told) => { window.told = told; }); 0"
             )
             assert await page.evaluate("window.told") == "the first"
@@ -79,13 +77,13 @@ async def test_the_page_works_below_a_path_with_what_the_node_counts(tmp_path):
         }
         async with below_a_path(url, own) as address:
             await page.open(address)
-            await page.until("far/ 999,999", "#view .chip")
+            await page.until("far/ 999,999", "#view .tabs")
             assert "far/away" in await page.text("table[aria-label^=Most]")
             await page.type("#sought", "away")
             await page.until("There may be more", "#view")
             await page.evaluate("location.hash = '#/lock/here'")
             await page.until("anna has held this lock", "#view .lead")
-            await page.evaluate("document.querySelector('footer a').click()")
+            await page.evaluate("document.querySelector('footer a[href=docs]').click()")
             await page.until("Everyday calls")
             await look(page, tmp_path, "page-docs")
             assert page.complaints == []
@@ -98,22 +96,23 @@ async def test_what_happened_at_a_time(tmp_path, database):
         await ask(url, "DELETE", "locks/db?reason=it+hangs&by=zoe")
         await ask(url, "POST", "locks/lost", owner="ben", timeout=1)
         await ask(url, "POST", "locks/kept", owner="carla", timeout=600)
+        await page.send("Emulation.setTimezoneOverride", timezoneId="UTC")
         await page.open(f"{url}/#/past")
-        await page.until("force-released by zoe: it hangs", "#view", within_s=30)
-        await page.until("lost it: it was not extended in time", "#view", within_s=30)
+        await page.until("zoe took db from anna: “it hangs”", "#view", within_s=30)
+        await page.until("Lost: ben did not extend lost in time.", "#view", within_s=30)
         await look(page, tmp_path, "page-past")
 
         minute = (datetime.now(UTC) + timedelta(minutes=1)).strftime("%H:%M")
         await page.type("#view [name=at]", minute)
         await page.evaluate("document.querySelector('#view form').requestSubmit()")
         yesterday = (datetime.now(UTC) - timedelta(days=1) + timedelta(minutes=1)).date()
-        await page.until(f"Held at {yesterday} {minute}:00 UTC", "#view")
-        assert "Nothing: no lock was lost" in await page.text("#view")
+        await page.until(f"{yesterday} {minute}:00", "#view .lead")
+        await page.until("No lock was lost", "#view")
 
         at = (datetime.now(UTC)).strftime("%Y-%m-%d %H:%M:%S")
         await page.evaluate(f"location.hash = '#/past?' + new URLSearchParams({{at: '{at}'}})")
         await page.until("carla", "table[aria-label=Held]")
-        await page.until("force-released by zoe", "#view")
+        await page.until("zoe took db", "#view")
         await page.evaluate("location.hash = '#/past?at=3+o%27clock'")
         await page.until("This is not a time.", "#view")
         assert faults(page) == []
@@ -130,14 +129,14 @@ async def test_what_happened_to_the_cluster_and_which_waits_were_refused(tmp_pat
             refused = await asyncio.to_thread(call, url, "POST", "/api/v1/locks/a", wait)
             assert refused.body["code"] == "deadlock"
         await page.open(f"{url}/#/past")
-        await page.until("was not allowed to wait for anna: a deadlock", "#view", within_s=30)
-        await page.until(f"{killed} began to lead", "table[aria-label='The cluster']")
+        await page.until("ben would have waited for a for ever, behind anna", "#view", within_s=30)
+        await page.until(f"{killed} began to lead", ".timeline")
         before = datetime.now(UTC).strftime("%Y-%m-%d %H:%M:%S")
         await asyncio.sleep(1)
 
         nodes.kill(killed)
         await page.until(f"{killed} was lost", "#view", within_s=30)
-        await page.until(f"began to lead, after {killed}", "#view", within_s=30)
+        await page.until(f"began to lead after {killed}", "#view", within_s=30)
         await look(page, tmp_path, "page-past-cluster")
         await page.evaluate(f"location.hash = '#/past?' + new URLSearchParams({{at: '{before}'}})")
         await page.until(f"{killed} led.", "#view", within_s=30)
@@ -149,7 +148,7 @@ async def test_without_a_database_the_page_says_what_its_node_saw(tmp_path):
     async with running_page(tmp_path, 1) as (nodes, page):
         await page.open(f"{nodes.url('n1')}/#/past")
         await page.until("keeps no history", "#view")
-        await page.until("n1 began to lead", "table[aria-label='The cluster']")
+        await page.until("n1 began to lead", ".timeline")
         await page.evaluate("location.hash = '#/past?at=2999-01-01+03:12'")
         await page.until("This time has not come yet.", "#view")
         assert faults(page) == []
@@ -178,7 +177,7 @@ async def test_whoever_is_new_finds_examples_that_work(tmp_path):
         await page.open(f"{url}/")
         await page.until("No lock is held", "#view h1")
         await look(page, tmp_path, "page-start")
-        curl, run, python = await page.texts("#view code")
+        curl, _install, run, python = await page.texts("#view code")
 
         program = [sys.executable, "-c", python]
         for command in (program, ["bash", "-c", curl.replace("my-job", "other")]):
@@ -189,5 +188,5 @@ async def test_whoever_is_new_finds_examples_that_work(tmp_path):
         line = [sys.executable, "-m", "gorilla.cli", *run.split()[1:]]
         done = await asyncio.to_thread(subprocess.run, line, capture_output=True, text=True)
         assert done.stdout == "done\n"
-        await page.until("Held longest", "#view")
+        await page.until("longest held first", "#view")
         assert faults(page) == []

@@ -1,14 +1,17 @@
 """What ``gorilla lock top`` learns from a node, with an overview of all locks and without one."""
 
 import asyncio
+import re
 
 import pytest
 
 from gorilla.api.routes.overviews import OverviewRoutes
-from gorilla.cli.lock import top
+from gorilla.cli.lock import top, views
+from gorilla.cli.terminal.tables import laid_out
 from gorilla.service.locks import overviews
+from gorilla.service.locks.concerns import ConcernSettings
 from gorilla.service.locks.overviews import OverviewFigures
-from tests.support.api.server import running_api
+from tests.support.api.server import running_api, until
 from tests.support.client.faces import face_of
 
 
@@ -58,3 +61,34 @@ async def test_a_node_that_is_still_counting_is_asked_for_its_list(monkeypatch):
 
     expected = [("z/busy", 2), ("a", 1)], ["a", "b", "z/busy", "z/old"]
     assert await looked(deadline_s=1.0) == expected
+
+
+async def test_the_page_and_the_state_of_a_lock_say_why_it_needs_a_look():
+    async with running_api() as api, face_of("blocking", api.base_url) as face:
+        api.node.concerns.settings = ConcernSettings(after_ms=1)
+        waits = []
+        for _ in range(3):
+            held = await face(lambda c: c.acquire("deploy", owner="anna", timeout=60))
+            await api.ask("DELETE", f"/api/v1/locks/deploy/{held.token}")
+        for lock, timeout in (("deploy", 60), ("quiet", 8)):
+            await api.ask(
+                "POST", f"/api/v1/locks/{lock}", json={"owner": "anna", "timeout": timeout}
+            )
+            asked = {"owner": "ben", "timeout": 60, "wait": 60}
+            waits.append(asyncio.create_task(api.ask("POST", f"/api/v1/locks/{lock}", json=asked)))
+            await until(lambda: len(api.node.replica.table.waiters) == len(waits))
+        api.node.clock.skew_s += 4.1
+        run = await face(lambda c: c.acquire("cron", owner="carla", timeout=60, once_for="night"))
+        await api.ask("DELETE", f"/api/v1/locks/cron/{run.token}?exitCode=3")
+        await api.node.concerns.sweep()
+        content = await face(lambda c: top.Collector(c, None).collect())
+        state = await face(lambda c: c.show("quiet"))
+        for wait in waits:
+            wait.cancel()
+
+    lines = top.page(content, 200, rows=40, color=False)
+    assert lines[3] == "Need a look"
+    assert re.fullmatch(r"deploy +anna has held it for \S+, usually .*s; 1 waiting", lines[5])
+    assert re.fullmatch(r"quiet +no sign of life from anna for \S+; 1 waiting", lines[6])
+    assert re.fullmatch(r"cron +the run for night failed \(exit code 3\) at .* on carla", lines[7])
+    assert "no sign of life from anna" in "".join(laid_out(views.state(state)[0], 200))

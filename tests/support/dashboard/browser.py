@@ -79,6 +79,10 @@ class Page:
             await self.send(f"{domain}.enable")
         await self.send("Page.navigate", url=url)
 
+    async def go(self, address: str) -> None:
+        """Go to another view of the page: ``#/past``."""
+        await self.evaluate(f"location.hash = {json.dumps(address)}")
+
     async def evaluate(self, expression: str) -> Any:
         """Value of a JavaScript expression in the page."""
         answer = await self.send("Runtime.evaluate", expression=expression, returnByValue=True)

@@ -76,7 +76,7 @@ async def on_a_thread(
 
 def faults(page: Page) -> list[str]:
     """What it complained of, except what a node of an earlier release does not serve."""
-    return [one for one in page.complaints if not re.search("v1/(overview|search)", one)]
+    return [one for one in page.complaints if not re.search("v1/(overview|search|prefixes)", one)]
 
 
 async def fits(page: Page, width: int, height: int) -> None:

@@ -1,0 +1,149 @@
+"""The page says nothing false while something is frozen. The tests share one cluster."""
+
+import asyncio
+import contextlib
+import os
+import signal
+from collections.abc import Iterator
+
+import pytest
+
+from gorilla.storage import migrating
+from gorilla.storage.embedded import EmbeddedPostgres
+from tests.support.cluster.nodes import Nodes
+from tests.support.dashboard.browser import browser_page
+from tests.support.dashboard.cases import ask, look, on_a_thread, queueing
+from tests.support.dashboard.person import Person
+from tests.support.storage.postgres import FAST, execute, reachable_directory
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[EmbeddedPostgres]:
+    with reachable_directory() as directory:
+        made = EmbeddedPostgres(directory / "postgres", settings=FAST)
+        migrating.upgrade(made.start())
+        yield made
+        made.stop()
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory, server) -> Iterator[Nodes]:
+    settings = {"GORILLA_DATABASE_URL": server.url(), "GORILLA_LOCKS_CONCERN_AFTER_S": "0.5"}
+    with contextlib.closing(Nodes(tmp_path_factory.mktemp("outages"), **settings)) as made:
+        made.start()
+        yield made
+
+
+@pytest.fixture
+async def nodes(cluster) -> Nodes:
+    await cluster.until_ready()
+    return cluster
+
+
+@contextlib.contextmanager
+def frozen(*pids: int) -> Iterator[None]:
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for pid in pids:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGCONT)
+
+
+def processes_of(server: EmbeddedPostgres) -> list[int]:
+    """The server, and its process for each connection of a node."""
+    others = "backend_type = 'client backend' AND pid <> pg_backend_pid()"
+    rows = execute(server.url(), f"SELECT pid FROM pg_stat_activity WHERE {others}")
+    first = int((server.data / "postmaster.pid").read_text().splitlines()[0])
+    return [first, *(pid for (pid,) in rows)]
+
+
+async def test_a_lock_that_needs_a_look_comes_first_but_not_without_a_majority(nodes, tmp_path):
+    url = nodes.url("n1")
+    for _ in range(3):
+        held = await ask(url, "POST", "locks/deploy%2Fshop", owner="ci-3", timeout=60)
+        await ask(url, "DELETE", f"locks/deploy%2Fshop/{held['token']}")
+    await ask(url, "POST", "locks/deploy%2Fshop", owner="ci-14", timeout=600)
+    async with browser_page() as page:
+        async with on_a_thread(queueing(url, "deploy%2Fshop", "ci-15", reason="a hotfix")):
+            await page.open(f"{url}/")
+            await page.until("1 lock needs a look", "#view h1", within_s=40)
+            card = await page.text("#view .look")
+            assert all(text in card for text in ("Held for", "usually", "ci-14", "a hotfix"))
+            assert await page.evaluate("document.title") == "1 needs a look · gorilla"
+            await look(page, tmp_path, "page-concern")
+            await Person(page).click("deploy/shop")
+            await page.until("It usually takes", "#view .concern")
+            await page.until("ci-14 · still held", "#holds .long")
+            await Person(page).click("Force release…")
+
+            with frozen(nodes.processes["n2"].pid, nodes.processes["n3"].pid):
+                await page.until("This node can't see the others since", "#banner")
+                await page.until("ci-14 held this lock when this node last had", "#view .paused")
+                await page.until("The cluster has no leader now", "#act[open]")
+                assert await page.evaluate("document.querySelector('#act .danger').disabled")
+                assert await page.texts("#view :is(button, .concern, [data-until])") == []
+                assert "Whoever joins" not in await page.text("#view")
+                await page.go("#/")
+                await page.until("Which of them need a look can't be told now.", "#view")
+                assert await page.text("#health.bad") == "No leader"
+            await nodes.until_ready()
+        await page.until("3 of 3 nodes", "#health.well", within_s=60)
+
+
+async def test_a_forced_release_that_a_frozen_node_does_later_is_not_called_a_failure(nodes):
+    url = nodes.url("n1")
+    await ask(url, "POST", "locks/db", owner="anna", timeout=600)
+    async with browser_page() as page:
+        await page.open(f"{url}/#/lock/db")
+        await page.until("Force release…", "#view")
+        await page.evaluate("acting.patienceMs = 500")
+        person = Person(page)
+        await person.click("Force release…")
+        await person.type("it hangs")
+        await page.type("#act [name=by]", "zoe")
+        with frozen(nodes.processes["n1"].pid):
+            await person.press("Enter")
+            await page.until("so this may have been done", "#act[open] [role=alert]")
+            await page.until("This node does not answer. Last seen at", "#banner")
+            assert "release…" not in await page.text("#view")
+        # The node may have dropped the request of a caller that had gone.
+        await nodes.until_ready()
+        if (await ask(url, "GET", "locks/db"))["held"]:
+            await ask(url, "DELETE", "locks/db?reason=late")
+        await page.until("anna no longer holds this lock", "#act[open] [role=alert]")
+        await page.until("Make sure that it has stopped.", "#done")
+        await page.until("3 of 3 nodes", "#health.well", within_s=60)
+
+
+async def test_with_a_frozen_database_a_click_is_answered_and_the_cause_is_named_once(
+    nodes, server
+):
+    url = nodes.url("n1")
+    await ask(url, "POST", "locks/kept", owner="anna", timeout=600)
+    async with browser_page() as page:
+        await page.open(f"{url}/#/cluster")
+        await page.until("complete up to", "#view aside", within_s=30)
+        with frozen(*await asyncio.to_thread(processes_of, server)):
+            # All that needs no database is there before any query has failed.
+            await Person(page).click("What happened")
+            await page.until("Timeline", "#view")
+            assert await page.text("#views [aria-current]") == "What happened"
+            assert await page.text("#view .loading") == "Loading …"
+            await page.go("#/lock/kept")
+            await page.until("anna has held this lock", "#view .lead")
+            assert await page.text("#holds .loading") == "Loading …"
+
+            await page.until("The history can't be read", "#holds", within_s=30)
+            await page.until("The database has failed since", "#banner", within_s=30)
+            await page.evaluate("paint()")
+            assert (await page.text("#holds")).count("can't be read") == 1
+            assert (await page.text("#banner")).count("database") == 1
+            await page.go("#/cluster")
+            await page.until("The list of backups can't be read", "#view", within_s=30)
+            shown = await page.text("#view")
+            assert not [text for text in ("complete up to", "Nothing was done") if text in shown]

@@ -1,0 +1,173 @@
+"""The page as its reader has set up the browser, and moves through it. The tests share one node."""
+
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta, timezone
+
+import pytest
+
+from gorilla.client import Client
+from tests.support.cluster.nodes import Nodes
+from tests.support.dashboard.browser import Page, browser_page
+from tests.support.dashboard.cases import ask, faults
+from tests.support.dashboard.person import Person
+
+pytestmark = pytest.mark.e2e
+
+KATHMANDU = timezone(timedelta(hours=5, minutes=45))
+
+READ = {
+    "2026-01-10 04:12": "2026-01-10T03:12:00Z",
+    "2026-07-10T04:12:30.5": "2026-07-10T02:12:30Z",
+    "2026-07-10 03:12+01:00": "2026-07-10T02:12:00Z",
+    "2026-07-10 03:12 CET": "2026-07-10T02:12:00Z",
+    "2026-07-10 03:12 UTC-3": "2026-07-10T06:12:00Z",
+    "2026-07-10 3:12 pm utc": "2026-07-10T15:12:00Z",
+    "yesterday 22:10": "2026-10-24T20:10:00Z",
+    "22:10": "2026-10-24T20:10:00Z",
+    **dict.fromkeys(
+        ("04:12", "0412", "4.12", "412", " 03:12z", "today 4:12"), "2026-10-25T03:12:00Z"
+    ),
+    **dict.fromkeys(("3", "12345", "03:60", "25:00", "03:12 IST", "2026-02-30 03:12"), None),
+}
+"""What is typed in Berlin, on the morning after summer time has ended."""
+
+BLOCK_STORAGE = """
+const deny = () => { throw new DOMException("The operation is insecure.", "SecurityError"); };
+for (const name of ["localStorage", "sessionStorage"]) {
+  Object.defineProperty(window, name, { get: deny });
+}
+window.BroadcastChannel = function () { deny(); };
+"""
+"""As Firefox does when it blocks all cookies."""
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory) -> Iterator[str]:
+    directory = tmp_path_factory.mktemp("reader")
+    with contextlib.closing(Nodes(directory, 1, GORILLA_CLUSTER_NAME="acme")) as nodes:
+        nodes.start()
+        asyncio.run(nodes.until_ready())
+        with Client(nodes.url("n1")) as client:
+            client.acquire("elections/mailer", owner="app-1", timeout=600)
+            client.acquire("tenant/9/oldest", owner="anna", timeout=600)
+            for number in range(210):
+                client.acquire(f"tenant/{number // 100}/{number:03}", owner="anna", timeout=600)
+        yield nodes.url("n1")
+
+
+async def until_true(page: Page, expression: str) -> None:
+    async with asyncio.timeout(20):
+        while not await page.evaluate(expression):
+            await asyncio.sleep(0.05)
+
+
+async def test_times_are_shown_and_read_in_the_readers_zone_and_an_address_keeps_its_day(url):
+    since = datetime.fromisoformat((await ask(url, "GET", "locks"))["locks"][0]["createdAt"])
+    there = since.replace(tzinfo=UTC).astimezone(KATHMANDU)
+    async with browser_page() as page:
+        await page.send("Emulation.setTimezoneOverride", timezoneId="Asia/Kathmandu")
+        await page.open(f"{url}/#/lock/elections/mailer")
+        await page.until(f"{there:%H:%M:%S}\n{since:%H:%M:%S} UTC", "#view aside")
+        assert "(UTC+5:45)" in await page.text("footer")
+
+        await page.go("#/past")
+        await page.until("Time (Asia/Kat", "#view")
+        await page.type("#view [name=at]", f"{there:%H:%M:%S}")
+        await Person(page).press("Enter")
+        await page.until(f"{there:%Y-%m-%d %H:%M:%S} ({since:%H:%M} UTC)", "#view .lead")
+        address = f"#/past?at={since.isoformat()}Z"
+        assert await page.evaluate("location.hash") == address
+        # An address of an earlier release is in UTC.
+        await page.go(f"#/past?at={since:%H:%M:%S}")
+        await until_true(page, f"location.hash === '{address}'")
+
+        await page.until("Timeline", "#view")
+        await Person(page).click("Show UTC")
+        await page.until("Time (UTC)", "#view")
+        await page.open("about:blank")
+        await page.open(f"{url}/{address}")
+        await page.until(f"{since:%Y-%m-%d %H:%M:%S}.", "#view .lead")
+
+        await page.send("Emulation.setTimezoneOverride", timezoneId="Europe/Berlin")
+        read = await page.evaluate(
+            "clocks.skewMs = Date.parse('2026-10-25T08:00Z') - Date.now();"
+            f"{list(READ)}.map((text) => readTime(text, false)).map((ms) => ms && utcStamp(ms))"
+        )
+        assert dict(zip(READ, read, strict=True)) == READ
+        assert faults(page) == []
+
+
+async def test_the_page_works_where_the_browser_keeps_nothing(url):
+    async with browser_page() as page:
+        await page.send("Page.enable")
+        await page.send("Page.addScriptToEvaluateOnNewDocument", source=BLOCK_STORAGE)
+        await page.send("Emulation.setTimezoneOverride", timezoneId="Europe/Berlin")
+        await page.open(f"{url}/#/lock/later")
+        await page.until("Nobody holds this lock.", "#view")
+        await until_true(page, "isLive() && channel === null")
+        await ask(url, "POST", "locks/later", owner="ben", timeout=600)
+        await page.until("ben has held this lock", "#view")
+        await Person(page).click("Show UTC")
+        await page.until("Times are in UTC.", "footer")
+        await ask(url, "DELETE", "locks/later?reason=done")
+        assert faults(page) == []
+
+
+async def test_a_long_list_has_pages_prefixes_and_orders_and_back_keeps_the_place(url):
+    async with browser_page() as page:
+        person = Person(page)
+        await page.resize(390, 844)
+        await page.open(f"{url}/")
+        await page.until("1 elected leader in elections/", "#view")
+        assert (await page.text("#home"), await page.evaluate("document.title")) == ("acme", "acme")
+        assert await page.text("table[aria-label^=Held] td") == "tenant/9/oldest"
+
+        await person.click("tenant/ 211")
+        await page.until("2/ 10", "#view")
+        await page.evaluate("addEventListener('click', () => { window.clickedAt = scrollY; })")
+        await person.click("tenant/1/150")
+        await page.until("anna has held this lock", "#view .lead")
+        assert await page.evaluate("scrollY") == 0
+        await page.evaluate("history.back()")
+        await until_true(page, "scrollY > 3000 && scrollY === clickedAt")
+
+        await person.click("Next page")
+        await page.until("tenant/2/200", "#view td")
+        await person.click("Longest held")
+        await page.until("tenant/9/oldest", "#view td")
+        await page.until("2/ 10", "#view")
+        await person.click("2/ 10")
+        await page.until("Locks that begin with tenant/2/", "#view h1")
+        assert len(await page.texts("#view tbody tr")) == 10
+        assert faults(page) == []
+
+
+async def test_a_lock_shows_its_runs_its_checkpoint_its_delay_and_who_would_take_another(url):
+    run = await ask(url, "POST", "locks/backup", owner="cron-1", timeout=60, onceFor="<b>26</b>")
+    await ask(url, "PUT", f"locks/backup/{run['token']}/checkpoint", checkpoint={"<i>": 7})
+    await ask(url, "DELETE", f"locks/backup/{run['token']}?signal=SIGKILL")
+    await ask(url, "PUT", "policies?prefix=gpu", lockDelay=600)
+    for lock in ("gpu0", "gpu1"):
+        await ask(url, "POST", f"locks/{lock}", owner="train", timeout=600)
+    await ask(url, "DELETE", "locks/gpu0?reason=hangs")
+    pool = {"owner": "ben", "timeout": 60, "wait": 60, "resources": ["gpu0", "gpu1"]}
+    waiting = asyncio.create_task(ask(url, "POST", "any-lock", **pool))
+    async with browser_page() as page:
+        await page.open(f"{url}/")
+        await page.until("The last run failed (SIGKILL) · cron-1", "#view .look")
+        await page.until("failed (SIGKILL) · <b>26</b>", "table[aria-label^=Scheduled]")
+        await page.until("Failed: backup for <b>26</b>, run by cron-1 (SIGKILL).", ".timeline")
+        await page.go("#/lock/backup")
+        await page.until("The run for <b>26</b> failed (SIGKILL)", "#view .concern")
+        await page.until('"<i>": 7', "#view pre")
+        await page.go("#/lock/gpu0")
+        await page.until("train lost it and may still be at work, so a policy keeps it", "#view")
+        await page.until("takes this lock or gpu1, whichever is free first", "#view")
+        await page.go("#/cluster")
+        await page.until("pause after a lost holder: 10 min", "#view")
+        assert faults(page) == []
+    await ask(url, "DELETE", "policies?prefix=gpu")
+    await ask(url, "DELETE", "locks/gpu1?reason=done")
+    await waiting
