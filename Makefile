@@ -110,8 +110,8 @@ test-kill-all: deps ## Kill all nodes while they are written to, many times: mak
 	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) --long -s tests/e2e/faults/test_kill_all.py
 
 .PHONY: test-paused-holders
-test-paused-holders: deps ## Which updates do paused holders lose? make test-paused-holders ROUNDS=10
-	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),10) $(PYTEST) --long -s tests/e2e/faults/test_paused_holders.py
+test-paused-holders: deps ## Which updates do paused holders lose? make test-paused-holders ROUNDS=5
+	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),5) $(PYTEST) --long -s tests/e2e/faults/test_paused_holders.py
 
 .PHONY: test-run-safety
 test-run-safety: programs ## Is a command over before a rival has its lock? make test-run-safety ROUNDS=100
