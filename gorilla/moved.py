@@ -201,6 +201,7 @@ MOVED: Final = {
     "gorilla.client.transports.id_token": "gorilla.client.transports.tokens",
     "gorilla.client.transports.reasons": "gorilla.client.transports.common",
     "gorilla.client.transports.tls_files": "gorilla.client.transports.tls",
+    "gorilla.client.transports.tokens:FILE_BYTES_MAX": "gorilla.values.files:FILE_BYTES_MAX",
     "gorilla.client.transports.tokens:proving": "gorilla.client.transports.tokens:with_tokens",
     "gorilla.client.transports.traces": "gorilla.client.transports.common",
     "gorilla.client.transports.urllib3": "gorilla.client.transports.blocking",
