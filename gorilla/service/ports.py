@@ -86,6 +86,20 @@ class Replica(Protocol):
         """Whether the last applied entry decided a wait at another node."""
         ...
 
+    @property
+    def has_waits(self) -> bool:
+        """Whether anybody waits for a lock, so that an entry may concern any node at once."""
+        ...
+
+    @property
+    def foresees(self) -> bool:
+        """Whether it wants to see entries before they are committed: callers wait at this node."""
+        ...
+
+    def foresee(self, payload: bytes) -> None:
+        """Look at an entry of this node's log that may never be committed; change no state."""
+        ...
+
     def compose(self, batches: Sequence[bytes]) -> bytes | None:
         """Stamp and join batches into one log entry; None when there is nothing to write.
 

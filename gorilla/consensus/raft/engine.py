@@ -14,7 +14,7 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from gorilla.consensus.codec import MemberNode, RosterChange
+from gorilla.consensus.codec import PAYLOAD_HEAD, MemberNode, RosterChange
 from gorilla.consensus.journal import Journal
 from gorilla.consensus.journal.losses import is_lossy
 from gorilla.consensus.ports import Message, Offload, Wire
@@ -103,6 +103,7 @@ class Engine:
         self.leadership: tuple[int, str | None] = (-1, None)
         """The term and the known leader's id, as of the last upkeep."""
         self._standing: object = None
+        self._foreseen: object = None
         self._seen: tuple[int, str | None] = (-1, None)
         self._role_seen: tuple[Role, int] = (Role.FOLLOWER, -1)
         self._log_roster = RosterLog(Roster.of(members), 0, lambda: journal[:])
@@ -304,6 +305,8 @@ class Engine:
         elif core.leads or has_upkeep:
             self.journal.sync()
         self.journal.frames.mark()
+        if self._replica.foresees and core.raftCommitIndex < core.log.last_index:
+            self._foresee()
         self.due_s = min(self._upkeep_s, due_s)
         if core.leads and not self._voters.ids:
             more |= core.raftCommitIndex < core.log.last_index  # nobody will acknowledge it
@@ -328,6 +331,13 @@ class Engine:
             self.unsettle()
             return True
         return is_behind
+
+    def _foresee(self) -> None:
+        """Show the replica the newest entry, which is not committed yet, once."""
+        entry = self._core.log.entries[-1]
+        if entry is not self._foreseen and entry[0][:2] == PAYLOAD_HEAD:
+            self._foreseen = entry
+            self._replica.foresee(entry[0][2:])
 
     def _notice_changes(self) -> bool:
         """Follow a change of role, leader or roster; returns whether there was one."""

@@ -10,7 +10,7 @@ import msgspec
 from gorilla.consensus.codec import MemberNode
 from gorilla.consensus.ports import Message, SendMessage
 from gorilla.consensus.raft.election import Election
-from gorilla.consensus.raft.guards import AckLedger
+from gorilla.consensus.raft.guards import AckLedger, is_majority
 from gorilla.consensus.raft.library import FailStopError, GuardedTransport, RaftCore
 from gorilla.consensus.raft.reads import LeaderRounds
 from gorilla.consensus.snapshots.shipping import Shipper
@@ -157,6 +157,14 @@ class CommitNotes:
         """Note that callers at ``peer`` wait for the entry at ``index`` or soon after it."""
         self._followers[peer].awaited.append(index)
 
+    def defer(self, peer: str, now: float) -> bool:
+        """Plan an append to ``peer`` within :data:`LATE_S`; False if its callers can't wait."""
+        one = self._followers[peer]
+        if one.awaited:
+            return False
+        self._put_off(one, now)
+        return True
+
     def concerns_all(self, index: int) -> None:
         """Note that a caller, at whichever node, waits for an effect of the entry at ``index``."""
         self._urgent = index
@@ -178,15 +186,18 @@ class CommitNotes:
         elif is_urgent or now >= one.late_s:
             append["quiet"] = True
         else:
-            if one.late_s == NEVER:
-                one.late_s = now + LATE_S
-                self.due_s = min(self.due_s, one.late_s)
+            self._put_off(one, now)
             return False
         one.notified = commit
         if one.late_s != NEVER:
             one.late_s = NEVER
             self._find_due()
         return True
+
+    def _put_off(self, one: _Follower, now: float) -> None:
+        if one.late_s == NEVER:
+            one.late_s = now + LATE_S
+            self.due_s = min(self.due_s, one.late_s)
 
     def _find_due(self) -> None:
         self.due_s = min([one.late_s for one in self._followers.values()], default=NEVER)
@@ -222,6 +233,8 @@ class LeaderSide:
         self._parked: set[str] = set()
         self._turn_bytes: dict[str, int] = {}
         self._paused: dict[str, MemberNode] = {}
+        self._spared_for: set[str | None] | None = None
+        """The sources of the entries for which the other followers are paused."""
         self.shipper = shipper
         self.notes = notes
         self.ledger = AckLedger()
@@ -282,6 +295,7 @@ class LeaderSide:
         self.rounds.abandon()
         self.notes.clear()
         self._unpark_all(node_of)
+        self._turn_bytes.clear()
         self._resume()
 
     # -- appends to followers
@@ -308,11 +322,15 @@ class LeaderSide:
 
     def tell(self, now: float) -> None:
         """Send the commit index to the followers that have to hear of it now."""
-        if self._told < self._core.raftCommitIndex or self.notes.due_s <= now:
+        if self.notes.due_s <= now:
+            self._resume()
+            self._core.send_appends()
+        elif self._told < self._core.raftCommitIndex:
             self._core.send_appends()
 
     def tell_all(self, index: int) -> None:
         """Note that a caller, at whichever node, waits for an effect of the entry at ``index``."""
+        self._resume()
         self.notes.concerns_all(index)
         self._told = 0
 
@@ -323,17 +341,41 @@ class LeaderSide:
         """
         size = sum(len(command) for command, _, _ in message["entries"])
         self._turn_bytes[peer.id] = total = self._turn_bytes.get(peer.id, 0) + size
-        if total >= TURN_BYTES_MAX and peer.id not in self._paused:
-            self._paused[peer.id] = peer
-            self._transport.unlinked(peer)  # ends the library's loop
+        if total >= TURN_BYTES_MAX:
+            self._pause(peer)  # ends the library's loop
+
+    def _spare_others(self, sources: set[str | None], now: float) -> None:
+        """Pause the followers that the next entry does not concern, if it needs none of them.
+
+        A node answers its callers only after it has written their entry. If all callers are at
+        followers that make a majority with this node, the copies of the others speed nobody up.
+        They get the entry with their next commit note, and sync several entries at once.
+        """
+        if sources == self._spared_for:
+            return
+        self._resume()
+        if None in sources or not self.is_steady or self._replica.has_waits:
+            return
+        voters = self._core.otherNodes
+        others = [peer for peer in voters if peer.id not in sources]
+        if is_majority(len(voters) - len(others) + 1, len(voters) + 1):
+            self._spared_for = sources
+            for peer in others:
+                if self._core.isNodeConnected(peer) and self.notes.defer(peer.id, now):
+                    self._pause(peer)
+
+    def _pause(self, peer: MemberNode) -> None:
+        self._paused[peer.id] = peer
+        self._transport.unlinked(peer)
 
     def _resume(self) -> None:
-        """End the turn: paused followers may get more in the next one."""
-        self._turn_bytes.clear()
-        while self._paused:
-            _, peer = self._paused.popitem()
-            if peer.id not in self._parked:
-                self._transport.linked(peer)
+        """Let the paused followers have appends again, unless they had enough in this turn."""
+        self._spared_for = None
+        for peer in list(self._paused):
+            if self._turn_bytes.get(peer, 0) < TURN_BYTES_MAX:
+                node = self._paused.pop(peer)
+                if peer not in self._parked:
+                    self._transport.linked(node)
 
     def switch_to_snapshot(self, peer: MemberNode) -> None:
         """Ship a snapshot to ``peer``, which the library takes for disconnected meanwhile."""
@@ -463,6 +505,7 @@ class LeaderSide:
             self._propose(now)
         self.tell(now)
         if self._turn_bytes:
+            self._turn_bytes.clear()
             self._resume()
         due_s = self._gathered_s() if self.offers else self._pulse_s
         return min(self.notes.due_s, due_s)
@@ -478,9 +521,11 @@ class LeaderSide:
         payload = self._replica.compose([offer.batch for offer in offers])
         if payload is not None:
             self._gathering.proposed(now)
-            for offer in offers:
-                if offer.source is not None:
-                    self.notes.awaits(offer.source, self._log.last_index + 1)
+            sources = {offer.source for offer in offers} or {None}
+            self._spare_others(sources, now)
+            for source in sources:
+                if source is not None:
+                    self.notes.awaits(source, self._log.last_index + 1)
             self._core.write(payload)
         if now >= self._pulse_s:
             self.plan_pulse(now)
@@ -511,6 +556,7 @@ class LeaderSide:
         A round starts only when no pulse is due: the state then shows every due expiry.
         """
         if self.is_open and self.rounds.waiting and not self._replica.pulse_due():
+            self._resume()
             self.rounds.open(self.ledger.term, self.sent, self._core.raftCommitIndex)
             self._core.append_soon()
 

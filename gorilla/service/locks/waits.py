@@ -5,6 +5,9 @@ The table queues a call. When its turn comes, it tells this node
 the claim grants the lock. So a lock is never given to a caller that went away or to a node that
 died, and a node that never claimed can tell its caller for certain that nothing was done.
 
+The node of the first waiter claims as soon as it sees the holder's release in its log, before that
+is committed. The table refuses a claim whose turn did not come, and the call waits on.
+
 A caller may want its place to be *kept* for a while after its wait. Then the node asks the table
 for a wait that is longer by that time, and stands in for the caller: it claims nothing, and gives
 the place up if nobody asks for it again (docs/adr/0017-places-kept-between-requests.md).
@@ -25,6 +28,7 @@ from gorilla.domain.commands import (
     Command,
     Leave,
     Plain,
+    Release,
     TakeBack,
     is_for_group,
     locks_in,
@@ -84,6 +88,7 @@ class WaitingCall:
         "command",
         "future",
         "has_key",
+        "has_turn",
         "is_claiming",
         "is_left",
         "is_over",
@@ -122,6 +127,8 @@ class WaitingCall:
         self.ticket: int | None = None
         self.timer: TimerHandle | None = None
         self.is_claiming = False
+        self.has_turn = False
+        """Whether the table has given it a turn: its claim is no longer an early one."""
         self.is_left = False
         """Whether its caller has gone."""
         self.is_over = False
@@ -177,7 +184,7 @@ class Waits:
             loop, "heartbeat of waits", self._send_heartbeat, HEARTBEAT_S, self._is_queued
         )
         self._is_closed = False
-        replica.follow_turns(self._on_turns, self._on_adopted)
+        replica.follow_turns(self._on_turns, self._on_adopted, self._on_release)
 
     def __len__(self) -> int:
         """Return the number of callers that wait here."""
@@ -289,6 +296,7 @@ class Waits:
             self._end_for_drain(call)
             return
         self._heartbeat.start()
+        self._replica.foresees = True
         # A repeated answer may be older than the turn, so the state is checked.
         self._loop.call_soon(partial(self._check, call))
 
@@ -321,8 +329,20 @@ class Waits:
             elif turn.left is not None:
                 self._end(call, turn.left)
             else:
-                call.ticket = turn.ticket
+                call.ticket, call.has_turn = turn.ticket, True
                 self._claim(call)
+
+    def _on_release(self, release: Release) -> None:
+        """Claim early if a release that is not committed yet would give a call its turn."""
+        table = self._replica.table
+        first = next(iter(table.waiters.queue(release.lock).values()), None)
+        if first is None or first.locks != (release.lock,):
+            return
+        call = self._calls.get(first.secret)
+        if call is None or call.ticket != first.ticket or call.is_over:
+            return
+        if [lease.secret for lease in table.holders(release.lock)] == [release.secret]:
+            self._claim(call)
 
     def _already_done(self, call: WaitingCall) -> AlreadyDone | None:
         """Return the refusal of a call whose label is done, or None."""
@@ -345,6 +365,7 @@ class Waits:
         if waiter is None:
             self._end(call, WaitEndReason.NODE_LOST)
         elif waiter.claim_by_ms:
+            call.has_turn = True
             self._claim(call)
         elif call.is_over:
             # The table may have given it less time than it asked for.
@@ -389,6 +410,10 @@ class Waits:
                 self._loop.call_soon(partial(self._check, call))
         elif isinstance(outcome, NotServedError):
             self._claim_again(call, outcome)
+        elif isinstance(outcome, Gone) and not call.has_turn:
+            # The wait has ended before its turn; this very entry may yet say why.
+            call.is_claiming = False
+            self._loop.call_soon(partial(self._check, call))
         elif isinstance(outcome, Gone):
             # The turn ended before the claim arrived, or a new policy refuses the reserved lock.
             self._end(call, WaitEndReason.UNCLAIMED)
@@ -463,6 +488,8 @@ class Waits:
     def _forget(self, call: WaitingCall) -> None:
         if self._calls.get(call.secret) is call:
             del self._calls[call.secret]
+        if not self._calls:
+            self._replica.foresees = False
         if call.timer is not None:
             call.timer.cancel()
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from gorilla.domain import codec
-from gorilla.domain.commands import Batch, Stamp
+from gorilla.domain.commands import Batch, Once, Release, Stamp
 from gorilla.domain.events import Event
 from gorilla.domain.outcomes import Outcome, Turn
 from gorilla.domain.table import LockTable
@@ -36,6 +36,9 @@ WATCHERS_MAX: Final = 16
 FREED_AT_ONCE: Final = 2_000
 """Largest state, in locks, that is freed in one go: 100,000 take 50 ms."""
 
+FORESEEN_BYTES_MAX: Final = 2_048
+"""Largest entry that is read before its commit too. Larger ones mean that the nodes are busy."""
+
 Watcher = Callable[[int, Sequence[Event]], None]
 """Callback with the log index of an entry and the events that it caused; it must not raise."""
 
@@ -50,6 +53,7 @@ class LockReplica:
         supported: Highest cluster version that it can follow; only tests change it.
         has_tokens: Whether callers can have proofs of their identity, so that holders may have one.
         gave_turns: Whether the last applied entry decided a wait at another node.
+        foresees: Whether calls wait at this node; whoever follows the turns sets it.
         batches_refused: Batches left out of entries because they were damaged or broke a limit.
 
     """
@@ -75,7 +79,7 @@ class LockReplica:
         """
         self.table = table or LockTable()
         self.applied_index = 0
-        self.gave_turns = False
+        self.gave_turns = self.foresees = False
         self.has_tokens = self._expects_identities = expects_identities
         self.batches_refused = 0
         self.first_version = FIRST_LEVEL
@@ -94,6 +98,7 @@ class LockReplica:
         self._watchers: list[Watcher] = []
         self._on_adopted: list[Callable[[], None]] = []
         self._on_turns: Callable[[Sequence[Turn]], None] | None = None
+        self._on_release: Callable[[Release], None] | None = None
         self._on_access: list[Callable[[], None]] = []
         self._access_changes = 0
 
@@ -141,6 +146,10 @@ class LockReplica:
         self._composed_ms = stamp.now_ms
         raises_to, self._raises_to = self._raises_to, 0
         return codec.join_entry(stamp, accepted, raises_to)
+
+    @property
+    def has_waits(self) -> bool:
+        return bool(self.table.waiters)
 
     def commands_in(self, batch: bytes) -> int:
         return codec.count_commands(batch)
@@ -250,6 +259,20 @@ class LockReplica:
                 watcher(index, applied.events)
         return max(len(applied.outcomes), len(applied.events))
 
+    def foresee(self, payload: bytes) -> None:
+        """Pass on the releases of an entry that is not committed yet."""
+        if self._on_release is None or len(payload) > FORESEEN_BYTES_MAX:
+            return
+        try:
+            batches = codec.decode_entry(payload).batches
+        except codec.FormatError:
+            return  # it stops the node only if it is committed
+        for batch in batches:
+            for _, command in batch.commands:
+                plain = command.command if isinstance(command, Once) else command
+                if isinstance(plain, Release):
+                    self._on_release(plain)
+
     def _rest(self) -> None:
         """Delay the next pulse if the last entry did not end everything that was due."""
         expiry_ms = self.table.next_expiry_ms()
@@ -302,17 +325,21 @@ class LockReplica:
         return (lambda: _free_in_parts(old)) if old[0].held > FREED_AT_ONCE else None
 
     def follow_turns(
-        self, on_turns: Callable[[Sequence[Turn]], None], adopted: Callable[[], None]
+        self,
+        on_turns: Callable[[Sequence[Turn]], None],
+        adopted: Callable[[], None],
+        on_release: Callable[[Release], None] | None = None,
     ) -> None:
         """Call ``on_turns`` for every turn, and every end, of a wait of this process.
 
         Args:
             on_turns: Called after the outcomes of the same entry; it must not raise.
             adopted: Called when the state was replaced as a whole, as turns may have been missed.
+            on_release: Called, while ``foresees``, with releases that are not committed yet.
 
         """
         assert self._on_turns is None
-        self._on_turns = on_turns
+        self._on_turns, self._on_release = on_turns, on_release
         self._on_adopted.append(adopted)
 
     def watch_access(self, callback: Callable[[], None]) -> None:

@@ -67,6 +67,7 @@ _CONSENSUS = (
     Mutant(consensus.snapshot_not_synced, ("power",)),
     Mutant(consensus.reads_without_majority, ("reads",), 300),
     Mutant(consensus.stale_reads, ("calm", "partition")),
+    Mutant(consensus.spared_for_good, ("calm", "links")),
     Mutant(consensus.reset_ignored, ("crash", "links")),
 )
 _LOCKS = (

@@ -10,6 +10,7 @@ from gorilla.consensus.journal.losses import SyncedFrames
 from gorilla.consensus.journal.records import Checkpoint
 from gorilla.consensus.raft import follower, guards, inbox
 from gorilla.consensus.raft.guards import AckLedger, Append, Conflict, rewrite_append
+from gorilla.consensus.raft.leader import LeaderSide
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.consensus.raft.outbox import Outbox
 from gorilla.consensus.raft.reads import LeaderRounds
@@ -168,3 +169,8 @@ def reset_ignored() -> AbstractContextManager[None]:
 
     original = RaftCore.take_ack
     return replaced(RaftCore, take_ack=take_ack)
+
+
+def spared_for_good() -> AbstractContextManager[None]:
+    """Send a follower nothing any more once an entry did not need it."""
+    return replaced(LeaderSide, _resume=lambda _: None)

@@ -5,15 +5,15 @@ import math
 import pytest
 
 from gorilla.consensus.raft.engine import Engine
-from gorilla.consensus.raft.leader import LeaderSide
+from gorilla.consensus.raft.leader import LATE_S, LeaderSide
 from gorilla.consensus.raft.library import RaftCore
 from gorilla.service.ports import Role
 from tests.support.consensus.engines import Cluster, acknowledgement
 
 
-def steady():
+def steady(count=3):
     """Return a cluster whose nodes have just done their upkeep, its leader, and a follower."""
-    cluster = Cluster()
+    cluster = Cluster(count)
     leader = cluster.elect()
     cluster.clock.now += 0.11
     cluster.settle()
@@ -112,6 +112,65 @@ def test_an_entry_that_is_under_way_is_not_sent_again():  # H51
     assert [one["entries"] for one in leader.sent("append_entries") if one["entries"]] == []
 
 
+def test_a_replica_with_waiting_calls_sees_an_entry_once_before_its_commit():
+    cluster, leader, follower = steady()
+    seen = []
+    follower.replica.foresees = True
+    follower.replica.foresee = lambda payload: seen.append((payload, follower.applied))
+    applied = follower.applied
+
+    assert cluster.acquire(leader, 1)
+    cluster.settle()
+
+    assert seen == [(follower.journal[-1][0][2:], applied)]
+
+
+def appended_to(leader):
+    """Let the leader turn; return who is sent entries."""
+    leader.turn()
+    return {peer for peer, message in leader.post.sent if message.get("entries")}
+
+
+def test_an_entry_of_one_followers_callers_reaches_the_other_with_the_next_note():
+    cluster, leader, follower = steady()
+    _, other = cluster.followers()
+    assert cluster.acquire(follower, 1)
+    cluster.deliver()
+
+    assert appended_to(leader) == {follower.name}
+    leader.post.sent.clear()  # it is lost, so the commit needs the other one
+
+    assert leader.due_in_s == pytest.approx(LATE_S)
+    cluster.clock.now += LATE_S
+    assert appended_to(leader) == {other.name}
+    cluster.settle()
+    assert other.replica.table.held == 1
+
+
+@pytest.mark.parametrize("asker", ["leader", "other"])
+def test_callers_of_another_node_do_not_wait_for_a_spared_follower(asker):
+    cluster, leader, follower = steady()
+    _, other = cluster.followers()
+    assert cluster.acquire(follower, 1)
+    cluster.deliver()
+    leader.turn()
+    leader.post.sent.clear()
+
+    assert cluster.acquire(leader if asker == "leader" else other, 1, lock="another")
+    cluster.deliver()
+    cluster.clock.now += LATE_S / 2
+
+    assert appended_to(leader) == {follower.name, other.name}
+
+
+def test_nobody_is_spared_if_the_callers_nodes_make_no_majority_with_the_leader():
+    cluster, leader, follower = steady(5)
+    assert cluster.acquire(follower, 1)
+    cluster.deliver()
+
+    assert len(appended_to(leader)) == 4
+
+
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "test"),
     [
@@ -133,8 +192,19 @@ def test_an_entry_that_is_under_way_is_not_sent_again():  # H51
             property(lambda _: math.inf, lambda *_: None),
             test_a_lease_that_ends_before_the_next_upkeep_gets_its_pulse_in_time,
         ),
+        (
+            LeaderSide,
+            "_resume",
+            lambda _: None,
+            test_an_entry_of_one_followers_callers_reaches_the_other_with_the_next_note,
+        ),
     ],
-    ids=["no upkeep by the clock", "a change is not noticed", "no pulse is planned"],
+    ids=[
+        "no upkeep by the clock",
+        "a change is not noticed",
+        "no pulse is planned",
+        "spared for good",
+    ],
 )
 def test_a_planted_bug_in_a_short_cut_is_found(monkeypatch, owner, name, bug, test):
     monkeypatch.setattr(owner, name, bug, raising=False)

@@ -1,0 +1,81 @@
+"""A waiter's node claims when it sees the release in its log; the table has the last word."""
+
+import asyncio
+
+import pytest
+
+from gorilla.domain import codec
+from gorilla.domain.commands import Batch, Claim, Command, Once, Release, Stamp
+from gorilla.domain.events import WaitEndReason
+from gorilla.domain.outcomes import Granted
+from tests.support.service.node import Fate, Node, acquired, on_virtual_time, waiting
+
+
+def of_another_node(command: Command) -> Batch:
+    return Batch("another", 0, opens=True, commands=((1, command),))
+
+
+async def foresee(node: Node, command: Command) -> list[Claim]:
+    """Show the node an entry that is not committed; return the claims that it has sent."""
+    assert node.replica.foresees
+    batch = codec.encode_batch(of_another_node(command))
+    node.replica.foresee(codec.join_entry(Stamp(1, 0, 0), [batch]))
+    await asyncio.sleep(0.01)
+    sent = [command for batch in node.consensus.offered for _, command in batch.commands]
+    return [command for command in sent if isinstance(command, Claim)]
+
+
+@pytest.mark.parametrize("has_key", [False, True])
+@on_virtual_time
+async def test_the_first_waiter_claims_before_the_release_is_committed(has_key):
+    node = Node()
+    release = Release("db", (await acquired(node, "ann")).lease.secret)
+    first, second = await waiting(node, "bob"), await waiting(node, "cay")
+    node.consensus.fates.append(Fate.DELAY)
+
+    claims = await foresee(node, Once("key", b"print", release) if has_key else release)
+    node.consensus.write(of_another_node(release))
+    node.consensus.deliver_delayed()
+
+    assert len(claims) == 1
+    assert (await first).lease.holder == "bob"
+    assert not second.done()
+
+
+@on_virtual_time
+async def test_a_claim_for_a_release_that_is_never_committed_gets_nothing_and_keeps_its_place():
+    node = Node()
+    secret = (await acquired(node, "ann")).lease.secret
+    first, _ = await waiting(node, "bob"), await waiting(node, "cay")
+
+    assert await foresee(node, Release("db", secret))
+
+    assert not first.done()
+    assert node.replica.table.lease("db").holder == "ann"
+    await node.locks.release("db", secret)
+    assert isinstance(await first, Granted)
+
+
+@on_virtual_time
+async def test_a_release_with_a_wrong_token_causes_no_claim():
+    node = Node()
+    await acquired(node, "ann")
+    await waiting(node, "bob")
+
+    assert await foresee(node, Release("db", "not the token")) == []
+
+
+@on_virtual_time
+async def test_a_wait_that_runs_out_under_an_early_claim_is_told_as_a_timeout():
+    node = Node()
+    secret = (await acquired(node, "ann")).lease.secret
+    call = await waiting(node, "bob", wait_ms=500)
+    node.consensus.fates.append(Fate.DELAY)
+    await foresee(node, Release("db", secret))
+
+    node.consensus._pulse.cancel()  # so the wait ends in the entry of the claim
+    await asyncio.sleep(0.6)
+    node.consensus.deliver_delayed()
+
+    assert (await call).why is WaitEndReason.TIMEOUT
+    assert not node.replica.foresees
