@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from math import isfinite
 from types import NoneType
 from typing import Final
-from urllib.parse import urlsplit
 
 from typing_extensions import override
 
@@ -173,9 +172,29 @@ def endpoint_of(text: str) -> str:
     return url
 
 
+def plain_parts(url: str) -> tuple[str, str, str] | None:
+    """Return scheme, host and port if a URL is no more than these; the port may be empty.
+
+    Most are, and then ``urllib.parse`` need not be loaded.
+    """
+    scheme, _, rest = url.partition("://")
+    host, _, port = rest.partition(":")
+    is_host = url.isascii() and host.replace(".", "").replace("-", "").isalnum()
+    is_port = not port or (port.isdecimal() and len(port) <= 5 and 0 < int(port) <= PORT_MAX)  # noqa: PLR2004
+    return (
+        (scheme, host.lower(), port)
+        if scheme in {"http", "https"} and is_host and is_port
+        else None
+    )
+
+
 def _fault_in(url: str) -> str:
     """Return the end of a sentence about a URL that is wrong; empty if it is right."""
-    if ("," in url or ";" in url) and re.match(r"(?i)https?://[^/@]*[,;][^@]*\Z", url):
+    if plain_parts(url) is not None:
+        return ""
+    from urllib.parse import urlsplit
+
+    if re.match(r"(?i)https?://[^/@]*[,;][^@]*\Z", url):
         return ": begin each URL of a list with http:// or https://"
     try:
         parts = urlsplit(url)

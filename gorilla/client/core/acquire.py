@@ -107,11 +107,12 @@ class LockSpec(Struct, frozen=True, kw_only=True):
                 name_of(self.body.once_for)
             except ValueError as error:
                 raise ValueError(f"once_for: {error}") from None
-        if self.timeout_s is None and self.session is None:
+        timeout_s = self.timeout_s
+        if timeout_s is None and self.session is None:
             raise ValueError(
                 "timeout: is missing; it says how long a lock is held after each extension"
             )
-        for name, seconds in (("timeout", self.timeout_s), ("max_lifetime", self.max_lifetime_s)):
+        for name, seconds in (("timeout", timeout_s), ("max_lifetime", self.max_lifetime_s)):
             if seconds is not None and not (isfinite(seconds) and seconds > 0):
                 raise ValueError(f"{name}: must be more than 0 seconds")
         if self.wait_s is not None and not (isfinite(self.wait_s) and self.wait_s >= 0):
@@ -139,7 +140,8 @@ class LockSpec(Struct, frozen=True, kw_only=True):
         self, owner: str, instance: str, one: Slice = AT_ONCE, timeout_s_max: float = inf
     ) -> Call[Any]:
         """Return the call that acquires it; ``instance`` names the thread or task that asks."""
-        timeout = UNSET if self.timeout_s is None else min(self.timeout_s, timeout_s_max)
+        timeout_s = self.timeout_s
+        timeout = UNSET if timeout_s is None else min(timeout_s, timeout_s_max)
         body = sliced(replace(self.body, owner=owner, timeout=timeout), one)
         if self.is_group:
             several = AcquireAllBody(resources=self.resources, **asdict(body))

@@ -5,13 +5,12 @@ import socket
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, Final, NamedTuple
-from urllib.parse import urlsplit
 
 from gorilla import __version__, keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import BODY_BYTES_MAX, AttemptFailed, Io
 from gorilla.client.outer_holds import outer_headers
-from gorilla.client.settings import ClientSettings
+from gorilla.client.settings import ClientSettings, plain_parts
 from gorilla.wire.idempotency import HEADER
 
 PROBED_WAIT_S: Final = 10.0
@@ -25,6 +24,8 @@ PROBES_FAILED: Final = 2
 
 KEPT_S: Final = 45.0
 """How long an idle connection is kept: shorter than nodes and the usual balancers keep it."""
+
+DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 OK: Final = 200
 UNAUTHORIZED: Final = 401
@@ -64,9 +65,14 @@ class EndpointUrl(NamedTuple):
 
 
 def split_endpoint(endpoint: str) -> EndpointUrl:
+    if (plain := plain_parts(endpoint)) is not None:
+        scheme, host, port = plain
+        return EndpointUrl(scheme, host, int(port or DEFAULT_PORTS[scheme]), "")
+    from urllib.parse import urlsplit  # noqa: PLC0415  slow to load
+
     parts = urlsplit(endpoint)
-    port = parts.port or (443 if parts.scheme == "https" else 80)
-    return EndpointUrl(parts.scheme, parts.hostname or "", port, parts.path)
+    number = parts.port or DEFAULT_PORTS.get(parts.scheme, 80)
+    return EndpointUrl(parts.scheme, parts.hostname or "", number, parts.path)
 
 
 def headers_of(settings: ClientSettings, call: Call[Any]) -> dict[str, str]:

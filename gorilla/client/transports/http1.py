@@ -9,12 +9,11 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from gorilla.client.core.ports import BODY_BYTES_MAX
-from gorilla.client.transports.common import HUNG_UP, TOO_LARGE, EndpointUrl
+from gorilla.client.transports.common import DEFAULT_PORTS, HUNG_UP, TOO_LARGE, EndpointUrl
 
 HEAD_BYTES_MAX: Final = 64 * 1024
 """Largest head of an answer, and longest line between two chunks."""
 
-_DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _WITHOUT_BODY: Final = (204, 304)
 _FINAL: Final = 200
 _STATUS_LINE: Final = re.compile(r"HTTP/1\.([01]) ([1-9][0-9][0-9])(?: |$)")
@@ -25,7 +24,7 @@ _LENGTH_DIGITS_MAX: Final = 18
 def host_of(url: EndpointUrl) -> str:
     """Return the value of the header ``Host``."""
     host = f"[{url.host.partition('%')[0]}]" if ":" in url.host else url.host.rstrip(".")
-    return host if url.port == _DEFAULT_PORTS[url.scheme] else f"{host}:{url.port}"
+    return host if url.port == DEFAULT_PORTS[url.scheme] else f"{host}:{url.port}"
 
 
 def request_of(

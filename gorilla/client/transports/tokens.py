@@ -11,7 +11,6 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
-from urllib.parse import quote, urlsplit
 
 import msgspec
 from msgspec.structs import replace
@@ -386,8 +385,10 @@ class IdTokenRequest(NamedTuple):
     def found(cls, environment: Mapping[str, str], audience: str) -> "IdTokenRequest | None":
         """Return the request that the runner offers in its variables, or None."""
         url, secret = environment.get(RUNNER_VARIABLE, ""), environment.get(TOKEN_VARIABLE, "")
-        if urlsplit(url).scheme not in {"http", "https"} or not secret:
+        if not (secret and url.lstrip().lower().startswith(("http:", "https:"))):
             return None
+        from urllib.parse import quote
+
         joint = "&" if "?" in url else "?"
         return cls(f"{url}{joint}audience={quote(audience, safe='')}", secret)
 

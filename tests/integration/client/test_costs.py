@@ -1,0 +1,98 @@
+"""What a program pays for the blocking client, counted: modules at its start, calls for a hold."""
+
+import asyncio
+import json
+import subprocess
+import sys
+import tomllib
+
+import gorilla
+from tests.support.api.server import running_api
+from tests.support.tree import ROOT
+
+OWN_MODULES_MAX = 58
+CALLS_MAX = 580
+
+SLOW_TO_LOAD = {
+    "_hashlib", "asyncio", "email", "encodings.idna", "fractions", "http", "importlib.metadata",
+    "json", "logging", "pathlib", "secrets", "ssl", "urllib.parse",
+}  # fmt: skip
+
+PROGRAM = """
+import sys, time
+import msgspec  # what it loads is not ours to decide
+before = set(sys.modules)
+from gorilla.client import Client
+from gorilla.client._sync import keeper
+keeper.LOAD_AFTER_S = 3_600  # however busy this machine is
+client = Client(sys.argv[1])
+with client.lock("first", timeout=60):
+    pass
+modules = sorted(set(sys.modules) - before)
+
+def calls_of_a_hold():
+    calls = []
+    def note(frame, event, _argument):
+        if event in ("call", "c_call"):
+            calls.append(frame.f_code.co_name)
+    sys.setprofile(note)
+    with client.lock("orders/42", timeout=60):
+        pass
+    sys.setprofile(None)
+    return calls
+
+holds = [calls_of_a_hold() for _ in range(20)]
+import json
+print(json.dumps([modules, min(map(len, holds)), sum("_wake" in calls for calls in holds)]))
+"""
+
+LATE_PROGRAM = """
+import gc, sys, time  # weakref needs gc at the exit
+from gorilla.client import Client, LockLost
+client = Client(sys.argv[1])
+held = [client.lock(name, timeout=6).acquire() for name in "abc"]
+client.force_release("c", "a test")
+while "gorilla.wire.problem_body" not in sys.modules:
+    time.sleep(0.01)
+sys.meta_path.clear()  # as if a deployment had removed the packages
+token = held[0].token
+while held[0].token == token or not held[2].lost:
+    time.sleep(0.01)
+held[0].save_checkpoint(1)
+held[1].release(exit_code=-9)
+client.close()
+"""
+
+
+async def run(program: str, url: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", program, url]
+    done = await asyncio.to_thread(
+        subprocess.run, command, capture_output=True, text=True, timeout=60
+    )
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+async def test_a_first_lock_loads_little_and_a_short_hold_is_two_requests_and_wakes_no_thread():
+    async with running_api() as api:
+        before = api.server.requests
+        modules, calls, wakeups = json.loads((await run(PROGRAM, api.base_url)).stdout)
+
+        assert api.server.requests - before == 2 * 21
+    assert SLOW_TO_LOAD.isdisjoint(modules)
+    assert sum(name.startswith("gorilla") for name in modules) <= OWN_MODULES_MAX
+    assert calls <= CALLS_MAX
+    assert wakeups <= 5, "only a hold that begins while the timer is at work wakes it"
+
+
+async def test_a_holder_needs_no_further_module_to_extend_save_lose_and_release():
+    async with running_api() as api:
+        done = await run(LATE_PROGRAM, api.base_url)
+
+    assert [line[:3] for line in done.stderr.splitlines()] == ["'c'"], done.stderr
+
+
+def test_the_version_that_the_client_sends_is_that_of_the_package():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+
+    assert gorilla.__version__ == project["version"]

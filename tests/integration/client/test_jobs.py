@@ -1,0 +1,99 @@
+"""Labels, checkpoints and any free one through both faces, over a socket."""
+
+import asyncio
+import threading
+
+import pytest
+
+from gorilla.client import Client, Conflict, Deadlock, NotFound
+from gorilla.client.outer_holds import VARIABLE, OuterHold, with_inner
+from gorilla.domain.table import LockTable
+from tests.support.api.server import running_api, until
+from tests.support.client.faces import FACES, face_of
+from tests.support.client.older import refuses_what_is_new
+from tests.support.client.scripted import problem
+from tests.support.client.stub_server import answers, stub
+from tests.support.service.node import Node
+
+
+@pytest.fixture(params=FACES)
+def kind(request) -> str:
+    return request.param
+
+
+async def test_checkpoints_and_labels_are_shown_listed_and_deleted(kind):
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        for name, code in (("a/1", 0), ("a/2", 3), ("b", 0)):
+            lock = await face(lambda c, n=name: c.acquire(n, owner="o", timeout=9, once_for="x/y"))
+            saved = (lock.resource, lock.token, [code])
+            await face(lambda c, s=saved: c.checkpoints.save(*s, release=True, exit_code=s[2][0]))
+
+        listed = await face.each(lambda c: c.checkpoints.list("a/", page=1))
+        assert [(one.resource, one.value) for one in listed] == [("a/1", [0]), ("a/2", [3])]
+        assert await face(lambda c: c.checkpoints.get("a/2")) == listed[1]
+        [failed] = await face.each(lambda c: c.runs.list(failed=True, page=1))
+        assert (failed.resource, failed.last.exit_code) == ("a/2", 3)
+        assert [run.label for run in (await face(lambda c: c.runs.show("b"))).done] == ["x/y"]
+
+        await face(lambda c: c.checkpoints.delete("b", by="eve", reason="wrong\nrates"))
+        await face(lambda c: c.runs.forget("b", "x/y"))
+        await face(lambda c: c.acquire("b", owner="o", timeout=9, once_for="x/y"))
+        assert (
+            await face(lambda c: c.acquire_any(["b", "c"], owner="p", timeout=9))
+        ).resource == "c"
+        for ask in (lambda c: c.checkpoints.get("b"), lambda c: c.runs.show("c")):
+            with pytest.raises(NotFound):
+                await face(ask)
+
+
+async def test_a_thread_saves_while_another_replaces_the_token_and_the_job_runs_once():
+    def work(client: Client) -> list[object]:
+        lock = client.lock("job", timeout=60, once_for="night")
+
+        @lock.unless_done
+        def job() -> str:
+            return "ran"
+
+        with pytest.raises(ZeroDivisionError), lock as held:
+            extender = threading.Thread(target=lambda: [*map(held.extend, range(61, 81))])
+            extender.start()
+            while extender.is_alive() or not held.checkpoint:
+                held.save_checkpoint((held.checkpoint or 0) + 1)
+            raise ZeroDivisionError
+        assert client.checkpoints.get("job").value == held.checkpoint > 0
+        return [job(), job()]
+
+    async with running_api() as api:
+        with Client(api.base_url) as client:
+            assert await asyncio.to_thread(work, client) == ["ran", None]
+
+
+async def test_a_wait_names_the_holds_around_its_program_and_a_circle_is_refused(kind, monkeypatch):
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        a = await face(lambda c: c.acquire("a", owner="outer", timeout=60))
+        await face(lambda c: c.acquire("b", owner="other", timeout=60))
+        other = asyncio.create_task(
+            face(lambda c: c.acquire("a", owner="other", timeout=9, wait=40))
+        )
+        await until(lambda: api.node.replica.table.waiters.queue("a"), 30.0)
+        around = OuterHold(resource="a", owner="outer", fencing_token=a.id, granted_at=a.created_at)
+        monkeypatch.setenv(VARIABLE, with_inner([], around))
+
+        with pytest.raises(Deadlock):
+            await face(lambda c: c.lock("b", timeout=9, wait=20).acquire())
+
+        await face(lambda c: c.release("a", a.token))
+        await other
+
+
+async def test_a_cluster_below_version_3_refuses_what_is_new_and_loses_no_lock_over_it():
+    async with running_api(Node(table=LockTable())) as api:
+        await asyncio.to_thread(refuses_what_is_new, api.base_url, "upgrade")
+
+
+async def test_a_node_without_the_call_is_named_as_too_old(kind):
+    unknown = problem("not_found", detail="There is nothing at this path.")
+    refusal = answers(404, unknown.body, Content_Type="application/problem+json")
+    async with stub(refusal) as node, face_of(kind, node.url) as face:
+        with pytest.raises(Conflict, match=f"{node.url} does not know checkpoints"):
+            await face(lambda c: c.checkpoints.save("a", "token", 1))

@@ -1,0 +1,26 @@
+"""What the present client must do at a cluster that lacks version 3."""
+
+import pytest
+
+from gorilla.client import Client, Conflict
+
+
+def refuses_what_is_new(url: str, words: str) -> None:
+    """Check that each new feature is refused with ``words``, and that locks work all the same."""
+    with Client(url) as client:
+        with client.lock("a", timeout=60, reason="two\nlines") as held:
+            for use in (
+                lambda: held.save_checkpoint(1),
+                client.lock("b", timeout=60, once_per="1d").acquire,
+                client.locks(["b", "c"], timeout=60, once_for="night").acquire,
+                client.lock_any(["b", "c"], timeout=60, wait=None).acquire,
+                lambda: client.checkpoints.delete("a"),
+                lambda: client.runs.forget("a", None),
+                lambda: held.check() or held.release(checkpoint=1, outcome="succeeded"),
+            ):
+                with pytest.raises(Conflict, match=f"(?i){words}") as refused:
+                    use()
+                assert refused.value.code == "upgrade_unfinished"
+        for code in (0, 3, -9):
+            client.lock("a", timeout=60).acquire().release(exit_code=code)
+        assert list(client.list_locks()) == []
