@@ -400,7 +400,7 @@ class LockTable(TableReader):
         """Return the cluster time of the next expiry, of whatever kind, or None."""
         state = self._state
         due_ms = expiry.next_due_ms(state)
-        if state.waiters:
+        if state.waiters.queues:
             due_ms = min(due_ms, *map(self._lost_ms, state.waiters.origins()))
         return None if due_ms == limits.NEVER_MS else due_ms
 
@@ -430,19 +430,19 @@ class LockTable(TableReader):
         """
         state = self._state
         self._advance(entry.stamp)
-        if entry.raises_to > self.cluster_version:
+        if entry.raises_to > state.cluster_version:
             self._raise_to(entry.raises_to)
         outcomes: list[tuple[str, int, Outcome]] = []
         for batch in entry.batches:
             self._apply_batch(batch, outcomes)
-        if state.waiters:
+        if state.waiters.queues:
             self._drop_lost()
         events = state.take_events()
         # Without a raise, the digest is the same as in releases before the cluster version existed.
         raised = (self.cluster_version,) if entry.raises_to else ()
         caused = _encoder.encode((self.chain, state.term, state.now_ms, outcomes, events, *raised))
         self.chain = blake2b(caused, digest_size=_CHAIN_BYTES).digest()
-        return Applied(outcomes, events, state.take_turns())
+        return Applied(outcomes, events, state.take_turns() if state.turns else [])
 
     def _raise_to(self, cluster_version: int) -> None:
         state = self._state
@@ -455,10 +455,13 @@ class LockTable(TableReader):
     def _advance(self, stamp: Stamp) -> None:
         """Advance cluster time, and end what is due before anything else happens."""
         state = self._state
-        state.term = max(state.term, stamp.term)
+        if stamp.term != state.term:
+            state.term = max(state.term, stamp.term)
         if stamp.now_ms > state.now_ms:
             state.now_ms = min(stamp.now_ms, limits.CLUSTER_MS_MAX)
-        state.wall_ms = max(0, min(stamp.wall_ms, limits.WALL_MS_MAX))
+        state.wall_ms = stamp.wall_ms
+        if not 0 <= stamp.wall_ms <= limits.WALL_MS_MAX:
+            state.wall_ms = 0 if stamp.wall_ms < 0 else limits.WALL_MS_MAX
         self.wall_offset_ms = state.wall_ms - state.now_ms
         expiry.end_due(state)
         self._origins.forget_idle(state.now_ms)

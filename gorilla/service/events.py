@@ -109,7 +109,8 @@ class EventLog:
         if events[0].number != self._last + 1:
             self._begin_at(events[0].number)
         # Encoding them together is far cheaper than asking each field for its size.
-        size = _FIXED_BYTES + len(_encode(events)) // len(events)
+        count = events[-1].number - self._last
+        size = _FIXED_BYTES + len(_encode(events)) // count
         ring, sizes, length = self._ring, self._sizes, self._length
         for event in events:
             slot = event.number % length
@@ -121,7 +122,8 @@ class EventLog:
         self._last = events[-1].number
         if self._bytes > self._bytes_max:
             self._drop_before(self._last, self._bytes_max)
-        self._wake()
+        if self._waiting is not None:
+            self._wake()
 
     def _drop_before(self, number: int, bytes_left: int = 0) -> None:
         """Drop the events before ``number``, until no more than ``bytes_left`` are kept."""
@@ -138,8 +140,9 @@ class EventLog:
         self._last = number - 1
 
     def _wake(self) -> None:
-        if self._waiting is not None and not self._waiting.done():
-            self._waiting.set_result(None)
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None and not waiting.done():
+            waiting.set_result(None)
 
 
 class StreamStart(msgspec.Struct, frozen=True):

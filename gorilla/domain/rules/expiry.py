@@ -33,34 +33,48 @@ def end_due(state: WorkingState) -> None:
     """End what is due; if that is too much for one entry, keep the rest as ``state.overdue``."""
     is_bounded = state.cluster_version >= BOUNDED_LEVEL
     most = state.bounds.entry_ends if is_bounded else 0
-    ended = 0
-    while (not most or ended < most) and _end_next_lease(state):
-        ended += 1
-    ended = 0
-    while (not most or ended < most) and (places := _end_next_timer(state)):
-        ended += places
+    was_due = is_any_due(state)
+    if was_due:
+        _end_some(state, most)
     if state.gaps.aside:
         gaps.adjust_some(state)
     if state.results.unused.due_ms:
         results.forget_unused(state)
     if state.keys.is_portioned:
         state.keys.forget_old(state.now_ms, most)
-    if is_bounded and is_any_due(state):
+    if was_due and is_bounded and is_any_due(state):
         state.overdue = _Overdue(state)
-    state.wake()
+    if state.touched:
+        state.wake()
+
+
+def _end_some(state: WorkingState, most: int) -> None:
+    """End so many leases that are due, and as many other things; 0: all."""
+    ended = 0
+    while (not most or ended < most) and _end_next_lease(state):
+        ended += 1
+    ended = 0
+    while (not most or ended < most) and (places := _end_next_timer(state)):
+        ended += places
 
 
 def is_any_due(state: WorkingState) -> bool:
     """Return whether something is due that has not been ended."""
-    return next_due_ms(state) <= state.now_ms
+    # Unlike the next deadline of a lease, this takes no sorting while it is far.
+    is_lease_due = state.expiry.first_due(state.now_ms) is not None
+    return is_lease_due or _next_timer_ms(state, NEVER_MS) <= state.now_ms
 
 
 def next_due_ms(state: WorkingState) -> int:
     """Return the cluster time at which the next thing ends, or NEVER_MS."""
-    first_ms, gap_ends = NEVER_MS, state.gaps.current
-    gap_ms = gap_ends.next_ms() if gap_ends.due_ms else None
-    delay_ms = state.delays.ends.next_ms() if state.delays.ends.due_ms else None
-    for due_ms in (state.expiry.next_ms(), state.timers.next_ms(), gap_ms, delay_ms):
+    lease_ms = state.expiry.next_ms()
+    return _next_timer_ms(state, NEVER_MS if lease_ms is None else lease_ms)
+
+
+def _next_timer_ms(state: WorkingState, first_ms: int) -> int:
+    """Return the end of the next wait, session, gap or delay; ``first_ms`` at the latest."""
+    for deadlines in (state.timers, state.gaps.current, state.delays.ends):
+        due_ms = deadlines.next_ms() if deadlines.due_ms else None
         if due_ms is not None and due_ms < first_ms:
             first_ms = due_ms
     return first_ms

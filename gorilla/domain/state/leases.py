@@ -397,7 +397,7 @@ class ExpiryIndex:
 
     def next_ms(self) -> int | None:
         """Return the earliest deadline (cluster time), or None when there is no lease."""
-        first = self._first()
+        first = self._first() if self._buckets else None
         return None if first is None else first.expires_at_ms
 
     def first_due(self, now_ms: int) -> Lease | None:
@@ -409,8 +409,7 @@ class ExpiryIndex:
 
     def _first(self) -> Lease | None:
         while self._order:
-            bucket = self._buckets.get(self._order[0])
-            if bucket is not None:
-                return bucket.first()
+            if self._order[0] in self._buckets:
+                return self._buckets[self._order[0]].first()
             heappop(self._order)
         return None

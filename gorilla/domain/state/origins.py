@@ -28,11 +28,12 @@ class Origin(msgspec.Struct):
         if confirmed <= before:
             return
         self.confirmed = confirmed
-        if 2 * (confirmed - before) <= len(outcomes):
-            for number in range(before + 1, confirmed + 1):
-                outcomes.pop(number, None)
-        elif outcomes:
+        if confirmed - before > len(outcomes):
             self.outcomes = {n: outcome for n, outcome in outcomes.items() if n > confirmed}
+            return
+        for number in range(before + 1, confirmed + 1):
+            if number in outcomes:
+                del outcomes[number]
 
     def copy(self) -> "Origin":
         return Origin(self.confirmed, self.used_ms, self.outcomes.copy())
@@ -64,8 +65,7 @@ class OriginMemory:
 
     def enter(self, batch: Batch, now_ms: int) -> Origin | None:
         """Return the origin of ``batch``, less its confirmed outcomes; None when it is unknown."""
-        origin = self._origins.get(batch.origin)
-        if origin is None:
+        if batch.origin not in self._origins:
             if not batch.opens:
                 return None
             origin = self._origins[batch.origin] = Origin(batch.confirmed, now_ms, {})
@@ -73,6 +73,7 @@ class OriginMemory:
                 self._origins.popitem(last=False)
             return origin
         self._origins.move_to_end(batch.origin)
+        origin = self._origins[batch.origin]
         origin.used_ms = now_ms
         origin.confirm(batch.confirmed)
         return origin

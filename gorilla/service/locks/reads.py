@@ -300,8 +300,8 @@ class HoldTimes:
                 case ReleasedEvent() | Expired() | Forced():
                     known = held_ms.pop(event.lock, ())
                     held_ms[event.lock] = (*known[1 - HOLDS_REMEMBERED :], event.held_ms)
-        while len(held_ms) > LOCKS_REMEMBERED:
-            held_ms.popitem(last=False)
+                    if not known and len(held_ms) > LOCKS_REMEMBERED:
+                        held_ms.popitem(last=False)
 
     def lengths_ms(self, lock: str) -> Sequence[int]:
         """Return for how long the latest holds of ``lock`` lasted."""

@@ -203,8 +203,6 @@ class LockReplica:
         return max(min(expiry_ms, mark_ms, cleanup_ms or mark_ms), self._rests_until_ms)
 
     def _accepts(self, data: bytes) -> bool:
-        if is_plain_batch(data):
-            return True
         try:
             batch = codec.decode_batch(data)
             fault = codec.validate_batch(batch) or self._level_fault(batch)
@@ -238,13 +236,13 @@ class LockReplica:
         """
         assert index > self.applied_index
         entry = codec.decode_entry(payload)
+        raises = bool(entry.raises_to) and entry.raises_to > self.table.cluster_version
         if entry.raises_to:
             require_support(entry.raises_to, self.supported)
-        before = self.table.cluster_version
         applied = self.table.apply(entry)
         self._note_applied(index)
-        if self.table.cluster_version > before:
-            _log.info("the cluster version is now %d", self.table.cluster_version)
+        if raises:
+            _log.info("the cluster version is now %d", entry.raises_to)
         if entry.stamp.term == self._term and entry.stamp.now_ms == self._composed_ms:
             self._composed_ms = None
             self._rest()
