@@ -9,7 +9,9 @@ from collections import Counter
 from dataclasses import dataclass
 
 from gorilla.domain import commands as c, events as e, outcomes as o
+from gorilla.domain.limits import Bounds
 from gorilla.domain.state.waiters import Waiter
+from gorilla.domain.table import LockTable
 from tests.support.domain.builders import Caller, raised, reloaded
 
 LOCKS = {"a": 1, "b": 1, "c": 1, "d": 1, "p": 2, "q": 2}
@@ -67,7 +69,9 @@ class Choosers:
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
-        self.caller, self.twin = Caller(raised()), Caller(raised())
+        # With so few ends in an entry, the rest is overdue and ends when it is looked at.
+        bounds = Bounds(entry_ends=1) if seed % 3 == 0 else Bounds()
+        self.caller, self.twin = (Caller(LockTable(raised().freeze(), bounds)) for _ in range(2))
         self.now_ms = 0
         self.seen: Counter[str] = Counter()
         self.holds: dict[int, Hold] = {}
@@ -98,7 +102,8 @@ class Choosers:
         assert self.twin.at(self.now_ms, command) == applied, "a snapshot lost something"
         for event in applied.events:
             self.follow(event, before)
-        self.check_nothing_is_idle()
+        if (self.caller.table.next_expiry_ms() or LONG_MS) > self.now_ms:
+            self.check_nothing_is_idle()
         return applied.outcomes[0][2]
 
     def is_paused(self, lock: str) -> bool:

@@ -4,6 +4,7 @@ import pytest
 
 from gorilla.domain.commands import (
     Acquire,
+    AcquireV3,
     DropPolicy,
     EndSession,
     Force,
@@ -135,6 +136,17 @@ def test_a_lease_that_is_overdue_when_it_is_asked_for_is_delayed_too():
         line.ask(wants("ann", lock))
 
     assert line.ask(wants("bob", "db3", wait_ms=0), 11_000) == Delayed("db3", 3_000, "ann")
+
+
+def test_nobody_gets_a_turn_at_a_lock_whose_overdue_lease_begins_a_delay():
+    line = delaying(entry_ends=1)
+    for lock in ("db1", "db2"):
+        line.ask(wants("ann", lock))
+    line.ask(Acquire("other", "ann", 60_000, "s"))
+    line.ask(wants("bob", "db2", wait_ms=100))
+    line.ask(AcquireV3(("db2", "other"), "cay", 1_000, "s-cay", wait_ms=60_000))
+
+    assert ready(line.do(NOTHING, 11_000)) == []
 
 
 def test_after_a_restore_the_delay_follows_the_hold_off():

@@ -47,7 +47,7 @@ def everybody_before_is_in_the_way() -> AbstractContextManager[None]:
 
 def chain_not_followed() -> AbstractContextManager[None]:
     """Say of no holder that it waits itself."""
-    return replaced(explaining, chain=lambda _graph, _party: ())
+    return replaced(explaining, chain=lambda *_: ())
 
 
 def stale_told_as_latest() -> AbstractContextManager[None]:
