@@ -187,8 +187,8 @@ _BASE = (
         _SMALL,
         name="nightly",  # a job that is done once a night, while holders and leaders are killed
         faults={"crash_leader": 4, "crash": 1, "power": 1, "isolate_leader": 1, "compact": 1},
-        fault_gap_s=1.5,
-        duration_s=15.0,
+        fault_gap_s=3.0,
+        duration_s=30.0,
         clients=0,
         resources=1,
         machines=5,

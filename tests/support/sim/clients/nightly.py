@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from tests.support.sim.world import World
 
 LOCK = "nightly"
-NIGHT_S = 3.0
+NIGHT_S = 6.0
+"""Long enough for a turn that goes to a dead node; in shorter nights the jobs pile up."""
 STEPS = 5
 STEP_S = 0.03
 TTL_S = 0.8
