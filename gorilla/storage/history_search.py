@@ -103,8 +103,9 @@ async def find(
     if not lineage:
         return HistoryPage(state=None, entries=(), has_more=False, gaps=(), began_ms=None)
     entries: tuple[Hold, ...] | tuple[EndedWait, ...]
+    rows: Sequence[Row[Any]]
     if query.outcome and (query.kind is EntryKind.WAIT or revision < ADDED_IN["outcome"]):
-        rows, entries = [], ()
+        rows, entries = (), ()
     elif query.kind is EntryKind.WAIT:
         rows = await _rows(connection, waits, lineage, query, encoding, waits.c)
         entries = tuple(as_record(EndedWait, row, encoding) for row in rows[: query.limit])

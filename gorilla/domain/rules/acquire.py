@@ -645,13 +645,13 @@ def _grant_one(state: WorkingState, asked: Waiter, lock: str, secret: str, group
         asked.reason,
     )
     state.begin(lease)
-    fields = state.number(lock, asked.holder)
-    terms = (token, ttl_ms, asked.slots, asked.session, waited_ms, asked.reason, asked.ticket)
+    head = (*state.number(lock, asked.holder), token, ttl_ms)
+    fields = (*head, asked.slots, asked.session, waited_ms, asked.reason, asked.ticket)
     if asked.once_for:
         results.begin(state, lock, asked.once_for)
-        state.record(AcquiredOnce(*fields, *terms, asked.once_for))
+        state.record(AcquiredOnce(*fields, asked.once_for))
     else:
-        state.record(Acquired(*fields, *terms))
+        state.record(Acquired(*fields))
     if policy.gap_ms:
         state.cool(lock, now_ms + policy.least_gap_ms)
     return lease

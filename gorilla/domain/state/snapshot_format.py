@@ -320,7 +320,7 @@ class _Reader:
         runs = self._section(_runs_decoder, next(counts))
         work = self._section(_work_decoder, next(counts))
         self._trailer()
-        by_lock = (records, checkpoints, runs)
+        by_lock: tuple[Iterable[LockRecord | Checkpoint | Runs], ...] = (records, checkpoints, runs)
         if not all(one.lock < then.lock for items in by_lock for one, then in pairwise(items)):
             raise MalformedSnapshotError("the locks are not in order")
         if not all(record.holders for record in records):
