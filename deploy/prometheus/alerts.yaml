@@ -141,6 +141,7 @@ groups:
             or label_replace(gorilla_sessions / 200000, "limit", "sessions", "", "")
             or label_replace(gorilla_idempotency_keys / 500000, "limit", "keys", "", "")
             or label_replace(gorilla_running_gaps / 1000000, "limit", "gaps", "", "")
+            or label_replace(gorilla_lock_delays / 1000000, "limit", "lock_delays", "", "")
           ) > 0.8
         for: 5m
         labels: {severity: warning}

@@ -159,6 +159,10 @@ class TableReader:
         return len(self._state.gaps)
 
     @property
+    def delay_count(self) -> int:
+        return len(self._state.delays)
+
+    @property
     def members(self) -> tuple[str, ...]:
         """Names of the members as they were recorded last, in order."""
         return self._state.members

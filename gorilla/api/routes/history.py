@@ -16,6 +16,7 @@ from gorilla.api.parameters import (
     time_parameter,
 )
 from gorilla.api.presentation import requester
+from gorilla.domain.events import WaitEndReason
 from gorilla.service.errors import ArchiveNotConfiguredError
 from gorilla.service.history.queries import NOT_CONFIGURED, HistoryAnswer
 from gorilla.service.history.records import (
@@ -185,6 +186,7 @@ def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
 
 
 def _wait_body(wait: EndedWait) -> WaitEntryBody:
+    assert wait.why is not WaitEndReason.GOT_ANOTHER  # such a wait is recorded as a hold
     return WaitEntryBody(
         resource=wait.resource,
         owner=wait.owner,

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, replace
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import LOOK, READ, WRITE, Need, Reader, Routes, route
@@ -86,7 +86,7 @@ class PolicyRoutes(Routes):
         )
         reuse, delay_ms = call.field("reuse", None) is not False, call.field("lockDelay", 0)
         if delay_ms or not reuse:
-            policy = PolicyV3(*astuple(policy), reuse=reuse, lock_delay_ms=delay_ms)
+            policy = PolicyV3(**asdict(policy), reuse=reuse, lock_delay_ms=delay_ms)
         for owner in policy.owners:
             if fault := owner_fault(owner):
                 call.errors.add("owners", f"has {owner!r}: {fault}")

@@ -330,6 +330,12 @@ METRICS: Final = (
     ),
     Declaration(
         "gauge",
+        "lock_delays",
+        "Running delays after lost holds, in this node's copy of the lock table.",
+        lambda node: node.table.delay_count,
+    ),
+    Declaration(
+        "gauge",
         "idempotency_keys",
         "Idempotency keys in this node's copy of the lock table.",
         lambda node: node.table.key_count,

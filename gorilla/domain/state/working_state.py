@@ -361,6 +361,8 @@ class WorkingState:
     def _wake(self, lock: str) -> None:
         if self.overdue is not None:
             self.overdue.end_at((lock,))
+            if self.is_cooling(lock):
+                return  # a lease has ended, and its delay has begun
         holders, queue = self.records.holders(lock), self.waiters.queue(lock)
         ready = [
             waiter
