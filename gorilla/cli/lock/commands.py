@@ -90,7 +90,7 @@ def lock() -> None:
         "gorilla lock acquire gpu --limit 4 --timeout 1h --reason 'train the model'",
         "gorilla lock acquire accounts/7 accounts/9 --timeout 10",
         "gorilla lock acquire gpu/0 --or gpu/1 --timeout 1h",
-        'gorilla lock acquire deploy/prod --timeout 60 --keep-alive 2h --while-pid "$PPID" --quiet',
+        "gorilla lock acquire deploy/prod --timeout 60 --keep-alive 2h --while-pid 4711 --quiet",
     ],
 )
 @click.argument(
@@ -112,7 +112,7 @@ def lock() -> None:
 )
 @option(
     "--while-pid PID",
-    "Keep it alive only while this process runs, such as the runner of a pipeline.",
+    "Keep it alive only while this process runs, such as a pipeline's runner: $PPID.",
     Whole(1, _PID_MAX),
 )
 @once_options
@@ -295,7 +295,7 @@ def _shortest(granted: LockBody | GroupBody) -> LockBody:
         'gorilla lock release orders/42 "$TOKEN"',
         "GORILLA_LOCK_TOKEN=$TOKEN gorilla lock release orders/42",
         'gorilla lock release --group "$GROUP"',
-        'gorilla lock release deploy/prod "$TOKEN" --exit-code $?',
+        'gorilla lock release deploy/prod "$TOKEN" --outcome succeeded',
     ],
 )
 @click.argument("resource", required=False, shell_complete=lock_names)

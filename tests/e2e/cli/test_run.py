@@ -12,6 +12,7 @@ import threading
 import pytest
 
 from tests.support.cli.guarded import beating, beats, is_alive
+from tests.support.cli.invoking import process
 from tests.support.cli.runs import Gorilla, ended
 from tests.support.cli.terminals import CTRL_C, Terminal
 from tests.support.cluster.real_cluster import acquire, call, running_nodes
@@ -63,6 +64,38 @@ def test_a_signal_that_killed_the_command_is_named_as_a_shell_does(number, told,
     done = gorilla("run", f"killed-{number}", "--", "sh", "-c", f"kill -{number} $$")
 
     assert (done.returncode, done.stderr) == (128 + number, told)
+
+
+COUNTS = """
+import sys
+from gorilla.cli.app import root
+from gorilla.cli.run import watchers
+watchers.BEGIN_S = 600  # on a busy machine, no command is short
+seen = []
+sys.addaudithook(lambda event, _: event in {"socket.connect", "os.fork"} and seen.append(event))
+try:
+    root.main(["run", "counted", "--", "true"])
+finally:
+    print(*seen)
+    print(*sys.modules)
+"""
+OWN_MODULES_MAX = 95
+"""Each costs a job about half a millisecond. Lower it when fewer are loaded."""
+SLOW_TO_LOAD = {
+    "asyncio", "click.shell_completion", "difflib", "email", "fractions", "hashlib", "http",
+    "importlib.metadata", "json", "logging", "rich", "secrets", "shutil", "ssl", "subprocess",
+    "tempfile", "tomlkit", "tomllib", "traceback", "yaml", "zoneinfo",
+}  # fmt: skip
+
+
+def test_a_short_command_loads_only_what_it_runs_and_needs_one_connection(gorilla):
+    ran = process(python=("-c", COUNTS), GORILLA_ENDPOINTS=gorilla.urls[0])
+
+    events, modules = (line.split() for line in ran.out.splitlines())
+    own = [name for name in modules if name.startswith("gorilla")]
+    assert (ran.code, events) == (0, ["os.fork", "socket.connect"])
+    assert SLOW_TO_LOAD & set(modules) == set()
+    assert len(own) <= OWN_MODULES_MAX, own
 
 
 def test_the_command_finds_the_lock_in_its_environment_and_no_secret(gorilla):

@@ -5,13 +5,16 @@ import re
 import signal
 import subprocess
 import sys
+import threading
 import time
 import urllib.request
 
 import pytest
 
+from gorilla.cli.run.watchers import RevocationWatcher
+from gorilla.client import ClientSettings
 from tests.support.cli.invoking import clean
-from tests.support.cluster.real_cluster import call, running_nodes
+from tests.support.cluster.real_cluster import acquire, call, running_nodes
 from tests.support.network.lines import Lines, State
 from tests.support.waiting import until
 
@@ -110,6 +113,16 @@ def test_a_forced_release_ends_the_command_at_once(nodes, run, words, resource):
     assert "the lock is lost; the command is told to end" in err
     assert re.search(r"'\S+' was force-released: at night\.$", err, re.MULTILINE)
     assert "the command was ended" in err
+
+
+def test_a_release_that_was_forced_before_the_stream_began_is_noticed_too(nodes):
+    lock = acquire(nodes.url("n1"), "early")
+    force(nodes, "early")
+    settings, lost = ClientSettings(endpoints=tuple(urls_of(nodes))), threading.Event()
+
+    RevocationWatcher(settings, "anna", {"early": lock["fencingToken"]}).follow(lost.set)
+
+    assert lost.wait(30)
 
 
 def test_a_session_that_was_ended_ends_the_command_at_once(nodes, run, tmp_path):

@@ -98,7 +98,8 @@ def test_a_failure_of_its_own_is_never_taken_for_a_lock_that_is_held(url, how):
     spoiled = {
         "import": "import sys; sys.modules['gorilla.cli.settings'] = None",
         "raise": "import gorilla.cli.app as app; app._report = lambda *_, **__: 1 / 0",
-        "memory": "import resource; resource.setrlimit(resource.RLIMIT_AS, (28 << 20, 28 << 20))",
+        "memory": "import resource as r; pages = int(open('/proc/self/statm').read().split()[0]);"
+        "r.setrlimit(r.RLIMIT_AS, (pages * r.getpagesize() + (3 << 20),) * 2)",
         "stderr": "import os, sys; sys.modules['gorilla.cli.settings'] = None; os.close(2)",
         "reader": "import os, sys; sys.modules['gorilla.cli.settings'] = None; r, w = os.pipe();"
         "os.dup2(w, 2); os.close(w); os.close(r)",

@@ -152,22 +152,6 @@ def test_help_loads_nothing_that_it_does_not_need():
     assert "gorilla.cli.cluster.commands" not in loaded
 
 
-def test_gorilla_run_loads_nothing_that_only_other_commands_need():
-    script = (
-        "import sys\nfrom gorilla.cli.app import root\n"
-        "try:\n    root.main(['run', 'a', '--no-wait', '--deadline', '0.1', '--', 'true'])\n"
-        "finally:\n    print(*sys.modules)"
-    )
-
-    ran = process(python=("-c", script), GORILLA_ENDPOINTS=DEAD)
-
-    assert ran.code == Exit.UNAVAILABLE
-    others = {"click.shell_completion", "difflib", "rich", "tomlkit", "tomllib", "yaml"}
-    others |= {"gorilla.cli.lock", "gorilla.cli.terminal.instants", "gorilla.diagnosis"}
-    assert "gorilla.cli.run.guard" in ran.out.split()
-    assert others.isdisjoint(ran.out.split())
-
-
 def test_an_error_of_ours_is_told_as_a_bug_and_its_trace_on_demand():
     script = (
         "import click, sys\nfrom gorilla.cli.app import root\n"

@@ -29,6 +29,7 @@ CODES = {
     Exit.DENIED: {ProblemCode.UNAUTHENTICATED, ProblemCode.FORBIDDEN},
     Exit.NOT_FOUND: {
         ProblemCode.LOCK_NOT_FOUND,
+        ProblemCode.CHECKPOINT_NOT_FOUND,
         ProblemCode.SESSION_NOT_FOUND,
         ProblemCode.MEMBER_NOT_FOUND,
         ProblemCode.NOT_FOUND,
@@ -38,6 +39,7 @@ CODES = {
         ProblemCode.WAIT_TIMEOUT,
         ProblemCode.DEADLOCK,
         ProblemCode.COOLING_DOWN,
+        ProblemCode.ALREADY_DONE,
         ProblemCode.HOLDER_CHANGED,
         ProblemCode.WAIT_REPLACED,
     },
