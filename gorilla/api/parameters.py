@@ -76,7 +76,7 @@ PATH_PARAMETERS: Final = {
         "invisible characters.",
         name_of,
         msgspec.json.schema(Resource),
-        "deploy/production",
+        "example/report",
     ),
     "token": _secret("The token from the acquire or from the last extension; it is a secret."),
     "group": _secret("The group from the acquire of several locks, or from its last extension."),

@@ -17,7 +17,7 @@ from gorilla.wire.problems import PROBLEMS, ProblemCode
 _GRANTED: Final = LockBody(
     id=41,
     owner="worker-1",
-    resource="deploy/production",
+    resource="example/report",
     token="n1xQb0Jb6hT3jKp7Vv2YwE9s",  # noqa: S106 - an example
     timeout=30,
     metadata=msgspec.Raw(b'["build",7]'),
@@ -73,8 +73,7 @@ _ANSWERS: Final[dict[str, msgspec.Struct]] = {
             ),
         ),
         estimate=None,
-        sentence="'worker-1' holds 'deploy/production' for at most 30s more, unless it is "
-        "extended.",
+        sentence="'worker-1' holds 'example/report' for at most 30s more, unless it is extended.",
     ),
     "listLocks": LockListBody(locks=(_HELD,), cursor=None),
     "forceRelease": ForcedBody(

@@ -13,8 +13,9 @@ import msgspec
 from gorilla.shell import quoted
 
 _STYLE: Final = """
-main.wide{max-width:60rem;padding-top:32px;padding-bottom:48px}
-h2{font-size:17px;margin:36px 0 8px}h3{font-size:14px;margin:20px 0 4px}p{margin:8px 0}
+h1{font-size:20px;line-height:28px}
+h2{font-size:17px;margin:36px 0 8px}h3{font-size:14px;margin:20px 0 4px}
+p{margin:8px 0;max-width:48rem}
 main a{text-decoration:underline}
 details{border-top:1px solid var(--line);padding:8px 0}
 summary{cursor:pointer}summary code{overflow-wrap:anywhere;margin-right:8px}
