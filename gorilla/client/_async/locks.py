@@ -156,16 +156,19 @@ class AsyncHeldLock(HoldBase, LockView):
             options: How the work ended; see :class:`ReleaseOptions`.
 
         Raises:
+            ValueError: An argument is invalid; the lock is still held.
             LockLost: It was lost before.
             GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
 
         """
-        self.conclude(options, checkpoint)
         try:
-            await self.let_go()
+            if (invalid := self.conclude(options, checkpoint)) is None:
+                await self.let_go()
         except BaseException as error:
             self.interrupted(error)
             raise
+        if invalid is not None:
+            raise invalid
 
     async def status(self) -> LockBody:
         """Ask the cluster for its state.

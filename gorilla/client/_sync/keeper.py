@@ -38,9 +38,6 @@ JOIN_S: Final = 1.0
 LOAD_AFTER_S: Final = 0.25
 """How long the timer runs before it loads what only failures and longer holds need (seconds)."""
 
-# A child would wait for ever for a module that another thread was just loading.
-os.register_at_fork(before=lambda: load_late_modules() if threading.active_count() > 1 else None)
-
 
 class ThreadKeeper(Keeper):
     def __init__(self, requester: Requester) -> None:

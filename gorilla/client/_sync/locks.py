@@ -138,16 +138,19 @@ class HeldLock(HoldBase, LockView):
             options: How the work ended; see :class:`ReleaseOptions`.
 
         Raises:
+            ValueError: An argument is invalid; the lock is still held.
             LockLost: It was lost before.
             GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
 
         """
-        self.conclude(options, checkpoint)
         try:
-            run_now(self.let_go())
+            if (invalid := self.conclude(options, checkpoint)) is None:
+                run_now(self.let_go())
         except BaseException as error:
             self.interrupted(error)
             raise
+        if invalid is not None:
+            raise invalid
 
     def status(self) -> LockBody:
         """Ask the cluster for its state.

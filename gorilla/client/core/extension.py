@@ -31,6 +31,7 @@ from gorilla.client.errors import (
     Unavailable,
 )
 from gorilla.client.log import log
+from gorilla.durations import duration
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
 
@@ -211,11 +212,26 @@ class Extension:
         # At most one item. Unlike a lock, it tells whose turn it is, so a call that was interrupted
         # at any point can give it back; and it serves threads and tasks alike.
         self._turn: dict[None, object] = {}
+        self._queue: dict[object, None] = {}
+        """The program's calls that have or want a turn, in order."""
 
     def try_turn(self, caller: object) -> bool:
         return self._turn.setdefault(None, caller) is caller
 
+    async def queue_for_turn(self, caller: object, until_s: float) -> bool:
+        """Take a turn after all earlier callers; return False if that takes until ``until_s``.
+
+        Without an order, a thread that saves in a loop would have every turn.
+        """
+        self._queue[caller] = None
+        while next(iter(self._queue.copy())) is not caller or not self.try_turn(caller):
+            if self.requester.now_s() >= until_s:
+                return False
+            await self.requester.pause(POLL_S)
+        return True
+
     def end_turn(self, caller: object) -> None:
+        self._queue.pop(caller, None)
         if self._turn.get(None) is caller:
             del self._turn[None]
 
@@ -303,7 +319,7 @@ class Extension:
         elif isinstance(error, _DENIED):
             left_s = hold.remaining_s(self.requester.now_s())
             log.warning(
-                "%r can't be extended, and ends in %.0f s: %s", hold.resource, left_s, error
+                "%r can't be extended, and ends in %s: %s", hold.resource, duration(left_s), error
             )
         elif isinstance(hold.trouble, OutcomeUnknown) and isinstance(error, Unavailable):
             return  # the earlier attempt may still have taken effect

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Final
 
 from gorilla.client.log import log
+from gorilla.durations import duration
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.lock_requests import GroupBody
 
@@ -41,11 +42,10 @@ class ShortGrantWarnings:
             while len(self._warned) > WARNED_MAX:
                 del self._warned[next(iter(self._warned))]
         log.warning(
-            "%r is granted for %.6g s at a time, not for the requested %.6g s: "
-            "the cluster allows no more",
+            "%r is granted for %s at a time, not for the requested %s: the cluster allows no more",
             name,
-            given_s,
-            asked_s,
+            duration(given_s),
+            duration(asked_s),
         )
 
 

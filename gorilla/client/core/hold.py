@@ -17,7 +17,7 @@ from typing_extensions import override
 from gorilla import keep_old_names
 from gorilla.client.calls.options import SUCCEEDED, ReleaseOptions, outcome_of
 from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work
-from gorilla.client.core.extension import RELEASE_S, Extension, Kind
+from gorilla.client.core.extension import RELEASE_S, Extension, Group, Kind
 from gorilla.client.core.keeper import Keeper, KeptHold
 from gorilla.client.core.lease import Hold, LeaseState
 from gorilla.client.core.owners import Registry
@@ -429,9 +429,8 @@ class HoldBase(HeldView):
         extension, caller = self._extension, object()
         until_s = self._requester.now_s() + self._requester.settings.attempt_s + TURN_S
         try:
-            while not extension.try_turn(caller):
-                if not await extension.wait_for_turn(until_s):
-                    raise Unavailable("an extension of the lock is under way, and gets no answer")
+            if not await extension.queue_for_turn(caller, until_s):
+                raise Unavailable("an extension or a save is under way, and gets no answer")
             self._check()
             yield
         except LockLost:
@@ -518,23 +517,26 @@ class HoldBase(HeldView):
     def _release_briefly(self) -> Work:
         return self._extension.release(self._registry.cleanup.uncertain, CLEANUP_S)
 
-    def conclude(self, options: ReleaseOptions, checkpoint: object = UNSET) -> None:
+    def conclude(self, options: ReleaseOptions, checkpoint: object = UNSET) -> Exception | None:
         """Note what its release is to tell the cluster; nothing is noted once it is over.
 
-        Raises:
-            TypeError: An argument has a wrong type; it is still held.
-            ValueError: An argument is invalid; likewise.
+        Returns:
+            The error of an invalid argument, if any. Raised, it would count as an interruption.
 
         """
-        outcome, raw = outcome_of(options), None
-        if checkpoint is not UNSET:
-            from gorilla.client.calls import results  # noqa: PLC0415  few programs use checkpoints
+        try:
+            outcome, raw = outcome_of(options), None
+            if checkpoint is not UNSET:
+                from gorilla.client.calls import results  # noqa: PLC0415  few use checkpoints
 
-            if not self._kind.fits_batch:
-                raise ValueError("checkpoint: for several locks, call save_checkpoint() first")
-            raw = results.checkpoint_of(checkpoint)
+                if isinstance(self._kind, Group):
+                    return ValueError("checkpoint: for several locks, call save_checkpoint() first")
+                raw = results.checkpoint_of(checkpoint)
+        except (TypeError, ValueError) as invalid:
+            return invalid
         if not self.is_over:
             self._extension.outcome, self._extension.checkpoint = outcome, raw
+        return None
 
     async def let_go(self, *, failed: bool = False, joins: bool = False) -> None:  # noqa: ARG002
         """Release the hold; ``failed`` says that the work under it failed. ``joins`` is ignored.

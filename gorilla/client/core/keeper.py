@@ -14,11 +14,12 @@ import heapq
 import importlib
 import itertools
 import os
+import threading
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextvars import Context
-from functools import cached_property, partial
+from functools import partial
 from math import floor, frexp, inf
 from typing import TYPE_CHECKING, Any, Final, Protocol
 from weakref import ref
@@ -69,6 +70,13 @@ _LATE_MODULES: Final = (
 )
 
 
+_loading: Final = threading.Lock()
+# A child would wait for ever for a module that another thread was just loading.
+os.register_at_fork(
+    before=_loading.acquire, after_in_parent=_loading.release, after_in_child=_loading.release
+)
+
+
 def load_late_modules() -> None:
     """Load now what may be impossible to load when it is needed.
 
@@ -76,7 +84,7 @@ def load_late_modules() -> None:
     packages.
     """
     for name in _LATE_MODULES:
-        with contextlib.suppress(ImportError, OSError):  # whoever needs it tries again
+        with _loading, contextlib.suppress(ImportError, OSError):  # whoever needs it tries again
             importlib.import_module(name)
 
 
@@ -154,6 +162,7 @@ class Keeper(ABC):
 
     def __init__(self, requester: Requester) -> None:
         self._requester = requester
+        self._batches: BatchSender | None = None
         self._inbox: deque[KeptHold] = deque()
         self._heap: list[_Timer] = []
         self._timers: dict[KeptHold, _Timer] = {}
@@ -164,11 +173,13 @@ class Keeper(ABC):
         # Random, so that programs that were started together don't all ask at the same time.
         self._phase = int.from_bytes(os.urandom(4)) % PHASES / PHASES
 
-    @cached_property
+    @property
     def batches(self) -> "BatchSender":
-        from gorilla.client.core.batch import BatchSender  # noqa: PLC0415  not for short holds
+        if self._batches is None:
+            from gorilla.client.core.batch import BatchSender  # noqa: PLC0415  not for short holds
 
-        return BatchSender(self._requester)
+            self._batches = BatchSender(self._requester)
+        return self._batches
 
     # What the faces add
 

@@ -202,7 +202,7 @@ async def test_a_grant_for_a_shorter_time_is_told_once(caplog: pytest.LogCapture
                 async with client.lock("db", timeout=timeout, wait=1) as held:
                     await held.extend()
         [told] = caplog.messages
-        assert "granted for 86400 s at a time, not for the requested 259200 s" in told
+        assert "granted for 1d 00h at a time, not for the requested 3d 00h" in told
 
 
 async def test_what_is_held_around_the_program_is_not_waited_for(monkeypatch: pytest.MonkeyPatch):

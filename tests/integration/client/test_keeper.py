@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from gorilla.api.router import Router
 from gorilla.client import Client
 from tests.support.api.server import running_api, until
 from tests.support.client.faces import FACES, face_of
@@ -38,7 +39,8 @@ async def test_many_locks_are_kept_and_released_by_few_requests(kind):
 @pytest.mark.parametrize("kind", FACES)
 async def test_a_node_without_batches_keeps_and_releases_them_too(kind):
     async with running_api() as api, face_of(kind, api.base_url) as face:
-        del api.api.router._exact["/api/v1/batch"]
+        routes = api.api.router.routes
+        api.api.router = Router([one for one in routes if one.template != "/api/v1/batch"])
         held = [
             await face(lambda c, n=n: c.lock(f"shard/{n}", timeout=9, owner="me").acquire())
             for n in range(HOLDS)

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import re
 import sys
 import time
 
@@ -252,7 +253,8 @@ async def test_a_lock_whose_token_is_revoked_says_at_once_why_it_ends(caplog):
             assert held.remaining() > 0
             await until(lambda: held.lost is not None)
 
-    assert "'deploy/a' can't be extended, and ends in 2 s: The token is not known" in caplog.text
+    assert "'deploy/a' can't be extended, and ends in " in caplog.text
+    assert re.search(r"ends in [0-9.]+s: The token is not known", caplog.text)
     assert caplog.text.count("can't be extended") == 1
     assert isinstance(held.lost.__cause__, Unauthenticated)
 

@@ -64,6 +64,22 @@ async def test_saves_without_a_pause_do_not_keep_the_lock_from_being_extended():
 
 
 @on_virtual_time
+async def test_two_tasks_that_save_without_a_pause_take_turns():
+    one, order = client(attempt_s=1.0), []
+    one.io.fate = lambda call: Fate.SLOW if saves(call) else Fate.SERVED
+
+    async def saver(name: str) -> None:
+        for _ in range(20):
+            await held.save_checkpoint(name)
+            order.append(name)
+
+    async with one.lock("db", timeout=600) as held:
+        await asyncio.gather(saver("a"), saver("b"))
+
+    assert order == ["a", "b"] * 20
+
+
+@on_virtual_time
 async def test_a_save_finds_the_token_that_an_extension_without_an_answer_has_made():
     one = client()
     async with one.lock("db", timeout=30, extend=False) as held:
