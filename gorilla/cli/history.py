@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 
 import click
 
+from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.views import WAIT_ENDINGS, ending, or_none, owner_with_identity
 from gorilla.cli.options import (
@@ -87,6 +88,8 @@ def history(
     (two hours ago). It is in UTC unless it has an offset (03:12+01:00). All times shown are in UTC.
     """
     times = _times(since, until, at)
+    if waits and filters["outcome"]:
+        raise click.UsageError("Only holds have an --outcome: leave out --waits.")
     if cluster:
         if (
             waits
@@ -180,6 +183,9 @@ def _show_entries(
     def entries() -> Iterator[HoldEntryBody | WaitEntryBody]:
         for page in _pages(request, query, limit, lambda page: len(page.entries)):
             pages.append(page)
+            wanted = filters["outcome"]
+            if wanted and any(getattr(one, "outcome", None) != wanted for one in page.entries):
+                raise CommandError("This node does not know --outcome: upgrade it.", Exit.REFUSED)
             yield from page.entries
 
     is_narrow = (cli.out.table_width or _WIDE) < _WIDE
@@ -238,7 +244,8 @@ def _ended(entry: HoldEntryBody) -> Cell:
     seen, waited, reason = or_none(entry.last_seen_at), or_none(entry.waited), or_none(entry.reason)
     label, saved = or_none(entry.once_for), or_none(entry.checkpoint_saved_at)
     parts = [
-        ending(entry) or entry.ended_by or "",
+        entry.ended_by or "",
+        ending(entry),
         f"label {label}" if label else "",
         f"checkpoint saved at {shown(saved)}" if saved else "",
         f"by {by}" if by else "",

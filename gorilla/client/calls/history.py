@@ -31,6 +31,7 @@ def page(query: HistoryQuery, limit: int | None, cursor: str | None) -> Call[His
         "owner": query.get("owner"),
         "prefix": query.get("prefix"),
         "ended": query.get("ended"),
+        "outcome": query.get("outcome"),
         "kind": query.get("kind"),
     }
     asked = {**others, **moments, "limit": limit, "cursor": cursor}

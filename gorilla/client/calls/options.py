@@ -211,6 +211,8 @@ class HistoryQuery(TypedDict, total=False):
     ended: str | None
     """``no``, ``yes``, or how it ended: ``released``, ``expired``, ``forced``, ``session`` or
     ``unknown``."""
+    outcome: str | None
+    """``succeeded`` or ``failed``: holds whose release said so. Nodes of 0.2 ignore it."""
     kind: str | None
     """``hold``, the default, or ``wait``: waits that ended without the lock."""
 

@@ -302,6 +302,20 @@ def test_the_history_says_who_held_a_lock_and_how_it_ended(served, shell):
     assert cut.err == "These are the latest 1; --limit N shows more.\n"
 
 
+def test_the_history_says_whether_the_work_for_a_label_succeeded(served, shell):
+    for code in ("3", "0"):
+        token = shell.token("a", "--once-for", "day 1")
+        shell.done("checkpoint", "save", code, "--lock", "a", "--lock-token", token)
+        shell.done("lock", "release", "a", token, "--exit-code", code)
+    served.write_history()
+
+    _, last, first = shell.done("history", "a").splitlines()
+
+    assert "released; succeeded; label day 1; checkpoint saved at 2023-" in last
+    assert "released; failed with exit code 3; label day 1" in first
+    assert [one["exitCode"] for one in shell.json("history", "--outcome", "failed")] == [3]
+
+
 def test_a_hold_is_found_by_the_time_that_is_shown_of_it(served, shell):
     shell.token("a")
     served.write_history()
