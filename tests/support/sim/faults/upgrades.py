@@ -26,7 +26,11 @@ def commands_of(*, is_upgraded: bool) -> AbstractContextManager[None]:
     if not is_upgraded:
         return nullcontext()
     levels = {**COMMAND_LEVELS, Renew: NEW_LEVEL}
-    return replaced(replica, batch_level=functools.partial(batch_level, levels=levels))
+    return replaced(
+        replica,
+        batch_level=functools.partial(batch_level, levels=levels),
+        is_plain_batch=lambda _: False,  # it takes renewals for commands of every release
+    )
 
 
 def upgrade(world: "World", rng: random.Random) -> Iterator[float]:
