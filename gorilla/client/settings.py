@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import isfinite
 from types import NoneType
-from typing import Final
+from typing import Final, cast
 
 from typing_extensions import override
 
@@ -90,7 +90,7 @@ class ClientSettings:
         for field, (kinds, words) in _TYPES.items():
             if not isinstance(getattr(self, field), kinds):
                 raise wrong_type(field, words, getattr(self, field))
-        if isinstance(self.endpoints, str):
+        if isinstance(cast("object", self.endpoints), str):
             raise wrong_type("endpoints", "a list of URLs", self.endpoints)
         if not 1 <= len(self.endpoints) <= ENDPOINTS_MAX:
             raise ValueError(f"endpoints: give 1 to {ENDPOINTS_MAX} URLs")

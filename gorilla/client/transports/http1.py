@@ -56,23 +56,17 @@ class Response:
     def __init__(self, receive: Callable[[], bytes], received: bytes = b"") -> None:
         """``receive`` returns the next bytes, or none at the end; ``received`` came before."""
         self._receive = receive
-        self._buffer = received or receive()
-        self.status = 0
+        self._buffer = received
+        version, self.status, lines = self._head()
         while self.status < _FINAL:
-            if not self._buffer:
-                self._buffer = receive()
-            if not b"HTTP/".startswith(self._buffer[:5]):
-                raise OSError(f"the answer is not HTTP: it begins with {self._buffer[:20]!r}")
-            first, *lines = self._until(b"\r\n\r\n", HUNG_UP).decode("latin-1").split("\r\n")
-            if (found := _STATUS_LINE.match(first)) is None:
-                raise OSError(f"the answer is not HTTP/1: it begins with {first[:20]!r}")
-            self.status = int(found[2])
-        self.headers = headers = {}
+            version, self.status, lines = self._head()
+        headers: dict[str, str] = {}
+        self.headers = headers
         for line in lines:
             name, _, value = line.partition(":")
             name, value = name.lower(), value.strip()
             headers[name] = f"{headers[name]}, {value}" if name in headers else value
-        self._is_kept = found[1] == "1" and "close" not in headers.get("connection", "").lower()
+        self._is_kept = version == "1" and "close" not in headers.get("connection", "").lower()
         self._is_chunked = self._had_chunk = False
         self._left: int | None = 0
         """Bytes that are left of the body, or of its present chunk; None: all until the end."""
@@ -119,6 +113,16 @@ class Response:
         piece, self._buffer = data[:left], data[left:]
         self._left = left - len(piece)
         return piece
+
+    def _head(self) -> tuple[str, int, list[str]]:
+        """Read a head: the minor version of HTTP, the status, and the lines of the headers."""
+        self._buffer = self._buffer or self._receive()
+        if not b"HTTP/".startswith(self._buffer[:5]):
+            raise OSError(f"the answer is not HTTP: it begins with {self._buffer[:20]!r}")
+        first, *lines = self._until(b"\r\n\r\n", HUNG_UP).decode("latin-1").split("\r\n")
+        if (found := _STATUS_LINE.match(first)) is None:
+            raise OSError(f"the answer is not HTTP/1: it begins with {first[:20]!r}")
+        return found[1], int(found[2]), lines
 
     def _next_chunk_size(self) -> int:
         is_too_long = self._had_chunk and self._line()  # a line break ends the chunk before
