@@ -188,7 +188,8 @@ ONE_OF_TIMEOUT_AND_SESSION: Final[dict[str, object]] = {
         "limit": {
             "if": {"required": ["mode"], "properties": {"mode": {"const": SHARED}}},
             "then": {"properties": {"limit": {"maximum": 1}}},
-        }
+        },
+        "onceFor": {"properties": {"mode": {"const": EXCLUSIVE}, "limit": {"maximum": 1}}},
     },
 }
 """The rules of requests for locks that their types can't express, as JSON Schema."""

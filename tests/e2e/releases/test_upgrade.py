@@ -180,11 +180,23 @@ def does_level_2(nodes: Nodes) -> None:
     assert code_of(first, "lifted") is None
 
 
+def nightly(url: str) -> dict:
+    return call(
+        url, "POST", f"{LOCKS}/nightly", {"owner": "a", "timeout": 60, "onceFor": "v1"}
+    ).body
+
+
 def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
     """The first two nodes are of this build, the third of the release."""
     first, _, third = map(nodes.url, nodes.names)
     assert twin(first)["code"] == "upgrade_unfinished"
     assert [fault["field"] for fault in twin(third)["errors"]] == ["reuse"]
+    assert nightly(first)["code"] == "upgrade_unfinished"
+    assert [fault["field"] for fault in nightly(third)["errors"]] == ["onceFor"]
+    for url in (first, third):
+        lease = f"{LOCKS}/ended/{acquire(url, 'ended')['token']}"
+        assert call(url, "PUT", f"{lease}/checkpoint", {"checkpoint": 1}).status in {404, 409}
+        assert call(url, "DELETE", f"{lease}?exitCode=0").status == 204
     ran(first, "by-new")
     ran(third, "by-old")
     assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
@@ -226,6 +238,8 @@ async def finalise(load: Load, old: Path, level: int) -> None:
     await load.roll(ROOT, THIS, "n3")
     until(lambda: versions(nodes) == {FEATURE_LEVEL}, "the upgrade is finalised")
     assert {twin(nodes.url(name))["code"] for name in nodes.names} == {"lock_held"}
+    saving = f"{LOCKS}/nightly/{nightly(nodes.url('n1'))['token']}/checkpoint?exitCode=0"
+    assert call(nodes.url("n3"), "PUT", saving, {"checkpoint": 7, "release": True}).status == 200
     if level == 1:
         does_level_2(nodes)
     for number in range(120):  # so that every node has a snapshot of the new version
@@ -236,6 +250,8 @@ async def finalise(load: Load, old: Path, level: int) -> None:
     nodes.start("n2")
     await nodes.until_ready("n2")
     await until_equal(nodes)
+    assert nightly(nodes.url("n2"))["code"] == "already_done"
+    assert acquire(nodes.url("n2"), "nightly")["checkpoint"] == 7
 
 
 @pytest.mark.parametrize("version", RELEASES)

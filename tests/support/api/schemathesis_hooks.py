@@ -7,7 +7,7 @@ For the same reason a good idempotency key is made one of its own (an answer tha
 may be of a lock that has ended since), and a policy rules locks that nobody asks for.
 
 Of the history, what began after its end is not asked for: two good times that are in the wrong
-order change places, which no schema can ask for.
+order change places, which no schema can ask for. Nor can one make a save with an outcome release.
 
 The schema of a name says what all names have in common. What is refused in those of new locks,
 because nobody could see it, is left out of good names here. So is what makes a new prefix or owner
@@ -38,7 +38,7 @@ KEY = "Idempotency-Key"
 CHANGES = ("/api/v1/cluster/members", "/api/v1/cluster/leader")
 POLICIES = "/api/v1/policies"
 HISTORY = "/api/v1/history"
-NULLABLE = {"metadata", "owner", "replaces", "to"}
+NULLABLE = {"checkpoint", "metadata", "owner", "replaces", "to"}
 NOBODY_ASKS_FOR = "\ufdd0"
 """A character of which no name that is made up begins (a noncharacter)."""
 
@@ -57,6 +57,9 @@ def before_call(context, case, **kwargs):
         case.query = {**query, "dry_run": "true"}
     if case.path == HISTORY and is_backwards(query.get("from"), query.get("to")):
         case.query = {**query, "from": query["to"], "to": query["from"]}
+    is_save = case.path.endswith("/checkpoint") and isinstance(case.body, dict)
+    if is_save and query and case.body.get("release", False) is False:
+        case.body = {**case.body, "release": True}
     prefix = query.get("prefix")
     if case.path == POLICIES and isinstance(prefix, str) and len(prefix) < 255:
         case.query = {**query, "prefix": plain(readable(NOBODY_ASKS_FOR + prefix), prefix_fault_of)}

@@ -195,7 +195,7 @@ async def test_a_token_that_has_ended_keeps_and_ends_its_holds_and_does_nothing_
     assert ended == [204] * 3
     assert served == {
         *("extendLock", "releaseLock", "getLock", "extendGroup", "releaseGroup"),
-        *("keepSession", "showSession", "endSession", "runBatch"),
+        *("keepSession", "showSession", "endSession", "runBatch", "saveCheckpoint"),
     }
 
 
