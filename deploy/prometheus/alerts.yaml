@@ -142,6 +142,9 @@ groups:
             or label_replace(gorilla_idempotency_keys / 500000, "limit", "keys", "", "")
             or label_replace(gorilla_running_gaps / 1000000, "limit", "gaps", "", "")
             or label_replace(gorilla_lock_delays / 1000000, "limit", "lock_delays", "", "")
+            or label_replace(gorilla_checkpoints / 100000, "limit", "checkpoints", "", "")
+            or label_replace(gorilla_checkpoint_bytes / 67108864, "limit", "checkpoints_bytes", "", "")
+            or label_replace(gorilla_labelled_locks / 20000, "limit", "labelled_locks", "", "")
           ) > 0.8
         for: 5m
         labels: {severity: warning}

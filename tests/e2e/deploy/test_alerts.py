@@ -9,7 +9,16 @@ import pytest
 import yaml
 
 from gorilla.client import Client
-from gorilla.domain.limits import GAPS_MAX, KEYS_MAX, LOCKS_MAX, SESSIONS_MAX, WAITERS_MAX
+from gorilla.domain.limits import (
+    CHECKPOINTS_BYTES_MAX,
+    CHECKPOINTS_MAX,
+    GAPS_MAX,
+    KEYS_MAX,
+    LABELLED_LOCKS_MAX,
+    LOCKS_MAX,
+    SESSIONS_MAX,
+    WAITERS_MAX,
+)
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
 from tests.support.cluster.nodes import Nodes
@@ -182,6 +191,13 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
     ("GorillaWaitsGrow", shown("gorilla_waiters", "1000+10"), set()),
     ("GorillaLimitNear", shown("gorilla_locks_held", f"{LOCKS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_running_gaps", f"{GAPS_MAX * 0.85}"), set()),
+    ("GorillaLimitNear", shown("gorilla_checkpoints", f"{CHECKPOINTS_MAX * 0.85}"), set()),
+    (
+        "GorillaLimitNear",
+        shown("gorilla_checkpoint_bytes", f"{CHECKPOINTS_BYTES_MAX * 0.85}"),
+        set(),
+    ),
+    ("GorillaLimitNear", shown("gorilla_labelled_locks", f"{LABELLED_LOCKS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_sessions", f"{SESSIONS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_idempotency_keys", f"{KEYS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_waiters", f"{WAITERS_MAX * 0.85}"), {"GorillaWaitsGrow"}),
