@@ -98,10 +98,12 @@ if TYPE_CHECKING:
     )
     from gorilla.wire.bodies import (
         CheckpointBody,
+        ConcernBody,
         HeldLockBody,
         HolderBody,
         LockBody,
         LockStateBody,
+        QueueBody,
         ReleaseRequestBody,
         RunBody,
         WaiterBody,
@@ -161,7 +163,7 @@ if TYPE_CHECKING:
         ReleasedHoldBody,
     )
     from gorilla.wire.membership import ChangeReportBody, RosterMemberBody
-    from gorilla.wire.overviews import OverviewBody, PrefixCountBody, SearchBody
+    from gorilla.wire.overviews import OverviewBody, PrefixCountBody, PrefixListBody, SearchBody
     from gorilla.wire.policies import PolicyBody, PolicyListBody
     from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody, ProblemBody
     from gorilla.wire.problems import FieldError, ProblemCode
@@ -216,6 +218,7 @@ __all__ = [
     "Cluster",
     "ClusterBody",
     "CompleteUpToBody",
+    "ConcernBody",
     "ConfiguredRuleBody",
     "Conflict",
     "ConflictBody",
@@ -288,8 +291,10 @@ __all__ = [
     "PolicyRefused",
     "PositionEventBody",
     "PrefixCountBody",
+    "PrefixListBody",
     "ProblemBody",
     "ProblemCode",
+    "QueueBody",
     "QueuedEventBody",
     "QuotaExceeded",
     "RateLimited",
@@ -367,6 +372,7 @@ _NAMES_BY_MODULE = {
     "wire.access": "CallerBody ConfiguredRuleBody GrantBody TokenBody TokenListBody",
     "wire.bodies": (
         "CheckpointBody HeldLockBody HolderBody LockBody LockStateBody ReleaseRequestBody RunBody "
+        "ConcernBody QueueBody "
         "WaiterBody"
     ),
     "wire.cluster": (
@@ -391,7 +397,7 @@ _NAMES_BY_MODULE = {
         "ReleasedHoldBody"
     ),
     "wire.membership": "ChangeReportBody RosterMemberBody",
-    "wire.overviews": "OverviewBody PrefixCountBody SearchBody",
+    "wire.overviews": "OverviewBody PrefixCountBody PrefixListBody SearchBody",
     "wire.policies": "PolicyBody PolicyListBody",
     "wire.problem_body": "BrokenRuleBody ConflictBody PlaceBody ProblemBody",
     "wire.problems": "FieldError ProblemCode",

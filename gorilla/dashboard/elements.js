@@ -18,17 +18,17 @@ function escaped(character) {
   return code < 256 ? `\\x${code.toString(16).padStart(2, "0")}` : `\\u${code.toString(16).padStart(4, "0")}`;
 }
 
-/** @param {string} text */
-const visible = (text) => text.replace(UNSEEN, escaped);
+/** @param {string | number} text */
+const visible = (text) => String(text).replace(UNSEEN, escaped);
 
-/** @param {string} text */
+/** @param {string | number} text */
 const readable = (text) => visible(text).replace(/^ | $/g, "\\x20");
 
 /** @type {(part: Part) => Node[]} */
 function nodesOf(part) {
   if (Array.isArray(part)) return part.flatMap(nodesOf);
   if (part instanceof Node) return [part];
-  return part || part === 0 ? [document.createTextNode(visible(String(part)))] : [];
+  return part || part === 0 ? [document.createTextNode(visible(part))] : [];
 }
 
 /** @type {<Name extends keyof HTMLElementTagNameMap>(name: Name, className?: string, ...parts: Parts) => HTMLElementTagNameMap[Name]} */

@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -83,8 +84,9 @@ def _text(path: Path) -> str:
     return path.read_text("utf-8")
 
 
-def _run(command: list[str | Path], directory: Path) -> bool:
-    return not subprocess.run(command, cwd=directory, check=False).returncode  # noqa: S603
+def _run(command: Sequence[object], directory: Path) -> bool:
+    words = list(map(str, command))
+    return not subprocess.run(words, cwd=directory, check=False).returncode  # noqa: S603
 
 
 if __name__ == "__main__":

@@ -30,7 +30,7 @@ def _is_body(kind: type) -> bool:
     return kind.__module__.startswith("gorilla.wire.") and kind.__name__.endswith("Body")
 
 
-def _below(kind: type) -> Iterator[type]:
+def _below(kind: type[Struct]) -> Iterator[type[Struct]]:
     for subclass in kind.__subclasses__():
         yield subclass
         yield from _below(subclass)

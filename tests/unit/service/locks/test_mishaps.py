@@ -1,0 +1,26 @@
+"""The latest holds that ended badly, as a node has seen them."""
+
+import asyncio
+
+from gorilla.domain.commands import Force
+from gorilla.service.events import EventLog
+from gorilla.service.locks import mishaps
+from gorilla.service.locks.mishaps import Mishaps
+from tests.support.service.node import Node, acquired, on_virtual_time
+
+
+@on_virtual_time
+async def test_a_flood_of_expiries_hides_no_forced_release_and_missed_events_are_told(monkeypatch):
+    monkeypatch.setattr(mishaps, "KEPT_MAX", 3)
+    node = Node()
+    whole, late = Mishaps(node.event_log), Mishaps(EventLog(node.replica, events_max=2))
+    await acquired(node, "anna", "db")
+    await node.commands.submit(Force("db", "it hangs", "zoe"))
+    for number in range(5):
+        await acquired(node, "ben", f"mail/{number}")
+    await asyncio.sleep(11)
+
+    assert [one.lock for one in whole.latest(("",), 2)] == ["mail/4", "mail/3", "db"]
+    assert [one.lock for one in whole.latest(("d",), 2)] == ["db"]
+    assert whole.since_wall_ms is None
+    assert [one.wall_ms for one in late.latest(("",), 9)] == 2 * [late.since_wall_ms]
