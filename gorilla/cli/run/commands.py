@@ -88,8 +88,8 @@ _kill_after: Final = partial(
 @flag("--no-wait", "Don't wait for the lock.")
 @option(
     "--timeout SECONDS",
-    "How long the lock outlives a crash; it is extended automatically. To limit the command's "
-    "time, use --max-runtime.",
+    "How long the lock outlives a crash; it is extended automatically. --max-runtime limits the "
+    "command's time.",
     TIMEOUT,
     default=TIMEOUT_S,
 )

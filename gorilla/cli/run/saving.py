@@ -73,10 +73,10 @@ def save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
                 f"instead of {VARIABLE}.",
                 Exit.LOST,
             ) from error
+        with contextlib.suppress(OSError):  # a refusal comes before the request is read
+            wrapper.sendall(_line(_Request(resource, checkpoint)))
         try:
-            wrapper.sendall(msgspec.json.encode(_Request(resource, checkpoint)))
-            wrapper.shutdown(socket.SHUT_WR)
-            answer = msgspec.json.decode(_all_of(wrapper), type=_Answer)
+            answer = msgspec.json.decode(_next_line(wrapper), type=_Answer)
         except (OSError, msgspec.MsgspecError) as error:
             message = "The checkpoint may not be saved: gorilla run did not answer."
             raise CommandError(message, Exit.UNKNOWN) from error
@@ -84,9 +84,13 @@ def save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
         raise CommandError(answer.sentence, answer.code)
 
 
-def _all_of(peer: socket.socket) -> bytes:
+def _line(message: _Request | _Answer) -> bytes:
+    return msgspec.json.encode(message) + b"\n"
+
+
+def _next_line(peer: socket.socket) -> bytes:
     with peer.makefile("rb") as file:
-        return file.read(MESSAGE_BYTES_MAX)
+        return file.readline(MESSAGE_BYTES_MAX)
 
 
 def _bindable(address: str) -> str:
@@ -144,13 +148,13 @@ def _serve(listener: socket.socket, save_one: Save) -> None:
             return  # the run is over
         with peer, contextlib.suppress(OSError, msgspec.MsgspecError):
             peer.settimeout(REQUEST_S_MAX)
-            peer.sendall(msgspec.json.encode(_answer(peer, save_one)))
+            peer.sendall(_line(_answer(peer, save_one)))
 
 
 def _answer(peer: socket.socket, save_one: Save) -> _Answer:
     if not _is_trusted(peer):
         return _Answer("The checkpoint was not saved: that run is another user's.", Exit.DENIED)
-    request = msgspec.json.decode(_all_of(peer), type=_Request)
+    request = msgspec.json.decode(_next_line(peer), type=_Request)
     try:
         save_one(request.resource, request.checkpoint)
     except ValueError as error:

@@ -229,7 +229,8 @@ class Wrapper:
         self._guard.link.close()
         if self._is_guarded:
             self._is_guarded = False
-            os.waitpid(self._guard.pid, 0)
+            with contextlib.suppress(ChildProcessError):  # our caller may have ignored SIGCHLD
+                os.waitpid(self._guard.pid, 0)
         self._signals.close()
         self._watch.close()
 

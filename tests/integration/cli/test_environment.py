@@ -112,6 +112,12 @@ def test_a_failure_of_its_own_is_never_taken_for_a_lock_that_is_held(url, how):
     assert how in {"stderr", "reader"} or err.startswith("gorilla: ")
 
 
+def test_a_caller_that_ignores_the_end_of_children_gets_the_commands_exit_code(url):
+    ignoring = ["bash", "-c", 'trap "" CHLD; exec "$0" "$@"', str(PROGRAM)]
+
+    assert ran(url, "run", "ignored", "--", "sh", "-c", "exit 5", python=ignoring) == (5, "", "")
+
+
 def test_sockets_of_systemd_are_the_commands(url):
     """It names the process that they are for, which ``exec`` made ``gorilla`` here."""
     names = 'export LISTEN_FDS=1 LISTEN_PID=$$ WATCHDOG_PID=$$ LISTEN_PIDFDID=7; exec "$0" "$@"'

@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import struct
 from datetime import UTC, datetime
 
 import msgspec
@@ -78,6 +79,16 @@ def test_a_save_gets_the_wrappers_answer_and_fails_once_the_run_is_over():
 
     assert saved == [("a", b'"007"'), ("a", b"null"), ("a", b'{"b":1.50}')]
     assert [*codes, lost.code, released.code, late.code] == [0, 0, 0, 79, 2, 79]
+
+
+def test_a_process_that_the_wrapper_does_not_trust_is_refused(monkeypatch):
+    with saving.serving(["a"], print) as variable:
+        address = json.loads(variable[saving.VARIABLE])["a"]
+        # As the kernel reports a stranger: no descendant, and another user.
+        monkeypatch.setattr("socket.socket.getsockopt", lambda *_: struct.pack("iII", 1, 4711, 0))
+
+        with pytest.raises(CommandError, match="another user's"):
+            saving.save(address, "a", msgspec.Raw(b"1"))
 
 
 def test_a_run_without_a_socket_never_passes_a_save_to_the_run_around_it(monkeypatch):
