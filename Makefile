@@ -202,9 +202,13 @@ bench-people: deps ## What people with the page open cost a node, each in their 
 	@$(BIN)/python -m benchmarks.people --locks $(or $(LOCKS),1000000)
 
 .PHONY: bench-peers
-bench-peers: deps ## The same beside etcd and ZooKeeper, in turns: ROUNDS=3 BEFORE=another-tree
+bench-peers: deps ## The same beside etcd and ZooKeeper, in turns: ROUNDS=3 BEFORE=another-tree SECURED=1 PLOT=file.svg
 	@$(BIN)/python -m benchmarks.peers --rounds $(or $(ROUNDS),3) \
-		$(if $(BEFORE),--before $(BEFORE))
+		$(if $(BEFORE),--before $(BEFORE)) $(if $(SECURED),--secured) $(if $(PLOT),--plot $(PLOT))
+
+.PHONY: bench-caller
+bench-caller: deps ## What a lock costs a program and gorilla run: BEFORE=another-tree
+	@$(BIN)/python -m benchmarks.caller $(if $(BEFORE),--before $(BEFORE))
 
 .PHONY: bench-tls
 bench-tls: deps ## What TLS between the nodes costs, beside a cluster without: ROUNDS=5

@@ -1,8 +1,8 @@
 """The limits that a command must keep to enter the log."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
-from typing import Annotated, Any, Final, assert_never
+from typing import Annotated, Final, assert_never, cast
 
 import msgspec
 from msgspec import Meta
@@ -72,16 +72,17 @@ _TEXTS: Final[Mapping[str, tuple[int, int]]] = MappingProxyType(
 """Least and most characters of each text, by its field name in the commands."""
 
 
-def _text(name: str, least: int | None = None) -> Any:  # noqa: ANN401  an annotation
+def _text(name: str, least: int | None = None) -> type:
     usual, most = _TEXTS[name]
-    return Annotated[str, Meta(min_length=usual if least is None else least, max_length=most)]
+    bounds = Meta(min_length=usual if least is None else least, max_length=most)
+    return cast("type", Annotated[str, bounds])
 
 
-def _limited(kind: type[msgspec.Struct], **types: object) -> Any:  # noqa: ANN401  a type
+def _limited(kind: type[msgspec.Struct], **types: object) -> type:
     """Return a struct with the bytes of ``kind``, which decodes only if it is within the limits."""
     fields = [(name, types.get(name) or _text(name)) for name in kind.__struct_fields__]
     tag = kind.__struct_config__.tag
-    return msgspec.defstruct(kind.__name__, fields, bases=(Record,), tag=tag, frozen=True)  # type: ignore[arg-type]
+    return msgspec.defstruct(kind.__name__, fields, bases=(Record,), tag=tag, frozen=True)
 
 
 _TTL: Final = Annotated[int, Meta(ge=1, le=limits.TTL_MS_MAX)]
@@ -113,7 +114,7 @@ _BATCH: Final = _limited(
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode_plain: Final = msgspec.msgpack.Decoder(_COMMAND).decode
-_decode_plain_batch: Final = msgspec.msgpack.Decoder(_BATCH).decode
+_decode_plain_batch: Final[Callable[[bytes], object]] = msgspec.msgpack.Decoder(_BATCH).decode
 
 
 def is_plain_batch(data: bytes) -> bool:

@@ -7,7 +7,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.domain.events import Event, Expired, Forced, ReleasedEvent
+from gorilla.domain.events import Acquired, Event, Expired, Forced, ReleasedEvent
 from gorilla.domain.explanations import Explanation, explain, restricted
 from gorilla.domain.holders import holder_of, owner_of
 from gorilla.domain.lease_clock import deadline_ms, remaining_ms
@@ -23,6 +23,8 @@ from gorilla.wire.names import spellings
 LOCKS_REMEMBERED: Final = 10_000
 HOLDS_REMEMBERED: Final = 16
 """Latest holds remembered for each lock."""
+
+_ENDS: Final = (ReleasedEvent, Expired, Forced)
 
 PAGE_MAX: Final = 1_000
 """Most leases on one page of a list."""
@@ -296,12 +298,14 @@ class HoldTimes:
     def on_events(self, _index: int, events: Sequence[Event]) -> None:
         held_ms = self._held_ms
         for event in events:
-            match event:
-                case ReleasedEvent() | Expired() | Forced():
-                    known = held_ms.pop(event.lock, ())
-                    held_ms[event.lock] = (*known[1 - HOLDS_REMEMBERED :], event.held_ms)
-                    if not known and len(held_ms) > LOCKS_REMEMBERED:
-                        held_ms.popitem(last=False)
+            # The usual two by their types: isinstance is slow for a struct of another one.
+            if type(event) is Acquired:
+                continue
+            if type(event) is ReleasedEvent or isinstance(event, _ENDS):
+                known = held_ms.pop(event.lock, ())
+                held_ms[event.lock] = (*known[1 - HOLDS_REMEMBERED :], event.held_ms)
+                if not known and len(held_ms) > LOCKS_REMEMBERED:
+                    held_ms.popitem(last=False)
 
     def lengths_ms(self, lock: str) -> Sequence[int]:
         """Return for how long the latest holds of ``lock`` lasted."""

@@ -15,6 +15,7 @@ from gorilla.domain.outcomes import (
     Granted,
     GrantedAll,
     Outcome,
+    Released,
     Renewed,
     RenewedAll,
     Replayed,
@@ -115,12 +116,16 @@ class Submitter:
 def aged(outcome: T, passed_s: float) -> T:
     """Return an outcome with the time that its lease or session has left ``passed_s`` later."""
     match outcome:
+        case Released():
+            pass  # half of all, and each pattern that does not match is slow
         case Granted() | Renewed() | GrantedAll() | RenewedAll() | SessionAlive():
             left_ms = _left_ms(outcome.remaining_ms, passed_s)
             if left_ms != outcome.remaining_ms:
                 return replace(outcome, remaining_ms=left_ms)
         case Replayed():
             return replace(outcome, outcome=aged(outcome.outcome, passed_s))
+        case _:
+            pass
     return outcome
 
 
