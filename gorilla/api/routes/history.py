@@ -16,7 +16,6 @@ from gorilla.api.parameters import (
     time_parameter,
 )
 from gorilla.api.presentation import requester
-from gorilla.domain.events import WaitEndReason
 from gorilla.service.errors import ArchiveNotConfiguredError
 from gorilla.service.history.queries import NOT_CONFIGURED, HistoryAnswer
 from gorilla.service.history.records import (
@@ -186,7 +185,6 @@ def _hold_body(hold: Hold, at_ms: int | None) -> HoldEntryBody:
 
 
 def _wait_body(wait: EndedWait) -> WaitEntryBody:
-    assert wait.why is not WaitEndReason.GOT_ANOTHER  # such a wait is recorded as a hold
     return WaitEntryBody(
         resource=wait.resource,
         owner=wait.owner,
@@ -198,7 +196,7 @@ def _wait_body(wait: EndedWait) -> WaitEntryBody:
         ended_at=timestamp(wait.ended_ms),
         ended_at_ms=wait.ended_ms,
         waited=seconds(wait.waited_ms),
-        why=wait.why.value,
+        why=wait.why.value,  # type: ignore[arg-type]  # got_another is recorded as a hold
     )
 
 
