@@ -15,7 +15,7 @@ async def test_a_flood_of_expiries_hides_no_forced_release_and_missed_events_are
     node = Node()
     whole, late = Mishaps(node.event_log), Mishaps(EventLog(node.replica, events_max=2))
     await acquired(node, "anna", "db")
-    await node.commands.submit(Force("db", "it hangs", "zoe"))
+    await node.commands.submit(Force("db", "it hangs", "zoe"), None)
     for number in range(5):
         await acquired(node, "ben", f"mail/{number}")
     await asyncio.sleep(11)
