@@ -30,6 +30,7 @@ from gorilla.config.values import (
     Secret,
     Setting,
     ValueProblemError,
+    is_padded,
     read_value,
     settings_of,
     unknown_key,
@@ -69,7 +70,7 @@ class LoadedConfig(msgspec.Struct, frozen=True):
     ignored: tuple[str, ...]
     """Variables that begin with ``GORILLA_`` and are not settings of a node."""
     notes: tuple[str, ...]
-    """On files of secrets that seem to hold more than those."""
+    """On values that may be read otherwise than their writer expects."""
 
 
 def load_config(path: Path | None, environ: Mapping[str, str]) -> ClusterConfig:
@@ -213,6 +214,12 @@ class _Loader:
         for number, table in enumerate(given, start=1):
             where, before = f"{key} {trimmed(str(table.get('name', number)))}", len(self.problems)
             values = self._values(settings, table, where, lists)
+            self.notes += [
+                f"{where}.{name} has white space around a value, which is now ignored: the rule may"
+                " give rights that it did not give in 0.2.0. Remove the white space, or the rule"
+                for name in ("name", "issuer", "audience", "keys", "claims")
+                if is_padded(table.get(name))
+            ]
             if lists:
                 rules = table.get("rule", [])
                 values["rule"] = self._tables(IssuerRule, rules, f"{where}.rule", f"{header}.rule")

@@ -24,6 +24,9 @@ VALUE_CHARS_MAX: Final = 60
 
 NAME_FORM: Final = "a name of 1 to 63 letters, digits, - and _"
 
+WITHIN: Final = " > "
+"""Joins the name of a claim to that of one within it. A dot may be part of a name."""
+
 _UNITS_S: Final = {"s": 1, "ms": 0.001, "days": 86_400}
 
 
@@ -213,12 +216,19 @@ def _items(setting: Setting, raw: object) -> object:
 
 
 def _flat(table: Mapping[str, object], before: str = "") -> Iterator[tuple[str, object]]:
-    """Yield the values of a table by dotted keys: TOML makes a table of ``a.b`` without quotes."""
+    """Yield the values of a table by their paths: TOML makes a table of ``a.b`` without quotes."""
     for key, value in table.items():
         if isinstance(value, dict) and value:
-            yield from _flat(value, f"{before}{key}.")
+            yield from _flat(value, f"{before}{key}{WITHIN}")
         else:
             yield before + trimmed(key), trimmed(value) if isinstance(value, str) else value
+
+
+def is_padded(raw: object) -> bool:
+    """Return whether a text, or a key or value of a table, has white space around it."""
+    if isinstance(raw, dict):
+        return any(map(is_padded, (*raw, *raw.values())))
+    return isinstance(raw, str) and raw != trimmed(raw)
 
 
 def is_url(text: str) -> bool:

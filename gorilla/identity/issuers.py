@@ -11,6 +11,7 @@ from jwt import PyJWK
 from typing_extensions import override
 
 from gorilla.config.sections import IssuerConfig, IssuerRule
+from gorilla.config.values import WITHIN
 from gorilla.domain.access import AccessGrant, rights_of
 from gorilla.domain.limits import IDENTITY_CHARS_MAX
 from gorilla.identity.keys import FIRST_RETRY_S, KeyCache, source_of
@@ -203,13 +204,11 @@ def grants_for(rules: Iterable[IssuerRule], claims: Mapping[str, Any]) -> tuple[
 
 
 def _claim(claims: Mapping[str, Any], name: str) -> object:
-    """Return the claim of this name, or else that within others: ``realm_access.roles``."""
-    if name in claims:
-        return claims[name]
-    for outer, inner in claims.items():
-        if isinstance(inner, dict) and name.startswith(f"{outer}."):
-            return _claim(inner, name.removeprefix(f"{outer}."))
-    return None
+    """Return the claim of this name, which may be that of one within others."""
+    found: object = claims
+    for part in name.split(WITHIN):
+        found = found.get(part) if isinstance(found, Mapping) else None
+    return found
 
 
 def fits(value: object, wanted: str | int | bool) -> bool:  # noqa: FBT001  a value of any kind

@@ -1,5 +1,6 @@
 """Finds what is in the query by mistake: fields of a body, or the rest of a name with a ``?``."""
 
+import re
 from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
@@ -16,8 +17,9 @@ def beside_query(query: str, *, is_after_name: bool = False) -> Callable[[bytes,
 
     ``is_after_name`` says that the path ends with the name of a lock.
     """
-    # What proxies and tracers add has values.
-    return partial(_BodyBesideQuery, query, is_name=is_after_name and "=" not in query)
+    # Only a month, a day or a path: programs also send flags, and numbers against caches.
+    is_name = is_after_name and bool(re.fullmatch(r"\d{4}(?:-\d\d){1,2}|[^=/]*/[^=]*", query))
+    return partial(_BodyBesideQuery, query, is_name=is_name)
 
 
 class _BodyBesideQuery(Body):

@@ -30,6 +30,8 @@ def _doubts(grant: GrantConfig) -> Iterator[tuple[str, str, str | None]]:
     if isinstance(grant, IssuerRule):
         for name, value in grant.claims.items():
             yield f"claims.{name}", str(value), _claim_doubt(str(value))
+            if re.fullmatch(r"\w+(?:\.\w+)+", name):
+                yield "claims", name, "for a claim within another, write the name without quotes"
 
 
 def _name_doubt(name: str) -> str | None:

@@ -138,11 +138,12 @@ async def test_a_pasted_search_and_a_short_path_in_a_batch_are_not_met_with_sile
 
 
 async def test_what_proxies_and_tracers_add_to_a_query_does_no_harm() -> None:
+    added = "utm_source=mail&_=1700000000&traceparent=00-4bf9&%zz&&=&x"
     async with running_api() as api:
-        path = "/api/v1/locks/a?utm_source=mail&_=1700000000&traceparent=00-4bf9&%zz&&=&x"
-        answered = await api.ask("POST", path, json=A_LOCK)
+        for query in (added, "1700000000", "0.5172", "nocache", "a&b"):
+            answered = await api.ask("POST", f"/api/v1/locks/a?{query}", json=A_LOCK)
 
-    assert answered.status == 200
+            assert answered.status == 200, query
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from gorilla.config import ConfigError, load_config
+from gorilla.config.loader import load_with_sources
 from gorilla.identity.issuers import grants_for
 from gorilla.wire.access import TOKEN_NAME_PATTERN
 
@@ -59,19 +60,28 @@ def test_a_provider_is_accepted(tmp_path, text):
     assert len(loaded(tmp_path, text)) == 1
 
 
-def test_white_space_around_a_value_of_a_provider_is_no_part_of_it(tmp_path):
+def test_white_space_around_a_value_of_a_provider_is_left_out_with_a_note(tmp_path):
     [found] = loaded(tmp_path, issuer("https://login.example ", 'groups = " ops "', " one"))
 
     assert (found.name, found.issuer) == ("one", "https://login.example")
     assert found.rule[0].claims == {"groups": "ops"}
+    notes = " ".join(load_with_sources(tmp_path / "cluster.toml", {}).notes)
+    assert "one.issuer has white space" in notes
+    assert "one.rule 1.claims has white space" in notes
 
 
-@pytest.mark.parametrize("name", ["realm_access.roles", '"realm_access.roles"'])
-def test_a_rule_may_ask_for_a_claim_within_another(tmp_path, name):
-    [found] = loaded(tmp_path, issuer(claims=f'{name} = "ops"'))
+def test_a_rule_may_ask_for_a_claim_within_another(tmp_path):
+    [found] = loaded(tmp_path, issuer(claims='realm_access.roles = "ops"'))
 
     assert grants_for(found.rule, {"realm_access": {"roles": ["dev", "ops"]}})
     assert not grants_for(found.rule, {"realm_access": {"roles": ["dev"]}, "roles": "ops"})
+
+
+def test_a_rule_of_an_earlier_release_with_a_dot_in_a_name_fits_no_more_tokens(tmp_path):
+    [found] = loaded(tmp_path, issuer(claims='"profile.team" = "ops"'))
+
+    assert grants_for(found.rule, {"profile.team": "ops"})
+    assert not grants_for(found.rule, {"profile": {"team": "ops"}})
 
 
 def test_no_access_token_has_the_name_of_an_identity_of_a_provider():
