@@ -53,8 +53,13 @@ async function countedHere(prefix) {
 }
 
 /** @type {(query: {prefix?: string, limit?: number, leaders?: string}) => Promise<Overview | Failure>} */
-const askOverview = (query) =>
-  orFailure(askOr(withQuery("api/v1/overview", query), () => countedHere(query.prefix ?? "")));
+async function askOverview(query) {
+  const path = withQuery("api/v1/overview", query);
+  const found = await orFailure(askOr(path, () => countedHere(query.prefix ?? "")));
+  // A node of 0.2.0, behind the same load balancer, refuses this parameter.
+  const isUnknown = found instanceof Failure && found.status === 400 && query.leaders;
+  return isUnknown ? askOverview({ ...query, leaders: undefined }) : found;
+}
 
 /** @param {Overview} found */
 const partRemark = (found) => found.isPart && remark(`This node can only count the first ${figure(PAGE_MAX)} holds.`);

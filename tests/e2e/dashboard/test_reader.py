@@ -42,6 +42,12 @@ window.BroadcastChannel = function () { deny(); };
 """
 """As Firefox does when it blocks all cookies."""
 
+REFUSE_LEADERS = """
+const realFetch = fetch;
+window.fetch = (path, how) => realFetch(path.replace("leaders=", "unknown="), how);
+"""
+"""As a node of 0.2.0, which does not know this parameter."""
+
 
 @pytest.fixture(scope="module")
 def url(tmp_path_factory) -> Iterator[str]:
@@ -113,6 +119,14 @@ async def test_the_page_works_where_the_browser_keeps_nothing(url):
         await page.until("Times are in UTC.", "footer")
         await ask(url, "DELETE", "locks/later?reason=done")
         assert faults(page) == []
+
+
+async def test_the_locks_are_shown_when_a_node_of_the_last_release_answers(url):
+    async with browser_page() as page:
+        await page.send("Page.enable")
+        await page.send("Page.addScriptToEvaluateOnNewDocument", source=REFUSE_LEADERS)
+        await page.open(f"{url}/")
+        await page.until("elections/mailer", "table[aria-label^=Held]")
 
 
 async def test_a_long_list_has_pages_prefixes_and_orders_and_back_keeps_the_place(url):
