@@ -133,7 +133,7 @@ MAY_SCHEDULE = {
         "api/http/tls.py": "take",
         "api/events/feed.py": "_arm _on_event",
         "api/http/listener.py": "_open _pause",
-        "api/http/connection.py": "_start",
+        "api/http/connection.py": "_next_request expire",
         "consensus/driver.py": "_log_leader _fail",
         "consensus/membership/requests.py": "_receive_request",
         "consensus/peers/link.py": "connection_made _close_transport",

@@ -7,6 +7,7 @@ import shutil
 import socket
 import subprocess
 import time
+import tomllib
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -50,7 +51,9 @@ def gorilla(
     with default_cluster(directory, tree, **settings) as (nodes, database):
         pids = [process.pid for process in nodes.processes.values()]
         pids.append(int((database.data / "postmaster.pid").read_text().split()[0]))
-        version = version_in(printed([*nodes.command("n1")[:3], "--version"], tree or ROOT))
+        # Not as the nodes tell it: that is the version of the installed package.
+        project = tomllib.loads(((tree or ROOT) / "pyproject.toml").read_text(encoding="utf-8"))
+        version = project["project"]["version"]
         token = lock_token(nodes) if is_secured else ""
         yield Service(version, list(nodes.http.values()), pids, History(nodes, token), token)
 
