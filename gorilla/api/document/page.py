@@ -103,7 +103,7 @@ def docs_page(
         '<meta name="viewport" content="width=device-width,initial-scale=1">',
         f"<title>API · {escape(info['title'])}</title><style>{style}</style></head><body>",
         f'<header><div class="wide"><a class="cluster" href="./">{escape(info["title"])}</a><nav>',
-        '<a href="./">Now</a><a href="docs" aria-current="page">API</a>',
+        '<a href="./">Locks</a><a href="docs" aria-current="page">API</a>',
         '<a href="openapi.json">OpenAPI</a></nav></div></header><main class="wide">',
         f"<h1>The API of {escape(info['title'])} {escape(info['version'])}</h1>",
         f"<p>{escape(introduction)}</p><h2>Try it</h2>",
