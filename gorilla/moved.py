@@ -220,6 +220,7 @@ MOVED: Final = {
     "gorilla.wire.bodies:SnapshotBody": "gorilla.wire.cluster:SnapshotBody",
     "gorilla.wire.bodies:SnapshotHealthBody": "gorilla.wire.cluster:SnapshotHealthBody",
     "gorilla.wire.bodies:SnapshotListBody": "gorilla.wire.cluster:SnapshotListBody",
+    "gorilla.wire.exposure": "gorilla.wire.cluster",
     "gorilla.wire.idempotency:fingerprint_of": "gorilla.api.fingerprints:fingerprint_of",
     "gorilla.wire.looking": "gorilla.wire.lock_views",
     "gorilla.wire.membership:address_of": "gorilla.api.routes.membership:address_of",

@@ -109,6 +109,7 @@ if TYPE_CHECKING:
         WaiterBody,
     )
     from gorilla.wire.cluster import (
+        AccessHealthBody,
         CertificateHealthBody,
         CheckBody,
         ClusterBody,
@@ -141,7 +142,6 @@ if TYPE_CHECKING:
         ReleaseRequestedEventBody,
         StreamBody,
     )
-    from gorilla.wire.exposure import AccessHealthBody
     from gorilla.wire.findings import FindingBody, FindingsBody
     from gorilla.wire.history import (
         CompleteUpToBody,
@@ -376,6 +376,7 @@ _NAMES_BY_MODULE = {
         "WaiterBody"
     ),
     "wire.cluster": (
+        "AccessHealthBody "
         "CertificateHealthBody CheckBody ClusterBody HealthBody HistoryHealthBody LeaderBody "
         "MemberBody ReadyBody SnapshotBody SnapshotHealthBody SnapshotListBody"
     ),
@@ -385,7 +386,6 @@ _NAMES_BY_MODULE = {
         "HeldBody LabelForgottenEventBody LeftEventBody MemberEventBody PositionEventBody "
         "QueuedEventBody ReleaseRequestedEventBody ReleasedEventBody StreamBody"
     ),
-    "wire.exposure": "AccessHealthBody",
     "wire.findings": "FindingBody FindingsBody",
     "wire.history": (
         "CompleteUpToBody EntryBody HistoryBody HistoryGapBody HoldEntryBody WaitEntryBody"

@@ -10,8 +10,7 @@ import msgspec
 from gorilla.diagnosis import troubles
 from gorilla.diagnosis.findings import Check, Diagnosis, Finding, bad, diagnosis, note, ok, warning
 from gorilla.diagnosis.troubles import Quorum, is_up, knows_little
-from gorilla.wire.cluster import CertificateHealthBody, ClusterBody, MemberBody
-from gorilla.wire.exposure import AccessHealthBody
+from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
 
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
 """Less free space for a node's data is bad, as in ``gorillad doctor``."""

@@ -11,8 +11,7 @@ from typing import Final, Self
 import msgspec
 from msgspec import UNSET
 
-from gorilla.wire.cluster import CertificateHealthBody, ClusterBody, MemberBody
-from gorilla.wire.exposure import AccessHealthBody
+from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
 
 SILENT_S_MAX: Final = 2.0
 """A member that was silent for longer counts as down, even if it is still connected (seconds)."""

@@ -5,7 +5,28 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Meta, UnsetType
 
 from gorilla.wire.bodies import Milliseconds, Timestamp, WireBody
-from gorilla.wire.exposure import AccessHealthBody
+
+Mode = Literal["open", "warn", "enforce"]
+
+
+class AccessHealthBody(WireBody, frozen=True, kw_only=True):
+    """Whether the answering node checks what its callers may do."""
+
+    mode: Annotated[Mode, Meta(description="What it does now; open: nobody is asked who they are.")]
+    setting: Annotated[
+        Mode,
+        Meta(
+            description="Its setting access.mode. It differs from mode only on a node of 0.2.0 "
+            "whose cluster has version 1."
+        ),
+    ]
+    exposed: Annotated[
+        bool,
+        Meta(
+            description="The alarm: other machines can reach its API, and nobody is asked who they "
+            "are."
+        ),
+    ]
 
 
 class MemberBody(WireBody, frozen=True, kw_only=True):

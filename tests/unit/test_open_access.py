@@ -14,7 +14,7 @@ from gorilla.diagnosis.findings import Check, diagnosis
 from gorilla.diagnosis.troubles import alarms
 from gorilla.service.access.authentication import AccessMode
 from gorilla.values.addresses import parse_address
-from gorilla.wire.exposure import AccessHealthBody
+from gorilla.wire.cluster import AccessHealthBody
 from tests.support.api.access import first_version, guarded_api
 from tests.support.cli.cluster_views import view
 from tests.support.cli.doctor_cases import evidence, found, node, three

@@ -15,8 +15,7 @@ from gorilla.diagnosis.checks import NodeReport, examine
 from gorilla.domain.access import Right
 from gorilla.service.errors import ArchiveNotConfiguredError
 from gorilla.service.snapshots.archive import StoredSnapshot
-from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
-from gorilla.wire.exposure import AccessHealthBody
+from gorilla.wire.cluster import AccessHealthBody, ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 from gorilla.wire.times import milliseconds_of, timestamp_of

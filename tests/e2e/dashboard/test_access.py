@@ -11,7 +11,7 @@ import pytest
 
 from gorilla.client import Client
 from gorilla.diagnosis.checks import NodeReport, examine
-from gorilla.wire.exposure import AccessHealthBody
+from gorilla.wire.cluster import AccessHealthBody
 from tests.support.cli.cluster_views import view
 from tests.support.cluster.nodes import Nodes
 from tests.support.dashboard import cases

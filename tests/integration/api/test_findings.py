@@ -6,7 +6,7 @@ from msgspec import structs
 from gorilla.diagnosis.checks import FREE_BYTES_MIN, NodeReport, examine
 from gorilla.diagnosis.findings import Grade, Verdict
 from gorilla.domain.access import Right
-from gorilla.wire.exposure import AccessHealthBody
+from gorilla.wire.cluster import AccessHealthBody
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import running_api
 from tests.support.cli.cluster_views import certificate, view
