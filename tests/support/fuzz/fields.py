@@ -61,7 +61,7 @@ class Fields:
             body = fields.Body(b'{"field":%b}' % data, fields.Errors())
         except ProblemError:
             return
-        raw = bytes(body._fields["field"])
+        raw = bytes(body.untaken["field"])
         for rule in IN_BODIES:
             allowed(rule, raw)
 

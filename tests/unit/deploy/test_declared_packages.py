@@ -11,6 +11,8 @@ import pytest
 from tests.support.tree import ROOT
 
 OWN = {"gorilla", "migrations"}
+PLUGIN = ROOT / "gorilla" / "pytest_plugin.py"
+"""Only pytest loads it."""
 OPTIONAL = {"opentelemetry"}
 """Imported only where the extra ``tracing`` is installed. Many packages share this name."""
 
@@ -22,7 +24,7 @@ def canonical(name: str) -> str:
 def imported(*tops: str) -> set[str]:
     """Return the first part of every module that the files import."""
     found = set()
-    for path in (path for top in tops for path in (ROOT / top).rglob("*.py")):
+    for path in {path for top in tops for path in (ROOT / top).rglob("*.py")} - {PLUGIN}:
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
             if isinstance(node, ast.Import):
                 found |= {alias.name.partition(".")[0] for alias in node.names}

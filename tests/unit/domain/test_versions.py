@@ -134,6 +134,8 @@ def test_a_command_of_a_later_level_is_left_out_of_the_log_until_the_version_is_
     monkeypatch.setattr(
         "gorilla.service.replication.replica.batch_level", lambda it: batch_level(it, levels)
     )
+    # It knows that a release is of the first level.
+    monkeypatch.setattr("gorilla.service.replication.replica.is_plain_batch", lambda _: False)
     stand = Stand()
     stand.replica.supported = 2
     stand.replica.lead(1)

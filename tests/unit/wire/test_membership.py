@@ -57,8 +57,6 @@ def test_good_addresses_are_good_to_the_rest_of_the_program_too(text: str):
         ("10.0.0.011:4100", "a number with a leading zero is read as octal; write 10.0.0.11"),
         ("http://10.0.0.11:4000", "leave out http://; write host:port"),
         ("10.0.0.11:4000/", "leave out the / and everything after it"),
-        (" a:1", "must not contain a space"),
-        ("a:1\n", "must not contain a space"),
         ("fd00::7:4100", "write an IPv6 address in brackets"),
         ("[a::g]:80", "the brackets must contain an IPv6 address"),
         ("[10.0.0.011]:80", "is read as octal; write 10.0.0.11"),
@@ -86,7 +84,13 @@ def test_a_bad_address_is_refused_with_the_remedy_that_the_configuration_has(tex
 
 
 @pytest.mark.parametrize(
-    ("text", "kept"), [("a:04000", "a:4000"), ("[10.0.0.7]:4000", "10.0.0.7:4000")]
+    ("text", "kept"),
+    [
+        (" a:1", "a:1"),
+        ("a:1\n", "a:1"),
+        ("a:04000", "a:4000"),
+        ("[10.0.0.7]:4000", "10.0.0.7:4000"),
+    ],
 )
 def test_an_address_is_kept_as_others_write_it(text: str, kept: str):
     assert address_of(json.dumps(text).encode()) == kept
