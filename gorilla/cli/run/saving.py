@@ -1,7 +1,8 @@
 """How a command saves a checkpoint: it asks the wrapper, over a Unix socket.
 
 Only the wrapper has the lock's token, which each extension replaces. The socket has a name, because
-programs close inherited files when they start others.
+programs close inherited files when they start others. Everybody can list that name, so an address
+is a secret, a colon, and the name.
 """
 
 import contextlib
@@ -20,7 +21,7 @@ from gorilla.cli.run.processes import is_below
 from gorilla.client.outer_holds import HOLDS_MAX
 
 VARIABLE: Final = "GORILLA_RUN_SOCKETS"
-"""The socket of each lock that is held around a command, as a JSON object."""
+"""The address for each lock that is held around a command, as a JSON object."""
 
 MESSAGE_BYTES_MAX: Final = 256 * 1024
 REQUEST_S_MAX: Final = 5.0
@@ -35,6 +36,7 @@ _CREDENTIALS: Final = struct.Struct("iII")  # process, user, group
 class _Request(msgspec.Struct, frozen=True):
     resource: str
     checkpoint: msgspec.Raw
+    secret: str
 
 
 class _Answer(msgspec.Struct, frozen=True):
@@ -62,10 +64,11 @@ def save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
     """
     if not address:
         raise CommandError("The checkpoint was not saved: gorilla run has no Unix socket.", Exit.IO)
+    secret, _, name = address.partition(":")
     with socket.socket(socket.AF_UNIX) as wrapper:
         wrapper.settimeout(ANSWER_S_MAX)
         try:
-            wrapper.connect(_bindable(address))
+            wrapper.connect(_bindable(name))
         except (ConnectionRefusedError, FileNotFoundError) as error:
             raise CommandError(
                 f"The checkpoint was not saved: the run that held {resource!r} has ended. If this "
@@ -74,7 +77,7 @@ def save(address: str, resource: str, checkpoint: msgspec.Raw) -> None:
                 Exit.LOST,
             ) from error
         with contextlib.suppress(OSError):  # a refusal comes before the request is read
-            wrapper.sendall(_line(_Request(resource, checkpoint)))
+            wrapper.sendall(_line(_Request(resource, checkpoint, secret)))
         try:
             answer = msgspec.json.decode(_next_line(wrapper), type=_Answer)
         except (OSError, msgspec.MsgspecError) as error:
@@ -93,8 +96,8 @@ def _next_line(peer: socket.socket) -> bytes:
         return file.readline(MESSAGE_BYTES_MAX)
 
 
-def _bindable(address: str) -> str:
-    return f"\0{address[1:]}" if address.startswith(_ABSTRACT) else address
+def _bindable(name: str) -> str:
+    return f"\0{name[1:]}" if name.startswith(_ABSTRACT) else name
 
 
 # -- the wrapper's side
@@ -118,20 +121,21 @@ def serving(resources: Iterable[str], save_one: Save) -> Iterator[dict[str, str]
 
 def _listen(stack: contextlib.ExitStack, save_one: Save) -> str:
     if IS_LINUX:
-        address = f"{_ABSTRACT}gorilla-{os.urandom(8).hex()}"
+        name = f"{_ABSTRACT}gorilla-{os.urandom(8).hex()}"
     else:
         import tempfile  # noqa: PLC0415 - slow to load
 
-        address = f"{stack.enter_context(tempfile.TemporaryDirectory(prefix='gorilla-'))}/run"
+        name = f"{stack.enter_context(tempfile.TemporaryDirectory(prefix='gorilla-'))}/run"
     listener = stack.enter_context(socket.socket(socket.AF_UNIX))
-    listener.bind(_bindable(address))
+    listener.bind(_bindable(name))
     listener.listen(socket.SOMAXCONN)
     stack.callback(_wake, listener)
+    secret = os.urandom(16).hex()
     serve = threading.Thread(
-        target=_serve, args=(listener, save_one), name="gorilla-saves", daemon=True
+        target=_serve, args=(listener, secret, save_one), name="gorilla-saves", daemon=True
     )
     serve.start()
-    return address
+    return f"{secret}:{name}"
 
 
 def _wake(listener: socket.socket) -> None:
@@ -140,7 +144,7 @@ def _wake(listener: socket.socket) -> None:
         listener.shutdown(socket.SHUT_RDWR)
 
 
-def _serve(listener: socket.socket, save_one: Save) -> None:
+def _serve(listener: socket.socket, secret: str, save_one: Save) -> None:
     while True:
         try:
             peer, _ = listener.accept()
@@ -148,13 +152,17 @@ def _serve(listener: socket.socket, save_one: Save) -> None:
             return  # the run is over
         with peer, contextlib.suppress(OSError, msgspec.MsgspecError):
             peer.settimeout(REQUEST_S_MAX)
-            peer.sendall(_line(_answer(peer, save_one)))
+            peer.sendall(_line(_answer(peer, secret, save_one)))
 
 
-def _answer(peer: socket.socket, save_one: Save) -> _Answer:
+def _answer(peer: socket.socket, secret: str, save_one: Save) -> _Answer:
+    from hmac import compare_digest  # noqa: PLC0415 - most commands save nothing
+
     if not _is_trusted(peer):
         return _Answer("The checkpoint was not saved: that run is another user's.", Exit.DENIED)
     request = msgspec.json.decode(_next_line(peer), type=_Request)
+    if not compare_digest(request.secret.encode(), secret.encode()):
+        return _Answer(f"The checkpoint was not saved: {VARIABLE} is not that run's.", Exit.DENIED)
     try:
         save_one(request.resource, request.checkpoint)
     except ValueError as error:

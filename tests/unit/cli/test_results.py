@@ -2,6 +2,7 @@
 
 import json
 import shlex
+import socket
 import struct
 from datetime import UTC, datetime
 
@@ -89,6 +90,21 @@ def test_a_process_that_the_wrapper_does_not_trust_is_refused(monkeypatch):
 
         with pytest.raises(CommandError, match="another user's"):
             saving.save(address, "a", msgspec.Raw(b"1"))
+
+
+def test_the_name_of_the_socket_which_everybody_can_list_is_not_enough_to_save(monkeypatch):
+    saved, names, bind = [], [], socket.socket.bind
+    monkeypatch.setattr(socket.socket, "bind", lambda one, to: (names.append(to), bind(one, to)))
+
+    with (
+        saving.serving(["a"], lambda *save: saved.append(save)),
+        socket.socket(socket.AF_UNIX) as neighbour,  # like a container with this network and user
+    ):
+        neighbour.connect(*names)
+        neighbour.sendall(b'{"resource": "a", "checkpoint": 1, "secret": "guessed"}\n')
+        answer = json.loads(neighbour.recv(1024))
+
+    assert (saved, answer["code"]) == ([], 77)
 
 
 def test_a_run_without_a_socket_never_passes_a_save_to_the_run_around_it(monkeypatch):
