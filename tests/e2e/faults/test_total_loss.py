@@ -10,7 +10,7 @@ import pytest
 from gorilla.domain.versions import FEATURE_LEVEL
 from tests.support.cli.invoking import process
 from tests.support.cluster.nodes import Nodes
-from tests.support.cluster.real_cluster import acquire, call, until_equal
+from tests.support.cluster.real_cluster import Reply, acquire, call, until_equal
 from tests.support.storage.postgres import execute, with_parts
 from tests.support.waiting import until
 
@@ -82,9 +82,38 @@ def start_with_locks(nodes: Nodes) -> tuple[list[dict], str]:
     return locks, dead_token
 
 
+def ask_once(url: str, label: str) -> Reply:
+    return call(url, "POST", f"{PATH}/nightly", {"owner": "cron", "timeout": 60, "onceFor": label})
+
+
+def run_once(url: str, label: str) -> None:
+    """Do a label, and leave it as the checkpoint."""
+    path = f"{PATH}/nightly/{ask_once(url, label).body['token']}/checkpoint?exitCode=0"
+    assert call(url, "PUT", path, {"checkpoint": label, "release": True}).status == 200
+
+
+def begin_delay(url: str) -> None:
+    call(url, "PUT", "/api/v1/policies?prefix=printer", {"lockDelay": TIMEOUT_S})
+    acquire(url, "printer")
+    call(url, "DELETE", f"{PATH}/printer?reason=stuck")
+
+
+def check_results_and_delay(url: str) -> None:
+    """They are as in the snapshot: what was done after it is done again."""
+    done, undone = ask_once(url, "monday"), ask_once(url, "tuesday")
+    delayed = call(url, "POST", f"{PATH}/printer", {"owner": "new", "timeout": 5})
+
+    assert (done.body["code"], done.body["done"]["owner"]) == ("already_done", "cron")
+    assert (undone.status, undone.body["checkpoint"]) == (200, "monday")
+    assert delayed.body["code"] == "cooling_down"
+
+
 def test_locks_come_back_with_their_tokens_and_numbers_go_on(nodes):
     locks, dead_token = start_with_locks(nodes)
+    run_once(nodes.url("n1"), "monday")
+    begin_delay(nodes.url("n1"))
     snapshot = snapshot_now(nodes)
+    run_once(nodes.url("n1"), "tuesday")
     lost = [acquire(nodes.url("n1"), f"lost-{n}", timeout_s=3) for n in range(20)]
     acknowledged_s = time.monotonic()
     lose_everything(nodes)
@@ -124,6 +153,7 @@ def test_locks_come_back_with_their_tokens_and_numbers_go_on(nodes):
         assert [call(nodes.url(n), "GET", path).status for n in nodes.names] == [status] * 3
     given = after_the_hold(nodes.url("n2"), "lost-0")
     assert given["id"] > max(lock["id"] for lock in [*locks, *lost])
+    check_results_and_delay(nodes.url("n2"))
     asyncio.run(until_equal(nodes))
 
 
