@@ -40,7 +40,7 @@ def counts(table: LockTable) -> Counter:
             Used.LOCKS: len(table.leases(limit=10_000)),
             Used.WAITS: len(table.waiters),
             Used.SESSIONS: table.session_count,
-            Used.CHECKPOINTS: len(table.results.checkpoints),
+            Used.CHECKPOINTS: len(table.results.checkpoints.items),
         }
     )
 
