@@ -275,7 +275,8 @@ export class Gorilla {
       const text = await response.text();
       const answer = { status: response.status, body: text ? JSON.parse(text) : {}, sent };
       const isOurs = response.ok || answer.body.code !== undefined; // and no proxy's
-      const isUndone = response.status === 503 || response.status === 429;
+      const isFull = /checkpoints/.test(answer.body.bound); // only an operator makes room
+      const isUndone = response.status === 503 || (response.status === 429 && !isFull);
       const isDone = isOurs && !isUndone && response.status !== 500 && response.status < 504;
       if (isDone) return { ...answer, isDone };
       const retryMs = 1000 * (Number(response.headers.get("Retry-After")) || 0);
@@ -378,8 +379,10 @@ export class Lock {
   #saving(checkpoint) {
     const json = JSON.stringify(checkpoint);
     if (json === undefined) throw new TypeError("checkpoint: must be a JSON value; null removes it");
+    // By the clock, so that it also grows if another program has had this very hold.
+    this.#saves = Math.max(this.#saves + 1, Date.now() * 1000);
     // A copy: each attempt must send the same.
-    return { checkpoint: JSON.parse(json), sequence: ++this.#saves };
+    return { checkpoint: JSON.parse(json), sequence: this.#saves };
   }
 
   #saved({ checkpoint, sequence }, { body }) {

@@ -18,8 +18,10 @@ class _Log:
         # Where nobody has loaded logging, nobody has asked for the levels below warnings.
         if self._is_muted or (name in {"debug", "info"} and "logging" not in sys.modules):
             return _ignore
-        import logging  # noqa: PLC0415  slow to load
-
+        try:
+            import logging  # noqa: PLC0415  slow to load
+        except (ImportError, OSError):  # the caller must go on, as to report a lost lock
+            return _ignore
         return getattr(logging.getLogger("gorilla.client"), name)
 
 

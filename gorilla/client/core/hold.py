@@ -589,6 +589,13 @@ class HoldBase(HeldView):
                 log.debug("%s may be held for a moment longer: %s", self.resource, trouble)
         if error is None and self._label is not None:
             self.conclude({"outcome": SUCCEEDED})
+            if self._hold.standing is LeaseState.RELEASED and not self._extension.outcome:
+                log.warning(
+                    "%s was released inside its block without an outcome, so %r may run again: "
+                    "release it with outcome='succeeded', or leave that to the block",
+                    self.resource,
+                    self._label,
+                )
         try:
             await self.let_go(failed=error is not None)
         except LockLost as found:

@@ -84,7 +84,7 @@ def load_late_modules() -> None:
     packages.
     """
     for name in _LATE_MODULES:
-        with _loading, contextlib.suppress(ImportError, OSError):  # whoever needs it tries again
+        with _loading, contextlib.suppress(Exception):  # whoever needs it tries again
             importlib.import_module(name)
 
 
@@ -180,6 +180,13 @@ class Keeper(ABC):
 
             self._batches = BatchSender(self._requester)
         return self._batches
+
+    @property
+    def can_batch(self) -> bool:
+        try:
+            return self.batches.is_supported
+        except (ImportError, OSError):  # see load_late_modules; single calls need no module
+            return False
 
     # What the faces add
 
@@ -326,7 +333,7 @@ class Keeper(ABC):
     def _enqueue(self, kept: KeptHold, now_s: float) -> None:
         extension = kept.extension
         urgency = frexp(extension.hold.until_s - now_s)[1]
-        is_batched = extension.kind.fits_batch and not kept.is_single and self.batches.is_supported
+        is_batched = extension.kind.fits_batch and not kept.is_single and self.can_batch
         kept.is_queued, kept.is_single = True, False
         if (urgency, is_batched) not in self._lanes:
             self._lanes[urgency, is_batched] = _Lane()

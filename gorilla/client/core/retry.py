@@ -98,7 +98,11 @@ KEPT: Final = frozenset({
 KEY_BOUNDS: Final = frozenset({"idempotency_keys_max", "idempotency_keys_bytes_max"})
 """Limits on keys alone: a cluster that reached them, by very many writes, still takes writes."""
 
-LASTING_BOUNDS: Final = frozenset({"checkpoints_max", "checkpoints_bytes_max"})
+LASTING_BOUNDS: Final = frozenset({
+    "checkpoints_max",
+    "checkpoints_bytes_max",
+    "access.max_checkpoints",
+})  # fmt: skip
 """Limits under which only an operator makes room, so a call does not wait for that."""
 
 LASTING: Final = frozenset({ProblemCode.ARCHIVE_UNAVAILABLE, ProblemCode.NOT_LEADER})

@@ -112,7 +112,7 @@ class _Releases:
 
     async def _send_batches(self) -> None:
         queue = deque(one for one in self._pending if one.kind.fits_batch)
-        if len(queue) <= 1:
+        if len(queue) <= 1 or not self._registry.keeper.can_batch:
             return
         requester, batches = self._requester, self._registry.keeper.batches
         until_s = requester.now_s() + min(ANSWER_S, self._left_s / ATTEMPTS)

@@ -108,6 +108,20 @@ test("a save that an extension overtakes is repeated with the new token", async 
   assert.deepEqual(await checkpointOf(resource), { last: 1 });
 });
 
+test("a program that takes over its owner's hold can save", async () => {
+  const resource = fresh("restarted");
+  const options = { owner: "worker", reuse: true };
+  const before = await gorilla.acquire<Progress>(resource, options);
+  for (const last of [1, 2]) await before.saveCheckpoint({ last });
+  await sleep(5);
+
+  const after = await gorilla.acquire<Progress>(resource, options);
+  await after.saveCheckpoint({ last: 3 });
+
+  await Promise.all([before.release(), after.release()]);
+  assert.deepEqual(await checkpointOf(resource), { last: 3 });
+});
+
 test("a checkpoint that is too large is refused, and leaves no lock behind", async () => {
   const resource = fresh("large");
   const lock = await gorilla.acquire(resource);

@@ -78,7 +78,7 @@ def test_typescript(project, environment):
 
     printed = run(needs.program("node"), project / "jobs.test.mjs", env=environment)
 
-    assert re.search(r"^\S* ?pass 6$", printed, re.MULTILINE), printed
+    assert re.search(r"^\S* ?pass 7$", printed, re.MULTILINE), printed
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -63,6 +63,21 @@ held[1].release(exit_code=-9)
 client.close()
 """
 
+EARLY_PROGRAM = """
+import gc, sys, time
+from gorilla.client import Client
+from gorilla.client._sync import keeper
+keeper.LOAD_AFTER_S = 3_600
+client, losses = Client(sys.argv[1]), []
+held = [client.lock(name, timeout=6).acquire() for name in "ab"]
+sys.meta_path.clear()  # as if it had given up the right to read its packages
+short = client.lock("c", timeout=2, extend=False, on_lost=losses.append).acquire()
+token = held[0].token
+while held[0].token == token or not losses:
+    time.sleep(0.01)
+client.close()
+"""
+
 
 async def run(program: str, url: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-c", program, url]
@@ -90,6 +105,13 @@ async def test_a_holder_needs_no_further_module_to_extend_save_lose_and_release(
         done = await run(LATE_PROGRAM, api.base_url)
 
     assert [line[:3] for line in done.stderr.splitlines()] == ["'c'"], done.stderr
+
+
+async def test_a_holder_that_can_load_no_more_modules_extends_learns_of_a_loss_and_releases():
+    async with running_api() as api:
+        await run(EARLY_PROGRAM, api.base_url)
+
+        assert not any(map(api.node.replica.table.holders, "ab"))
 
 
 def test_the_version_that_the_client_sends_is_that_of_the_package():

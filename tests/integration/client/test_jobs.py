@@ -5,9 +5,10 @@ import threading
 
 import pytest
 
-from gorilla.client import Client, Conflict, Deadlock, NotFound
+from gorilla.client import Client, Conflict, Deadlock, NotFound, QuotaExceeded
 from gorilla.client.outer_holds import VARIABLE, OuterHold, with_inner
 from gorilla.domain.table import LockTable
+from tests.support.api.access import guarded_api
 from tests.support.api.server import running_api, until
 from tests.support.client.faces import FACES, face_of
 from tests.support.client.older import refuses_what_is_new
@@ -66,6 +67,21 @@ async def test_a_thread_saves_while_another_replaces_the_token_and_the_job_runs_
     async with running_api() as api:
         with Client(api.base_url) as client:
             assert await asyncio.to_thread(work, client) == ["ran", None]
+
+
+async def test_a_checkpoint_beyond_the_limit_of_its_identity_is_asked_for_only_once(kind):
+    async with (
+        guarded_api(limits={"checkpoints": 1}) as guarded,
+        face_of(kind, guarded.api.base_url, token=guarded.tokens["root"]) as face,
+    ):
+        a, b = [await face(lambda c, n=name: c.acquire(n, owner="o", timeout=60)) for name in "ab"]
+        await face(lambda c: c.checkpoints.save("a", a.token, 1))
+        before = guarded.api.server.requests
+
+        with pytest.raises(QuotaExceeded, match="max_checkpoints"):
+            await face(lambda c: c.checkpoints.save("b", b.token, 1))
+
+        assert guarded.api.server.requests == before + 1
 
 
 async def test_a_wait_names_the_holds_around_its_program_and_a_circle_is_refused(kind, monkeypatch):

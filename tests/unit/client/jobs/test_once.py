@@ -79,6 +79,15 @@ async def test_a_success_that_can_not_be_recorded_is_logged_and_the_next_label_r
     assert not await is_done(one, "next night")
 
 
+@pytest.mark.parametrize("ending", [{}, {"outcome": "succeeded"}, {"outcome": "failed"}], ids=str)
+@on_virtual_time
+async def test_a_block_whose_own_release_has_no_outcome_warns_that_it_may_run_again(ending, caplog):
+    async with client().lock("db", timeout=30, once_for="night") as held:
+        await held.release(checkpoint=None, **ending)
+
+    assert ("'night' may run again" in caplog.text) == (not ending)
+
+
 @on_virtual_time
 async def test_a_decorated_job_gets_the_label_of_each_call_and_needs_no_try(monkeypatch):
     class Clock(datetime):
