@@ -202,7 +202,7 @@ class Waits:
         Args:
             command: The command; its wait includes ``keep_ms``.
             key: The idempotency key, if there is one.
-            hung_up: OnOutcome when the caller has hung up; the call then leaves the queue at once.
+            hung_up: Done when the caller has hung up; the call then leaves the queue at once.
             keep_ms: Time for which its place is kept after the wait.
 
         Raises:
@@ -405,6 +405,8 @@ class Waits:
             call.is_claiming = False
             if call.is_left:
                 self._propose_quietly(Leave(outcome.ticket, call.secret))
+            elif self._is_closed:
+                self._end_for_drain(call)  # ``drain`` has left it to its claim
             else:
                 # Another turn may have come in the meantime, with an adopted state.
                 self._loop.call_soon(partial(self._check, call))

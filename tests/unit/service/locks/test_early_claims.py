@@ -8,6 +8,7 @@ from gorilla.domain import codec
 from gorilla.domain.commands import Batch, Claim, Command, Once, Release, Stamp
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Granted
+from gorilla.service.errors import DrainingError
 from tests.support.service.node import Fate, Node, acquired, on_virtual_time, waiting
 
 
@@ -79,3 +80,20 @@ async def test_a_wait_that_runs_out_under_an_early_claim_is_told_as_a_timeout():
 
     assert (await call).why is WaitEndReason.TIMEOUT
     assert not node.replica.foresees
+
+
+@on_virtual_time
+async def test_a_draining_node_lets_a_caller_go_whose_early_claim_got_nothing():
+    node = Node()
+    secret = (await acquired(node, "ann")).lease.secret
+    call = await waiting(node, "bob")
+    node.consensus.fates.append(Fate.DELAY)
+    assert await foresee(node, Release("db", secret))
+
+    node.locks.waits.drain()
+    node.consensus.deliver_delayed()
+    await asyncio.sleep(0.01)
+
+    assert call.done()
+    assert isinstance(call.exception(), DrainingError)
+    assert len(node.replica.table.waiters) == 0
