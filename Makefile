@@ -121,7 +121,8 @@ test-run-safety: programs ## Is a command over before a rival has its lock? make
 test-chaos: programs ## Faults on real processes, with a report: make test-chaos MINUTES=10 NODES=3
 	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.chaos --minutes $(or $(MINUTES),10) \
 		--nodes $(or $(NODES),3) --nemeses "$(or $(NEMESES),all)" \
-		--report $(or $(REPORT),chaos-report) $(if $(SEED),--seed $(SEED))
+		--report $(or $(REPORT),chaos-report) $(if $(SEED),--seed $(SEED)) \
+		$(if $(MIXED),--mixed $(MIXED))
 
 .PHONY: test-client-hunt
 test-client-hunt: programs ## Programs contend for locks while everything fails: SECONDS=60 SEED=1

@@ -22,6 +22,7 @@ from tests.support.chaos.environment import Environment
 from tests.support.chaos.planted import BUGS
 from tests.support.chaos.report import Report, told
 from tests.support.chaos.round import Round
+from tests.support.releases.builds import RELEASES, unpacked
 
 INSIDE = "GORILLA_CHAOS_INSIDE"
 
@@ -59,6 +60,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--seed", default=secrets.token_hex(4), help="chooses faults and victims")
     parser.add_argument("--report", type=Path, default=Path("chaos-report"), help="a directory")
     parser.add_argument("--plant", choices=BUGS, help="switch one safeguard of the nodes off")
+    parser.add_argument("--mixed", choices=RELEASES, help="let n2 run this release")
     return parser.parse_args()
 
 
@@ -72,6 +74,8 @@ async def _run(arguments: argparse.Namespace, directory: Path) -> int:
     environment = Environment(directory, arguments.nodes, with_database=with_database)
     if arguments.plant:
         environment.nodes.program = ["tests.support.chaos.planted", arguments.plant]
+    if arguments.mixed:
+        environment.nodes.builds["n2"] = unpacked(arguments.mixed, directory)
     kinds = [kind for kind in kinds if environment.has_database or not kind.needs_database]
     try:
         await environment.start()

@@ -79,7 +79,7 @@ class ChaosNodes(Nodes):
             with (self.directory / f"{name}.log").open("ab") as log:
                 self.processes[name] = subprocess.Popen(
                     ["nsenter", space, "--", *node],
-                    cwd=ROOT,
+                    cwd=self.builds.get(name, ROOT),
                     env=environment,
                     stdout=log,
                     stderr=log,

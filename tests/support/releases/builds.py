@@ -79,6 +79,11 @@ def released_build(version: str, temporary: pytest.TempPathFactory) -> Path:
     shared = temporary.getbasetemp()
     if "PYTEST_XDIST_WORKER" in os.environ:
         shared = shared.parent
+    return unpacked(version, shared)
+
+
+def unpacked(version: str, shared: Path) -> Path:
+    """Return where a release is run, below ``shared``."""
     place = shared / f"release-{version}"
     # Without this, a node would report the version that is installed. It is written last.
     metadata = place / f"gorilla_lock-{version}.dist-info" / "METADATA"
