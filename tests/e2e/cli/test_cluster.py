@@ -345,8 +345,8 @@ def test_policies_are_set_listed_and_dropped_under_both_names(nodes):
 
     assert (made.code, free.code) == (0, 0)
     rows = {line.split()[0]: " ".join(line.split()[1:]) for line in listed.out.splitlines()}
-    assert rows["deploy/"] == "15m - - - - ci-*, anna"
-    assert rows["deploy/free/"] == "- - - - - anybody"
+    assert rows["deploy/"] == "15m - - - - - ci-*, anna"
+    assert rows["deploy/free/"] == "- - - - - - anybody"
     assert json.loads(ruling.out) == [
         {"prefix": "deploy/", "maxTimeout": 900, "owners": ["ci-*", "anna"]}
     ]

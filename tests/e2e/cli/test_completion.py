@@ -66,7 +66,7 @@ def completed(home: Path, typed: str, whole: str, **environment: str) -> str:
     [
         long("gorilla hist", "gorilla history "),
         ("gorilla lock rel", "gorilla lock release "),
-        ("gorilla lock acquire x --time", "gorilla lock acquire x --timeout "),
+        ("gorilla lock acquire x --timeo", "gorilla lock acquire x --timeout "),
         long("gorilla --out", "gorilla --output "),
         ("gorilla -o ya", "gorilla -o yaml "),
         ("gorilla context use te", "gorilla context use test "),

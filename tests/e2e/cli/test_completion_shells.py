@@ -102,7 +102,7 @@ def check(name: str, home: Path, typed: str, whole: str, **environment: str) -> 
         ("gorilla lo", "gorilla lock "),
         long("gorilla hist", "gorilla history "),
         long("gorilla lock rel", "gorilla lock release "),
-        ("gorilla lock acquire x --time", "gorilla lock acquire x --timeout "),
+        ("gorilla lock acquire x --timeo", "gorilla lock acquire x --timeout "),
         long("gorilla --out", "gorilla --output "),
         long("gorilla -o ya", "gorilla -o yaml "),
         ("gorilla --output=ya", "gorilla --output=yaml "),

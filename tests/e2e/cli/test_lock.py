@@ -80,7 +80,7 @@ def test_without_a_majority_nothing_is_done_and_the_exit_code_says_so(nodes, she
 
     assert refused.code in {Exit.UNAVAILABLE, Exit.UNKNOWN}
     assert unsure.code == Exit.UNAVAILABLE
-    assert unsure.err.endswith("Nothing was done.\n")
+    assert "). Nothing was done." in unsure.err
     assert (stale.code, "a " in stale.out) == (0, True)
     assert shell("lock", "status", "a", token).code == 0, first
 

@@ -309,7 +309,7 @@ async def test_the_web_handler_serves_concurrent_requests_one_at_a_time_for_each
 
     for name, value in program.items():
         monkeypatch.setenv(name, value)
-    code = blocks_of(PYTHON, "python")[1].code
+    [code] = (one.code for one in blocks_of(PYTHON, "python") if one.heading == "In a web handler")
     assert "wait=5," in code
     patient, hasty = served(code, "wait=60,", charge), served(code, "wait=0.1,", charge)
     app = web.Application()

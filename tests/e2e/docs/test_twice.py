@@ -205,4 +205,5 @@ def test_every_example_that_names_an_owner_makes_it_unique_or_forbids_reuse():
     examples = [line for line in lines if asking.search(line)]
 
     assert len(examples) > 30
-    assert [one for one in examples if not re.search(r"reuse\W+[Ff]alse|\$RUN", one)] == []
+    safe = re.compile(r"reuse\W+[Ff]alse|\$RUN|onceFor")  # a label turns reuse off
+    assert [one for one in examples if not safe.search(one)] == []

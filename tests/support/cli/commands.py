@@ -45,6 +45,8 @@ ONE_OF_THESE = {
     "gorilla policy set": ["--no-rules"],
     "gorilla cluster policy set": ["--no-rules"],
     "gorilla cluster move": ["--peer", "127.0.0.1:1"],
+    "gorilla checkpoint save": ["--lock", "a", "--lock-token", "some-token"],
+    "gorilla label forget": ["--all"],
 }
 """Options of which at least one is wanted."""
 
