@@ -134,7 +134,8 @@ def test_a_decorated_coroutine_passes_mypy(tmp_path):
         "text: str = asyncio.run(main(1))\n"
         "number: int | None = asyncio.run(once())\n"
     )
-    mypy = [sys.executable, "-m", "mypy", "--strict", "--cache-dir", str(tmp_path), "-c", program]
+    options = ["--strict", "--config-file=", "--cache-dir", str(tmp_path)]
+    mypy = [sys.executable, "-m", "mypy", *options, "-c", program]
 
     done = subprocess.run(mypy, capture_output=True, text=True, timeout=300, check=False)
 
