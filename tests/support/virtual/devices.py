@@ -10,7 +10,7 @@ import math
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
-from itertools import combinations
+from itertools import combinations, permutations
 from typing import Any, Final
 
 from gorilla.domain.versions import FEATURE_LEVEL
@@ -98,9 +98,15 @@ class Workshop(GuardedCluster):
             body = {"owner": wish["owner"], "ttl": 2 * KEEP_S + SLICE_S}
             session = wish["session"] = (await self._call(rng, "POST", "sessions", body))["id"]
             del wish["timeout"]
+        is_first = True
         while True:
             if session:
                 await self._call(rng, "PUT", f"sessions/{session}", {})
+            if is_first:
+                job.asked_at, is_first = (
+                    self.now,
+                    False,
+                )  # opening a session does not count as waiting
             answer = await self._call(rng, "POST", "any-lock", wish)
             if "token" in answer and rng.random() < 0.2:  # as if the answer had been lost
                 first, answer = answer, await self._call(rng, "POST", "any-lock", wish)
@@ -161,7 +167,7 @@ class Workshop(GuardedCluster):
 
     def overtaken(self) -> Iterator[str]:
         """Nobody gets a device while one who asked for it earlier still waits."""
-        for one, later in combinations(self.jobs, 2):
+        for one, later in permutations(self.jobs, 2):
             is_there = not one.away[0] - SLACK_S < later.granted_at < one.away[1] + SLACK_S
             is_earlier = one.asked_at + 2 * SLACK_S < later.asked_at and later.device in one.listed
             if is_there and is_earlier and later.granted_at + 2 * SLACK_S < one.granted_at:
