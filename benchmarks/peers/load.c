@@ -29,7 +29,6 @@ static const double RAMP_S = 0.25, LATE_S_MAX = 10.0;
 enum { SAMPLES_MAX = 1 << 22, EVENTS_MAX = 256 };
 
 int is_contended;
-char authorization[TEXT_MAX];
 
 static double samples_s[SAMPLES_MAX];
 static size_t sample_count;

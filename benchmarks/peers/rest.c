@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+char authorization[TEXT_MAX];
+
 enum { OPENING, ACQUIRING, RELEASING };
 
 static void ask(struct client *client, const char *method, const char *path, const char *body) {
