@@ -204,8 +204,18 @@ def test_cron_mails_what_was_said_when_the_job_fails_or_cannot_run(server):
     server.install("backup.sh", "echo 'the disk is full' >&2\nexit 5")
     nobody = {"GORILLA_ENDPOINTS": "https://127.0.0.1:1", "GORILLA_DEADLINE": "0.5"}
 
-    assert server.run(command, variables).stdout == "the disk is full\n"
-    assert "Nothing was done" in server.run(command, variables | nobody).stdout
+    assert server.run(command, variables).stderr == "the disk is full\n"
+    assert "Nothing was done" in server.run(command, variables | nobody).stderr
+
+
+def test_cron_mails_a_warning_even_when_the_job_succeeds(server):
+    command, variables = crontab(server)
+    server.install("backup.sh", "sleep 5 > /dev/null 2>&1 &")
+
+    done = server.run(command, variables | FAR_FROM_MIDNIGHT)
+
+    assert done.returncode == 0
+    assert "still run without the lock" in done.stderr
 
 
 def test_the_service_succeeds_when_it_ran_and_when_the_day_was_done(server):
