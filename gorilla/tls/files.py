@@ -14,7 +14,7 @@ from typing import Final, TypeAlias
 from cryptography import x509
 
 from gorilla.values.files import FileError, state_of
-from gorilla.values.pem import load_pair, pem_in, trust
+from gorilla.values.pem import load_pair, pem_in, skipped_in, trust
 
 log = logging.getLogger(__name__)
 
@@ -118,6 +118,8 @@ class CertificateFiles:
         if not self._is_quiet:
             ends = self.ends_at.date()
             log.info("the certificate in %s is in use; it ends on %s", self._cert_file, ends)
+            for note in skipped_in(self._cert_file, self._ca_file):
+                log.warning("%s", note)
         return True
 
     def _present_state(self) -> tuple[object, ...]:

@@ -11,6 +11,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
 from gorilla.tls.files import read_certificates
+from gorilla.values.pem import skipped_in
 
 _UNREADABLE: Final = (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
 
@@ -18,12 +19,15 @@ _UNREADABLE: Final = (ValueError, x509.DuplicateExtension, x509.UnsupportedGener
 def warnings_of_node(cert_file: str, *ca_files: str) -> Iterator[str]:
     """Yield a warning for each faulty one of a node's certificate and those above it.
 
+    Certificates that are skipped in their files are told of, too.
+
     Raises:
         CertificateError: A file can't be read.
 
     """
     own, *others = read_certificates(cert_file)
     others += [one for name in ca_files if name for one in read_certificates(name)]
+    yield from skipped_in(cert_file, *ca_files)
     chain = [own]
     while above := next((one for one in others if _has_issued(one, chain)), None):
         chain.append(above)

@@ -1,7 +1,8 @@
 """Reads certificates and private keys, also as they come out of YAML, JSON, chats and Windows.
 
 OpenSSL refuses or skips blocks that are indented or share a line, and never says which file it
-means. So it is given what was read here, and not the file.
+means. So it is given what was read here, and not the file. But beside a block in plain PEM, such
+a block stays skipped: people disable an authority that way, and it must not be trusted again.
 """
 
 import base64
@@ -20,6 +21,12 @@ from gorilla.values.files import FileError, bytes_in
 _MARKER: Final = r"-----(BEGIN|END) ([A-Z0-9 ]+)-----"
 _CERTIFICATE: Final = r"(?:X509 |TRUSTED )?CERTIFICATE"
 _KEY: Final = r"(?:[A-Z0-9]+ )?PRIVATE KEY"
+
+_PLAIN: Final = rb"""(?msx) (?: ^ | \A\xef\xbb\xbf ) (?:
+    -----BEGIN\ [A-Z0-9 ]+-----[^\S\n]*\n .*? (?: -----END\ [A-Z0-9 ]+----- | \Z )
+    [^\S\n]* (?: \n?\xef\xbb\xbf )?
+)+"""
+"""A block whose first line is as OpenSSL wants it, with those that ``cat`` has joined to it."""
 
 _SEQUENCE: Final = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"
 _BINARY: Final = {
@@ -57,9 +64,27 @@ def certificates_in(name: str | Path) -> list[bytes]:
     return [der for _, der in _blocks(name, _CERTIFICATE, "certificate")]
 
 
-def pem_in(name: str | Path) -> bytes:
-    """Return the certificates of a file in plain PEM; raises as :func:`certificates_in`."""
-    return b"".join(_written(*block) for block in _blocks(name, _CERTIFICATE, "certificate"))
+def pem_in(name: str | Path, *, skips: bool = True) -> bytes:
+    """Return the certificates of a file in plain PEM; raises as :func:`certificates_in`.
+
+    Without ``skips``, those that :func:`skipped_in` tells of are among them.
+    """
+    blocks = _blocks(name, _CERTIFICATE, "certificate", skips=skips)
+    return b"".join(_written(*block) for block in blocks)
+
+
+def skipped_in(*names: str) -> Iterator[str]:
+    """Yield a note on each file with a certificate that is skipped, although it has no ``#``."""
+    for name in filter(None, dict.fromkeys(names)):
+        with contextlib.suppress(FileError):  # whoever uses the file says that
+            data = bytes_in(name)
+            there = _count(_CERTIFICATE, _text_of(data))
+            if (skipped := there - _count(_CERTIFICATE, _used_text(data, _CERTIFICATE))) > 0:
+                yield (
+                    f"{name}: {skipped} of {there} certificates {'is' if skipped == 1 else 'are'} "
+                    "not used: to use one, write its -----BEGIN alone on a line, not indented, in "
+                    "UTF-8; to disable one, put # before its lines"
+                )
 
 
 def key_in(name: str | Path) -> bytes:
@@ -126,10 +151,12 @@ def load_pair(
         raise FileError(cert_file, f"and {key_file} can't be used: {why}; renew them") from error
 
 
-def _blocks(name: str | Path, wanted: str, what: str) -> list[tuple[str, bytes]]:
+def _blocks(
+    name: str | Path, wanted: str, what: str, *, skips: bool = True
+) -> list[tuple[str, bytes]]:
     """Return the label and the content of each block whose label fits ``wanted``; at least one."""
     data = bytes_in(name)
-    text = _text_of(data)
+    text = _used_text(data, wanted) if skips else _text_of(data)
     markers = list(re.finditer(_MARKER, text))
     found = [
         (begin[2], _content(name, what, text, begin, end))
@@ -147,6 +174,16 @@ def _blocks(name: str | Path, wanted: str, what: str) -> list[tuple[str, bytes]]
     )
     instead = next(known, f"lacks the line -----BEGIN {what.upper()}-----")
     raise FileError(name, f"has no {what} in PEM form: it {instead}")
+
+
+def _used_text(data: bytes, wanted: str) -> str:
+    """Return the blocks in plain PEM if a wanted one is among them, or else the whole text."""
+    plain = _text_of(b"\n".join(re.findall(_PLAIN, data)))
+    return plain if _count(wanted, plain) else _text_of(data)
+
+
+def _count(wanted: str, text: str) -> int:
+    return len(re.findall(f"-----BEGIN {wanted}-----", text))
 
 
 def _text_of(data: bytes) -> str:

@@ -282,7 +282,7 @@ def _machine(text: str) -> Machine:
 
 
 def _authority(certificates: Path, key: Path) -> Authority:
-    found = pem_in(certificates), key_in(key)
+    found = pem_in(certificates, skips=False), key_in(key)
     try:
         return Authority.load(*found)
     except ValueError as error:
@@ -291,7 +291,7 @@ def _authority(certificates: Path, key: Path) -> Authority:
 
 def _chain(certificates: Path) -> bytes:
     """Return the certificates of an authority whose key others have; a root is among them."""
-    chain = pem_in(certificates)
+    chain = pem_in(certificates, skips=False)
     try:
         roots(chain)
     except ValueError as error:

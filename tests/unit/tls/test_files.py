@@ -72,7 +72,8 @@ def test_a_broken_certificate_never_replaces_one_in_use(tmp_path):
     [
         pytest.param(lambda old, new: old.rstrip() + new, id="joined without a newline"),
         pytest.param(lambda old, new: textwrap.indent(old + new, "  "), id="indented"),
-        pytest.param(lambda old, new: old + textwrap.indent(new, "  "), id="one indented"),
+        pytest.param(lambda old, new: f"{old}\ufeff{new}", id="joined with a byte-order mark"),
+        pytest.param(lambda old, new: f"old:\n{old}new:\n{new}".replace("\n", " \r\n"), id="CRLF"),
         pytest.param(lambda old, new: (old + new).replace("\n", " "), id="on one line"),
     ],
 )
@@ -86,6 +87,47 @@ def test_every_authority_in_a_file_counts_however_it_was_pasted(tmp_path, writte
     assert files.refresh()
     assert handshake(files.server, files.client) == "n1"
     assert handshake(renewed.server, files.client) == "n2"
+
+
+@pytest.mark.parametrize(
+    "disabled",
+    [
+        pytest.param(lambda pem: textwrap.indent(pem, "  ").encode(), id="indented"),
+        pytest.param(lambda pem: textwrap.indent(pem, "; ").encode(), id="; before each line"),
+        pytest.param(lambda pem: f"// {pem}".encode(), id="text before it"),
+        pytest.param(lambda pem: pem.replace("-\n", "- revoked\n", 1).encode(), id="text after it"),
+        pytest.param(lambda pem: f"-{pem}".encode(), id="another dash"),
+        pytest.param(lambda pem: pem.replace("\n", " ").encode() + b"\n", id="on one line"),
+    ],
+)
+@pytest.mark.parametrize("is_first", [True, False])
+def test_an_authority_that_openssl_skips_is_not_trusted_and_the_log_says_so(
+    tmp_path, caplog, disabled, is_first
+):
+    good, revoked = Certificates(tmp_path / "good"), Certificates(tmp_path / "revoked")
+    parts = [good.ca.read_bytes(), disabled(revoked.ca.read_text())]
+    files = CertificateFiles(*map(str, good.issue("n1")), str(good.ca))
+    outsider = CertificateFiles(*map(str, revoked.issue("n2")))
+
+    good.ca.write_bytes(b"".join(reversed(parts) if is_first else parts))
+
+    assert files.refresh()
+    assert len(files.client.get_ca_certs()) == 1
+    assert files.client.get_ca_certs() == ssl.create_default_context(cafile=good.ca).get_ca_certs()
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(outsider.server, files.client)
+    assert f"{good.ca}: 1 of 2 certificates is not used" in caplog.text
+
+
+def test_an_earlier_certificate_and_key_can_be_disabled_in_their_files(tmp_path):
+    made = Certificates(tmp_path)
+    used = made.issue("n1")
+    for old, new in zip(made.issue("old"), used, strict=True):
+        new.write_text(textwrap.indent(old.read_text(), " ") + new.read_text())
+
+    files = CertificateFiles(*map(str, used), str(made.ca))
+
+    assert handshake(files.server, files.client) == "n1"
 
 
 class Calendar:

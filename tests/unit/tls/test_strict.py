@@ -104,14 +104,17 @@ def test_whoever_issues_with_such_an_authority_is_warned(lax, capsys, command):
     assert NO_USAGE in capsys.readouterr().err
 
 
-def test_check_config_accepts_such_an_authority_with_a_note(lax, capsys):
+def test_check_config_has_notes_on_such_an_authority_and_on_an_indented_one(lax, capsys):
+    (lax / "ca.pem").write_text(f"{(lax / 'ca.pem').read_text()} {(lax / 'n1.pem').read_text()}")
     (lax / "cluster.toml").write_text(
         'member = [{name = "n1", http = "127.0.0.1:1", peer = "127.0.0.1:2"}]\n'
         'tls = {cert_file = "n1.pem", key_file = "n1.key", peer_ca_file = "ca.pem"}\n'
     )
 
     assert main(["check-config", "--config", "cluster.toml"]) == 0
-    assert NO_USAGE in capsys.readouterr().out
+    said = capsys.readouterr().out
+    assert NO_USAGE in said
+    assert said.count("note: ca.pem: 1 of 2 certificates is not used") == 1
 
 
 async def test_a_node_uses_such_an_authority_and_logs_a_warning(lax, caplog):
