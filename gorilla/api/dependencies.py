@@ -43,11 +43,6 @@ class Page(Protocol):
         ...
 
     @property
-    def security_policy(self) -> str:
-        """Value of its Content-Security-Policy header."""
-        ...
-
-    @property
     def frame_style(self) -> str:
         """Its colours and its header as CSS, for the other pages of a node."""
         ...

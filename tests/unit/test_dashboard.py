@@ -1,7 +1,5 @@
-"""The dashboard's page: whole, safe, and with the policy that fits it."""
+"""The dashboard's page: whole and safe."""
 
-import base64
-import hashlib
 import re
 
 from gorilla.dashboard import dashboard_page
@@ -11,14 +9,6 @@ def _inline(tag: str) -> str:
     found = re.findall(rf"<{tag}>(.*?)</{tag}>", dashboard_page().html.decode(), re.DOTALL)
     assert len(found) == 1
     return str(found[0])
-
-
-def test_the_policy_allows_exactly_the_pages_own_script_and_style():
-    policy = dashboard_page().security_policy
-    for tag in ("script", "style"):
-        digest = base64.b64encode(hashlib.sha256(_inline(tag).encode()).digest()).decode()
-        assert f"{tag}-src 'sha256-{digest}'" in policy
-    assert "unsafe" not in policy
 
 
 def test_the_script_never_turns_text_into_html():

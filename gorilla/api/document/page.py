@@ -1,7 +1,5 @@
 """The page at ``/docs``: the API description as readable HTML."""
 
-import base64
-import hashlib
 import re
 from collections.abc import Iterator, Sequence
 from html import escape
@@ -84,10 +82,8 @@ _STRONG: Final = re.compile(r"\*\*([^*]+)\*\*")
 _EACH_PROBLEM: Final = re.compile(r" (?=`\w+`: )")
 
 
-def docs_page(
-    document: dict[str, Any], first: Sequence[str], frame_style: str
-) -> tuple[bytes, str]:
-    """Render an OpenAPI document as a whole page; return it with its security policy.
+def docs_page(document: dict[str, Any], first: Sequence[str], frame_style: str) -> bytes:
+    """Render an OpenAPI document as a whole page.
 
     Args:
         document: The document.
@@ -125,17 +121,7 @@ def docs_page(
         ]
     parts += ["<h2>For all calls</h2>", *(f"<p>{escape(rule)}</p>" for rule in rules)]
     parts += [_problems(document["x-problems"]), f"</main><script>{_SCRIPT}</script></body></html>"]
-    policy = (
-        f"default-src 'none'; script-src {_digest(_SCRIPT)}; style-src {_digest(style)}; "
-        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
-    )
-    return "".join(parts).encode(), policy
-
-
-def _digest(source: str) -> str:
-    """Return what allows a script or a style with this text in a security policy."""
-    digest = base64.b64encode(hashlib.sha256(source.encode()).digest()).decode()
-    return f"'sha256-{digest}'"
+    return "".join(parts).encode()
 
 
 def _calls(document: dict[str, Any]) -> Iterator[tuple[str, str, dict[str, Any]]]:

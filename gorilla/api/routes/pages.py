@@ -1,6 +1,8 @@
 """Answers that are the same for every request: the API document, its page, the dashboard."""
 
+import base64
 import gzip
+import hashlib
 import re
 from collections.abc import Sequence
 from typing import Final
@@ -13,17 +15,18 @@ from gorilla.api.document.page import docs_page
 from gorilla.api.http.answers import JSON, Answer, encode_json
 
 _HTML: Final = "text/html; charset=utf-8"
+_INLINE: Final = re.compile(rb"<(style|script)>(.*?)</\1>", re.DOTALL)
 _TAKES_GZIP: Final = re.compile(r"\bgzip\b(?!\s*;\s*q=0(?:\.0*)?\s*(?:,|$))", re.IGNORECASE)
 
 
 class _WebPage:
     """A page for people, compressed once for the browsers that take that."""
 
-    def __init__(self, html: bytes, security_policy: str) -> None:
+    def __init__(self, html: bytes, *allowed: str) -> None:
         self._html = html
         self._compressed = gzip.compress(html, mtime=0)
         self._headers = (
-            ("Content-Security-Policy", security_policy),
+            ("Content-Security-Policy", _security_policy(html, allowed)),
             ("Referrer-Policy", "no-referrer"),
             ("Vary", "Accept-Encoding"),
         )
@@ -35,11 +38,19 @@ class _WebPage:
         return Answer(200, self._compressed, _HTML, headers=headers)
 
 
+def _security_policy(html: bytes, allowed: Sequence[str]) -> str:
+    """Allow a page its own script and style, by their digests, and nothing but ``allowed``."""
+    inline = {tag.decode(): hashlib.sha256(text).digest() for tag, text in _INLINE.findall(html)}
+    own = [f"{tag}-src 'sha256-{base64.b64encode(inline[tag]).decode()}'" for tag in sorted(inline)]
+    never = ("base-uri 'none'", "form-action 'none'", "frame-ancestors 'none'")
+    return "; ".join(["default-src 'none'", *own, *allowed, *never])
+
+
 def _describe(routes: Sequence[Route], version: str, style: str) -> tuple[bytes, _WebPage]:
     document = document_of(routes, version)
     everyday = sorted((one.everyday, one.operation_id) for one in routes if one.everyday)
     page = docs_page(document, [operation_id for _, operation_id in everyday], style)
-    return encode_json(document), _WebPage(*page)
+    return encode_json(document), _WebPage(page)
 
 
 class DocumentRoutes(Routes):
@@ -83,7 +94,7 @@ class DashboardRoutes(Routes):
     tag = "people"
 
     def __init__(self, page: Page) -> None:
-        self._page = _WebPage(page.html, page.security_policy)
+        self._page = _WebPage(page.html, "connect-src 'self'", "img-src data:")
 
     @route("GET", "/", "getDashboard", PUBLIC, while_starting=True, media_type=_HTML)
     async def dashboard(self, call: Call) -> Answer:

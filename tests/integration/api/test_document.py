@@ -1,5 +1,7 @@
 """The API document: complete, true to what is served, and a page to read."""
 
+import base64
+import hashlib
 import re
 from html.parser import HTMLParser
 from typing import Any
@@ -206,6 +208,11 @@ async def test_pages_load_nothing_from_elsewhere(path: str) -> None:
     policy = answered.headers["content-security-policy"]
     assert "default-src 'none'" in policy
     assert "unsafe" not in policy
+    assert ("connect-src 'self'" in policy) == (path == "/")
+    for tag in ("script", "style"):
+        [own] = re.findall(f"<{tag}>(.*?)</{tag}>", answered.content.decode(), re.DOTALL)
+        digest = base64.b64encode(hashlib.sha256(own.encode()).digest()).decode()
+        assert f"{tag}-src 'sha256-{digest}';" in policy
     assert "frame-ancestors 'none'" in policy
     assert answered.headers["x-content-type-options"] == "nosniff"
 
