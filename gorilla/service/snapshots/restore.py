@@ -21,6 +21,7 @@ from gorilla.domain.outcomes import Lease
 from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError
+from gorilla.durations import duration
 from gorilla.service.errors import ArchiveError
 from gorilla.service.snapshots.archive import (
     CLOCK_SKEW_MS,
@@ -306,7 +307,7 @@ def _explained(meta: StoredSnapshot, locks: int, hold: HoldOff) -> str:
     return (
         f"{locks} locks as of {taken} UTC are restored with their tokens, and their full timeouts "
         "start again. They can be extended and released at once. No new lock is granted for "
-        f"{_seconds(hold.ms)}: {hold.reason}."
+        f"{duration(hold.ms / 1000)}: {hold.reason}."
     )
 
 
@@ -331,8 +332,8 @@ def hold_for(chosen_ms: int | None, longest_ms: int, left_ms: int = 0) -> HoldOf
         needed_ms = deadline_ms(0, longest_ms)
         reason = (
             "the holder of a lock that was granted or extended after the snapshot may still rely "
-            f"on it for the longest timeout, {_seconds(longest_ms)}; if you know that no timeout "
-            "is that long, set a shorter time with --hold SECONDS"
+            f"on it for the longest timeout, {duration(longest_ms / 1000)}; if you know that no "
+            "timeout is that long, set a shorter time with --hold SECONDS"
         )
     elif chosen_ms == 0:
         needed_ms = 0
@@ -366,17 +367,13 @@ def hold_anew(hold_s: float | None, max_timeout_ms: int) -> HoldOff:
     else:
         ms = _milliseconds(hold_s)
         why = "as set with --hold: an earlier holder that works for longer may get a rival"
-    return HoldOff(ms, f"No lock is granted for {_seconds(ms)} after the start, {why}.")
+    return HoldOff(ms, f"No lock is granted for {duration(ms / 1000)} after the start, {why}.")
 
 
 def _milliseconds(hold_s: float) -> int:
     if not math.isfinite(hold_s) or not 0 <= hold_s * 1000 <= TTL_MS_MAX:
         raise ValueError(f"--hold must be a number of seconds from 0 to {TTL_MS_MAX // 1000}")
     return math.ceil(hold_s * 1000)
-
-
-def _seconds(ms: int) -> str:
-    return f"{ms / 1000:.15g} s"
 
 
 # Access tokens: what was withdrawn since the snapshot stays so

@@ -201,7 +201,7 @@ def test_each_fault_of_a_backup_has_its_own_exit_code(stored, scratch):
     codes = [ran.returncode for ran in (unset, gone, missing, damaged, later, old)]
     assert codes == [10, 10, 11, 12, 13, 14]
     assert "set GORILLA_DATABASE_URL" in unset.stderr
-    assert "3 d old, which is more than 1 d" in old.stderr
+    assert "3d 00h old, which is more than 1d 00h" in old.stderr
     assert "unknown to this release" in later.stderr
     assert "is damaged" in damaged.stderr
     assert "has no snapshot" in missing.stderr
@@ -240,5 +240,5 @@ def test_it_ends_at_its_time_limit(stored, scratch):
     ran = drill(scratch, "--timeout", "2", GORILLA_DATABASE_URL=stored)
 
     assert ran.returncode == 17
-    assert "not over after 2.0 s" in ran.stderr
+    assert "not over after 2s" in ran.stderr
     assert list(scratch.iterdir()) == []

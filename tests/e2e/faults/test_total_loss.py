@@ -136,7 +136,7 @@ def test_locks_come_back_with_their_tokens_and_numbers_go_on(nodes):
     assert re.search(rf"(?m)^{snapshot} +20\d\d-", listed)
     assert f"snapshot {snapshot} is intact: 5 locks" in verified
     assert "5 locks" in said
-    assert f"No new lock is granted for {HOLD_S} s" in " ".join(said.split())
+    assert f"No new lock is granted for {HOLD_S}s" in " ".join(said.split())
     assert (held_off.status, held_off.body["code"]) == (503, "recovering")
     assert (again.status, again.body["token"]) == (200, locks[0]["token"])
     assert [reply.status for reply in shown] == [200] * 5

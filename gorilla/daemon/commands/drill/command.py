@@ -32,7 +32,6 @@ from gorilla.daemon.commands.drill.report import (
     SnapshotPart,
     as_json,
     as_text,
-    length,
 )
 from gorilla.daemon.commands.drill.scratch import ScratchCluster, check_room, scratch
 from gorilla.daemon.commands.drill.time_limit import OverdueError, time_limit
@@ -42,6 +41,7 @@ from gorilla.daemon.commands.snapshots import add_cluster_option, select_snapsho
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
+from gorilla.durations import duration
 from gorilla.service.errors import ArchiveError
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.snapshots.archive import (
@@ -190,8 +190,8 @@ def _run(arguments: argparse.Namespace) -> Report:
             return _restore(arguments, settings.config, backup)
     except OverdueError:
         raise CommandError(
-            f"the drill was not over after {length(arguments.timeout)}, and was ended; set another "
-            "limit with --timeout",
+            f"the drill was not over after {duration(arguments.timeout)}, and was ended; set "
+            "another limit with --timeout",
             Exit.OVERDUE,
         ) from None
     except ArchiveError as error:
@@ -229,8 +229,8 @@ def _read(arguments: argparse.Namespace, settings: Settings) -> _Backup:
     is_idle = backup.live is not None and backup.live.is_idle_since(meta)
     if backup.age_s > limit_s and not is_idle:
         raise CommandError(
-            f"snapshot {meta.id} is {length(backup.age_s)} old, which is more than "
-            f"{length(limit_s)}: gorilla doctor says whether snapshots fail; to allow "
+            f"snapshot {meta.id} is {duration(backup.age_s)} old, which is more than "
+            f"{duration(limit_s)}: gorilla doctor says whether snapshots fail; to allow "
             "this age, set --max-age",
             Exit.TOO_OLD,
         )

@@ -3,11 +3,11 @@
 import textwrap
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from itertools import pairwise
 from typing import Final, Literal
 
 import msgspec
 
+from gorilla.durations import duration
 from gorilla.service.snapshots.archive import label
 from gorilla.text import visible, visible_json
 
@@ -16,8 +16,6 @@ SHOWN_MAX: Final = 10
 """Missing locks that the text names; JSON has up to ``LISTED_MAX``."""
 
 LISTED_MAX: Final = 1_000
-
-_UNITS: Final = (("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1))
 
 
 class SnapshotPart(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -108,16 +106,17 @@ def _blocks(report: Report) -> Iterator[str | list[str]]:
     yield (
         f"Snapshot {snapshot.id} can be restored. It is of cluster "
         f"{label(snapshot.cluster_id, snapshot.cluster_name)}. "
-        f"It was taken at {_moment(snapshot.taken_at)}, "
-        f"{length(snapshot.age_seconds)} ago. {_count(restore.nodes, 'scratch node')} started from "
-        f"it, and {_compared(restore)} came back unchanged."
+        f"It was taken at {_moment(snapshot.taken_at)}, {duration(snapshot.age_seconds)} ago. "
+        f"{_count(restore.nodes, 'scratch node')} started from it, and {_compared(restore)} came "
+        "back unchanged."
     )
     yield (
-        f"A real restore would take about {length(restore.total_seconds)} on this machine: "
-        f"{length(restore.read_seconds)} to read the snapshot, {length(restore.prepare_seconds)} "
-        f"to prepare the first node, {length(restore.start_seconds)} to start the nodes. Then the "
-        "restored locks can be extended and released. New locks would be granted after another "
-        f"{length(restore.hold_seconds)}, or earlier with --hold."
+        f"A real restore would take about {duration(restore.total_seconds)} on this machine: "
+        f"{duration(restore.read_seconds)} to read the snapshot, "
+        f"{duration(restore.prepare_seconds)} to prepare the first node, "
+        f"{duration(restore.start_seconds)} to start the nodes. Then the restored locks can be "
+        "extended and released. New locks would be granted after another "
+        f"{duration(restore.hold_seconds)}, or earlier with --hold."
     )
     yield _missing(snapshot, missing)
     if missing.locks:
@@ -152,7 +151,7 @@ def _compared(restore: RestorePart) -> str:
 def _missing(snapshot: SnapshotPart, missing: MissingPart) -> str:
     if missing.known_from is None:
         return (
-            f"What happened in the last {length(snapshot.age_seconds)} would be missing. Neither "
+            f"What happened in the last {duration(snapshot.age_seconds)} would be missing. Neither "
             "the history nor the cluster could be asked what that is."
         )
     until = "" if missing.until is None else f" (as of {_moment(missing.until)})"
@@ -168,18 +167,6 @@ def _missing(snapshot: SnapshotPart, missing: MissingPart) -> str:
         f"Missing would be {least}{_count(missing.held_locks, 'lock')} that were granted since and "
         f"are still held{until}{':' if missing.locks else '.'}"
     )
-
-
-def length(seconds: float) -> str:
-    """Return a length of time in one or two units."""
-    if seconds < 10:  # noqa: PLR2004 - where tenths matter
-        return f"{max(0.0, seconds):.1f} s"
-    left = round(seconds)
-    for (unit, size), (smaller, part) in pairwise(_UNITS):
-        if left >= size:
-            rest = left % size // part
-            return f"{left // size} {unit}" + (f" {rest} {smaller}" if rest else "")
-    return f"{left} s"
 
 
 def _moment(at: datetime) -> str:

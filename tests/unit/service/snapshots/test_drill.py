@@ -13,7 +13,6 @@ from gorilla.daemon.commands.drill.report import (
     RestorePart,
     SnapshotPart,
     as_text,
-    length,
 )
 from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.table import LockTable
@@ -145,12 +144,6 @@ async def test_after_a_gap_there_may_be_more():
     assert not found.is_complete
 
 
-def test_lengths_have_the_units_that_people_need():
-    told = [length(seconds) for seconds in (0.04, 9.94, 10, 61, 3_600, 90_061, 259_202)]
-
-    assert told == ["0.0 s", "9.9 s", "10 s", "1 min 1 s", "1 h", "1 d 1 h", "3 d"]
-
-
 REPORT = Report(
     snapshot=SnapshotPart(
         id=17,
@@ -180,7 +173,7 @@ REPORT = Report(
 @pytest.mark.parametrize(
     ("missing", "sentence"),
     [
-        (MissingPart(known_from=None), "What happened in the last 5 min would be missing."),
+        (MissingPart(known_from=None), "What happened in the last 5m 00s would be missing."),
         (
             MissingPart(known_from="cluster", held_locks=0, is_complete=True),
             "No lock would be missing.",

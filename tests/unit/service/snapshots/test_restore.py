@@ -157,9 +157,9 @@ async def test_the_reason_tells_the_operator_what_happens_and_how_to_change_it(a
     none = (await prepared(archive, hold_s=0)).reason
 
     assert usual.startswith("2 locks as of 1970-01-01 00:16:40 UTC are restored")
-    assert "No new lock is granted for 3603.6 s" in usual
+    assert "No new lock is granted for 1h 00m" in usual
     assert "--hold SECONDS" in usual
-    assert "granted for 90 s: this is the time set with --hold" in short
+    assert "granted for 1m 30s: this is the time set with --hold" in short
     assert "two may hold it" in none
 
 
