@@ -1,6 +1,8 @@
 """Reads hosts, and addresses in the form ``host:port``."""
 
+import errno
 import ipaddress
+import os
 import re
 import socket
 from typing import Final, NamedTuple
@@ -48,6 +50,25 @@ class Address(NamedTuple):
         """Whether it means "every address of this machine", which no client can connect to."""
         number = _number(self.host)
         return number is not None and number.is_unspecified
+
+
+def listen_fault(address: Address, error: OSError) -> str:
+    """Return why ``address`` can't be listened on, and the remedy; it follows the address."""
+    if isinstance(error, socket.gaierror):
+        return (
+            f"can't be resolved: {address.host} is unknown on this machine; correct the name, use "
+            "an IP address"
+        )
+    match error.errno:
+        case errno.EADDRINUSE:
+            finder = f"ss -ltnp 'sport = :{address.port}'"
+            return f"is already in use: stop the program that listens there ({finder})"
+        case errno.EADDRNOTAVAIL | None:  # asyncio of Python 3.13 gives it no number
+            return "does not belong to this machine: set a bind_ address that does"
+        case errno.EACCES | errno.EPERM:
+            return "can't be used by this user: choose a port above 1023"
+        case number:
+            return f"can't be listened on ({os.strerror(number)}): fix that"
 
 
 def parse_address(text: str) -> Address:

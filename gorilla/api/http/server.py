@@ -1,7 +1,6 @@
 """The HTTP server of a node, as its owner sees it."""
 
 import asyncio
-import errno
 
 from gorilla.api.http.connection import Connections
 from gorilla.api.http.limits import HttpLimits
@@ -10,6 +9,7 @@ from gorilla.api.http.metrics import RequestMetrics
 from gorilla.api.http.request import Handler
 from gorilla.api.http.tls import Tls
 from gorilla.service.replication.proposals import Proposals
+from gorilla.values.addresses import Address, listen_fault
 
 
 class ListenError(Exception):
@@ -72,7 +72,8 @@ class HttpServer:
             )
             self._listener = Listener(self._connections, bound, tls)
         except OSError as error:
-            raise ListenError(_reason(error, host, port)) from error
+            where = Address(host, port)
+            raise ListenError(f"the HTTP address {where} {listen_fault(where, error)}") from error
         self.port = self._listener.port
         self._connections.start_sweeping()
 
@@ -96,14 +97,3 @@ class HttpServer:
             self._listener.stop()
             self._listener.close()
         await self._connections.close(grace_s)
-
-
-def _reason(error: OSError, host: str, port: int) -> str:
-    where = f"the HTTP address {host}:{port}"
-    if error.errno == errno.EADDRINUSE:
-        return f"{where} is in use: stop what listens there, or set another port"
-    if error.errno in {errno.EADDRNOTAVAIL, None}:  # Python 3.13 gives it no number
-        return f"{where} is not an address of this machine: set one that is, or 0.0.0.0"
-    if error.errno in {errno.EACCES, errno.EPERM}:
-        return f"this user may not use {where}: ports below 1024 need more privileges"
-    return f"can't listen on {where}: {error.strerror or error}"

@@ -1,12 +1,11 @@
 """Checks, before anything is started, that the configured ports are free."""
 
-import contextlib
-import errno
 import socket
 from collections.abc import Iterator
 
 from gorilla.config import Address, MemberConfig
 from gorilla.daemon.failures import CommandError, Exit
+from gorilla.values.addresses import listen_fault
 
 
 def check_addresses_free(members: list[MemberConfig]) -> None:
@@ -38,31 +37,12 @@ def _why_not(address: Address) -> str | None:
     """Return why ``address`` can't be bound, with a remedy, or None if it can."""
     try:
         kinds = socket.getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
-    except OSError:
-        return (
-            f"can't be resolved: {address.host} is unknown on this machine; correct the name, use "
-            "an IP address"
-        )
-    family, kind, protocol, _, target = kinds[0]
-    with contextlib.closing(socket.socket(family, kind, protocol)) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
+        family, kind, protocol, _, target = kinds[0]
+        with socket.socket(family, kind, protocol) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             probe.bind(target)
             # On some systems, bind alone succeeds beside a listener that has set SO_REUSEADDR too.
             probe.listen(1)
-        except OSError as error:
-            return _remedy(error, address)
+    except OSError as error:
+        return listen_fault(address, error)
     return None
-
-
-def _remedy(error: OSError, address: Address) -> str:
-    if error.errno == errno.EADDRINUSE:
-        return (
-            "is already in use: stop the program that listens there "
-            f"(ss -ltnp 'sport = :{address.port}')"
-        )
-    if error.errno == errno.EADDRNOTAVAIL:
-        return "does not belong to this machine: set a bind_ address that does"
-    if error.errno == errno.EACCES:
-        return "can't be used by this user: choose a port above 1023"
-    return f"can't be listened on ({error.strerror}): fix that"

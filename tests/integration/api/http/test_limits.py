@@ -223,12 +223,12 @@ async def test_a_busy_port_is_named() -> None:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         port = taken.getsockname()[1]
-        with pytest.raises(ListenError, match=f"127.0.0.1:{port} is in use"):
+        with pytest.raises(ListenError, match=f"127.0.0.1:{port} is already in use"):
             await Api(dependencies(Node())).server().listen("127.0.0.1", port)
 
 
 async def test_an_address_of_another_machine_is_named() -> None:
-    with pytest.raises(ListenError, match=r"192\.0\.2\.1:0 is not an address of this machine"):
+    with pytest.raises(ListenError, match=r"192\.0\.2\.1:0 does not belong to this machine"):
         await Api(dependencies(Node())).server().listen("192.0.2.1", 0)
 
 
