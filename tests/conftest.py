@@ -7,7 +7,6 @@ import signal
 import pytest
 from hypothesis import HealthCheck, settings
 
-from gorilla.client.log import log
 from tests.support import accepting, needs, selection
 from tools.programs import search_path
 
@@ -57,7 +56,6 @@ def pytest_collection_finish():
 
 
 def pytest_runtest_setup(item):
-    log._is_muted = False  # an earlier test may have run `gorilla run` in this process
     for mark in item.iter_markers("needs"):
         for name in mark.args:
             needs.program(name)

@@ -11,8 +11,11 @@ class _Log:
         self._is_muted = False
 
     def mute(self) -> None:
-        """Log nothing from now on: the program says these things in its own words."""
+        """Log nothing until :meth:`unmute`: the program says these things in its own words."""
         self._is_muted = True
+
+    def unmute(self) -> None:
+        self._is_muted = False
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401  whatever a logger has
         # Where nobody has loaded logging, nobody has asked for the levels below warnings.

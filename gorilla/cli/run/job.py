@@ -68,8 +68,9 @@ class Job:
         except ValueError as error:
             raise CommandError(f"--timeout: {error}.") from error
         _check_command(words)
-        # Our own messages report what happened.
+        # Our own messages report what happened, also while the clients are closed after the job.
         log.mute()
+        cli.at_end(log.unmute)
         self._cli = cli
         self._words = words
         self._options = options
