@@ -10,13 +10,13 @@ import click
 from typing_extensions import override
 
 from gorilla.cli.failures import (
-    CHECKS,
     ONE_NODE,
     OTHER_NODES,
     CommandError,
     Exit,
     Failure,
     OutputClosed,
+    checks_for,
     explained,
 )
 from gorilla.cli.invocation import COMPLETE_VARIABLE, PROGRAM, Cli
@@ -131,7 +131,7 @@ def _advised(cli: Cli, error: BaseException) -> Failure:
     is_answered = getattr(error, "refusal", None) is not None
     if failure.code not in {Exit.UNAVAILABLE, Exit.UNKNOWN} or is_answered:
         return failure
-    advice = [text for cause, text in CHECKS.items() if cause in failure.sentence]
+    advice = checks_for(error)
     if failure.code is Exit.UNAVAILABLE and cli.has_default_endpoint:
         advice.append(OTHER_NODES)
     elif failure.code is Exit.UNAVAILABLE and advice and cli.has_one_endpoint:

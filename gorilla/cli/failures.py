@@ -74,14 +74,6 @@ OTHER_NODES: Final = (
 )
 ONE_NODE: Final = "If the cluster has other nodes, name them too: GORILLA_ENDPOINTS=URL,URL,URL."
 
-CHECKS: Final = {
-    "connection refused": "Is Gorilla running there, and on that port?",
-    "closed the connection without an answer": "If that is the port between the nodes (4100 by "
-    "default), use that of the API (4000).",
-}
-"""What to check, by the reason why a node gave no answer."""
-
-
 PACKAGES: Final = frozenset({"click", "rich", "tomlkit", "yaml"})
 """The packages of the ``cli`` extra, by the names under which they are imported."""
 
@@ -127,6 +119,19 @@ def explained(error: BaseException) -> Failure:
         f"This is a bug: {type(error).__name__}: {error}. Set GORILLA_DEBUG=1 to see where.",
         Exit.SOFTWARE,
     )
+
+
+def checks_for(error: BaseException) -> list[str]:
+    """Return what to check, by the causes for which nodes gave no answer."""
+    from gorilla.client.errors import OutcomeUnknown, Silence, Unavailable  # noqa: PLC0415 - see explained
+
+    checks = {
+        Silence.REFUSED: "Is Gorilla running there, and on that port?",
+        Silence.HUNG_UP: "If that is the port between the nodes (4100 by default), use that of the "
+        "API (4000).",
+    }
+    found = error.silences if isinstance(error, Unavailable | OutcomeUnknown) else ()
+    return [text for silence, text in checks.items() if silence in found]
 
 
 def code_of(error: "GorillaError") -> str:

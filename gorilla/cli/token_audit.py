@@ -133,7 +133,7 @@ def _query(
             for kind in kinds:
                 _read(probe, {**query, "kind": kind}, url, answer)
         except AttemptFailed as error:
-            answer.error = answer.error or Unavailable(f"{url}: {error}")
+            answer.error = answer.error or Unavailable(f"{url}: {error}", silences=[error.silence])
         except GorillaError as error:
             answer.error = error
             return answer

@@ -79,6 +79,7 @@ if TYPE_CHECKING:
         ServerError,
         SessionLost,
         SessionNotFound,
+        Silence,
         TimeoutTooShort,
         Unauthenticated,
         Unavailable,
@@ -320,6 +321,7 @@ __all__ = [
     "SessionStateBody",
     "SessionWaitBody",
     "Sessions",
+    "Silence",
     "SnapshotBody",
     "SnapshotHealthBody",
     "SnapshotListBody",
@@ -362,7 +364,7 @@ _NAMES_BY_MODULE = {
         "Forbidden ForkedError GorillaError IdempotencyConflict InvalidRequest LockHeld LockLost "
         "LockNotFound LossReason MemberNotFound ModeConflict NotFound NotOwner OutcomeUnknown "
         "PolicyRefused QuotaExceeded RateLimited Refusal RequestRefused ServerError SessionLost "
-        "SessionNotFound TimeoutTooShort Unauthenticated Unavailable UnexpectedAnswer "
+        "SessionNotFound Silence TimeoutTooShort Unauthenticated Unavailable UnexpectedAnswer "
         "WaitReplaced WaitTimeout"
     ),
     "client.fencing": "Admission FencingGuard OlderHolderActing StaleFencingToken",

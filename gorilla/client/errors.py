@@ -20,6 +20,8 @@ import gorilla.wire  # it loads the type of Refusal.problem for whoever reads th
 from gorilla.durations import duration
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     import gorilla.wire.problem_body
     from gorilla.wire.bodies import HolderBody, RunBody
     from gorilla.wire.cluster import CheckBody
@@ -304,6 +306,13 @@ class UnexpectedAnswer(RequestRefused):
     """The answer does not come from Gorilla: something else is at that address, or in between."""
 
 
+class Silence(StrEnum):
+    """A cause of a missing answer that points to a wrong address; the value says it in words."""
+
+    REFUSED = "connection refused"
+    HUNG_UP = "it closed the connection without an answer"
+
+
 class _NoAnswer(GorillaError):
     """No definite answer came in time.
 
@@ -311,14 +320,22 @@ class _NoAnswer(GorillaError):
         detail: What happened, in words.
         refusal: The answer of the last node; None if there was none.
         attempts: The number of attempts.
+        silences: Why nodes gave no answer, as far as it is of a known kind.
 
     """
 
-    def __init__(self, detail: str, refusal: Refusal | None = None, attempts: int = 0) -> None:
+    def __init__(
+        self,
+        detail: str,
+        refusal: Refusal | None = None,
+        attempts: int = 0,
+        silences: Iterable[Silence | None] = (),
+    ) -> None:
         super().__init__(detail, refusal, attempts)
         self.detail = detail
         self.refusal = refusal
         self.attempts = attempts
+        self.silences = frozenset(filter(None, silences))
 
     @override
     def __str__(self) -> str:

@@ -9,6 +9,7 @@ from gorilla.client.errors import (
     Forbidden,
     GorillaError,
     RequestRefused,
+    Silence,
     Unauthenticated,
     Unavailable,
 )
@@ -64,6 +65,7 @@ class Address(msgspec.Struct, frozen=True, kw_only=True):
     samples: tuple[Sample, ...] = ()
     failure: str = ""
     """The reason why there is no answer."""
+    silence: Silence | None = None
     error: GorillaError | None = None
     """The error to raise for it, if there is one."""
     ready: bool | None = None
@@ -172,7 +174,8 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
                 return one.error
         trouble = "; ".join(f"{one.url}: {one.failure}" for one in self.addresses)
         what = "can serve" if any(one.starting for one in self.addresses) else "answers"
-        return Unavailable(f"no node {what} ({trouble})")
+        silences = (one.silence for one in self.addresses)
+        return Unavailable(f"no node {what} ({trouble})", silences=silences)
 
 
 def _knowledge(view: ClusterBody) -> tuple[bool, bool, int, bool]:

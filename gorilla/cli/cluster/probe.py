@@ -218,7 +218,7 @@ def _answer(probe: ClusterProbe, url: str, timeout_s: float) -> Address:
     try:
         return Address(url=url, given=given, samples=(probe.ask(url, timeout_s),))
     except AttemptFailed as error:
-        return Address(url=url, given=given, failure=str(error))
+        return Address(url=url, given=given, failure=str(error), silence=error.silence)
     except GorillaError as error:
         return Address(url=url, given=given, failure=str(error), error=error)
 

@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol, TypeVar
 import msgspec
 
 from gorilla.client.calls import Call
+from gorilla.client.errors import Silence
 
 T = TypeVar("T")
 
@@ -31,6 +32,10 @@ class HttpAnswer(msgspec.Struct, frozen=True):
 
 class AttemptFailed(Exception):  # noqa: N818 - it is a fact, and never leaves the client
     """One attempt got no answer; the message says why."""
+
+    def __init__(self, why: str | Silence) -> None:
+        super().__init__(why)
+        self.silence = why if isinstance(why, Silence) else None
 
 
 class NotSent(AttemptFailed):

@@ -46,6 +46,7 @@ from gorilla.client.errors import (
     LockHeld,
     OutcomeUnknown,
     Refusal,
+    Silence,
     Unavailable,
     WaitTimeout,
 )
@@ -435,6 +436,7 @@ class _Attempts(Generic[T]):
         self._last: Refusal | None = None
         self._retry_after_s: float | None = None
         self._troubles: dict[str, str] = {}
+        self._silences: dict[str, Silence | None] = {}
         self._lasting_at: set[str] = set()
         self._strangers: set[str] = set()
 
@@ -486,6 +488,8 @@ class _Attempts(Generic[T]):
         why = str(error)
         earlier = self._troubles.get(endpoint, why)
         is_cut_short = self.until_s - self._io.now_s() < self._last_s / 2
+        if error.silence is not None or not is_cut_short:
+            self._silences[endpoint] = error.silence
         return f"{earlier}, then {why}" if is_cut_short and why not in earlier else why
 
     def _least_s(self, endpoints: list[str]) -> float:
@@ -509,17 +513,15 @@ class _Attempts(Generic[T]):
         took_s = self._io.now_s() - self._started_s
         took = f" after {took_s:.1f} s" if took_s >= MENTIONED_S else ""
         trouble = "; ".join(f"{endpoint}: {why}" for endpoint, why in self._troubles.items())
+        known = self._last, self._attempts, self._silences.values()
         if self._uncertain and self._call.writes:
-            raise OutcomeUnknown(
-                f"no definite answer{took}, so it may have been done ({trouble})",
-                self._last,
-                self._attempts,
-            )
+            detail = f"no definite answer{took}, so it may have been done ({trouble})"
+            raise OutcomeUnknown(detail, *known)
         if self._last is not None and self._is_refusal(self._last):
             raise raised(self._last)
         if self._denials:
             raise raised(self._denials[-1])
-        raise Unavailable(f"no node could do it{took} ({trouble})", self._last, self._attempts)
+        raise Unavailable(f"no node could do it{took} ({trouble})", *known)
 
     def _judge(self, endpoint: str, answer: HttpAnswer, sent_s: float) -> Answered[T] | None:
         if 200 <= answer.status < 300:  # noqa: PLR2004  successes of HTTP

@@ -1,5 +1,6 @@
 """What both transports share: URLs, headers, socket options, probes, and words for failures."""
 
+import errno
 import os
 import socket
 import sys
@@ -9,6 +10,7 @@ from typing import Any, Final, NamedTuple
 from gorilla import __version__, keep_old_names
 from gorilla.client.calls import Call
 from gorilla.client.core.ports import BODY_BYTES_MAX, AttemptFailed, Io
+from gorilla.client.errors import Silence
 from gorilla.client.outer_holds import outer_headers
 from gorilla.client.settings import ClientSettings, plain_parts
 from gorilla.wire.idempotency import HEADER
@@ -34,7 +36,7 @@ PIECE_BYTES: Final = 64 * 1024
 
 CLOSED: Final = "the client was closed"
 DEAD: Final = "the node stopped responding while the request waited there"
-HUNG_UP: Final = "it closed the connection without an answer"
+HUNG_UP: Final = Silence.HUNG_UP
 TOO_LARGE: Final = f"the answer has more than {BODY_BYTES_MAX} bytes"
 
 _USER_AGENT: Final = f"gorilla-client/{__version__}"
@@ -152,7 +154,7 @@ async def until_dead(io: Io, endpoint: str, pause: Callable[[float], Awaitable[N
 
 
 def reason_of(error: BaseException, *, is_sent: bool) -> str:
-    """Return why an attempt failed, in words.
+    """Return why an attempt failed, in words; they are a :class:`Silence` if there is one.
 
     Args:
         error: The error as it was caught; its causes count as well.
@@ -165,7 +167,8 @@ def reason_of(error: BaseException, *, is_sent: bool) -> str:
         return "no answer in time" if is_sent else "no connection in time"
     if plain is not None:
         return plain
-    if is_sent and any(isinstance(cause, ConnectionError | EOFError) for cause in causes):
+    is_closed = any(isinstance(cause, ConnectionError | EOFError) for cause in causes)
+    if (is_sent and is_closed) or HUNG_UP in error.args:
         return HUNG_UP
     return " ".join(str(error).split()) or type(error).__name__
 
@@ -183,8 +186,8 @@ def _of_system(cause: BaseException) -> str | None:
         return f"TLS failed: {reason.replace('_', ' ').lower()}" if reason else None
     if isinstance(cause, socket.gaierror):
         return "its host name is unknown"
-    if isinstance(cause, OSError) and (cause.errno or 0) > 0:
-        return os.strerror(cause.errno or 0).lower()
+    if isinstance(cause, OSError) and (number := cause.errno or 0) > 0:
+        return Silence.REFUSED if number == errno.ECONNREFUSED else os.strerror(number).lower()
     return None
 
 

@@ -14,6 +14,7 @@ import pytest
 
 from gorilla.client import MemberNotFound, OutcomeUnknown, Unavailable, UnexpectedAnswer
 from gorilla.client.core.ports import BODY_BYTES_MAX
+from gorilla.client.errors import Silence
 from gorilla.client.transports import (
     common as transport,
 )
@@ -58,6 +59,7 @@ async def test_a_port_where_nobody_listens_is_told_at_once_as_nothing_done(kind)
 
     assert caught.value.code is None
     assert "connection refused" in str(caught.value)
+    assert caught.value.silences == {Silence.REFUSED}
 
 
 @pytest.mark.parametrize("number", [errno.ECONNRESET, errno.EPIPE])
@@ -116,9 +118,10 @@ async def test_a_change_of_the_cluster_is_sent_once_and_never_again_by_itself(ki
     # On a connection that was used before, where aiohttp would ask again.
     async with stub(says(OK), hangs_up) as node, face_of(kind, node.url) as face:
         await face(lambda c: c.release("a", "t"))
-        with pytest.raises(OutcomeUnknown):
+        with pytest.raises(OutcomeUnknown) as caught:
             await face(ask)
 
+    assert caught.value.silences == {Silence.HUNG_UP}
     assert len(node.requests) == 2
     assert "idempotency-key" not in node.requests[1].headers
 

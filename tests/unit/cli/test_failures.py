@@ -1,6 +1,7 @@
 """Every failure is a sentence or two and an exit code of the table."""
 
 import os
+import socket
 
 import msgspec
 import pytest
@@ -10,6 +11,7 @@ from gorilla.cli.failures import CommandError, Exit, OutputClosed, explained
 from gorilla.cli.invocation import Cli
 from gorilla.client import errors
 from gorilla.client.core.refusals import KINDS, raised
+from gorilla.client.log import log
 from gorilla.wire.bodies import HolderBody
 from gorilla.wire.lock_views import ExplanationBody, LinkBody
 from gorilla.wire.problem_body import ProblemBody
@@ -169,6 +171,28 @@ def test_the_name_of_a_node_is_told_as_it_is():
 
     assert explained(error).sentence == "n3 knows no leader. Nothing was done."
     assert explained(errors.Unavailable("no node")).sentence == "No node. Nothing was done."
+
+
+def test_what_to_check_follows_from_the_cause_and_not_from_its_words():
+    refused = errors.Unavailable("nobody", silences=[errors.Silence.REFUSED])
+    hung_up = errors.OutcomeUnknown("nobody", silences=[errors.Silence.HUNG_UP])
+    other = errors.Unavailable("it needs a token, and its source says: connection refused")
+
+    assert "Is Gorilla running there" in _advised(Cli(), refused).sentence
+    assert "the port between the nodes" in _advised(Cli(), hung_up).sentence
+    assert _advised(Cli(), other) == explained(other)
+
+
+@pytest.mark.parametrize("line", ["cluster status {}", "run a {} -- true"])
+def test_a_command_that_finds_a_closed_port_says_what_to_check_and_leaves_the_log_on(line, caplog):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        options = f"--endpoint http://127.0.0.1:{closed.getsockname()[1]} --deadline 0.2"
+        ran = gorilla(*line.format(options).split())
+    log.warning("afterwards")
+
+    assert "Is Gorilla running there" in ran.err
+    assert "afterwards" in caplog.text
 
 
 def test_that_nothing_was_done_is_said_once():
