@@ -3,16 +3,19 @@
 import asyncio
 import json
 import re
+import subprocess
 import time
 
 import aiohttp
 import pytest
 
+from gorilla.api.declaration import Routes
 from gorilla.api.routes.cluster import TAKE_S_MAX
 from gorilla.client.core.retry import DENIALS
 from gorilla.client.settings import ATTEMPT_S, WAIT_SLICE_S
 from gorilla.config import load_config
 from gorilla.wire.membership import CHANGE_S_MAX
+from tests.support import needs
 from tests.support.network.balanced import DEADLINE_S, FLOOD_BYTES, HEARTBEAT_S, balancing, silent
 from tests.support.network.balancers import HAPROXY, NGINX
 from tests.support.tree import ROOT
@@ -66,14 +69,18 @@ async def impatient(shipped, tmp_path):
         yield made
 
 
-async def answered_late(balanced, method, path, body):
-    """Ask a node that takes its time; return the status."""
+async def answered_late(balanced, *requests):
+    """Ask a node that takes its time, all at once; return the statuses."""
     await balanced.start_nodes(1)
     balanced.nodes[0].takes_s = WAITS_S
-    async with balanced.session.request(method, balanced.url + path, json=body) as answer:
-        problem = await answer.json(content_type=None)
-    assert answer.status == 200 or problem["code"] == "outcome_unknown"
-    return answer.status
+
+    async def status_of(method, path, body):
+        async with balanced.session.request(method, balanced.url + path, json=body) as answer:
+            problem = await answer.json(content_type=None)
+        assert answer.status == 200 or problem["code"] == "outcome_unknown"
+        return answer.status
+
+    return await asyncio.gather(*(status_of(*request) for request in requests))
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
@@ -188,39 +195,37 @@ async def test_an_encoded_slash_reaches_the_node_as_it_was_sent_with_a_request_i
     assert len(request_id) >= 32
 
 
-@pytest.mark.parametrize(
-    ("path", "body"),
-    [
-        ("/api/v1/locks/a", {"owner": "o", "timeout": 9, "wait": 30}),
-        ("/api/v1/locks/a", {"owner": "o", "timeout": 9, "wait": "1.5"}),
-        ("/api/v1/locks", {"resources": ["a", "b"], "owner": "o", "wait": 0.5}),
-        ("/api/v1/locks/a", {"metadata": [LONG], "owner": "o", "wait": 30}),
-        ("/api/v1/locks/a", {"metadata": [LONG], "owner": "o"}),
-    ],
-)
-async def test_who_waits_for_a_lock_is_answered_long_after_others_are_given_up(
-    impatient, path, body
-):
-    assert await answered_late(impatient, "POST", path, body) == 200
-    assert len(impatient.asked()) == 1
+async def test_who_waits_for_a_lock_is_answered_long_after_others_are_given_up(impatient):
+    routes = [route for subject in Routes.__subclasses__() for route in subject.declared()]
+    waits = [
+        (route.method, route.template.format(resource="a"), {"owner": "o", "wait": 30})
+        for route in routes
+        if "wait" in route.rules
+    ]
+    assert len(waits) >= 3
+    waits += [
+        ("POST", "/api/v1/locks/a", {"owner": "o", "timeout": 9, "wait": "1.5"}),
+        ("POST", "/api/v1/locks", {"resources": ["a", "b"], "owner": "o", "wait": 0.5}),
+        ("POST", "/api/v1/locks/a", {"metadata": [LONG], "owner": "o", "wait": 30}),
+        ("POST", "/api/v1/locks/a", {"metadata": [LONG], "owner": "o"}),
+    ]
+
+    assert await answered_late(impatient, *waits) == [200] * len(waits)
+    assert len(impatient.asked()) == len(waits)
 
 
-@pytest.mark.parametrize(
-    ("method", "path", "body"),
-    [
+async def test_a_change_of_the_members_and_a_snapshot_have_the_time_that_they_take(impatient):
+    changes = [
         ("POST", "/api/v1/cluster/members?timeout=300", {"name": "n4"}),
         ("PUT", "/api/v1/cluster/members/n4", {"peer": "10.0.0.8:4100"}),
         ("DELETE", "/api/v1/cluster/members/n4", None),
         ("POST", "/api/v1/cluster/leader", None),
         ("DELETE", "/api/v1/cluster/members/n4/drain", None),
         ("POST", "/api/v1/snapshots", None),
-    ],
-)
-async def test_a_change_of_the_members_and_a_snapshot_have_the_time_that_they_take(
-    impatient, method, path, body
-):
-    assert await answered_late(impatient, method, path, body) == 200
-    assert len(impatient.asked()) == 1
+    ]
+
+    assert await answered_late(impatient, *changes) == [200] * len(changes)
+    assert len(impatient.asked()) == len(changes)
 
 
 @pytest.mark.parametrize("shipped", [HAPROXY], ids=["haproxy"])
@@ -229,21 +234,28 @@ async def test_an_acquire_that_does_not_wait_is_given_up_as_soon_by_a_balancer_t
 ):
     body = {"owner": "wait", "timeout": 9}
 
-    assert await answered_late(impatient, "POST", "/api/v1/locks/a", body) == 504
+    assert await answered_late(impatient, ("POST", "/api/v1/locks/a", body)) == [504]
 
 
-@pytest.mark.parametrize(
-    ("method", "path", "body"),
-    [
+async def test_whatever_has_to_be_quick_is_given_up_as_soon_as_ever(impatient):
+    quick = [
         ("POST", "/api/v1/sessions", {"owner": "o", "wait": 30}),
         ("PUT", "/api/v1/locks/a/t", {"timeout": 9, "wait": 30}),
         ("GET", "/api/v1/locks/wait", None),
         ("GET", "/api/v1/cluster", None),
         ("GET", "/api/v1/snapshots", None),
-    ],
-)
-async def test_whatever_has_to_be_quick_is_given_up_as_soon_as_ever(impatient, method, path, body):
-    assert await answered_late(impatient, method, path, body) == 504
+    ]
+
+    assert await answered_late(impatient, *quick) == [504] * len(quick)
+
+
+def test_haproxy_has_nothing_to_warn_of(tmp_path):
+    path = HAPROXY.write(HAPROXY.text(), tmp_path, 4080, ())
+    command = [needs.program("haproxy"), "-c", "-dW", "-f", path]
+
+    checked = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+    assert checked.returncode == 0, checked.stderr
 
 
 async def test_a_node_hears_at_once_that_a_client_which_waits_hung_up(balanced):
