@@ -101,7 +101,7 @@ async function requestRelease(hold, { reason, by }) {
  * @param {unknown} failure */
 function faultOf(failure) {
   if (!(failure instanceof Failure) || !failure.code) return UNKNOWN_OUTCOME;
-  if (failure.code === "no_leader") return NO_LEADER;
+  if (failure.code === "no_quorum") return "Nothing was done: the cluster had no leader. Try again when it has one.";
   return failure.status >= 500 && (failure.status !== 503 || failure.code === "http")
     ? UNKNOWN_OUTCOME
     : failure.message;
@@ -155,7 +155,9 @@ function openAct(isForced, fencingToken) {
       if (act === opened) dialog().close();
       if (lockShown?.resource === hold.resource) update(byId("done"), done);
     } catch (failure) {
-      update(fault, faultOf(failure));
+      // Closing the dialog does not take the request back.
+      if (act === opened && dialog().open) update(fault, faultOf(failure));
+      else update(byId("done"), [title.textContent, ": ", faultOf(failure)]);
       go.disabled = opened.isBusy = false;
     }
     turn();

@@ -5,6 +5,13 @@
 const BEHIND_MAX = 8192;
 /** A member that is frozen stays connected. */
 const HEARD_S_MAX = 2;
+/** The grades that get a banner, by check. What the other checks find has a banner of its own. */
+const FINDINGS_TOLD = new Map([
+  ["tls", ["note", "warning", "bad"]],
+  ["access", ["note", "warning", "bad"]],
+  ["disk", ["bad"]],
+  ["background", ["bad"]],
+]);
 
 /** @typedef {["warn" | "bad", ...Parts]} Alarm */
 
@@ -113,7 +120,8 @@ function leaderAlarm(cluster) {
 /** @type {(cluster: ClusterBody) => Alarm | null} */
 function memberAlarm(cluster) {
   const away = awayIn(cluster);
-  const effect = spareOf(cluster) > 0 ? " Locks still work." : " Locks work until another node fails.";
+  const spare = spareOf(cluster);
+  const effect = spare > 0 ? " Locks still work." : spare === 0 && " Locks work until another node fails.";
   return away.length
     ? ["warn", bold("This node can't reach ", listed(away.map(pageOf)), silentSince(away), "."), effect]
     : null;
@@ -127,6 +135,10 @@ const hasResults = (cluster) => (cluster.clusterVersion ?? 1) >= 3;
  * @param {ClusterBody} cluster */
 const isServing = (cluster) => Boolean(cluster.leader) && !cluster.starting;
 
+/** Whether this node would know if something had happened to a lock.
+ * @param {ClusterBody} cluster */
+const isUpToDate = (cluster) => isServing(cluster) && cluster.caughtUp;
+
 /** @type {(cluster: ClusterBody, findings: FindingBody[], failure?: Failure) => Alarm[]} `failure`: why there are no findings. */
 function alarms(cluster, findings, failure) {
   if (!cluster.clusterId) {
@@ -136,17 +148,17 @@ function alarms(cluster, findings, failure) {
   if (cluster.starting)
     return [["warn", bold("This node is starting:"), ` ${cluster.starting}. Another node may already take requests.`]];
   if (!cluster.leader) return [leaderAlarm(cluster)];
+  if (!cluster.caughtUp) return [["warn", bold("This node is catching up:"), " what it shows may be out of date."]];
   if (cluster.draining) return [["warn", bold("This node takes no new requests:"), " it is drained, or stopping."]];
   const told = [memberAlarm(cluster), databaseAlarm(cluster)].filter((alarm) => alarm !== null);
   for (const { check, grade, about, text, remedy } of findings) {
-    if ((check === "tls" || check === "access") && grade !== "ok")
-      told.push(["warn", `${about}: `, withClocks(text), ` ${remedy}`]);
+    if (FINDINGS_TOLD.get(check)?.includes(grade)) told.push(["warn", `${about}: `, withClocks(text), ` ${remedy}`]);
   }
   // Behind a load balancer, a node of 0.1.0 may answer: it has no findings.
   if (failure && failure.status !== 404) {
     told.push([
       "warn",
-      "This node has not answered with its findings, so troubles of its certificate or access are not shown.",
+      "This node has not answered with its findings, so troubles of its certificate, access or disk are not shown.",
     ]);
   }
   return told;

@@ -17,7 +17,7 @@ const lockTop = (name, ...acts) => element("div", "top", element("h1", "", lockN
 function notesOf({ metadata }) {
   const notes = Array.isArray(metadata) ? metadata : [];
   const pairs = notes.flatMap((one) =>
-    one && typeof one === "object" && !Array.isArray(one) ? Object.entries(one) : [["Note", one]],
+    one instanceof Object && !Array.isArray(one) ? Object.entries(one) : [["Note", one]],
   );
   return pairs.map(([name, value]) => [name, typeof value === "string" ? value : JSON.stringify(value)]);
 }
@@ -397,7 +397,10 @@ async function lockView({ name }) {
     return () => [lockTop(name), sentence("A browser can't ask for a lock with this name; other programs can.")];
   const path = `api/v1/locks/${encodeURIComponent(name)}`;
   /** @type {Promise<[LockStateBody, ExplanationBody]>} */
-  const asked = Promise.all([ask(`${path}?consistency=stale`), ask(`${path}/explain?consistency=stale`)]);
+  const asked = Promise.all([
+    ask(`${path}?consistency=stale`, { reviver: withAllDigits }),
+    ask(`${path}/explain?consistency=stale`),
+  ]);
   const found = await orFailure(asked);
   return (cluster) => {
     if (found instanceof Failure) return [lockTop(name), whyNot(found)];

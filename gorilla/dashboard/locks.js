@@ -19,7 +19,7 @@ async function askOr(path, otherwise) {
   const [call] = path.split("?");
   if (Date.now() < (unknownCalls.get(call) ?? 0)) return otherwise();
   try {
-    return await ask(path);
+    return await ask(path, { patienceMs: LONG_PATIENCE_MS });
   } catch (failure) {
     if (!(failure instanceof Failure) || (failure.status !== 404 && failure.code !== "overloaded")) throw failure;
     if (failure.status === 404) unknownCalls.set(call, Date.now() + MINUTE_MS);
@@ -130,7 +130,7 @@ function concernCard(concern) {
 /** The rule is the node's. It gives no verdict without a leader, and none if it is of an earlier release.
  * @type {(found: Overview, cluster: ClusterBody) => Part} */
 function concernsPart({ concerns, concernCount = 0 }, cluster) {
-  if (!isServing(cluster)) {
+  if (!isUpToDate(cluster)) {
     return element(
       "section",
       "",
@@ -139,7 +139,7 @@ function concernsPart({ concerns, concernCount = 0 }, cluster) {
     );
   }
   if (!concerns) return element("h1", "", "Locks");
-  if (!concerns.length)
+  if (!concernCount)
     return element(
       "section",
       "",
@@ -259,8 +259,8 @@ function jobTable(jobs) {
 }
 
 /** The history is not asked: for rare ends, it would go through all holds, for everybody who has the page open.
- * @param {Overview} found */
-function latelyPart({ mishaps, mishapsSince }) {
+ * @type {(found: Overview, cluster: ClusterBody) => Part} */
+function latelyPart({ mishaps, mishapsSince }, cluster) {
   /** @type {Recalled<IncidentsBody>} */
   const { answer, failure } = recalled(withQuery("api/v1/incidents", { limit: LISTED }), { everyMs: MINUTE_MS });
   const recent = [...ofMishaps(mishaps ?? [], LISTED), ...(answer ? ofIncidents(answer) : [])].filter(
@@ -271,7 +271,11 @@ function latelyPart({ mishaps, mishapsSince }) {
     "The last 24 hours",
     link("#/past", "all"),
     recent.length > 0 && timeline(recent, LATELY_SHOWN, false),
-    !recent.length && mishaps && !since && remark("No lock was lost or forced away, and no run failed."),
+    !recent.length &&
+      mishaps &&
+      !since &&
+      isUpToDate(cluster) &&
+      remark("No lock was lost or forced away, and no run failed."),
     since && remark("Of locks, this node knows it only since ", clock(since), "."),
     (failure || answer?.source === "node") && remark("Of the cluster, it may not know everything."),
   );
@@ -284,10 +288,13 @@ async function nowView() {
     if (found instanceof Failure) return [element("h1", "", "Locks"), whyNot(found)];
     const jobs = jobsPart(cluster, found);
     const none = seenPrefixes() ? "None of your locks is held" : "No lock is held";
-    if (!found.locks && !found.concerns?.length && isServing(cluster)) {
-      return [element("h1", "", none), columns(jobs ?? element("section", "", startParts()), latelyPart(found))];
+    if (!found.locks && !found.concerns?.length && isUpToDate(cluster)) {
+      return [
+        element("h1", "", none),
+        columns(jobs ?? element("section", "", startParts()), latelyPart(found, cluster)),
+      ];
     }
     const main = [queuesPart(found), found.locks ? allLocksPart(found) : section(none, ""), jobs];
-    return [concernsPart(found, cluster), columns(main, latelyPart(found))];
+    return [concernsPart(found, cluster), columns(main, latelyPart(found, cluster))];
   };
 }

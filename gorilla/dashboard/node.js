@@ -2,7 +2,8 @@
 // Requests to the node. Addresses are relative, so that the page also works below a path of a proxy.
 
 const PATIENCE_MS = 4000;
-const DATABASE_PATIENCE_MS = 6000;
+/** A node takes up to five seconds to search, to count or to ask its database. */
+const LONG_PATIENCE_MS = 6000;
 const KEPT_MS_MIN = 1500;
 const KEPT_MS_MAX = 10000;
 const ANSWERS_MAX = 40;
@@ -19,8 +20,17 @@ class Failure extends Error {
 /** @type {(message: string, fields: Partial<Failure>) => Failure} */
 const failureOf = (message, fields) => Object.assign(new Failure(message), fields);
 
-/** @type {<Answer>(path: string, how?: {patienceMs?: number, method?: string, body?: object}) => Promise<Answer>} */
-async function ask(path, { patienceMs = PATIENCE_MS, method = "GET", body } = {}) {
+/** @typedef {(key: string, value: unknown, context?: {source: string}) => unknown} Reviver */
+
+/** A number of JavaScript would round a long id that somebody has stored.
+ * @type {Reviver} */
+const withAllDigits = (_key, value, context) =>
+  typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER && context
+    ? Reflect.get(JSON, "rawJSON")(context.source)
+    : value;
+
+/** @type {<Answer>(path: string, how?: {patienceMs?: number, method?: string, body?: object, reviver?: Reviver}) => Promise<Answer>} */
+async function ask(path, { patienceMs = PATIENCE_MS, method = "GET", body, reviver } = {}) {
   const token = caller.token;
   const headers = new Headers(Object.entries(authorization()));
   if (body) headers.set("Content-Type", "application/json");
@@ -30,7 +40,7 @@ async function ask(path, { patienceMs = PATIENCE_MS, method = "GET", body } = {}
   try {
     answer = await fetch(path, { method, headers, body: body && JSON.stringify(body), signal, cache: "no-store" });
     noteTime(answer);
-    told = answer.ok ? await answer.json() : await answer.json().catch(() => ({}));
+    told = answer.ok ? JSON.parse(await answer.text(), reviver) : await answer.json().catch(() => ({}));
   } catch {
     // The browser's own error has words for programmers, and a code that is not the node's.
     throw failureOf(signal.aborted ? "This node does not answer." : "This node can't be reached.", {
@@ -94,7 +104,7 @@ function recalled(path, { everyMs, version = "" } = {}) {
 /** @type {(path: string, known: Recalled<unknown>, everyMs?: number) => Promise<void>} */
 async function renewAnswer(path, known, everyMs) {
   try {
-    const answer = await ask(path, { patienceMs: DATABASE_PATIENCE_MS });
+    const answer = await ask(path, { patienceMs: LONG_PATIENCE_MS });
     Object.assign(known, { answer, failure: undefined, failingSince: undefined });
     known.keptMs = everyMs ?? Math.min(Math.max(2 * known.keptMs, KEPT_MS_MIN), KEPT_MS_MAX);
   } catch (failure) {

@@ -70,6 +70,7 @@ function paint() {
   const { cluster, examined, painter } = shown;
   if (!cluster || shown.isStale || document.hidden || byId("live").hidden) return;
   showCluster(cluster.name);
+  showZone();
   showHealth(cluster, alarms(cluster, examined.findings, examined.failure));
   if (!painter) return;
   shown.note = "";

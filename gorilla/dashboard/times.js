@@ -46,8 +46,8 @@ function zoneName() {
 
 function showZone() {
   const isUtc = zoneName() === "UTC";
-  byId("zone").textContent = isUtc ? "Times are in UTC." : `Times are in ${zoneName()} (${offsetName(now())}).`;
-  byId("other-zone").textContent = clocks.isUtc ? "Show my time" : "Show UTC";
+  update(byId("zone"), isUtc ? "Times are in UTC." : `Times are in ${zoneName()} (${offsetName(now())}).`);
+  update(byId("other-zone"), clocks.isUtc ? "Show my time" : "Show UTC");
   byId("other-zone").hidden = isUtc && !clocks.isUtc;
 }
 
@@ -115,8 +115,8 @@ function counting(which, ms) {
 /** @param {string | number} time */
 const age = (time) => counting("since", instant(time));
 
-/** @param {number} seconds */
-const left = (seconds) => counting("until", Math.round(now() / 1000 + seconds) * 1000);
+/** @param {number} seconds From when the node said so: a view is painted more often than it is asked for. */
+const left = (seconds) => counting("until", Math.round(shown.seenAt / 1000 + seconds) * 1000);
 
 function countOn() {
   for (const made of document.querySelectorAll("[data-since], [data-until]"))

@@ -76,6 +76,7 @@ async def test_a_node_that_is_cut_off_or_gone_says_so_and_leads_to_the_others(tm
         follower = next(name for name in nodes.names if name != nodes.leader())
         others = [name for name in nodes.names if name != follower]
         await ask(nodes.url("n1"), "POST", "locks/kept", owner="anna", timeout=600)
+        await page.send("Emulation.setTimezoneOverride", timezoneId="Europe/Berlin")
         await page.open(f"{nodes.url(follower)}/")
         await page.until("kept", "#view")
         nodes.kill(*others)
@@ -91,6 +92,8 @@ async def test_a_node_that_is_cut_off_or_gone_says_so_and_leads_to_the_others(tm
         await page.until("the data below is out of date", "#banner")
         assert await page.evaluate(links) == pages
         assert await page.text("#health.bad") == "No answer"
+        # The times that are left on the page would not follow the switch.
+        assert not await page.evaluate("byId('other-zone').checkVisibility()")
         assert "kept" in await page.text("#view")
         await look(page, tmp_path, "page-gone")
         # What is below another address is not what was shown before.

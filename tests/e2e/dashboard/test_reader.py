@@ -10,12 +10,15 @@ import pytest
 from gorilla.client import Client
 from tests.support.cluster.nodes import Nodes
 from tests.support.dashboard.browser import Page, browser_page
-from tests.support.dashboard.cases import ask, faults
+from tests.support.dashboard.cases import answer_with, ask, faults
 from tests.support.dashboard.person import Person
 
 pytestmark = pytest.mark.e2e
 
 KATHMANDU = timezone(timedelta(hours=5, minutes=45))
+
+ID = 2**53 + 1
+"""A number of JavaScript would round it."""
 
 READ = {
     "2026-01-10 04:12": "2026-01-10T03:12:00Z",
@@ -47,6 +50,12 @@ const realFetch = fetch;
 window.fetch = (path, how) => realFetch(path.replace("leaders=", "unknown="), how);
 """
 """As a node of 0.2.0, which does not know this parameter."""
+
+HOLD_UP_DELETE = """
+const realFetch = fetch;
+window.fetch = (path, how) => how.method !== "DELETE" ? realFetch(path, how) : new Promise((done) =>
+  { window.answer = (status, code) => done(Response.json({ code, detail: "no" }, { status })); });
+"""
 
 
 @pytest.fixture(scope="module")
@@ -113,8 +122,9 @@ async def test_the_page_works_where_the_browser_keeps_nothing(url):
         await page.open(f"{url}/#/lock/later")
         await page.until("Nobody holds this lock.", "#view")
         await until_true(page, "isLive() && channel === null")
-        await ask(url, "POST", "locks/later", owner="ben", timeout=600)
+        await ask(url, "POST", "locks/later", owner="ben", timeout=600, metadata=[ID])
         await page.until("ben has held this lock", "#view")
+        assert f"Note\n{ID}" in await page.text("#view aside")
         await Person(page).click("Show UTC")
         await page.until("Times are in UTC.", "footer")
         await ask(url, "DELETE", "locks/later?reason=done")
@@ -127,6 +137,63 @@ async def test_the_locks_are_shown_when_a_node_of_the_last_release_answers(url):
         await page.send("Page.addScriptToEvaluateOnNewDocument", source=REFUSE_LEADERS)
         await page.open(f"{url}/")
         await page.until("elections/mailer", "table[aria-label^=Held]")
+
+
+async def test_nothing_is_called_well_that_the_node_does_not_know_to_be(url):
+    cluster = await ask(url, "GET", "cluster")
+    gone = [{**cluster["members"][0], "name": name, "connected": False} for name in ("n2", "n3")]
+    full = {"check": "disk", "grade": "bad", "about": "n1", "text": "It is full.", "remedy": ""}
+    async with browser_page() as page:
+        await page.open(f"{url}/")
+        await page.until("1 of 1 node", "#health.well")
+        await answer_with(page, "cluster/findings", findings=[full])
+        await page.until("n1: It is full.", "#banner")
+        assert await page.text("#health.warn")
+
+        # A leader notices only after a moment that it has lost its majority.
+        await answer_with(page, "cluster", members=cluster["members"] + gone)
+        await page.until("can't reach n2 or n3", "#banner")
+        assert "Locks work" not in await page.text("#banner")
+
+        await answer_with(page, "cluster", caughtUp=False)
+        await page.until("This node is catching up", "#banner")
+        await page.until("Which of them need a look can't be told now.", "#view")
+        quiet = "latelyPart({ mishaps: [] }, { ...shown.cluster, caughtUp: %s }).textContent"
+        await page.evaluate("recalled = () => ({}); 0")
+        assert "No lock was lost" not in await page.evaluate(quiet % "false")
+        assert "No lock was lost" in await page.evaluate(quiet % "true")
+
+
+async def test_whoever_forces_a_release_learns_how_it_ended_also_after_closing_the_dialog(url):
+    async with browser_page() as page:
+        person = Person(page)
+        await page.open(f"{url}/#/lock/tenant/9/oldest")
+        await page.until("Force release…", "#view")
+        await page.evaluate(HOLD_UP_DELETE)
+        await person.click("Force release…")
+        await person.type("it hangs")
+        await page.type("#act [name=by]", "zoe")
+        await person.press("Enter")
+        await page.evaluate("answer(503, 'no_quorum')")
+        await page.until("Nothing was done: the cluster had no leader.", "#act [role=alert]")
+        await person.click("Force release")
+        await person.click("Cancel")
+        await page.evaluate("answer(504, 'outcome_unknown')")
+        await page.until("so this may have been done", "#done")
+
+
+@pytest.mark.long
+async def test_the_page_waits_for_a_search_as_long_as_a_node_may_take(url):
+    async with browser_page() as page:
+        await page.open(f"{url}/")
+        await page.until("longest held first", "#view")
+        await page.evaluate(
+            "const realFetch = fetch; window.fetch = async (path, how) => {"
+            "if (path.includes('search')) await new Promise((done) => setTimeout(done, 4200));"
+            "return realFetch(path, how); }; 0"
+        )
+        await page.go("#/find?q=mailer")
+        await page.until("app-1", "#view")
 
 
 async def test_a_long_list_has_pages_prefixes_and_orders_and_back_keeps_the_place(url):
@@ -160,7 +227,7 @@ async def test_a_long_list_has_pages_prefixes_and_orders_and_back_keeps_the_plac
 
 async def test_a_lock_shows_its_runs_its_checkpoint_its_delay_and_who_would_take_another(url):
     run = await ask(url, "POST", "locks/backup", owner="cron-1", timeout=60, onceFor="<b>26</b>")
-    await ask(url, "PUT", f"locks/backup/{run['token']}/checkpoint", checkpoint={"<i>": 7})
+    await ask(url, "PUT", f"locks/backup/{run['token']}/checkpoint", checkpoint={"<i>": ID})
     await ask(url, "DELETE", f"locks/backup/{run['token']}?signal=SIGKILL")
     await ask(url, "PUT", "policies?prefix=gpu", lockDelay=600)
     for lock in ("gpu0", "gpu1"):
@@ -175,7 +242,7 @@ async def test_a_lock_shows_its_runs_its_checkpoint_its_delay_and_who_would_take
         await page.until("Failed: backup for <b>26</b>, run by cron-1 (SIGKILL).", ".timeline")
         await page.go("#/lock/backup")
         await page.until("The run for <b>26</b> failed (SIGKILL)", "#view .concern")
-        await page.until('"<i>": 7', "#view pre")
+        await page.until(f'"<i>": {ID}', "#view pre")
         await page.go("#/lock/gpu0")
         await page.until("train lost it and may still be at work, so a policy keeps it", "#view")
         await page.until("takes this lock or gpu1, whichever is free first", "#view")

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 import os
 import re
 import threading
@@ -72,6 +73,15 @@ async def on_a_thread(
         yield
     finally:
         await asyncio.to_thread(blocking.__exit__, None, None, None)
+
+
+async def answer_with(page: Page, call: str, **fields: object) -> None:
+    """From now on, the answers to one call have these fields: for states that are rare or brief."""
+    await page.evaluate(
+        "window.realAsk ??= ask; ask = async (path, how) => ({ ...await realAsk(path, how),"
+        f"...(path.split('?')[0] === 'api/v1/{call}' && {json.dumps(fields)}) }});"
+        "answers.clear(); arrive();"
+    )
 
 
 def faults(page: Page) -> list[str]:
