@@ -58,6 +58,7 @@ function troublesOf(cluster, query) {
     isLoading: all.some(({ answer, failure }) => !answer && !failure),
     // A node of 0.1.0 knows of no incidents.
     failure: all.find(({ failure }) => failure && failure.status !== 404)?.failure,
+    isCut: pages.some(({ answer }) => answer?.cursor),
     isOnlyOfNode: incidents.answer?.source === "node",
     history: pages[0]?.answer,
   };
@@ -71,8 +72,13 @@ function troublesPart(cluster, at, prefix) {
   const happenings = found.happenings.filter((one) => one.ms <= to);
   const begins = at !== null && history?.since && at - AROUND_MS < instant(history.since) ? history.since : null;
   const complete = history?.completeUpTo;
-  const isBehind = complete?.behind && instant(complete.at) < Math.min(to, now() - BEHIND_MS_MAX);
-  const isWhole = history && !isBehind && !found.isLoading && !found.failure && !begins && !history.gaps.length;
+  // A node that is not up to date can't tell how far the history is behind.
+  const isWritten =
+    complete &&
+    (isUpToDate(cluster)
+      ? !complete.behind || instant(complete.at) >= Math.min(to, now() - BEHIND_MS_MAX)
+      : instant(complete.at) >= to);
+  const isWhole = isWritten && !found.isCut && !found.isLoading && !found.failure && !begins && !history.gaps.length;
   const period = at !== null && [
     "from ",
     clock(at - AROUND_MS),
@@ -98,11 +104,14 @@ function troublesPart(cluster, at, prefix) {
     isWhole &&
       !happenings.some((one) => one.resource) &&
       element("p", "", "No lock was lost or forced away, no run failed, and nobody waited in vain."),
+    found.isCut &&
+      remark(`Only the latest ${ENTRIES_MAX} of each kind were read. Give a time or a prefix to see others.`),
     found.isLoading && loading(),
     found.failure && whyNot(found.failure, "The history"),
     !cluster.history.configured && remark(NO_HISTORY),
     found.isOnlyOfNode && remark("Of the cluster, this is only what this node has seen since it started."),
-    history?.completeUpTo && remark("The history is complete up to ", clock(history.completeUpTo.at, true), "."),
+    complete && remark("The history is complete up to ", clock(complete.at, true), "."),
+    history && !complete && remark("Nothing has been written to the history yet."),
   );
 }
 
@@ -112,7 +121,8 @@ function leaderAt(at) {
   const { answer } = recalled(withQuery("api/v1/incidents", { kind: "election", limit: 1, to: utcStamp(at) }));
   const election = answer?.incidents[0];
   if (!election) return answer && "Nothing is known of the cluster at this time.";
-  return election.lastAtMs > at ? "Nobody led." : [named(election.leader ?? ""), " led."];
+  // It may not have led any more: an outage is on record only when it is over, and only if a node saw it.
+  return election.lastAtMs > at ? "Nobody led." : [named(election.leader ?? ""), " was the last to be elected."];
 }
 
 /** @param {HoldEntryBody} hold */
@@ -146,7 +156,7 @@ function heldPart(at, prefix) {
           ],
           holds.map(heldRow),
         )
-      : remark("Nothing."),
+      : remark("Nothing, as far as the history knows."),
     answer.cursor && remark(`Only the latest ${limit} are shown. Say what the lock begins with to see others.`),
   );
 }
@@ -170,7 +180,7 @@ async function pastView({ query }) {
         ),
       ];
     }
-    if (at !== null && at - AROUND_MS > now()) return [form, element("p", "bad", "This time has not come yet.")];
+    if (at !== null && at - SKEW_MS_MIN > now()) return [form, element("p", "bad", "This time has not come yet.")];
     const utc = at !== null && offsetMs(at) !== 0 && ` (${utcStamp(at).slice(11, 16)} UTC)`;
     return [
       form,

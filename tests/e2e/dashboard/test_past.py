@@ -8,7 +8,7 @@ import pytest
 
 from gorilla.storage import migrating
 from gorilla.storage.embedded import EmbeddedPostgres
-from tests.support.dashboard.cases import ask, faults, look, running_page
+from tests.support.dashboard.cases import answer_with, ask, faults, look, running_page
 from tests.support.storage.postgres import FAST, reachable_directory
 
 pytestmark = pytest.mark.e2e
@@ -91,12 +91,23 @@ async def test_the_page_does_not_say_that_all_was_well_when_nothing_is_known(tmp
         await page.until("Nothing is known of the cluster at this time.", "#view")
 
         # As after some months, when the oldest part has been deleted.
-        await page.evaluate(
-            "const asked = ask; ask = async (path, more) => { const told = await asked(path, more);"
-            "return told.completeUpTo ? { ...told, since: '2026-01-01T00:00:00' } : told; }; 0"
-        )
-        await page.evaluate("location.hash = '#/past?at=2020-01-01+03:13'")
+        await answer_with(page, "history", since="2026-01-01T00:00:00")
         await page.until("The history begins at 20", "#view")
         assert "No lock was lost" not in await page.text("#view")
-        await page.evaluate("location.hash = '#/past'")
+        await page.go("#/past")
         await page.until("No lock was lost", "#view")
+
+        # A hundred sessions that ended well may hide one that ran out.
+        for fields, told in (
+            ({"cursor": "1.1"}, "Only the latest 100 of each kind"),
+            ({"completeUpTo": None}, "Nothing has been written"),
+        ):
+            await answer_with(page, "history", **fields)
+            await page.until(told, "#view")
+            await page.until_gone("Loading", "#view")
+            assert "No lock was lost" not in await page.text("#view")
+
+        await answer_with(page, "cluster", leader=None)
+        await page.until("The history is complete up to", "#view")
+        await page.until_gone("Loading", "#view")
+        assert "No lock was lost" not in await page.text("#view")

@@ -139,7 +139,7 @@ async def test_what_happened_to_the_cluster_and_which_waits_were_refused(tmp_pat
         await page.until(f"began to lead after {killed}", "#view", within_s=30)
         await look(page, tmp_path, "page-past-cluster")
         await page.evaluate(f"location.hash = '#/past?' + new URLSearchParams({{at: '{before}'}})")
-        await page.until(f"{killed} led.", "#view", within_s=30)
+        await page.until(f"{killed} was the last to be elected.", "#view", within_s=30)
         await page.until(f"{killed} was lost", "#view")
         assert faults(page) == []
 
@@ -149,7 +149,7 @@ async def test_without_a_database_the_page_says_what_its_node_saw(tmp_path):
         await page.open(f"{nodes.url('n1')}/#/past")
         await page.until("keeps no history", "#view")
         await page.until("n1 began to lead", ".timeline")
-        await page.evaluate("location.hash = '#/past?at=2999-01-01+03:12'")
+        await page.go(f"#/past?at={datetime.now(UTC) + timedelta(minutes=5):%Y-%m-%dT%H:%M}")
         await page.until("This time has not come yet.", "#view")
         assert faults(page) == []
 
