@@ -69,8 +69,9 @@ def list_(cli: Cli, limit: int) -> None:
 def create(cli: Cli) -> None:
     """Store a snapshot now, for example before an upgrade. This may take a while."""
     client = cli.client()
-    # Storing may take long. Asking for the status first shows soon whether any node answers.
-    client.cluster.status()
+    # Storing may take long. This read shows within the deadline whether any node has a state to
+    # store; like a snapshot, it needs no majority.
+    next(client.list_locks(page=1, stale=True), None)
     with _database_errors():
         made = client.snapshots.take()
     locks = counted(made.lock_count, "lock")

@@ -1,0 +1,21 @@
+"""``gorilla snapshot create`` waits long only for a node that can store one."""
+
+import asyncio
+
+import pytest
+
+from gorilla.cli.failures import Exit
+from tests.support.api.server import Snapshots, running_api
+from tests.support.cli.invoking import gorilla
+from tests.support.service.node import Node
+
+pytestmark = pytest.mark.integration
+
+
+async def test_a_node_without_a_state_is_not_asked_for_a_snapshot_beyond_the_deadline():
+    async with running_api(Node(elected=False), snapshots=Snapshots()) as api:
+        line = f"snapshot create --endpoint {api.base_url} --deadline 1"
+        ran = await asyncio.to_thread(gorilla, *line.split())
+
+    assert ran.code == Exit.UNAVAILABLE
+    assert "this node has no state yet" in ran.err
