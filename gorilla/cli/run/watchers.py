@@ -54,6 +54,7 @@ class RevocationWatcher:
         self._guard = threading.Lock()
         self._over = threading.Event()
         self._stream: Events | None = None
+        self._is_reported = False
         self.message: str | None = None
 
     def follow(self, on_lost: Callable[[], object]) -> None:
@@ -75,23 +76,27 @@ class RevocationWatcher:
             return
         # A client of its own: it must neither delay extensions nor influence where they go.
         with contextlib.suppress(ValueError), Client(settings=self._settings) as client:
-            if self._has_ended(client):
-                self._report(None, on_lost)
-            else:
-                self._read_events(client, on_lost)
+            self._read_events(client, on_lost)
 
     def _read_events(self, client: Client, on_lost: Callable[[], object]) -> None:
         prefix = os.path.commonprefix(list(self._holds))  # noqa: RUF071 - names are no paths
         with self._guard:
             if self._over.is_set():
                 return
-            stream = self._stream = client.events(prefix or None, self._owner, _TYPES)
+            stream = self._stream = client.events(
+                prefix or None, self._owner, _TYPES, positions=True
+            )
+        is_first = True
         while not self._over.is_set():
             try:
                 for event in stream:
                     if self._is_end(event):
                         self._report(_revocation(event), on_lost)
                         return
+                    # A stream does not tell what happened before its start, or in a gap.
+                    if (is_first or _type_of(event) == "gap") and self._has_ended(client):
+                        self._report(None, on_lost)  # the reason may still follow
+                    is_first = False
             except Unavailable as error:
                 if error.code == ProblemCode.OVERLOADED:
                     return  # the nodes have as many watchers as they allow
@@ -100,7 +105,7 @@ class RevocationWatcher:
                 return  # the request was refused, or the client was closed
 
     def _has_ended(self, client: Client) -> bool:
-        """Return whether a hold is known to have ended before the watch began."""
+        """Return whether a hold is known to have ended."""
         with contextlib.suppress(GorillaError):
             return any(
                 all(one.fencing_token != token for one in client.show(resource).holders)
@@ -110,13 +115,20 @@ class RevocationWatcher:
 
     def _is_end(self, event: "StreamBody") -> bool:
         hold = getattr(event, "resource", None), getattr(event, "fencing_token", None)
-        return event.__struct_config__.tag in _TYPES and hold in self._holds.items()
+        return _type_of(event) in _TYPES and hold in self._holds.items()
 
     def _report(self, message: str | None, on_lost: Callable[[], object]) -> None:
         with self._guard:
-            if not self._over.is_set():
-                self.message = message
+            if self._over.is_set():
+                return
+            self.message = message
+            if not self._is_reported:
+                self._is_reported = True
                 on_lost()
+
+
+def _type_of(event: "StreamBody") -> object:
+    return event.__struct_config__.tag
 
 
 def _revocation(event: "StreamBody") -> str | None:

@@ -115,14 +115,25 @@ def test_a_forced_release_ends_the_command_at_once(nodes, run, words, resource):
     assert "the command was ended" in err
 
 
-def test_a_release_that_was_forced_before_the_stream_began_is_noticed_too(nodes):
-    lock = acquire(nodes.url("n1"), "early")
+def test_a_release_that_was_forced_before_the_stream_began_is_noticed_too(nodes, monkeypatch):
+    monkeypatch.setattr("gorilla.cli.run.watchers.AGAIN_S", 0.1)
+    lock, tunnels = acquire(nodes.url("n1"), "early"), Lines(nodes.http)
+    settings, lost = (
+        ClientSettings(endpoints=tuple(tunnels.urls), deadline_s=0.5),
+        threading.Event(),
+    )
+    watcher = RevocationWatcher(settings, "anna", {"early": lock["fencingToken"]})
+    tunnels.set(State.SHUT)
+    watcher.follow(lost.set)
+    assert not lost.wait(1.5)
+
     force(nodes, "early")
-    settings, lost = ClientSettings(endpoints=tuple(urls_of(nodes))), threading.Event()
+    tunnels.set(State.OPEN)
+    is_noticed = lost.wait(30)
+    watcher.end()
+    tunnels.close()
 
-    RevocationWatcher(settings, "anna", {"early": lock["fencingToken"]}).follow(lost.set)
-
-    assert lost.wait(30)
+    assert is_noticed
 
 
 def test_a_session_that_was_ended_ends_the_command_at_once(nodes, run, tmp_path):
