@@ -176,8 +176,11 @@ class ConcernWatch:
         self._loop = loop
         self._history = history
         self._steps = LongReads(loop)
-        self._found: dict[str, ConcernKind] = {}
-        """In the order in which they are shown: by the longest wait, then the failed ones."""
+        self._found: dict[str, ConcernKind] | None = None
+        """In the order in which they are shown: by the longest wait, then the failed ones.
+
+        None until a sweep could tell.
+        """
         self._recorded: dict[str, tuple[int, list[int]]] = {}
         """By lock: the fencing token of its first holder, and the lengths in the history then."""
         self._look_up_from_s = 0.0
@@ -197,7 +200,7 @@ class ConcernWatch:
 
         None: this node can't tell.
         """
-        if not self.can_tell:
+        if not self.can_tell or self._found is None:
             return None
         locks = [lock for lock in self._found if lock.startswith(scope)]
         concerns = list(filter(None, map(self._judge, locks[:limit])))
@@ -205,14 +208,17 @@ class ConcernWatch:
 
     def counts(self) -> dict[ConcernKind, int]:
         """Return how many locks the last sweep found, by kind; 0 if this node can't tell."""
-        counted = Counter(self._found.values() if self.can_tell else ())
+        counted = Counter(self._found.values() if self._found and self.can_tell else ())
         return {kind: counted[kind] for kind in ConcernKind}
 
     async def sweep(self) -> float:
         """Examine every lock that may need a look; return the pause until the next time."""
+        if not self.can_tell:
+            self._found = None
+            return 0.0
         found: dict[str, ConcernKind] = {}
         old: dict[str, int] = {}
-        work = self._examine(found, old) if self.can_tell else iter(())
+        work = self._examine(found, old)
         steps = 0
 
         def step() -> bool:

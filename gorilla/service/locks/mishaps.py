@@ -43,8 +43,12 @@ class Mishaps:
         kept = self._kept
         for event in [event for event in events if type(event) in kept]:
             assert isinstance(event, Mishap)
-            if not (isinstance(event, Finished) and event.succeeded):
-                kept[type(event)].append(event)
+            if isinstance(event, Finished) and event.succeeded:
+                continue
+            of_kind = kept[type(event)]
+            if len(of_kind) == KEPT_MAX:
+                self.since_wall_ms = max(self.since_wall_ms or 0, of_kind[0].wall_ms)
+            of_kind.append(event)
 
     def latest(self, scope: tuple[str, ...], limit: int) -> list[Mishap]:
         """Return up to ``limit`` of each kind for locks with some prefixes, the latest first."""

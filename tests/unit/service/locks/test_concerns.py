@@ -163,8 +163,10 @@ async def test_no_holder_is_blamed_for_the_time_without_a_majority():
     await asyncio.sleep(400)
     assert (node.concerns.listed(ALL, 20), node.kind("silent-before")) == (None, None)
     assert not any(node.concerns.counts().values())
+    await node.concerns.sweep()
 
     node.consensus.elect()
+    assert node.concerns.listed(ALL, 20) is None  # not "nothing", before it has looked again
     assert len(node.replica.table.waiters) == 2
     assert (node.kind("silent-before"), node.kind("db")) == (ConcernKind.SILENT, None)
     node.consensus.caught_up = False

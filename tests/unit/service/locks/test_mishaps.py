@@ -16,11 +16,14 @@ async def test_a_flood_of_expiries_hides_no_forced_release_and_missed_events_are
     whole, late = Mishaps(node.event_log), Mishaps(EventLog(node.replica, events_max=2))
     await acquired(node, "anna", "db")
     await node.commands.submit(Force("db", "it hangs", "zoe"), None)
+    whole.follow()
+    assert whole.since_wall_ms is None
     for number in range(5):
         await acquired(node, "ben", f"mail/{number}")
     await asyncio.sleep(11)
 
     assert [one.lock for one in whole.latest(("",), 2)] == ["mail/4", "mail/3", "db"]
     assert [one.lock for one in whole.latest(("d",), 2)] == ["db"]
-    assert whole.since_wall_ms is None
+    assert whole.latest(("mail/0",), 2) == []
+    assert whole.since_wall_ms is not None  # it has dropped that one
     assert [one.wall_ms for one in late.latest(("",), 9)] == 2 * [late.since_wall_ms]
