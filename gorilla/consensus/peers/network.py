@@ -2,10 +2,8 @@
 
 import asyncio
 import contextlib
-import errno
 import itertools
 import logging
-import os
 import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -31,7 +29,7 @@ from gorilla.consensus.ports import Message
 from gorilla.domain.versions import FEATURE_LEVEL
 from gorilla.service.background import Recurring, keep_running
 from gorilla.service.ports import Member
-from gorilla.values.addresses import Address, parse_address
+from gorilla.values.addresses import Address, listen_fault, parse_address
 
 logger = logging.getLogger("gorilla.consensus.peers.registry")
 
@@ -148,10 +146,6 @@ class PeerAccess(Protocol):
         ...
 
 
-class PortInUseError(OSError):
-    """Another process listens at the address."""
-
-
 class InviteError(Exception):
     """The node was not seen to accept an invitation; the message says why. It is not a member.
 
@@ -247,7 +241,6 @@ class PeerNetwork:
 
         Raises:
             ValueError: There is no secret and the address is not on the loopback interface.
-            PortInUseError: Another process has the port.
             OSError: The address can't be listened at.
 
         """
@@ -262,7 +255,8 @@ class PeerNetwork:
                 backlog=_BACKLOG,
             )
         except OSError as error:
-            raise _explained(error, bind) from error
+            fault = f"the peer address {bind} {listen_fault(bind, error)}"
+            raise OSError(error.errno, fault) from error
         self.address = Address(*self._server.sockets[0].getsockname()[:2])
         self._heartbeat = Recurring(
             asyncio.get_running_loop(), "heartbeat of peer links", self._beat, options.ping_every_s
@@ -703,18 +697,3 @@ class PeerNetwork:
     def _not_reached(self, name: str, reason: str) -> None:
         if self._formation is not None and self._cluster_id is None:
             self._formation.troubled(name, reason)
-
-
-def _explained(error: OSError, bind: Address) -> OSError:
-    if error.errno == errno.EADDRINUSE:
-        return PortInUseError(
-            error.errno,
-            f"can't listen for the other nodes at {bind}: another process uses this port. Stop it "
-            f"(find it with: ss -ltnp 'sport = :{bind.port}'), or configure another peer address",
-        )
-    why = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
-    return OSError(
-        error.errno,
-        f"can't listen for the other nodes at {bind}: {why}. Configure an address of this "
-        f"machine (bind_peer)",
-    )

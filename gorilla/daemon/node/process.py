@@ -28,7 +28,7 @@ from gorilla.consensus.identity import DirectoryIdentity, IdentityError, load_or
 from gorilla.consensus.journal import CorruptJournalError, Journal, JournalFailedError
 from gorilla.consensus.membership.requests import ClusterChanges
 from gorilla.consensus.peers.handshake import require_protection
-from gorilla.consensus.peers.network import PeerNetwork, PortInUseError
+from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.consensus.ports import Offload
 from gorilla.consensus.raft.engine import Engine
 from gorilla.consensus.raft.library import FailStopError, LibraryMismatchError, check_library
@@ -84,7 +84,6 @@ STARTUP_FAILURES: Final = (
     LibraryMismatchError,
     ListenError,
     OSError,
-    PortInUseError,
     SnapshotError,
     ValueError,
 )

@@ -6,7 +6,7 @@ import socket
 import pytest
 
 from gorilla.consensus.peers.dialer import Pace
-from gorilla.consensus.peers.network import PeerNetwork, PortInUseError
+from gorilla.consensus.peers.network import PeerNetwork
 from gorilla.service.ports import Member
 from gorilla.values.addresses import Address
 from tests.support.consensus.peers import (
@@ -250,14 +250,14 @@ async def test_a_peer_that_reads_too_slowly_is_cut_off():
 async def test_a_port_in_use_is_one_clear_error():
     async with cluster_of("n1", "n2", started=["n1"]) as cluster:
         taken = cluster.networks["n1"].address
-        with pytest.raises(PortInUseError, match=f"at {taken}: another process uses this port"):
+        with pytest.raises(OSError, match=f"{taken} is already in use"):
             await cluster.start("n2", bind=taken)
 
 
 @on_both_loops
 async def test_an_address_of_another_machine_is_one_clear_error():
     async with cluster_of("n1", started=[]) as cluster:
-        with pytest.raises(OSError, match=r"192\.0\.2\.1:4100: Cannot assign requested address"):
+        with pytest.raises(OSError, match=r"192\.0\.2\.1:4100 does not belong to this machine"):
             await cluster.start("n1", bind=Address("192.0.2.1", 4100))
 
 
