@@ -102,7 +102,8 @@ ignored, except in `cluster.secret`, prefixes and owners.
 | path | `~` for the home directory, also in `--option=~/x` | quotes around it; a key or secret \
 instead of its file's name; `~/x` if `./~/x` exists |
 | certificate, key | PEM, also indented, joined, on one line, in quotes, as a JSON string, or in \
-base64; DER. Lines that begin with `#` are skipped. | PKCS#7, PKCS#12; a key with a password, \
+base64; DER. Lines that begin with `#` are skipped. Beside a block in plain PEM, so is one that is \
+indented or shares its first line. | PKCS#7, PKCS#12; a key with a password, \
 unless a client can ask for it at a terminal |
 | token | also with quotes around it or `Bearer` before it | a file with more than the token |
 | host of a certificate | a name, an IP address, `*.example`; `büro.example` becomes `xn--…` | a \

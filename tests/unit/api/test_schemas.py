@@ -128,18 +128,18 @@ def test_the_document_knows_what_the_shape_of_a_request_cannot_say(asked: Schema
 
 def test_every_example_of_a_request_is_a_good_one():
     whole = document()
-    count = 0
+    parts, count = {"components": whole["components"]}, 0
     for methods in whole["paths"].values():
         for operation in methods.values():
             if "requestBody" in operation:
                 content = operation["requestBody"]["content"]["application/json"]
                 count += 1
-                assert jsonschema_rs.is_valid({**whole, **content["schema"]}, content["example"])
+                assert jsonschema_rs.is_valid(parts | content["schema"], content["example"])
             for answer in operation["responses"].values():
                 problem = answer.get("content", {}).get("application/problem+json", {})
                 for example in problem.get("examples", {}).values():
                     count += 1
-                    assert jsonschema_rs.is_valid({**whole, **problem["schema"]}, example["value"])
+                    assert jsonschema_rs.is_valid(parts | problem["schema"], example["value"])
 
     assert count > 100
 
