@@ -33,6 +33,8 @@ from tests.support.cluster.nodes import Nodes
 
 SETTLING_S: Final = 5.0
 VIEW: Final = ("/api/v1/cluster", "/api/v1/overview?limit=16&leaders=apart")
+KEPT_S: Final = {"/api/v1/runs?limit=8&consistency=stale": 10.0, "/api/v1/incidents?limit=16": 60.0}
+"""The rest of that view, and for how long the page keeps each answer."""
 EVENTS: Final = (
     "/api/v1/events?types=acquired,released,expired,forced,queued,left,release_requested,"
     "gap_lifted,member"
@@ -153,6 +155,8 @@ class Person:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._read())
             group.create_task(self._draw())
+            for path, kept_s in KEPT_S.items():
+                group.create_task(self._renew(path, kept_s))
 
     async def _draw(self) -> None:
         while True:
@@ -162,6 +166,11 @@ class Person:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(CALM_S - REDRAW_S if self._is_live else 0):
                     await self._changed.wait()
+
+    async def _renew(self, path: str, kept_s: float) -> None:
+        while True:
+            await self._ask(path)
+            await asyncio.sleep(kept_s)
 
     async def _ask(self, path: str) -> None:
         async with self._session.get(path) as answer:
