@@ -45,7 +45,9 @@ def test_the_everyday_examples_work_as_they_stand_and_answer_as_shown(tmp_path):
         assert not [each for each in commands if "{" in each.partition(" -d ")[0]]
 
         acquire, extend, release, show, explain, listed, force = commands[:7]
-        answers = pasted(setup, *steps, acquire, extend, show, explain, listed, force)
+        # These first: after an earlier hold, the explanation may or may not have an estimate.
+        everyday = pasted(setup, acquire, extend, show, explain, listed, force)
+        answers = pasted(setup, *steps) + everyday
         opened = next(each for each in commands if each.startswith("SESSION="))
         [ended] = [each for each in commands if "DELETE" in each and "$SESSION" in each]
         assert [sorted(each) for each in pasted(setup, acquire, release, opened, ended)] == [
