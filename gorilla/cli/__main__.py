@@ -30,6 +30,8 @@ def main() -> "NoReturn":
     except BaseException as error:  # the interpreter would end with 1
         try:
             _report(error)
+        except Exception:  # a report needs memory, too
+            os.write(2, b"gorilla: Internal error.\n")
         finally:
             os._exit(FAILED)  # even if nobody reads stderr, or no memory is left
 
