@@ -22,7 +22,8 @@ def test_a_lock_is_acquired_extended_and_released_with_its_token(shell):
     status = shell.json("lock", "status", "a", token)
     released = shell("lock", "release", "a", token)
 
-    assert (lock["owner"], lock["timeout"], lock["metadata"]) == ("me", 60, [{"build": 7}])
+    assert (lock["owner"], lock["metadata"]) == ("me", [{"build": 7}])
+    assert 50 < lock["timeout"] <= 60  # less if the answer came late
     assert (lock["reason"], lock["fencingToken"]) == ("why", 1)
     assert status["timeout"] > 100
     assert (released.code, released.out, released.err) == (0, "", "Released a.\n")
