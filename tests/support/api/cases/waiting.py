@@ -88,6 +88,7 @@ async def a_place_is_kept_for_the_next_request_of_its_owner(
         caller.ask("POST", path, json={"owner": "cay", "timeout": 30, "wait": 60})
     )
     await _queued(caller, "p", 2)
+    await asyncio.sleep(0.4)  # the place may be younger than the first request
 
     ended = await caller.ask("POST", path, json=bob)
     assert ended.json["waited"] >= 0.4
