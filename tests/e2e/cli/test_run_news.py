@@ -33,6 +33,7 @@ def cluster(tmp_path_factory):
 @pytest.fixture
 def nodes(cluster):
     until(lambda: watchers(cluster) == 0, "nothing is followed any more")
+    cluster.looks_before = looks(cluster)
     return cluster
 
 
@@ -65,14 +66,23 @@ def urls_of(nodes):
 
 def watchers(nodes):
     """How many streams the nodes serve."""
-    return sum(map(streams_of, urls_of(nodes)))
+    found = samples(nodes, "gorilla_event_streams")
+    assert found
+    return sum(found)
 
 
-def streams_of(url):
-    with urllib.request.urlopen(f"{url}/metrics", timeout=5) as answer:
-        found = re.search(r"(?m)^gorilla_event_streams (\S+)$", answer.read().decode())
-    assert found is not None
-    return float(found[1])
+def looks(nodes):
+    """How often the nodes have shown a lock."""
+    labels = r'(?=.*method="GET")(?=.*route="/api/v1/locks/\{resource\}")\S+'
+    return sum(samples(nodes, f"gorilla_http_requests_total{labels}"))
+
+
+def samples(nodes, pattern):
+    found = []
+    for url in urls_of(nodes):
+        with urllib.request.urlopen(f"{url}/metrics", timeout=5) as answer:
+            found += re.findall(rf"(?m)^{pattern} (\S+)$", answer.read().decode())
+    return [float(one) for one in found]
 
 
 def is_held(nodes, resource):
@@ -87,8 +97,10 @@ def force(nodes, resource):
 
 
 def until_followed(nodes, resource):
-    until(lambda: is_held(nodes, resource), f"{resource} is held")
+    """Wait also for its one look at the lock: an end that this finds has no reason."""
     until(lambda: watchers(nodes) == 1, "it is followed")
+    until(lambda: looks(nodes) > nodes.looks_before, "it has looked at its lock")
+    assert is_held(nodes, resource)
 
 
 @pytest.mark.parametrize(
