@@ -155,13 +155,13 @@ async def test_nodes_that_are_all_too_busy_for_their_checks_are_asked_anyway(bal
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
 async def test_a_node_that_refuses_connections_is_passed_over_at_once(balanced, method):
-    await balanced.start_nodes(2)
+    await balanced.start_nodes(3)
     await balanced.nodes[0].runner.cleanup()
 
     answers = [await balanced.ask(method, f"/api/v1/locks/{number}") for number in range(10)]
 
     assert [status for status, _, _ in answers] == [200] * 10
-    assert len(balanced.nodes[1].asked) == 10
+    assert len(balanced.asked()) == 10
 
 
 async def test_a_machine_that_is_lost_delays_a_request_by_a_moment(shipped, tmp_path):

@@ -30,14 +30,15 @@ class Node:
         self.piece, self.pause_s = b": still here\n\n", HEARTBEAT_S
         self.sent_bytes = 0
 
-    async def start(self, port):
+    async def start(self, *ports):
         app = web.Application()
         app.router.add_get("/_ready", self._ready)
         app.router.add_route("*", "/{path:.*}", self._serve)
         # A real node's handlers are told otherwise; what counts here is that the connection ends.
         self.runner = web.AppRunner(app, shutdown_timeout=0.1, handler_cancellation=True)
         await self.runner.setup()
-        await web.TCPSite(self.runner, "127.0.0.1", port).start()
+        for port in ports:
+            await web.TCPSite(self.runner, "127.0.0.1", port).start()
 
     async def _ready(self, _request):
         if self.ready_takes_s:
@@ -81,9 +82,11 @@ class Balanced:
         self.nodes = []
 
     async def start_nodes(self, count):
-        for port in self.ports[:count]:
+        # A single one stands for all three: until a balancer has noticed two dead ports, a request
+        # can use up its retries on them.
+        for ports in [self.ports] if count == 1 else [[port] for port in self.ports[:count]]:
             node = Node()
-            await node.start(port)
+            await node.start(*ports)
             self.nodes.append(node)
         await self.until(200)
 
