@@ -15,6 +15,7 @@ from gorilla.domain.limits import (
     GAPS_MAX,
     KEYS_MAX,
     LABELLED_LOCKS_MAX,
+    LOCK_DELAYS_MAX,
     LOCKS_MAX,
     SESSIONS_MAX,
     WAITERS_MAX,
@@ -191,6 +192,7 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
     ("GorillaWaitsGrow", shown("gorilla_waiters", "1000+10"), set()),
     ("GorillaLimitNear", shown("gorilla_locks_held", f"{LOCKS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_running_gaps", f"{GAPS_MAX * 0.85}"), set()),
+    ("GorillaLimitNear", shown("gorilla_lock_delays", f"{LOCK_DELAYS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_checkpoints", f"{CHECKPOINTS_MAX * 0.85}"), set()),
     (
         "GorillaLimitNear",
