@@ -41,7 +41,7 @@ SILENT_EXCEPT = re.compile(r"except[^:\n]*:\s*(?:#[^\n]*)?\n?\s*(?:pass|\.\.\.)\
 ROOMS = {
     "api", "cli", "client", "config", "consensus", "daemon", "dashboard", "domain",
     "module_path", "moved", "logs", "service", "storage", "text", "wire",
-    "tls", "identity", "diagnosis", "extras", "shell", "durations", "values",
+    "tls", "identity", "diagnosis", "extras", "shell", "durations", "values", "plurals",
     "pytest_plugin", "testing",
 }  # fmt: skip
 

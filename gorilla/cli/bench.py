@@ -28,7 +28,7 @@ from typing_extensions import override
 from gorilla.cli.failures import CommandError, code_of
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import YES, Seconds, Verb, Words, all_words, option
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, counted
+from gorilla.cli.terminal.tables import Cell, Column, Styled, Table
 from gorilla.client.calls import Call, locks, sessions
 from gorilla.client.core.ports import Io, run_now
 from gorilla.client.core.retry import Endpoints, Requester
@@ -36,6 +36,7 @@ from gorilla.client.errors import GorillaError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.blocking import BlockingIo
 from gorilla.client.transports.tokens import with_tokens
+from gorilla.plurals import counted
 from gorilla.values.lists import items_of
 from gorilla.values.numbers import whole_of
 from gorilla.wire.lock_requests import AcquireBody

@@ -26,10 +26,11 @@ from gorilla.cli.options import (
     limit_option,
     option,
 )
-from gorilla.cli.terminal.tables import Cell, Column, counted
+from gorilla.cli.terminal.tables import Cell, Column
 from gorilla.cli.terminal.times import shown
 from gorilla.client.errors import Unavailable
 from gorilla.extras import install_command
+from gorilla.plurals import counted
 from gorilla.wire.cluster import SnapshotBody
 from gorilla.wire.problems import ProblemCode
 

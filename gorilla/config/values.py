@@ -10,6 +10,7 @@ import msgspec
 from msgspec import Meta
 from typing_extensions import override
 
+from gorilla.plurals import counted
 from gorilla.text import trimmed
 from gorilla.values.files import file_of, path_of
 from gorilla.values.lengths import seconds_of
@@ -90,7 +91,7 @@ class ConfigError(Exception):
         self.problems = tuple(problems)
         self.source = source
         where = f" in {source}" if source else ""
-        count = "1 problem" if len(problems) == 1 else f"{len(problems)} problems"
+        count = counted(len(problems), "problem")
         super().__init__("\n".join([f"{count}{where}", *(f"  {p}" for p in problems)]))
 
 

@@ -10,6 +10,7 @@ import msgspec
 from gorilla.diagnosis import troubles
 from gorilla.diagnosis.findings import Check, Diagnosis, Finding, bad, diagnosis, note, ok, warning
 from gorilla.diagnosis.troubles import Quorum, is_up, knows_little
+from gorilla.plurals import counted
 from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
 
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
@@ -239,8 +240,7 @@ def _catching_up(report: NodeReport) -> Iterator[Finding]:
     view = report.view
     if view.cluster_id and view.leader is not None and not view.caught_up:
         behind = view.commit_index - view.applied_index
-        entries = "entry" if behind == 1 else "entries"
-        left = f": it still has {behind} {entries} to apply" if behind else ""
+        left = f": it still has {counted(behind, 'entry', 'entries')} to apply" if behind else ""
         yield warning(
             Check.LAG,
             report.about,

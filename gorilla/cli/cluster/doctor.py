@@ -39,7 +39,7 @@ from gorilla.cli.options import (
     option,
 )
 from gorilla.cli.settings import is_readable_by_others
-from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, counted, joined
+from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, joined
 from gorilla.client import Client
 from gorilla.client.calls import Call, access, locks
 from gorilla.client.calls.cluster import metrics, ready
@@ -48,6 +48,7 @@ from gorilla.client.core.refusals import raised, refusal_of
 from gorilla.client.errors import GorillaError, RequestRefused
 from gorilla.client.settings import ClientSettings, own_name
 from gorilla.diagnosis.findings import Diagnosis, Finding, Grade, Verdict
+from gorilla.plurals import counted
 from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.lock_requests import AcquireBody
 from gorilla.wire.problems import ProblemCode

@@ -12,7 +12,7 @@ from gorilla.cli.cluster.probe import ClusterProbe, query_members
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.terminal.live import Pages, Repeated
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, counted
+from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View
 from gorilla.cli.terminal.times import shown
 from gorilla.diagnosis.troubles import (
     Quorum,
@@ -23,6 +23,7 @@ from gorilla.diagnosis.troubles import (
     versions_of,
     why_unhealthy,
 )
+from gorilla.plurals import counted
 from gorilla.wire.cluster import ClusterBody, MemberBody
 
 INTERVAL_S: Final = 1.0

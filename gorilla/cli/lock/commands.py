@@ -36,12 +36,13 @@ from gorilla.cli.options import (
     read_secret,
 )
 from gorilla.cli.terminal.notices import WaitLog, refuse_endless_wait, warn_if_lowered
-from gorilla.cli.terminal.tables import Column, Table, counted
+from gorilla.cli.terminal.tables import Column, Table
 from gorilla.cli.terminal.times import shown
 from gorilla.client import Client
 from gorilla.client.errors import CoolingDown, LockHeld, LockNotFound, OutcomeUnknown, WaitTimeout
 from gorilla.client.outer_holds import holds_of, outer_holds
 from gorilla.durations import duration
+from gorilla.plurals import counted
 from gorilla.shell import quoted
 from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, GroupBody

@@ -27,7 +27,6 @@ from gorilla.cli.terminal.tables import (
     Column,
     Styled,
     Table,
-    counted,
     fair_shares,
     laid_out,
     painted,
@@ -36,6 +35,7 @@ from gorilla.cli.terminal.times import read_stamp, wall_now, wire_time
 from gorilla.client import Client
 from gorilla.client.errors import GorillaError, NotFound, RequestRefused, Unavailable
 from gorilla.durations import duration
+from gorilla.plurals import counted
 from gorilla.wire.bodies import ConcernBody, HeldLockBody, LockStateBody, WireBody
 from gorilla.wire.cluster import ClusterBody
 from gorilla.wire.events import (

@@ -12,10 +12,11 @@ from gorilla.cli.invocation import Cli
 from gorilla.cli.lock.views import WAIT_ENDINGS, ending, or_none
 from gorilla.cli.options import PREFIX, Verb, Whole, Words, all_words, option
 from gorilla.cli.terminal.output import Output
-from gorilla.cli.terminal.tables import GAP, Styled, counted, joined, row_lines, shown_safely
+from gorilla.cli.terminal.tables import GAP, Styled, joined, row_lines, shown_safely
 from gorilla.client import Events
 from gorilla.client.errors import Unavailable
 from gorilla.durations import duration
+from gorilla.plurals import counted
 from gorilla.wire.events import (
     EVENT_BODIES,
     EVENT_NUMBER_MAX,

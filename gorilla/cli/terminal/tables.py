@@ -273,11 +273,6 @@ def _fitting(text: str, width: int) -> int:
     return len(text)
 
 
-def counted(number: int, one: str, many: str | None = None) -> str:
-    """Return a number with its noun: ``1 lock``, ``2 locks``."""
-    return f"{number} {one if number == 1 else many or one + 's'}"
-
-
 def joined(parts: Iterable[str | None], separator: str = "; ") -> str:
     """Join the parts that are not empty."""
     return separator.join(filter(None, parts))

@@ -15,6 +15,7 @@ from gorilla.daemon.commands.arguments import add_output_option
 from gorilla.daemon.commands.settings import Settings, add_config_options
 from gorilla.daemon.failures import Exit
 from gorilla.daemon.node.tls import peer_tls
+from gorilla.plurals import counted
 from gorilla.service.errors import StorageUnavailableError
 from gorilla.service.time import SystemClock, wall_time
 from gorilla.text import visible, visible_json
@@ -55,7 +56,7 @@ def check_config(arguments: argparse.Namespace) -> int:
     names = ", ".join(member.name for member in config.members)
     lines = [
         f"{settings.path or 'the environment'}: valid",
-        f"  cluster {config.cluster.name}, {_counted(config.members)}: {names}",
+        f"  cluster {config.cluster.name}, {counted(len(config.members), 'member')}: {names}",
         f"  cluster secret: {'set' if config.cluster.secret else 'not set (loopback only)'}",
         f"  database: {'set' if config.database.url else 'not set'}",
         *(f"  note: {note}" for note in notes),
@@ -89,10 +90,6 @@ def _check_certificate(config: ClusterConfig) -> None:
             CertificateFiles(tls.cert_file, tls.key_file, ca_file)
     except CertificateError as error:
         raise ConfigError([Problem("tls", "", str(error))]) from error
-
-
-def _counted(members: Sequence[object]) -> str:
-    return "1 member" if len(members) == 1 else f"{len(members)} members"
 
 
 def _write_document(file: str, **found: object) -> None:

@@ -14,6 +14,7 @@ from gorilla.daemon.commands.database import database_url
 from gorilla.daemon.commands.local_client import LocalClient, UnreachableError
 from gorilla.daemon.commands.settings import Local, Settings, add_config_options
 from gorilla.daemon.failures import CommandError, Exit
+from gorilla.plurals import counted
 from gorilla.service.snapshots.archive import DEFAULT_NAME, SeveralClustersError, StoredSnapshot
 from gorilla.service.snapshots.restore import ChosenSnapshot, choose, verify
 
@@ -160,8 +161,8 @@ def _verify(arguments: argparse.Namespace) -> int:
 
     meta, cluster = with_archive(settings, read)
     sys.stdout.write(
-        f"snapshot {meta.id} is intact: {meta.lock_count} locks, {_size(meta.size_bytes)}, "
-        f"SHA-256 {meta.digest}\n"
+        f"snapshot {meta.id} is intact: {counted(meta.lock_count, 'lock')}, "
+        f"{_size(meta.size_bytes)}, SHA-256 {meta.digest}\n"
         f"it is of cluster {cluster}, taken at {meta.taken_at:%Y-%m-%d %H:%M:%S} UTC\n"
     )
     return Exit.DONE
@@ -173,7 +174,7 @@ def _take(arguments: argparse.Namespace) -> int:
     if arguments.node:
         members = [settings.member(arguments.node)]
     answer = asyncio.run(_take_on_any(settings.config, members))
-    sys.stdout.write(f"stored snapshot {answer.id}: {answer.lock_count} locks\n")
+    sys.stdout.write(f"stored snapshot {answer.id}: {counted(answer.lock_count, 'lock')}\n")
     return Exit.DONE
 
 

@@ -12,6 +12,7 @@ from typing import Final, Protocol
 import msgspec
 
 from gorilla.domain.limits import FENCING_TOKEN_MAX
+from gorilla.plurals import counted
 from gorilla.service.errors import ArchiveError
 
 DEFAULT_NAME: Final = "gorilla"
@@ -239,7 +240,7 @@ def described(cluster: KnownCluster) -> str:
         return f"{named}: no snapshot"
     return (
         f"{named}: snapshot {newest.id} of {newest.taken_at:%Y-%m-%d %H:%M:%S} UTC by "
-        f"{newest.node}, {newest.lock_count} locks"
+        f"{newest.node}, {counted(newest.lock_count, 'lock')}"
     )
 
 

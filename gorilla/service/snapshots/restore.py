@@ -22,6 +22,7 @@ from gorilla.domain.restore import restored
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import ClusterVersionError
 from gorilla.durations import duration
+from gorilla.plurals import counted
 from gorilla.service.errors import ArchiveError
 from gorilla.service.snapshots.archive import (
     CLOCK_SKEW_MS,
@@ -305,8 +306,8 @@ def _genesis(table: LockTable, floor: int, hold_ms: int, wall_ms: int | None) ->
 def _explained(meta: StoredSnapshot, locks: int, hold: HoldOff) -> str:
     taken = meta.taken_at.strftime("%Y-%m-%d %H:%M:%S")
     return (
-        f"{locks} locks as of {taken} UTC are restored with their tokens, and their full timeouts "
-        "start again. They can be extended and released at once. No new lock is granted for "
+        f"Restored {counted(locks, 'lock')} as of {taken} UTC. Tokens stay valid and timeouts "
+        "start again, so holders can extend and release at once. No new lock is granted for "
         f"{duration(hold.ms / 1000)}: {hold.reason}."
     )
 

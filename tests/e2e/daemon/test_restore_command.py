@@ -62,7 +62,7 @@ def test_after_total_loss_the_locks_are_back_and_numbers_go_on_above_all_that_we
         assert "holds the data of a node" in over_data.stderr
         assert "add --yes" in unasked.stderr
         assert (restored.returncode, restored.stderr) == (0, "")
-        assert "1 locks as of" in restored.stdout
+        assert "Restored 1 lock as of" in restored.stdout
         assert "The other nodes (n2, n3) must have empty data directories." in restored.stdout
         for address in at:
             status, seen = call(address, "GET", f"/api/v1/locks/kept/{kept['token']}")

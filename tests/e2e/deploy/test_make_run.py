@@ -68,9 +68,9 @@ def test_a_killed_node_is_not_missed_and_the_printed_command_starts_it_again(clu
     listed = cluster.gorillad("snapshots", "list")
     verified = cluster.gorillad("snapshots", "verify", "latest")
     assert (taken.returncode, taken.stderr) == (0, "")
-    assert "1 locks" in taken.stdout
+    assert ": 1 lock\n" in taken.stdout
     assert listed.stdout.startswith("ID")
-    assert "is intact: 1 locks" in verified.stdout
+    assert "is intact: 1 lock," in verified.stdout
 
     assert cluster.stop(signal.SIGINT) == 0, cluster.told()
     assert cluster.lines[-1].endswith("| stopped")
@@ -101,7 +101,7 @@ def test_locks_outlast_a_stop_and_a_killed_supervisor_and_a_change_to_tls(cluste
     told = cluster.gorillad("doctor", "--node", "n1")
 
     assert taken.returncode == 0, taken.stderr
-    assert "1 locks" in taken.stdout
+    assert ": 1 lock\n" in taken.stdout
     assert "events behind: 0" in told.stdout
     assert any(f"https://{cluster.http[0]}/" in line for line in cluster.lines)
     assert cluster.stop(signal.SIGTERM) == 0, cluster.told()

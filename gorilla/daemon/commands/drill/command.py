@@ -42,6 +42,7 @@ from gorilla.daemon.failures import CommandError, Exit
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.table import LockTable
 from gorilla.durations import duration
+from gorilla.plurals import counted
 from gorilla.service.errors import ArchiveError
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.snapshots.archive import (
@@ -295,7 +296,7 @@ def _restore(arguments: argparse.Namespace, config: ClusterConfig, backup: _Back
     }
     with scratch(arguments.scratch or Path(tempfile.gettempdir())) as place:
         cluster = ScratchCluster(place, arguments.nodes, taken)
-        _progress(f"restoring {snapshot.table.held} locks into {place.directory}")
+        _progress(f"restoring {counted(snapshot.table.held, 'lock')} into {place.directory}")
         start_s = time.monotonic()
         first = scratch_state(snapshot.table, hold_ms, SystemClock().wall_ms())
         check_room(place.directory, 2 * arguments.nodes * sum(map(len, first)))

@@ -156,7 +156,7 @@ async def test_the_reason_tells_the_operator_what_happens_and_how_to_change_it(a
     short = (await prepared(archive, hold_s=90)).reason
     none = (await prepared(archive, hold_s=0)).reason
 
-    assert usual.startswith("2 locks as of 1970-01-01 00:16:40 UTC are restored")
+    assert usual.startswith("Restored 2 locks as of 1970-01-01 00:16:40 UTC.")
     assert "No new lock is granted for 1h 00m" in usual
     assert "--hold SECONDS" in usual
     assert "granted for 1m 30s: this is the time set with --hold" in short
