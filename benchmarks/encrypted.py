@@ -60,7 +60,7 @@ def without(_nodes: Nodes) -> None:
 
 
 def with_certificates(nodes: Nodes) -> None:
-    """Give every node a certificate, and refuse links without TLS."""
+    """Give every node a certificate; ``tls.required`` would refuse the plain clients too."""
     made = Certificates(nodes.directory / "certificates")
     for name in nodes.names:
         cert, key = made.issue(name)
@@ -68,7 +68,6 @@ def with_certificates(nodes: Nodes) -> None:
             "GORILLA_TLS_CERT_FILE": str(cert),
             "GORILLA_TLS_KEY_FILE": str(key),
             "GORILLA_TLS_PEER_CA_FILE": str(made.ca),
-            "GORILLA_TLS_REQUIRED": "true",
         }
 
 

@@ -58,16 +58,24 @@ async def measure_all(locks: int, pages: int, directory: Path) -> None:
         url = nodes.url("n1")
         measure = partial(share, nodes.processes["n1"].pid, url)
         async with changing(url):
-            async with browser_page(directory) as page:
+            async with browser_page() as page:
                 for which in ("first", "next"):
                     print(f"{which} page shown after {await shown_s(page, url):.2f} s", flush=True)
                 await measure("no page")
-                await page.send("Target.createTarget", url=f"{url}/", newWindow=True)
+                await open_window(page, url)
                 await measure("1 page")
                 for _ in range(pages - 1):
-                    await page.send("Target.createTarget", url=f"{url}/", newWindow=True)
+                    await open_window(page, url)
                 await measure(f"{pages} pages")
             await measure("no page again")
+
+
+async def open_window(beside: Page, url: str) -> None:
+    """Open a window with the profile of another page; it closes with that page."""
+    profile = (await beside.send("Target.getTargetInfo"))["targetInfo"]["browserContextId"]
+    await beside.send(
+        "Target.createTarget", url=f"{url}/", newWindow=True, browserContextId=profile
+    )
 
 
 async def shown_s(page: Page, url: str) -> float:

@@ -137,6 +137,38 @@ def test_what_others_notice_of_a_load_is_told_in_a_row():
 
 
 @pytest.mark.long
+def test_open_pages_ask_the_node_until_they_are_closed():
+    needs.program("chromium")
+
+    lines = printed("benchmarks.pages", "--locks=1000", "--pages=3")
+
+    none, one, three, closed = (float(line.split()[-1]) for line in lines[-4:])
+    assert max(none, closed) < one < three
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("arguments", "last"),
+    [
+        ("access --tls --rounds=1 --revocations=3", r"revoked token after \d"),
+        ("checkpoints", r"done: \d+ bytes"),
+        ("encrypted --connections=2 --seconds=0.5 --rounds=1", r"2 +TLS +[1-9]"),
+        ("memory", r"its lock +[\d,]+ bytes"),
+        ("overload --rate=2 --crowd=50 --seconds=1", r"terms at the end: \[\d"),
+        ("overviews --locks=1000", r"finds nothing +CPU +\d"),
+        ("people --locks=1000 --people=3 --rates=5 --seconds=1", r"3 people: CPU +\d"),
+        ("regions", r"elections: 0"),
+        ("restart --locks=1000", r"snapshot listens \d"),
+        ("watchers --watchers=5 --rounds=1 --seconds=0.5", r"5 watch own: \d"),
+    ],
+)
+def test_the_other_benchmarks_run_to_their_last_figure(arguments, last):
+    lines = printed(*f"benchmarks.{arguments}".split())
+
+    assert re.search(last, lines[-1]), lines
+
+
+@pytest.mark.long
 def test_it_ends_at_ctrl_c_without_a_trace():
     running = subprocess.Popen(
         COMMAND,
