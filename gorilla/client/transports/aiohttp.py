@@ -38,11 +38,12 @@ from gorilla.client.core.ports import (
     Stream,
     Wakeup,
 )
-from gorilla.client.errors import ClosedError, ForkedError, Silence
+from gorilla.client.errors import ClosedError, ForkedError
 from gorilla.client.settings import ClientSettings
 from gorilla.client.transports.common import (
     CLOSED,
     DEAD,
+    HUNG_UP,
     KEPT_S,
     PIECE_BYTES,
     TOO_LARGE,
@@ -375,7 +376,7 @@ async def _on_sending(
     """
     attempt: Attempt = context.trace_request_ctx
     if attempt.is_sent:
-        raise AnswerLost(Silence.HUNG_UP)
+        raise AnswerLost(HUNG_UP)
     attempt.is_sent = True
 
 

@@ -36,6 +36,7 @@ PIECE_BYTES: Final = 64 * 1024
 
 CLOSED: Final = "the client was closed"
 DEAD: Final = "the node stopped responding while the request waited there"
+HUNG_UP: Final = Silence.HUNG_UP  # the name that 0.1.0 and 0.2.0 have
 TOO_LARGE: Final = f"the answer has more than {BODY_BYTES_MAX} bytes"
 
 _USER_AGENT: Final = f"gorilla-client/{__version__}"
@@ -167,8 +168,8 @@ def reason_of(error: BaseException, *, is_sent: bool) -> str:
     if plain is not None:
         return plain
     is_closed = any(isinstance(cause, ConnectionError | EOFError) for cause in causes)
-    if (is_sent and is_closed) or Silence.HUNG_UP in error.args:
-        return Silence.HUNG_UP
+    if (is_sent and is_closed) or HUNG_UP in error.args:
+        return HUNG_UP
     return " ".join(str(error).split()) or type(error).__name__
 
 

@@ -9,8 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from gorilla.client.core.ports import BODY_BYTES_MAX
-from gorilla.client.errors import Silence
-from gorilla.client.transports.common import DEFAULT_PORTS, TOO_LARGE, EndpointUrl
+from gorilla.client.transports.common import DEFAULT_PORTS, HUNG_UP, TOO_LARGE, EndpointUrl
 
 HEAD_BYTES_MAX: Final = 64 * 1024
 """Largest head of an answer, and longest line between two chunks."""
@@ -120,8 +119,7 @@ class Response:
         self._buffer = self._buffer or self._receive()
         if not b"HTTP/".startswith(self._buffer[:5]):
             raise OSError(f"the answer is not HTTP: it begins with {self._buffer[:20]!r}")
-        head = self._until(b"\r\n\r\n", Silence.HUNG_UP)
-        first, *lines = head.decode("latin-1").split("\r\n")
+        first, *lines = self._until(b"\r\n\r\n", HUNG_UP).decode("latin-1").split("\r\n")
         if (found := _STATUS_LINE.match(first)) is None:
             raise OSError(f"the answer is not HTTP/1: it begins with {first[:20]!r}")
         return found[1], int(found[2]), lines
