@@ -2,12 +2,15 @@
 
 import logging
 import signal
-from collections.abc import Iterator
+import sys
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from types import FrameType
 from typing import Final
 
 _ENDS: Final = (signal.SIGTERM, signal.SIGHUP)
+_AGAIN_S: Final = 0.01
 
 
 class OverdueError(KeyboardInterrupt):
@@ -21,16 +24,18 @@ def time_limit(seconds: float) -> Iterator[None]:
     SIGTERM and SIGHUP raise ``KeyboardInterrupt``, as Ctrl-C does; an ignored SIGHUP stays ignored.
     """
     before = {number: signal.getsignal(number) for number in (signal.SIGALRM, *_ENDS)}
-    signal.signal(signal.SIGALRM, _overdue)
+    hook = sys.unraisablehook
+    sys.unraisablehook = partial(_raise_again, hook)
     for number in _ENDS:
         if before[number] is not signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)
     # A task is reported when it is forgotten, which may be after this block.
     logging.getLogger("asyncio").addFilter(_is_fault)
-    signal.setitimer(signal.ITIMER_REAL, seconds)
+    _raise_after(seconds, OverdueError)
     try:
         yield
     finally:
+        sys.unraisablehook = hook
         signal.setitimer(signal.ITIMER_REAL, 0)
         for number, handler in before.items():
             signal.signal(number, handler)
@@ -41,5 +46,19 @@ def _is_fault(record: logging.LogRecord) -> bool:
     return record.exc_info is None or not isinstance(record.exc_info[1], KeyboardInterrupt)
 
 
-def _overdue(_number: int, _frame: FrameType | None) -> None:
-    raise OverdueError
+def _raise_after(seconds: float, error: type[BaseException]) -> None:
+    def handler(_number: int, _frame: FrameType | None) -> None:
+        raise error
+
+    signal.signal(signal.SIGALRM, handler)
+    signal.setitimer(signal.ITIMER_REAL, seconds)
+
+
+def _raise_again(
+    hook: Callable[["sys.UnraisableHookArgs"], object], dropped: "sys.UnraisableHookArgs"
+) -> None:
+    """Repeat an interruption that came in a finalizer, where Python drops every exception."""
+    if issubclass(dropped.exc_type, KeyboardInterrupt):
+        _raise_after(_AGAIN_S, dropped.exc_type)
+    else:
+        hook(dropped)

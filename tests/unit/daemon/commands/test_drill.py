@@ -3,8 +3,10 @@
 import asyncio
 import gc
 import os
+import signal
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -92,6 +94,24 @@ def test_the_nodes_use_no_port_of_the_real_cluster(tmp_path, monkeypatch):
 def test_a_block_ends_when_its_time_is_up():
     with pytest.raises(OverdueError), time_limit(0.01):
         asyncio.run(asyncio.sleep(60))
+
+
+@pytest.mark.parametrize(
+    ("number", "error"), [(signal.SIGTERM, KeyboardInterrupt), (signal.SIGALRM, OverdueError)]
+)
+def test_a_signal_that_comes_in_a_finalizer_still_ends_the_block(number, error):
+    class Garbage:
+        def __del__(self):
+            signal.raise_signal(number)
+
+    def work():
+        Garbage()
+        time.sleep(10)
+
+    with pytest.raises(KeyboardInterrupt) as caught, time_limit(60):
+        work()
+
+    assert caught.type is error
 
 
 def test_a_task_that_is_interrupted_is_not_reported_as_a_fault(caplog):
