@@ -35,8 +35,10 @@ class Copies:
         while True:
             caller = Caller(self.machine, "")
             caller.key = key
-            with contextlib.suppress(ConnectionError):
-                await caller.connect(self._rng.choice(MEMBERS))
+            with contextlib.suppress(ConnectionError, TimeoutError):
+                # A machine that dies at this very moment neither accepts nor refuses.
+                async with asyncio.timeout(1):
+                    await caller.connect(self._rng.choice(MEMBERS))
                 status, body = await caller.ask(*request)
                 caller.hang_up()
                 if status < 500 and self._rng.random() >= LOST_SHARE:

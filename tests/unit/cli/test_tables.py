@@ -9,13 +9,13 @@ from gorilla.cli.terminal.tables import (
     Facts,
     Styled,
     Table,
-    counted,
     cut,
     laid_out,
     painted,
     visible,
     wrapped_to,
 )
+from gorilla.plurals import counted
 
 COLUMNS = (
     Column("NAME", flexible=True),

@@ -5,7 +5,7 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from gorilla.domain.commands import Once
+from gorilla.domain.commands import Once, Renew, RenewAll
 from gorilla.domain.holders import SEPARATOR, holder_of, instance_of, owner_of
 from gorilla.domain.state.working_state import Used
 from gorilla.domain.table import LockTable
@@ -23,7 +23,8 @@ def identified(command):
     if isinstance(command, Once):
         return replace(command, command=identified(command.command))
     holder = getattr(command, "holder", None)
-    if holder is None:
+    # The API names only the owner in a renewal, which fits each of its identities and instances.
+    if holder is None or (isinstance(command, Renew | RenewAll) and holder == owner_of(holder)):
         return command
     return replace(command, holder=holder_of(owner_of(holder), IDENTITY, instance_of(holder)))
 
