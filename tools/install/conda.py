@@ -83,7 +83,7 @@ async def _install(wanted: str, target: Path, scratch: str) -> None:
         ["conda-forge"],
         [wanted],
         gateway=rattler.Gateway(cache_dir=Path(scratch, "index")),
-        platforms=[rattler.Platform.current(), "noarch"],
+        platforms=[rattler.Subdir.current(), "noarch"],
         virtual_packages=rattler.VirtualPackage.detect(),
     )
     await rattler.install(packages, target, cache_dir=Path(scratch, "files"), show_progress=False)
