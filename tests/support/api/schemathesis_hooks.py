@@ -11,7 +11,8 @@ order change places, which no schema can ask for. Nor can one make a save with a
 
 The schema of a name says what all names have in common. What is refused in those of new locks,
 because nobody could see it, is left out of good names here. So is what makes a new prefix or owner
-look like a pattern or a list.
+look like a pattern or a list. The form of outer holds is given in words and by an example, which
+stands for whatever text of a good length is made up.
 
 Nodes take null for no field, which the schemas do not say (docs/reference/openapi.md): something
 that they refuse stands for it.
@@ -25,8 +26,10 @@ from urllib.parse import quote, unquote
 
 import schemathesis
 
+from gorilla.api.parameters import OUTER_HOLDS
 from gorilla.service.locks.names import fault_of, prefix_fault_of
 from gorilla.values.prefixes import owner_fault
+from gorilla.wire import outer_holds
 from gorilla.wire.fields import FieldRuleError, name_of
 from gorilla.wire.history import instant_of
 from gorilla.wire.names import composed
@@ -52,6 +55,9 @@ def before_call(context, case, **kwargs):
         case.path_parameters["resource"] = quote(str(readable(resource)), safe="")
     if KEY in (case.headers or {}) and is_good_key(case.headers[KEY]):
         case.headers[KEY] = uuid.uuid4().hex
+    outer = (case.headers or {}).get(outer_holds.HEADER)
+    if isinstance(outer, str) and len(outer) <= outer_holds.CHARS_MAX:
+        case.headers[outer_holds.HEADER] = OUTER_HOLDS.schema["examples"][0]
     query = case.query or {}
     if case.path.startswith(CHANGES) and query.get("dry_run", False) in (False, "false"):
         case.query = {**query, "dry_run": "true"}
