@@ -39,9 +39,7 @@ _PLAIN_FILES = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
 NOOP = "noop"
 """Whoever releases a lock of this name at the next build sends the command that is new in it."""
 
-_COMMAND = '''class Noop(
-    msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=99, gc=False
-):
+_COMMAND = '''class Noop(Record, frozen=True, tag=99):
     """Does nothing, and only the next build knows how."""
 
     lock: str
