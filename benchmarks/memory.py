@@ -1,8 +1,10 @@
 """Bytes of memory per held lock, waiter, session and idempotency key: ``make bench-memory``."""
 
+import argparse
 import gc
 import tracemalloc
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from gorilla.domain import codec
@@ -18,20 +20,23 @@ from gorilla.domain.commands import (
 )
 from gorilla.domain.table import LockTable
 
-COUNT: Final = 100_000
 _PER_ENTRY: Final = 1_000
 _TTL_MS: Final = 600_000
 
 
 def main() -> None:
     """Measure each, and print a table."""
-    locks = [Acquire(f"jobs/{n:08}", "holder", _TTL_MS, f"held-{n}") for n in range(COUNT // 1_000)]
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.memory", description=__doc__)
+    parser.add_argument("--thousands", type=int, default=100, help="how many of each (default 100)")
+    thousands = parser.parse_args().thousands
+    bytes_per = partial(_bytes_per, thousands * _PER_ENTRY)
+    locks = [Acquire(f"jobs/{n:08}", "holder", _TTL_MS, f"held-{n}") for n in range(thousands)]
     rows = [
-        ("held lock", _bytes_per(_acquire, [])),
-        ("waiter", _bytes_per(_wait, locks)),
-        ("session", _bytes_per(_session, [])),
-        ("idempotency key, refused", _bytes_per(lambda n: _once(n, "jobs/00000000"), locks)),
-        ("idempotency key and its lock", _bytes_per(lambda n: _once(n, f"jobs/{n:08}"), [])),
+        ("held lock", bytes_per(_acquire, [])),
+        ("waiter", bytes_per(_wait, locks)),
+        ("session", bytes_per(_session, [])),
+        ("idempotency key, refused", bytes_per(lambda n: _once(n, "jobs/00000000"), locks)),
+        ("idempotency key and its lock", bytes_per(lambda n: _once(n, f"jobs/{n:08}"), [])),
     ]
     for name, size in rows:
         print(f"{name:30} {size:6,} bytes")
@@ -55,26 +60,26 @@ def _once(n: int, lock: str) -> Command:
     return Once(f"0b8f7a52-73d1-4b0e-9c55-{n:012}", n.to_bytes(16, "big"), asked)
 
 
-def _bytes_per(make: Callable[[int], Command], before: Sequence[Command]) -> int:
-    """Return how much a table grows by each of :data:`COUNT` commands."""
+def _bytes_per(count: int, make: Callable[[int], Command], before: Sequence[Command]) -> int:
+    """Return how much a table grows by each of ``count`` commands."""
     table = LockTable()
     numbered = tuple(enumerate(before, start=1))
     table.apply(_entry(Batch("bench", 0, opens=True, commands=numbered)))
     number = len(before)
     gc.collect()
     tracemalloc.start()
-    for start in range(0, COUNT, _PER_ENTRY):
+    for start in range(0, count, _PER_ENTRY):
         commands = tuple((number + n + 1, make(n)) for n in range(start, start + _PER_ENTRY))
         confirmed = number + start
         batch = Batch("bench", confirmed, opens=True, commands=commands)
         # As it comes out of the log: nothing is shared with what made it.
         table.apply(_entry(codec.decode_batch(codec.encode_batch(batch))))
-    table.apply(_entry(Batch("bench", number + COUNT, opens=True, commands=())))
+    table.apply(_entry(Batch("bench", number + count, opens=True, commands=())))
     del commands, batch
     gc.collect()
     grown, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    return round(grown / COUNT)
+    return round(grown / count)
 
 
 def _entry(batch: Batch) -> Entry:

@@ -153,7 +153,7 @@ def test_open_pages_ask_the_node_until_they_are_closed():
         ("access --tls --rounds=1 --revocations=3", r"revoked token after \d"),
         ("checkpoints", r"done: \d+ bytes"),
         ("encrypted --connections=2 --seconds=0.5 --rounds=1", r"2 +TLS +[1-9]"),
-        ("memory", r"its lock +[\d,]+ bytes"),
+        ("memory --thousands=2", r"its lock +[\d,]+ bytes"),
         ("overload --rate=2 --crowd=50 --seconds=1", r"terms at the end: \[\d"),
         ("overviews --locks=1000", r"finds nothing +CPU +\d"),
         ("people --locks=1000 --people=3 --rates=5 --seconds=1", r"3 people: CPU +\d"),
