@@ -41,6 +41,10 @@ CALL_S_MAX = 120.0
 POLL_S = 0.05
 
 
+class NavigatedError(AssertionError):
+    """A call met the change from one document to the next."""
+
+
 class Page:
     """One page of the browser."""
 
@@ -64,6 +68,8 @@ class Page:
             while True:
                 message = json.loads(await self._socket.receive_str())
                 if message.get("id") == number:
+                    if "target navigated" in str(message.get("error")):
+                        raise NavigatedError(message)
                     assert "error" not in message, message
                     return message["result"]
                 self._note(message)
@@ -89,14 +95,22 @@ class Page:
         assert "exceptionDetails" not in answer, answer
         return answer["result"].get("value")
 
+    async def _read(self, expression: str) -> Any:
+        """The same for one that changes nothing: if the document is replaced, ask the next."""
+        async with asyncio.timeout(CALL_S_MAX):
+            while True:
+                with contextlib.suppress(NavigatedError):
+                    return await self.evaluate(expression)
+                await asyncio.sleep(POLL_S)
+
     async def text(self, selector: str = "body") -> str:
         """What a person reads there; "" when it isn't there."""
         quoted = json.dumps(selector)
-        return await self.evaluate(f"document.querySelector({quoted})?.innerText ?? ''") or ""
+        return await self._read(f"document.querySelector({quoted})?.innerText ?? ''") or ""
 
     async def texts(self, selector: str) -> list[str]:
         quoted = json.dumps(selector)
-        return await self.evaluate(
+        return await self._read(
             f"[...document.querySelectorAll({quoted})].map((one) => one.innerText)"
         )
 
