@@ -306,9 +306,9 @@ def _genesis(table: LockTable, floor: int, hold_ms: int, wall_ms: int | None) ->
 def _explained(meta: StoredSnapshot, locks: int, hold: HoldOff) -> str:
     taken = meta.taken_at.strftime("%Y-%m-%d %H:%M:%S")
     return (
-        f"Restored {counted(locks, 'lock')} as of {taken} UTC. Tokens stay valid and timeouts "
-        "start again, so holders can extend and release at once. No new lock is granted for "
-        f"{duration(hold.ms / 1000)}: {hold.reason}."
+        f"Restored {counted(locks, 'lock')} as of {taken} UTC. Tokens stay valid and every "
+        "timeout starts again in full, so holders can extend and release at once. No new lock is "
+        f"granted for {duration(hold.ms / 1000)}: {hold.reason}."
     )
 
 
