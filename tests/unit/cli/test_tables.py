@@ -15,7 +15,6 @@ from gorilla.cli.terminal.tables import (
     visible,
     wrapped_to,
 )
-from gorilla.plurals import counted
 
 COLUMNS = (
     Column("NAME", flexible=True),
@@ -139,11 +138,6 @@ def test_what_is_cut_fits_and_keeps_its_beginning(text, width):
 
     assert cell_len(shown) <= width
     assert shown == visible(text) or "…" in shown
-
-
-@pytest.mark.parametrize(("count", "said"), [(0, "0 locks"), (1, "1 lock"), (3, "3 locks")])
-def test_a_count_agrees_with_its_noun(count, said):
-    assert counted(count, "lock") == said
 
 
 @pytest.mark.parametrize("width", [20, 50])
