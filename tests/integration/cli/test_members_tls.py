@@ -16,6 +16,7 @@ from tests.support.api.secured import Secured
 from tests.support.api.server import running_api
 from tests.support.cli.cluster_views import certificate, view
 from tests.support.client.stub_server import answers, stub
+from tests.support.network.streams import serving
 
 PATIENCE_S = 20.0
 SECURED, PLAIN = "https://127.0.0.9:1", "http://127.0.0.9:1"
@@ -83,12 +84,11 @@ async def test_once_a_node_has_shown_a_certificate_no_token_goes_to_a_member_wit
 async def test_a_member_that_hangs_up_in_the_handshake_is_not_taken_for_one_without_tls():
     received = []
 
-    async def hang_up(reader, writer):
+    async def hang_up(reader, _writer):
         received.append(await reader.read(65_536))
-        writer.close()
 
-    async with await asyncio.start_server(hang_up, "127.0.0.1", 0) as server:
-        member = SimpleNamespace(port=server.sockets[0].getsockname()[1])
+    async with serving(hang_up) as port:
+        member = SimpleNamespace(port=port)
         with pytest.raises(AttemptFailed):
             await looked(member, PLAIN, token="gorilla_secret")
 

@@ -1,6 +1,5 @@
 """The cluster secret is changed node by node: every member stays linked with every other."""
 
-import asyncio
 import itertools
 
 import msgspec
@@ -15,6 +14,7 @@ from gorilla.consensus.peers.handshake import (
 )
 from gorilla.consensus.peers.link import FrameDecoder, encode_frame
 from tests.support.consensus.peers import cluster_of, on_both_loops, until_all_linked
+from tests.support.network.streams import serving
 
 OLD, NEW = Secret("the old secret of all nodes"), Secret("the new secret of all nodes")
 
@@ -57,7 +57,6 @@ class FirstRelease:
                 for answer in handshake.receive(message):
                     writer.write(encode_frame(answer))
         self.outcomes.append(type(handshake.outcome))
-        writer.close()
 
 
 @pytest.mark.parametrize(
@@ -66,9 +65,7 @@ class FirstRelease:
 @on_both_loops
 async def test_a_member_that_knows_one_secret_is_called_with_the_right_one(secret, expected):
     old = FirstRelease(secret)
-    server = await asyncio.start_server(old.serve, "127.0.0.1", 0)
-    async with server, cluster_of("n1", "n2", started=[]) as cluster:
-        port = server.sockets[0].getsockname()[1]
+    async with serving(old.serve) as port, cluster_of("n1", "n2", started=[]) as cluster:
         cluster.roster["n1"] = msgspec.structs.replace(
             cluster.roster["n1"], peer=f"127.0.0.1:{port}"
         )

@@ -9,6 +9,8 @@ from typing import Final
 
 import msgspec
 
+from tests.support.network.streams import serving
+
 OK: Final = b"HTTP/1.1 204 No Content\r\n\r\n"
 HEALTHY: Final = b'{"status":"ok"}'
 
@@ -94,8 +96,6 @@ class Stub:
                 continue
         except (asyncio.IncompleteReadError, ConnectionError):
             return
-        finally:
-            writer.close()
 
     async def _request(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, number: int
@@ -117,21 +117,7 @@ class Stub:
 @contextlib.asynccontextmanager
 async def stub(*acts: Act, tls: ssl.SSLContext | None = None) -> AsyncIterator[Stub]:
     """Serve on a free port."""
-    serving = Stub(*acts)
-    tasks: set[asyncio.Task[None]] = set()
-
-    def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(serving.serve(reader, writer))
-        tasks.add(task)
-        task.add_done_callback(tasks.discard)
-
-    server = await asyncio.start_server(connected, "127.0.0.1", 0, ssl=tls)
-    port = server.sockets[0].getsockname()[1]
-    serving.url = f"{'https' if tls else 'http'}://127.0.0.1:{port}"
-    try:
-        yield serving
-    finally:
-        server.close()
-        for task in list(tasks):
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+    made = Stub(*acts)
+    async with serving(made.serve, tls) as port:
+        made.url = f"{'https' if tls else 'http'}://127.0.0.1:{port}"
+        yield made

@@ -80,7 +80,7 @@ class Line:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.connections += 1
-        if self.state is State.SHUT:
+        if self.state is State.SHUT or self._server is None:  # or accepted just before its end
             writer.transport.abort()
             return
         task = asyncio.current_task()
