@@ -9,7 +9,7 @@ PYTEST_DONT_REWRITE: pytest would warn if a program loads this package before py
 
 import sys
 
-__version__ = "0.3.0.dev0"
+__version__ = "0.4.0.dev0"
 """As in ``pyproject.toml``; asking the installed package takes longer than a whole lock."""
 
 TYPE_CHECKING = False
