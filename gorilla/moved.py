@@ -1,6 +1,7 @@
 """The import paths of earlier releases, and where each leads now.
 
-When a module or a public name of ``gorilla.client`` or ``gorilla.wire`` moves, add a row:
+Later releases than 0.2.0 promise only the exports of ``gorilla.client``. When an import path of
+0.1.0 or 0.2.0 moves (``tests/released`` lists them), add a row:
 
 - ``"old.module": "new.module"`` for a whole module. If the old one still exists, perhaps as a
   package, the names that it lacks are looked up in the new one.

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from gorilla.client import AlreadyDone, Client
 from tests.support.client.older import refuses_what_is_new
 from tests.support.cluster.nodes import Nodes
 from tests.support.releases.builds import RELEASES, released_build
@@ -11,7 +12,7 @@ from tests.support.releases.builds import RELEASES, released_build
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
-@pytest.mark.parametrize("version", RELEASES)
+@pytest.mark.parametrize("version", [one for one in RELEASES if RELEASES[one].level < 3])
 async def test_what_a_release_lacks_is_named_and_costs_no_lock(version, tmp_path, tmp_path_factory):
     nodes = Nodes(tmp_path, 1)
     try:
@@ -20,5 +21,31 @@ async def test_what_a_release_lacks_is_named_and_costs_no_lock(version, tmp_path
         await nodes.until_ready()
 
         await asyncio.to_thread(refuses_what_is_new, nodes.url("n1"), "upgrade all nodes")
+    finally:
+        nodes.close()
+
+
+def uses_version_3(url: str) -> None:
+    with Client(url) as client:
+        with client.lock("job", timeout=60, once_for="night") as held:
+            held.save_checkpoint({"page": 2})
+        with pytest.raises(AlreadyDone):
+            client.lock("job", timeout=60, once_for="night").acquire()
+        with client.session(ttl=60) as session, session.lock_any(["job", "other"]) as held:
+            assert (held.resource, held.checkpoint) == ("job", {"page": 2})
+        with client.locks(["job", "other"], timeout=60) as held:
+            held.extend(120)
+        assert list(client.list_locks()) == []
+
+
+@pytest.mark.parametrize("version", [one for one in RELEASES if RELEASES[one].level >= 3])
+async def test_labels_checkpoints_and_groups_work_at_a_release(version, tmp_path, tmp_path_factory):
+    nodes = Nodes(tmp_path, 1)
+    try:
+        nodes.builds["n1"] = released_build(version, tmp_path_factory)
+        nodes.start()
+        await nodes.until_ready()
+
+        await asyncio.to_thread(uses_version_3, nodes.url("n1"))
     finally:
         nodes.close()

@@ -15,7 +15,8 @@ from tests.support.cluster import forking
 from tests.support.cluster.clients import Clients
 from tests.support.cluster.nodes import START_S_MAX, Nodes
 from tests.support.cluster.real_cluster import acquire, call, until_equal
-from tests.support.releases.builds import RELEASES, released_build
+from tests.support.releases.builds import NEWEST, OLDER, RELEASES, released_build
+from tests.support.selection import long
 from tests.support.storage.postgres import execute
 from tests.support.tree import ROOT
 from tests.support.waiting import until
@@ -186,8 +187,7 @@ def nightly(url: str) -> dict:
     ).body
 
 
-def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
-    """The first two nodes are of this build, the third of the release."""
+def refuses_level_3(nodes: Nodes) -> None:
     first, _, third = map(nodes.url, nodes.names)
     assert twin(first)["code"] == "upgrade_unfinished"
     assert [fault["field"] for fault in twin(third)["errors"]] == ["reuse"]
@@ -197,6 +197,32 @@ def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
         lease = f"{LOCKS}/ended/{acquire(url, 'ended')['token']}"
         assert call(url, "PUT", f"{lease}/checkpoint", {"checkpoint": 1}).status in {404, 409}
         assert call(url, "DELETE", f"{lease}?exitCode=0").status == 204
+
+
+def does_level_3(nodes: Nodes) -> None:
+    """Leave a label, a checkpoint and a lock delay, each written through two nodes."""
+    first, _, third = map(nodes.url, nodes.names)
+    assert {twin(nodes.url(name))["code"] for name in nodes.names} == {"lock_held"}
+    saving = f"{LOCKS}/nightly/{nightly(first)['token']}/checkpoint?exitCode=0"
+    assert call(third, "PUT", saving, {"checkpoint": 7, "release": True}).status == 200
+    assert call(third, "PUT", f"{POLICIES}?prefix=printer", {"lockDelay": 3600}).status == 200
+    acquire(third, "printer")
+    assert call(first, "DELETE", f"{LOCKS}/printer?reason=why").status == 200
+
+
+def retains_level_3(url: str) -> None:
+    assert nightly(url)["code"] == "already_done"
+    assert call(url, "GET", "/api/v1/checkpoints/nightly").body["checkpoint"] == 7
+    assert code_of(url, "printer") == "cooling_down"
+
+
+def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
+    """The first two nodes are of this build, the third of the release."""
+    first, _, third = map(nodes.url, nodes.names)
+    if level < 3:
+        refuses_level_3(nodes)
+    else:
+        does_level_3(nodes)
     ran(first, "by-new")
     ran(third, "by-old")
     assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
@@ -237,9 +263,8 @@ async def finalise(load: Load, old: Path, level: int) -> None:
     assert versions(nodes) == {level}
     await load.roll(ROOT, THIS, "n3")
     until(lambda: versions(nodes) == {FEATURE_LEVEL}, "the upgrade is finalised")
-    assert {twin(nodes.url(name))["code"] for name in nodes.names} == {"lock_held"}
-    saving = f"{LOCKS}/nightly/{nightly(nodes.url('n1'))['token']}/checkpoint?exitCode=0"
-    assert call(nodes.url("n3"), "PUT", saving, {"checkpoint": 7, "release": True}).status == 200
+    if level < 3:
+        does_level_3(nodes)
     if level == 1:
         does_level_2(nodes)
     for number in range(120):  # so that every node has a snapshot of the new version
@@ -250,11 +275,10 @@ async def finalise(load: Load, old: Path, level: int) -> None:
     nodes.start("n2")
     await nodes.until_ready("n2")
     await until_equal(nodes)
-    assert nightly(nodes.url("n2"))["code"] == "already_done"
-    assert acquire(nodes.url("n2"), "nightly")["checkpoint"] == 7
 
 
-@pytest.mark.parametrize("version", RELEASES)
+# The first release finalises through every level; those in between repeat a part of that.
+@pytest.mark.parametrize("version", [OLDER[0], *map(long, OLDER[1:]), NEWEST])
 async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
     version, nodes, jobs, tmp_path_factory
 ):
@@ -289,6 +313,8 @@ async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
         if level < FEATURE_LEVEL:
             await finalise(load, old, level)
             still_holds(nodes, kept)
+        retains_level_3(nodes.url("n2"))
+        assert acquire(nodes.url("n2"), "nightly")["checkpoint"] == 7
 
     assert load.check() == []
     end_jobs(jobs)

@@ -21,9 +21,9 @@ from tests.support.domain.builders import over_the_wire, reloaded
 from tests.support.domain.queue_commands import SLOTS
 from tests.support.domain.table_streams import bounds_of, stream
 from tests.support.releases import released_table
-from tests.support.releases.builds import RELEASES, released_build
+from tests.support.releases.builds import NEWEST, OLDER, RELEASES, released_build
 from tests.support.releases.released_table import Log, effects
-from tests.support.selection import sized
+from tests.support.selection import long, sized
 
 EXAMPLES = int(os.environ.get("GORILLA_TEST_EXAMPLES", sized(10, 200)))
 ENTRIES = 80
@@ -41,7 +41,8 @@ def log_of(seed: int, level: int, seen: Counter[str]) -> Log:
     return Log(msgspec.structs.asdict(bounds), entries)
 
 
-@pytest.mark.parametrize("version", RELEASES)
+# The logs for the newest release pass through the earlier cluster versions too.
+@pytest.mark.parametrize("version", [*map(long, OLDER), NEWEST])
 def test_every_entry_has_the_effects_that_it_has_in_a_release(version, tmp_path_factory):
     place, level = released_build(version, tmp_path_factory), RELEASES[version].level
     seen: Counter[str] = Counter()
@@ -65,6 +66,8 @@ def test_every_entry_has_the_effects_that_it_has_in_a_release(version, tmp_path_
     wanted = {"tie", "Cooling", "Replayed", "KeyConflict", "DropPolicy"}
     if level > 1:
         wanted |= {"overdue", "RotateAccessToken", "LiftGap"}
+    if level > 2:
+        wanted |= {"AcquiredOnce", "Delayed", "CheckpointSaved", "Finished"}
     assert wanted <= set(+seen)
 
 

@@ -1,7 +1,8 @@
 """Logs drawn from a real table, with what the plain model leaves out.
 
 That is: entries that can't end all that is due, deadlines that tie, identities, access tokens,
-batches that come twice, and a wall clock that jumps.
+batches that come twice, a wall clock that jumps, and what cluster version 3 added: checkpoints,
+labels, outcomes, lock delays, any free lock and outer holds.
 """
 
 import random
@@ -17,10 +18,12 @@ from gorilla.domain.holders import holder_of, instance_of, owner_of
 from gorilla.domain.limits import Bounds
 from gorilla.domain.rules import expiry
 from gorilla.domain.table import LockTable
-from tests.support.domain.queue_commands import ORIGINS, PREFIXES, Draw
+from tests.support.domain.queue_commands import ORIGINS, PREFIXES, SLOTS, Draw
 from tests.support.domain.queue_state import BOUNDS
 
 TEAMS = ["red", "blue", "green", "grey"]
+LABELS = ["mon", "tue", "wed"]
+ENDINGS = [c.Ending(True), c.Ending(True, 0), c.Ending(False, 3), c.Ending(False, None, "SIGKILL")]
 STEP_MS = 500
 """In some logs all times are multiples of this, so that deadlines of all kinds tie."""
 
@@ -36,6 +39,12 @@ def bounds_of(seed: int) -> Bounds:
         gaps=chance.choice([2, 100]),
         gap_changes=chance.choice([1, 3]),
         access_tokens=3,
+        lock_delays=chance.choice([1, 100]),
+        checkpoints=chance.choice([1, 100]),
+        checkpoints_bytes=chance.choice([300, BOUNDS.checkpoints_bytes]),
+        labels_per_lock=chance.choice([1, 2, 100]),
+        labelled_locks=chance.choice([2, 100]),
+        runs_kept_ms=chance.choice([8_000, BOUNDS.runs_kept_ms]),
     )
 
 
@@ -62,6 +71,7 @@ def stream(seed: int, table: LockTable, top: int, seen: Counter[str]) -> Iterato
         seen["former"] += any(token.former for token in table.access)
         seen.update(type(outcome).__name__ for _, _, outcome in applied.outcomes)
         seen.update(type(command).__name__ for one in batches for _, command in one.commands)
+        seen.update(type(event).__name__ for event in applied.events)
         yield entry
 
 
@@ -96,6 +106,45 @@ class _Draw(Draw):
             identity = chance.choice([b"", b"r" * 16, b"b" * 16])
             return c.Once(command.key[:2], command.fingerprint + identity, command.command)
         return command
+
+    def plain(self) -> c.Plain:
+        if self.state.version < 3 or self.chance.random() < 1 / 2:
+            return super().plain()
+        kinds = [self.labelled] * 4 + [self.choice] * 2 + [self.result] * 5 + [self.delay]
+        return self.chance.choice(kinds)()
+
+    def labelled(self) -> c.Plain:
+        locks = tuple(self.chance.sample(["a", "a/b", "b"], self.chance.choice([1, 1, 2])))
+        fields = self.asked(locks[0]) | {"slots": 1, "once_for": self.chance.choice(LABELS)}
+        return c.AcquireV3(locks, **fields, is_group=len(locks) > 1)
+
+    def choice(self) -> c.Plain:
+        """Return a request for any of several locks, perhaps from inside other holds."""
+        chance, holds = self.chance, self.state.holds
+        locks = tuple(chance.sample(list(SLOTS), chance.choice([1, 2, 3])))
+        around = chance.sample(holds, min(len(holds), chance.choice([0, 1, 2])))
+        outer = tuple((one.lock, one.token, one.created_wall_ms // 1000) for one in around)
+        return c.AcquireV3(locks, **self.asked(locks[0]), outer=outer)
+
+    def result(self) -> c.Plain:
+        chance, lock = self.chance, self.chance.choice(list(SLOTS))
+        if not self.state.holds or chance.random() < 1 / 5:
+            forget = c.ForgetRuns(lock, chance.choice(["", *LABELS]), "eve", "why")
+            return chance.choice([c.DeleteCheckpoint(lock, "eve", "why"), forget])
+        hold, ending = chance.choice(self.state.holds), chance.choice(ENDINGS)
+        if chance.random() < 1 / 3:
+            if hold.group and chance.random() < 1 / 2:
+                return c.Finish("", hold.group, ending)
+            return c.Finish(hold.lock, hold.secret, ending)
+        value = chance.choice([b"", b"1", b'{"page":2}', b'"%b"' % (b"x" * 200)])
+        save = c.SaveCheckpoint(hold.lock, hold.secret, value, chance.choice([0, 1, 5, 9]))
+        if chance.random() < 1 / 5:
+            return replace(save, releases=True, ending=chance.choice([None, ending]))
+        return save
+
+    def delay(self) -> c.Plain:
+        delay_ms = STEP_MS * self.chance.choice([1, 4, 16])
+        return c.SetPolicyV3(c.PolicyV3(self.chance.choice(PREFIXES), lock_delay_ms=delay_ms))
 
     def asked(self, first: str) -> dict[str, Any]:
         asked: dict[str, Any] = super().asked(first)

@@ -30,8 +30,11 @@ class Release(NamedTuple):
 RELEASES = {
     "0.1.0": Release("091d486d44d87d041ccb16ede3fd6370cd146536", 1),
     "0.2.0": Release("8a8a290b9c0ee6ae95c852d09ddfa3956c8c241a", 2),
+    "0.3.0": Release("6c9e53b2b7c78fe5f39f5fbb03b202d8029bd1db", 3),
 }
 """Each also has a sample of its data and a list of its import paths in ``tests/released``."""
+
+*OLDER, NEWEST = RELEASES
 
 _PLAIN_FILES = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
 """Python has the filter since 3.11.4; Debian 12 has 3.11.2."""

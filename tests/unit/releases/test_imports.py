@@ -1,6 +1,11 @@
-"""The import paths of the releases still work: ``tests/released/*-imports.toml`` lists them."""
+"""The import paths of the releases still work: ``tests/released/*-imports.toml`` lists them.
 
+0.1.0 and 0.2.0 promised every name of their modules. Later releases promise only documented names.
+"""
+
+import dis
 import importlib
+import inspect
 import pickle
 import pkgutil
 import subprocess
@@ -47,9 +52,25 @@ GENERATORS = ("gorilla.client.reference:", "gorilla.client.reference_reading:")
 """They wrote the reference, which ``tools/docs`` does now; that is not installed."""
 
 
+def record_of(version: str) -> dict:
+    return tomllib.loads((RELEASED / f"{version}-imports.toml").read_text())
+
+
 def paths_of(version: str) -> list[str]:
-    modules = tomllib.loads((RELEASED / f"{version}-imports.toml").read_text())
+    modules = record_of(version)
+    modules.pop("members", None)
     return [f"{module}:{name}" for module, names in modules.items() for name in names]
+
+
+def members_of(kind: type) -> set[str]:
+    """Return the members of a class, with its annotated fields and the attributes that it sets."""
+    found = set(dir(kind))
+    for base in kind.__mro__:
+        found.update(inspect.get_annotations(base))
+        if inspect.isfunction(constructor := vars(base).get("__init__")):
+            steps = dis.get_instructions(constructor)
+            found.update(step.argval for step in steps if step.opname == "STORE_ATTR")
+    return found
 
 
 def is_there(path: str) -> bool:
@@ -74,8 +95,19 @@ def test_every_import_path_of_a_release_works(version):
 
     gone = {path for path in paths if not is_there(path)}
 
-    assert len(paths) > 400
+    assert len(paths) > 100
     assert gone == REMOVED & set(paths), "add rows to gorilla/moved.py"
+
+
+@pytest.mark.parametrize("version", [one for one in RELEASES if one not in {"0.1.0", "0.2.0"}])
+def test_every_documented_member_of_a_release_exists(version):
+    gone = [
+        f"{name}.{member}"
+        for name, members in record_of(version)["members"].items()
+        for member in set(members) - members_of(getattr(gorilla.client, name))
+    ]
+
+    assert gone == []
 
 
 def test_an_old_path_of_an_exported_type_gives_that_type():

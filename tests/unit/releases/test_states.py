@@ -2,8 +2,8 @@
 
 ``tests/released/VERSION.bin`` holds logs drawn as in ``test_domain_queue_model``, each with the
 running digest and the snapshot that the release's own code made of it. Those of 0.2.0 also have
-access tokens and holders with an identity. The files never change: if a test here fails, the change
-needs a new feature level.
+access tokens and holders with an identity; those of 0.3.0 come from ``table_streams``. The files
+never change: if a test here fails, the change needs a new feature level.
 """
 
 import typing
@@ -32,7 +32,7 @@ from gorilla.domain.state import snapshot_format
 from gorilla.domain.table import LockTable
 from gorilla.domain.versions import COMMAND_LEVELS, FIRST_LEVEL, ClusterVersionError
 from tests.support.domain.builders import Caller, acquire, raising, release, reloaded
-from tests.support.releases.builds import RELEASES
+from tests.support.releases.builds import NEWEST, RELEASES
 from tests.support.tree import ROOT
 
 RELEASED = ROOT / "tests" / "released"
@@ -73,8 +73,8 @@ def test_entries_are_written_as_a_release_wrote_them(version):
 
 
 def test_no_command_is_added_to_a_released_cluster_version():
-    version, release = list(RELEASES.items())[-1]
-    entries = [codec.decode_entry(data) for log, _, _ in kept(version).runs for data in log]
+    release = RELEASES[NEWEST]
+    entries = [codec.decode_entry(data) for log, _, _ in kept(NEWEST).runs for data in log]
 
     written = {type(one) for e in entries for batch in e.batches for _, one in batch.commands}
 
@@ -90,6 +90,14 @@ def test_a_snapshot_of_a_release_opens_whole(version):
         table = LockTable.load([snapshot], released.bounds)
         assert table.chain == chain
         assert b"".join(table.freeze().chunks()) == snapshot
+
+
+def test_the_newest_sample_has_every_part_of_a_snapshot_of_version_3():
+    released = kept(NEWEST)
+    tables = [LockTable.load([data], released.bounds).freeze() for _, _, data in released.runs]
+
+    for part in ("checkpoints", "runs", "work", "delays", "gap_changes", "keys", "access"):
+        assert any(getattr(table, part) for table in tables), part
 
 
 def test_the_first_release_refuses_a_later_snapshot_by_its_cluster_version(monkeypatch):
