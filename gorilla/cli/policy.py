@@ -1,12 +1,13 @@
 """``gorilla policy``: the rules of all locks whose names begin alike."""
 
 from collections.abc import Sequence
+from itertools import islice
 from typing import Any, Final
 
 import click
 from msgspec import UNSET, UnsetType
 
-from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.invocation import Cli
 from gorilla.cli.options import (
     RULE_OWNER,
@@ -19,10 +20,15 @@ from gorilla.cli.options import (
     option,
 )
 from gorilla.cli.terminal.tables import Cell, Column, Styled
-from gorilla.cli.terminal.times import exact_duration
-from gorilla.client.errors import NotFound
-from gorilla.wire.bodies import HOLDERS_MAX
+from gorilla.cli.terminal.times import between, exact_duration
+from gorilla.client.errors import GorillaError, NotFound
+from gorilla.durations import duration
+from gorilla.wire.bodies import HOLDERS_MAX, HeldLockBody
 from gorilla.wire.policies import PolicyBody
+
+CHECKED_MAX: Final = 1_000
+NAMED_MAX: Final = 10
+"""How many held locks are checked against a new policy, and how many of them are named."""
 
 
 @click.group(cls=Noun)
@@ -97,9 +103,11 @@ def set_(
 ) -> None:
     """Set the rules for all locks whose names begin with PREFIX; '' means all locks.
 
-    They replace the previous rules of that prefix, and apply to every grant from now on. Locks that
-    are already held are not affected. A gap that is running now lasts as long as the new --min-gap,
-    counted from the same grant. A lock delay that is running keeps its length.
+    They replace the previous rules of that prefix, and apply to every grant from now on. A lock
+    that is already held keeps the time that it has, but --max-timeout and --max-lifetime limit its
+    extensions, which can end a running job; a warning names such locks. A gap that is running now
+    lasts as long as the new --min-gap, counted from the same grant. A lock delay that is running
+    keeps its length.
     """
     given = {name: value for name, value in rules.items() if value is not None}
     if owners:
@@ -112,6 +120,42 @@ def set_(
         )
     made = cli.client().policies.set(prefix, **given)
     cli.out.show_all([made], _COLUMNS, _row)
+    if made.max_timeout or made.max_lifetime:
+        try:
+            _warn_of_limited_holds(cli, made)
+        except GorillaError as error:  # the policy is set, so the command has succeeded
+            cli.out.warn(f"The effect on current holds is unknown: {explained(error).sentence}")
+
+
+def _warn_of_limited_holds(cli: Cli, made: PolicyBody) -> None:
+    client = cli.client()
+    prefixes = (one.prefix for one in client.policies.list().policies)
+    longer = tuple(one for one in prefixes if one.startswith(made.prefix) and one != made.prefix)
+    found = client.list_locks(prefix=made.prefix or None, page=CHECKED_MAX)
+    lines = [
+        f"  {one.resource!r}, held by {one.owner!r}{' and others' if one.holders else ''}: {effect}"
+        for one in islice(found, CHECKED_MAX)
+        if not one.resource.startswith(longer) and (effect := _effect(made, one))
+    ]
+    if lines:
+        cli.out.warn("The policy also limits the extensions of current holds, and may end jobs:")
+        more = [f"  and {len(lines) - NAMED_MAX} more"] if len(lines) > NAMED_MAX else []
+        cli.out.say("\n".join(lines[:NAMED_MAX] + more))
+    if next(found, None) is not None:
+        cli.out.warn(f"Only the first {CHECKED_MAX} held locks were checked against the policy.")
+
+
+def _effect(made: PolicyBody, held: HeldLockBody) -> str | None:
+    """Describe how a policy limits a lock's listed hold; its other holders may have more time."""
+    # The list does not say whether a hold in a session has a timeout of its own.
+    unless = ", unless it lasts as long as its session" if held.session else ""
+    if made.max_lifetime:
+        age_s = between(held.created_at, held.expire_at) - held.timeout
+        return f"ends within {duration(max(held.timeout, made.max_lifetime - age_s))}{unless}"
+    timeout_s = between(held.updated_at, held.expire_at)
+    if made.max_timeout and (held.holders or timeout_s > made.max_timeout + 1):  # whole seconds
+        return f"is extended by at most {exact_duration(made.max_timeout)} at a time{unless}"
+    return None
 
 
 @policy.command("drop", examples=["gorilla policy drop deploy/"])
