@@ -190,11 +190,17 @@ def acquire(
     owner = options["owner"] or cli.owner()
     with kept_session(cli, owner, timeout_s, for_s=keep_alive, while_pid=while_pid) as session:
         options |= {"owner": owner, "session": session.id, "timeout": None}
-        _acquire_and_show(cli, names, options, is_any=is_any, quiet=quiet)
+        _acquire_and_show(cli, names, options, is_any=is_any, quiet=quiet, is_kept=True)
 
 
 def _acquire_and_show(
-    cli: Cli, resources: Sequence[str], options: dict[str, Any], *, is_any: bool, quiet: bool
+    cli: Cli,
+    resources: Sequence[str],
+    options: dict[str, Any],
+    *,
+    is_any: bool,
+    quiet: bool,
+    is_kept: bool = False,
 ) -> None:
     owner, session, reuse = options["owner"], options["session"], options["reuse"]
     if reuse is None and "once_for" in options:
@@ -223,7 +229,10 @@ def _acquire_and_show(
         _show_granted(cli, granted, quiet=quiet, with_name=is_any)
         cli.out.flush()
     except (OutputClosed, CommandError):  # nobody gets the token
-        if isinstance(granted, GroupBody):
+        # Another job of the same owner, session or key may have this very grant, even a new one.
+        if not (is_new_owner or is_kept or (reuse is False and not options["idempotency_key"])):
+            cli.out.warn(f"The lock is not released: another job of {owner!r} may be using it.")
+        elif isinstance(granted, GroupBody):
             cli.client().release_group(granted.group)
         else:
             cli.client().release(granted.resource, granted.token)
