@@ -2,19 +2,23 @@
 
 import os
 import sys
+import time
 from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
 import click
 import msgspec
+from typing_extensions import override
 
-from gorilla.cli.failures import CommandError
+from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli, person
 from gorilla.cli.options import (
     PREFIX,
+    SHIELD,
     YES,
     Noun,
+    Verb,
     flag,
     json_or_text,
     limit_option,
@@ -26,9 +30,11 @@ from gorilla.cli.options import (
 from gorilla.cli.run import saving
 from gorilla.cli.terminal.tables import Cell, Column, Facts
 from gorilla.cli.terminal.times import shown
+from gorilla.client.errors import Conflict
 from gorilla.text import TextError, decoded, visible_lines
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.names import composed
+from gorilla.wire.problems import ProblemCode
 
 LIMIT_DEFAULT: Final = 100
 TYPED_BYTES_MAX: Final = 64 * 1024
@@ -47,6 +53,36 @@ _COLUMNS: Final = (
 )
 
 
+class _SaveVerb(Verb):
+    """A command whose argument is any text: only the exact names of options are options."""
+
+    @override
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        options = [one for one in self.get_params(ctx) if isinstance(one, click.Option)]
+        flags = {name for one in options if one.is_flag for name in one.opts}
+        with_value = {name for one in options if not one.is_flag for name in one.opts}
+        values, wants_help = [], False
+        words = enumerate(args)
+        for at, word in words:
+            if word == "--":
+                values += [at for at, _ in words]
+            elif word in with_value:
+                next(words, None)
+            elif word in flags:
+                wants_help |= word in ctx.help_option_names
+            elif not (word.startswith("--") and word.partition("=")[0] in with_value):
+                values.append(at)
+        is_job = len(args) > 1 or _RESOURCE_VARIABLE in os.environ
+        if wants_help and is_job and not ctx.resilient_parsing:
+            # The word may be a job's value, so the exit code must not say that it was saved.
+            click.echo(ctx.get_help())
+            raise CommandError("Nothing was saved. To save -h: gorilla checkpoint save -- -h")
+        if len(values) > 1:  # such as `-5 -ojson`; click reports anything else
+            values = [at for at in values if not args[at].startswith(("-o", "--"))]
+        shielded = [f"{SHIELD}{word}" if at in values else word for at, word in enumerate(args)]
+        return super().parse_args(ctx, shielded if len(values) == 1 else args)
+
+
 @click.group(cls=Noun)
 def checkpoint() -> None:
     """Save progress with a lock, so that a job can resume.
@@ -58,10 +94,11 @@ def checkpoint() -> None:
 
 @checkpoint.command(
     "save",
-    context_settings={"ignore_unknown_options": True},  # a value may be negative
+    cls=_SaveVerb,
     examples=[
         "gorilla checkpoint save 4711",
         """gorilla checkpoint save '{"shop": 12, "page": 3}'""",
+        'gorilla checkpoint save -- "$cursor"',
         "gorilla checkpoint save null",
         'gorilla checkpoint save 4711 --lock reindex --lock-token "$TOKEN" --release',
     ],
@@ -88,8 +125,10 @@ def save(
     the cluster has stored it; after the lock is lost, nothing is saved.
 
     VALUE is JSON; anything else is stored as text. null removes the checkpoint, and `-` reads the
-    value from stdin.
+    value from stdin. VALUE may begin with a dash. Put `--` before a value that could be the name of
+    an option.
     """
+    value = value.removeprefix(SHIELD)
     if value == "-" == lock_token:
         raise CommandError(f"Only one of the two can come from stdin: use {_TOKEN_VARIABLE}.")
     name, saved = _lock_of(resource, "--lock RESOURCE"), _json_of(value)
@@ -105,8 +144,18 @@ def save(
             f"with --lock-token or in {_TOKEN_VARIABLE}."
         )
     secret = read_secret(lock_token, _TOKEN_VARIABLE, "the lock's token")
+    # As the clients' holds do: a delayed request must not undo a later save.
+    sequence = time.time_ns() // 1_000
     try:
-        cli.client().checkpoints.save(name, secret, saved, release=release)
+        cli.client().checkpoints.save(name, secret, saved, sequence=sequence, release=release)
+    except Conflict as error:
+        if error.code != ProblemCode.CHECKPOINT_OUTDATED:
+            raise
+        raise CommandError(
+            "The checkpoint was not saved: this hold has saved a later one. If that came from "
+            "another machine, compare the clocks.",
+            Exit.CONFLICT,
+        ) from error
     except ValueError as error:
         raise CommandError(f"{str(error).rstrip('.')}.") from error
 
@@ -121,14 +170,12 @@ def _lock_of(given: str | None, how: str) -> str:
 def _json_of(typed: str) -> msgspec.Raw:
     """Return a value as JSON; refuse what is more likely a mistake than a text."""
     text = _piped() if typed == "-" else typed
-    if len(text.encode()) > TYPED_BYTES_MAX:
+    if len(text.encode(errors="replace")) > TYPED_BYTES_MAX:
         raise CommandError("VALUE is too large: a checkpoint has at most 4 KiB.")
     if not text.strip():
         raise CommandError("VALUE is empty. To remove the checkpoint, save null.")
-    if typed.startswith("--"):
-        raise CommandError(f"There is no option {typed}. To save it as text, write '\"{typed}\"'.")
     value = json_or_text(text)
-    if value == text and text.lstrip().startswith(("{", "[")):
+    if isinstance(value, str) and text.lstrip().startswith(("{", "[")):
         raise CommandError(
             "VALUE begins like JSON, but is not valid. Put it between single quotes, or the shell "
             "removes its double quotes."

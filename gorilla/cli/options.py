@@ -1,7 +1,6 @@
 """The common parts of all commands: nouns and verbs, options, and the types of their values."""
 
 import itertools
-import math
 import os
 import re
 import sys
@@ -50,11 +49,13 @@ _GLOBAL: Final = "given_"
 _DASHED: Final = re.compile(r"-[A-Za-z0-9_.-]{15,}")
 """Matches a secret that begins with a dash. No option is that long."""
 
+_HIDDEN_HELP: Final = re.compile(r"-[a-z]*h.*", re.DOTALL)
+
 LONG_DASHES: Final = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")
 """What chats and word processors make of ``--``."""
 
-_SHIELD: Final = "\0"
-"""Precedes such a secret so that click does not read it as options. No argument can contain this
+SHIELD: Final = "\0"
+"""Precedes an argument so that click does not read it as options. No argument can contain this
 character."""
 
 _AROUND_SECRET_CHARS: Final = 5
@@ -190,7 +191,7 @@ class _Secret(_TextType):
     def convert(
         self, value: object, param: click.Parameter | None, ctx: click.Context | None
     ) -> str:
-        return str(value).removeprefix(_SHIELD)
+        return str(value).removeprefix(SHIELD)
 
 
 SECRET: Final = _Secret()
@@ -216,18 +217,27 @@ def read_secret(given: str | None, variable: str, what: str) -> str:
 
 
 def json_or_text(text: str) -> object:
-    """Return the value of JSON text, with its numbers as typed, and any other text unchanged."""
+    """Return JSON as typed, so that the version 4.10 does not become 4.1; other text unchanged.
+
+    Raises:
+        CommandError: The text can't be stored exactly.
+
+    """
     try:
-        return msgspec.json.Decoder(float_hook=_as_typed).decode(text)
-    except (msgspec.DecodeError, OverflowError):
+        value = msgspec.json.decode(text)
+    except msgspec.ValidationError:  # a number that no reader could represent
+        if text.lstrip().startswith(("{", "[")):
+            raise CommandError(
+                "The JSON has a number that is too large. Put it between double quotes."
+            ) from None
+        return text  # such as the commit 1e99912
+    except msgspec.DecodeError:
         return text
-
-
-def _as_typed(number: str) -> msgspec.Raw:
-    """Return the number as typed, so that the version 4.10 does not become 4.1."""
-    if not math.isfinite(float(number)):
-        raise OverflowError(number)  # no reader could represent it
-    return msgspec.Raw(number)
+    except UnicodeError:
+        raise CommandError("The value is not UTF-8. Encode it, for example as base64.") from None
+    except RecursionError:
+        raise CommandError("The JSON is nested too deeply. Store it as a string.") from None
+    return None if value is None else msgspec.Raw(msgspec.json.format(text, indent=-1))
 
 
 # -- completion of values: quick, and silent if it fails
@@ -421,13 +431,19 @@ class Verb(_WithGlobals):
 
     @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Refuse an option with a long dash, as chats make it; it would be taken for a name."""
+        """Refuse an option with a long dash, as chats make it, and a name that contains -h."""
         own = list(itertools.takewhile("--".__ne__, () if ctx.resilient_parsing else args))
         for before, arg in zip(["", *own], own, strict=False):
             if arg.startswith(LONG_DASHES) and before != "--reason":
                 name = arg.lstrip("-" + "".join(LONG_DASHES)).partition("=")[0]
                 if any(f"--{name}" in one.opts for one in self.get_params(ctx)):
                     raise click.UsageError(f"{arg[0]}{name} has a long dash; write --{name}.", ctx)
+        # click reads -host as -h -o st: it would print the help, and exit with 0.
+        word = next((arg for arg in own if _HIDDEN_HELP.fullmatch(arg)), None)
+        if word and "-h" not in own and "--help" not in own:
+            _, _, given = self.make_parser(ctx).parse_args(list(args))
+            if any("-h" in one.opts for one in given):
+                raise click.UsageError(f"{word} is not an option. Put -- before a name.", ctx)
         return super().parse_args(ctx, args)
 
     @override
@@ -451,7 +467,7 @@ class SecretVerb(Verb):
         known = {name for one in options for name in one.opts}
         with_value = {name for one in options if not one.is_flag for name in one.opts}
         shielded = [
-            f"{_SHIELD}{arg}"
+            f"{SHIELD}{arg}"
             if _DASHED.fullmatch(arg) and arg not in known and before not in with_value
             else arg
             for before, arg in zip(["", *args], args, strict=False)

@@ -63,7 +63,7 @@ from gorilla.client import Client, ClusterBody, HeldLock, Lock
 
 These names, and their members on this page, keep working in later releases. `import *` leaves out
 `Lock` and `Session`, which other libraries have too. The modules below `gorilla.client` and
-`gorilla.wire` are internal. An import path of an earlier release, such as
+`gorilla.wire` are internal. An import path of 0.1.0 or 0.2.0, such as
 `gorilla.wire.bodies.ClusterBody`, still gives the same object, or the internal part that replaced
 it. A type checker knows only the present path.
 """

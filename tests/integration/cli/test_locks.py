@@ -4,10 +4,12 @@ import re
 import signal
 import socket
 import subprocess
+import time
 
 import pytest
 
 from gorilla.cli.failures import Exit
+from gorilla.client import Client, Conflict
 from tests.support.cli.invoking import PROGRAM, Terminal, clean, process, started
 
 # -- a holder
@@ -36,6 +38,7 @@ def test_a_lock_is_acquired_extended_and_released_with_its_token(shell):
         ("4.10", "4.10"),
         ("1E5", "1E5"),
         ("5", "5"),
+        ("-0", "-0"),
         ("true", "true"),
         ('{"version": 4.10, "of": "a  b"}', '{"version":4.10,"of":"a  b"}'),
         ("n=5", '"n=5"'),
@@ -254,6 +257,68 @@ def test_a_lock_whose_token_reaches_nobody_is_released(shell, resources):
 
     assert (done.returncode, shell.json("lock", "list")) == (Exit.IO, [])
     assert done.stderr == "gorilla: The output can't be written: No space left on device.\n"
+
+
+@pytest.mark.parametrize("shared_by", ["--owner", "--session"])
+def test_a_lock_that_another_job_may_use_stays_if_its_token_reaches_nobody(shell, shared_by):
+    name = shell.done("session", "open", "--ttl", "60", "--quiet").strip()
+    token = shell.token("a", shared_by, name)
+
+    with open("/dev/full", "w") as full:  # noqa: PTH123 - a device
+        done = subprocess.run(
+            [*PROGRAM, "lock", "acquire", "a", "--timeout", "60", "--reuse", shared_by, name],
+            stdout=full,
+            stderr=subprocess.PIPE,
+            text=True,
+            env=clean(shell.environment),
+            check=False,
+        )
+
+    assert (done.returncode, shell("lock", "status", "a", token).code) == (Exit.IO, 0)
+    assert "is not released" in done.stderr
+
+
+def test_a_checkpoint_save_with_a_token_is_ordered_by_the_clock(shell, served):
+    token = shell.token("a")
+    save = ("checkpoint", "save", "--lock", "a", "--lock-token", token)
+    earlier = time.time_ns() // 1_000
+
+    shell.done(*save, "2")
+
+    with Client(served.url) as client:
+        with pytest.raises(Conflict, match="larger sequence"):
+            client.checkpoints.save("a", token, 1, sequence=earlier)
+        client.checkpoints.save("a", token, 3, sequence=earlier + 3_600_000_000)
+    behind = shell(*save, "4")
+    assert (behind.code, shell.done("checkpoint", "show", "a", "-q")) == (Exit.CONFLICT, "3\n")
+    assert "clock" in behind.err
+
+
+def test_a_new_policy_names_the_holds_that_it_ends_or_shortens(shell):
+    shell.done("policy", "set", "job/free/", "--no-rules")
+    for name, timeout in {"job/long": 600, "job/short": 20, "job/free/1": 600, "x": 600}.items():
+        shell.token(name, "--owner", "me", timeout=str(timeout))
+
+    def named(*rules):
+        ran = shell("policy", "set", "job/", *rules)
+        assert ran.code == 0
+        return re.findall(r"^  '(.+)', held by 'me': (.+)", ran.err, re.MULTILINE)
+
+    assert named("--max-wait", "5") == []
+    assert named("--max-timeout", "30") == [("job/long", "is extended by at most 30s at a time")]
+    (long, long_end), (short, short_end) = named("--max-lifetime", "5m")
+    assert (long, short) == ("job/long", "job/short")
+    assert re.fullmatch(r"ends within (9m \d+s|10m 00s)", long_end)
+    assert re.fullmatch(r"ends within (4m \d+s|5m 0\ds)", short_end)
+
+
+def test_a_new_policy_names_a_bounded_number_of_holds(shell):
+    shell.token(*(f"job/{number}" for number in range(12)))
+
+    ran = shell("policy", "set", "job/", "--max-lifetime", "5m")
+
+    assert ran.err.count("held by") == 10
+    assert "and 2 more" in ran.err
 
 
 def test_who_does_not_know_whether_it_has_a_lock_is_told_how_to_ask_again():

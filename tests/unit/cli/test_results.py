@@ -37,11 +37,21 @@ from tests.support.cli.invoking import DEAD, gorilla
         ("checkpoint save 1 --lock a", 2, "No gorilla run around this command holds 'a'"),
         ("checkpoint save '' --lock a", 2, "save null"),
         ("checkpoint save {page:3} --lock a", 2, "single quotes"),
-        ("checkpoint save --clear --lock a", 2, "no option --clear"),
+        ("checkpoint save 1 --clear --lock a", 2, "No such option '--clear'"),
+        ("checkpoint save [1e999] --lock a", 2, "number that is too large"),
+        ("checkpoint save \udcff --lock a", 2, "not UTF-8"),
+        (f"checkpoint save {'[' * 9_000}{']' * 9_000} --lock a", 2, "nested too deeply"),
+        ("checkpoint save 1 -h --lock a", 2, "Nothing was saved"),
+        ("checkpoint save -h --lock a", 2, "gorilla checkpoint save -- -h"),
+        ("lock acquire a --timeout 5 --metadata '{\"a\": [-1e999]}'", 2, "too large"),
+        ("session open --ttl 5 --metadata [1e999]", 2, "too large"),
+        ("lock acquire -host1 --timeout 5", 2, "-host1 is not an option"),
+        ("label forget a -hotfix", 2, "-hotfix is not an option"),
         ("label forget a", 2, "either LABEL or --all"),
         ("label forget a '' --all", 2, "either LABEL or --all"),
         ("label forget a --all", 2, "add --yes"),
     ],
+    ids=lambda value: ascii(value)[:60],
 )
 def test_a_mistake_is_told_with_its_remedy(line, code, told):
     ran = gorilla(*shlex.split(line), GORILLA_ENDPOINTS=DEAD)
@@ -80,6 +90,44 @@ def test_a_save_gets_the_wrappers_answer_and_fails_once_the_run_is_over():
 
     assert saved == [("a", b'"007"'), ("a", b"null"), ("a", b'{"b":1.50}')]
     assert [*codes, lost.code, released.code, late.code] == [0, 0, 0, 79, 2, 79]
+
+
+def saved_under_a_run(*arguments):
+    saved = []
+    with saving.serving(["a"], lambda _, value: saved.append(bytes(value).decode())) as variable:
+        ran = gorilla("checkpoint", "save", *arguments, GORILLA_LOCK_RESOURCE="a", **variable)
+    return ran.code, saved
+
+
+@pytest.mark.parametrize(
+    "value", ["-NhX3kPq9aZ_bC1dE2fG", "-hx", "-ox", "-ojson", "--abc", "--abc=1", "--rel", "---"]
+)
+def test_a_value_that_begins_with_a_dash_is_saved(value):
+    for arguments in ([value], [value, "--lock=a"], ["--lock", "a", "-o", "json", value]):
+        assert saved_under_a_run(*arguments) == (0, [f'"{value}"'])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "saved"),
+    [
+        (["-5", "-ojson"], 0, ["-5"]),
+        (["-0"], 0, ["-0"]),
+        (
+            ["[1e-999, 123456789012345678901234567890]"],
+            0,
+            ["[1e-999,123456789012345678901234567890]"],
+        ),
+        (["1e999"], 0, ['"1e999"']),
+        (["--", "-h"], 0, ['"-h"']),
+        (["--", "--release"], 0, ['"--release"']),
+        (["-h"], 2, []),
+        (["--help"], 2, []),
+        (["--no-color"], 2, []),
+        (["--"], 2, []),
+    ],
+)
+def test_exit_code_0_under_a_run_means_that_the_exact_value_was_saved(arguments, code, saved):
+    assert saved_under_a_run(*arguments) == (code, saved)
 
 
 def test_a_process_that_the_wrapper_does_not_trust_is_refused(monkeypatch):
