@@ -45,6 +45,7 @@ class Call:
         arrived: The body, if it has arrived in full.
         content: The body, once it was read.
         replayed: Whether the outcome is that of an earlier request with the same key.
+        closes: Whether the connection is closed after a successful response with a body.
 
     """
 
@@ -56,6 +57,7 @@ class Call:
         "_query",
         "arrived",
         "caller",
+        "closes",
         "content",
         "errors",
         "headers",
@@ -80,7 +82,7 @@ class Call:
         self.caller = ANYBODY
         self.arrived = request.body
         self.content = b""
-        self.replayed = False
+        self.replayed = self.closes = False
         self._query: Query | None = None
         self._body: Body | None = None
         self._answer_headers: tuple[tuple[str, str], ...] = ()
@@ -108,7 +110,7 @@ class Call:
             return result
         if self.caller is not ANYBODY and (may_see := self.caller.may_see) is not None:
             result = visible(result, may_see)
-        return Answer(route.success.status, encode_json(result), headers=headers)
+        return Answer(route.success.status, encode_json(result), headers=headers, close=self.closes)
 
     async def _arguments(self) -> list[object]:
         route = self.route

@@ -23,6 +23,13 @@ KEEP_ALIVE: Final = "Connection: keep-alive\r\n"
 
 RETRY_AFTER_S_DEFAULT: Final = 1.0
 
+_TRY_ANOTHER_NODE: Final = frozenset(
+    (ProblemCode.NO_QUORUM, ProblemCode.STARTING, ProblemCode.DRAINING, ProblemCode.OUTCOME_UNKNOWN)
+)
+"""Problems that close the connection, because another node may be able to serve. Some balancers
+choose a node per connection, so a retry on the same connection would reach this node again.
+``overloaded`` is not among them: new connections would add to the load."""
+
 _NO_CONTENT: Final = HTTPStatus.NO_CONTENT.value
 _STATUS_LINES: Final = {
     status.value: f"HTTP/1.1 {status.value} {status.phrase}\r\n" for status in HTTPStatus
@@ -104,7 +111,7 @@ def problem_answer(problem: ProblemError, request_id: str) -> Answer:
     if kind.status in {429, 503}:
         retry_after_s = problem.retry_after_s or RETRY_AFTER_S_DEFAULT
         headers = (("Retry-After", str(max(1, math.ceil(retry_after_s)))), *headers)
-    is_last = isinstance(problem, BrokenRequestError)
+    is_last = problem.code in _TRY_ANOTHER_NODE or isinstance(problem, BrokenRequestError)
     return Answer(kind.status, encode_json(body), PROBLEM_JSON, headers=headers, close=is_last)
 
 

@@ -105,6 +105,7 @@ class BatchRoutes(Routes):
             The result of each operation.
         """
         answers = await asyncio.gather(*[self._answer(call, one) for one in operations])
+        call.closes = any(answer.is_last for answer in answers)
         return ResultsBody(results=tuple(map(_result_of, answers)))
 
     async def _answer(self, batch: Call, operation: Operation) -> Answer:

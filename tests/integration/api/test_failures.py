@@ -64,6 +64,7 @@ async def test_without_a_leader_nothing_is_done(method: str, path: str, body: ob
         answered = await api.ask(method, path, **({"json": body} if body else {}))
 
     expect_problem(answered, ProblemCode.NO_QUORUM)
+    assert answered.headers["connection"] == "close"
     assert int(answered.headers["retry-after"]) >= 1
     assert not node.consensus.offered
 
@@ -96,6 +97,22 @@ async def test_a_write_that_got_no_answer_is_unknown(method: str, path: str, bod
         answered = await api.ask(method, path, **({"json": body} if body else {}))
 
     expect_problem(answered, ProblemCode.OUTCOME_UNKNOWN)
+    assert answered.headers["connection"] == "close"
+
+
+async def test_a_batch_closes_the_connection_if_another_node_may_serve_an_operation() -> None:
+    node = _impatient()
+    invalid = {"method": "POST", "path": LOCK, "body": {}}
+    batch = {"operations": [{"method": "DELETE", "path": f"{LOCK}/token"}, invalid]}
+    async with running_api(node) as api:
+        served = await api.ask("POST", "/api/v1/batch", json=batch)
+        node.consensus.lose_leader()
+        cut_off = await api.ask("POST", "/api/v1/batch", json=batch)
+
+    assert [result["status"] for result in served.json["results"]] == [404, 400]
+    assert "connection" not in served.headers
+    assert [result["status"] for result in cut_off.json["results"]] == [503, 400]
+    assert cut_off.headers["connection"] == "close"
 
 
 async def test_a_full_queue_is_overloaded() -> None:
@@ -103,6 +120,7 @@ async def test_a_full_queue_is_overloaded() -> None:
         answered = await api.ask("POST", LOCK, json=BODY)
 
     expect_problem(answered, ProblemCode.OVERLOADED)
+    assert "connection" not in answered.headers
     assert int(answered.headers["retry-after"]) >= 1
 
 
@@ -115,6 +133,7 @@ async def test_a_stopping_node_is_draining() -> None:
         ready = await api.ask("GET", "/_ready")
 
     expect_problem(answered, ProblemCode.DRAINING)
+    assert answered.headers["connection"] == "close"
     expect_problem(ready, ProblemCode.DRAINING)
 
 
@@ -124,6 +143,7 @@ async def test_a_node_without_any_state_is_starting() -> None:
         answered = await api.ask("GET", f"{LOCK}?consistency=stale")
 
     expect_problem(answered, ProblemCode.STARTING)
+    assert answered.headers["connection"] == "close"
 
 
 class _Answering(LockService):
@@ -148,6 +168,7 @@ async def test_after_a_restore_the_caller_is_told_how_long_to_wait() -> None:
 
     expect_problem(answered, ProblemCode.RECOVERING)
     assert answered.headers["retry-after"] == "13"
+    assert "connection" not in answered.headers
 
 
 async def test_a_full_cluster_names_its_limit() -> None:
