@@ -6,7 +6,6 @@ use to a caller that never hears of it, so such a request is dropped if it has n
 is still done.
 """
 
-import contextlib
 from collections.abc import Coroutine
 from functools import partial
 from typing import Annotated, Any, Final, TypeVar
@@ -51,7 +50,6 @@ from gorilla.domain.outcomes import (
     Granted,
     GrantedAll,
     Held,
-    Lease,
     NotHolder,
     Released,
     Renewed,
@@ -59,7 +57,6 @@ from gorilla.domain.outcomes import (
 )
 from gorilla.domain.state.working_state import Used
 from gorilla.service.access.rights import ANYBODY, Caller
-from gorilla.service.errors import GorillaError
 from gorilla.service.locks.names import stored_name
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.locks.waits import WaitEnded
@@ -456,7 +453,7 @@ class LockRoutes(Routes):
         else:
             outcome = await self._within_limits(caller, asked, acquiring)
             if caller.is_over:
-                await self._give_back(outcome)
+                await self._locks.take_back(outcome, asked.key)
                 caller.check_valid()
         outcome = call.unwrap(outcome)
         if isinstance(outcome, kind):
@@ -487,12 +484,6 @@ class LockRoutes(Routes):
         what = Used.WAITS if asked.wait_ms else Used.LOCKS
         more = partial(self._more_waits if asked.wait_ms else self._more_locks, asked)
         return caller.within(what, more, acquiring, partial(self._locks.is_repeat, asked.key))
-
-    async def _give_back(self, outcome: object) -> None:
-        """Release the new leases of a caller whose proof ended while it asked."""
-        for lease in _new_leases(outcome):
-            with contextlib.suppress(GorillaError):  # it then expires by itself
-                await self._locks.release(lease.lock, lease.secret)
 
     def _not_granted(self, call: Call, asked: Asked, outcome: object) -> ProblemError:
         """Return the problem of a refusal, explained if the lock is held or was waited for."""
@@ -540,13 +531,6 @@ class LockRoutes(Routes):
             first = first or found
         assert first is not None
         return first
-
-
-def _new_leases(outcome: object) -> tuple[Lease, ...]:
-    """Return the leases that a request began; a repeated outcome has none."""
-    if isinstance(outcome, Granted | GrantedAll) and outcome.is_new:
-        return (outcome.lease,) if isinstance(outcome, Granted) else outcome.leases
-    return ()
 
 
 def _repeated(granted: Granted | GrantedAll, asked: Asked) -> bool | UnsetType:

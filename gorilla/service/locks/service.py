@@ -36,7 +36,7 @@ from gorilla.domain.outcomes import (
 )
 from gorilla.domain.versions import CHOICE_LEVEL, REPAIR_LEVEL, RESULTS_LEVEL, REUSE_LEVEL
 from gorilla.service.access.rights import holder_for
-from gorilla.service.errors import NotServedError, UpgradeUnfinishedError
+from gorilla.service.errors import GorillaError, NotServedError, UpgradeUnfinishedError
 from gorilla.service.locks.names import (
     PASSING,
     granted_as,
@@ -48,7 +48,7 @@ from gorilla.service.locks.names import (
 from gorilla.service.locks.reads import (
     LockReader,
 )
-from gorilla.service.locks.waits import WaitEnded, Waits
+from gorilla.service.locks.waits import WaitEnded, Waits, undo_of
 from gorilla.service.replication.proposals import IsGone
 from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.submission import (
@@ -285,6 +285,12 @@ class LockService(LockReader):
                 command = replace(command, wait_ms=max(rest_ms, keep_ms + 1))
         command = _renamed(command, granted, command.secret)
         return await self._acquire(command, keep_ms, key, hung_up, is_gone)
+
+    async def take_back(self, outcome: object, key: Key | None) -> None:
+        """Undo a grant whose response is not sent, unless it may be in use (:func:`undo_of`)."""
+        if (command := undo_of(outcome, has_key=key is not None)) is not None:
+            with contextlib.suppress(GorillaError):  # the lease then expires by itself
+                await self._commands.submit(command, None)
 
     async def release(
         self, lock: str, secret: str, *, failed: bool = False, key: Key | None = None

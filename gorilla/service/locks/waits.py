@@ -239,7 +239,11 @@ class Waits:
         awaited: list[asyncio.Future[Outcome | WaitEnded] | asyncio.Future[None]] = [call.future]
         if hung_up is not None:
             awaited.append(hung_up)
-        await asyncio.wait(awaited, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+        first = asyncio.FIRST_COMPLETED
+        done, _ = await asyncio.wait(awaited, timeout=timeout_s, return_when=first)
+        if not done and call.is_claiming:
+            # The claim was sent at the last moment; its own deadline ends this wait.
+            await asyncio.wait(awaited, return_when=first)
         gone = hung_up is not None and hung_up.done()
         if call.future.done():
             if gone and not call.future.exception():
@@ -247,12 +251,8 @@ class Waits:
             if gone:
                 self._give_up_place(call)
             return
-        if gone or not call.is_claiming:
-            self._leave(call)
-            self._end(call, WaitEndReason.HUNG_UP if gone else WaitEndReason.TIMEOUT)
-            return
-        # The claim was sent at the last moment; its own deadline ends this wait.
-        await asyncio.wait([call.future])
+        self._leave(call)
+        self._end(call, WaitEndReason.HUNG_UP if gone else WaitEndReason.TIMEOUT)
 
     def _give_up_s(self, call: WaitingCall) -> float:
         """Return when this node gives a call up; normally the table has ended its wait before."""
@@ -283,7 +283,7 @@ class Waits:
     def _on_answer(self, call: WaitingCall, outcome: Outcome | GorillaError) -> None:
         """Handle the outcome of the first command: the end of the call, or a place in the queue."""
         if not isinstance(outcome, Queued):
-            if call.is_left and isinstance(outcome, Granted | GrantedAll) and outcome.is_new:
+            if call.is_left:
                 self._take_back(call, outcome)
             self._decide(call, outcome)
             return
@@ -447,18 +447,9 @@ class Waits:
         if call.ticket is not None and not call.is_claiming:
             self._leaving.add(Leave(call.ticket, call.secret))
 
-    def _take_back(self, call: WaitingCall, outcome: Outcome | WaitEnded) -> None:
-        """Take back a grant whose caller is no longer there to hear of it.
-
-        With an idempotency key the caller may still ask for the answer, so the grant stays. It also
-        stays when its owner has asked again, at any node, and was told of it.
-        """
-        if call.has_key:
-            return
-        if isinstance(outcome, Granted) and outcome.is_new:
-            self._propose_quietly(TakeBack(outcome.lease.lock, outcome.lease.secret))
-        elif isinstance(outcome, GrantedAll) and outcome.is_new:
-            self._propose_quietly(TakeBack("", call.secret))
+    def _take_back(self, call: WaitingCall, outcome: object) -> None:
+        if (command := undo_of(outcome, has_key=call.has_key)) is not None:
+            self._propose_quietly(command)
 
     def _end(self, call: WaitingCall, why: WaitEndReason, kept_ms: int = 0) -> None:
         waited_ms, place = call.waited_ms(self._loop.time()), None
@@ -512,6 +503,21 @@ class Waits:
 
     def _is_queued(self) -> bool:
         return bool(self._kept) or any(call.ticket is not None for call in self._calls.values())
+
+
+def undo_of(outcome: object, *, has_key: bool) -> TakeBack | None:
+    """Return the command that undoes a grant whose response is not sent, or None if it must stay.
+
+    Somebody may be using the grant without this response: another node may have replayed it under
+    its idempotency key, or listed it in its session. The table records neither. It does record that
+    the owner acquired the lock again or extended it, and :class:`TakeBack` then does nothing.
+    """
+    if has_key or not (isinstance(outcome, Granted | GrantedAll) and outcome.is_new):
+        return None
+    lease = outcome.lease if isinstance(outcome, Granted) else outcome.leases[0]
+    if lease.session:
+        return None
+    return TakeBack("", lease.group) if lease.group else TakeBack(lease.lock, lease.secret)
 
 
 def _ignored(_outcome: Outcome | GorillaError) -> None:

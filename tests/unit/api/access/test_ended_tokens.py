@@ -140,6 +140,53 @@ async def test_a_token_that_ends_during_a_request_costs_no_lock_that_was_held_be
     assert other is None
 
 
+@pytest.mark.parametrize("retry", ["none", "same key", "same owner", "same session"])
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [
+        ("locks/a", {}),
+        ("locks/a", {"wait": 5}),
+        ("locks", {"resources": ["a", "b"]}),
+        ("any-lock", {"resources": ["a", "b"]}),
+        ("batch", {}),
+    ],
+)
+async def test_a_token_that_ends_during_an_acquire_releases_only_a_grant_that_nobody_can_know(
+    path, fields, retry
+):
+    async with guarded_api() as slow, guarded_api(node=slow.node) as other:
+        token = await slow.allow("ci", grant(Right.LOCK))
+        table, consensus = slow.node.replica.table, slow.node.consensus
+        body = {"owner": "w", "timeout": 30, **fields}
+        if retry == "same session":
+            opened = await slow.ask("ci", "POST", "/api/v1/sessions", json={"owner": "w", "ttl": 9})
+            body["session"] = opened.json["id"]
+        headers = {"Idempotency-Key": "k"} if retry == "same key" else {}
+        if path == "batch":
+            key = {"idempotencyKey": headers.pop("Idempotency-Key")} if headers else {}
+            operation = {"method": "POST", "path": "/api/v1/locks/a", "body": body, **key}
+            body = {"operations": [operation]}
+
+        def send(api):
+            return api.ask(token, "POST", f"/api/v1/{path}", json=body, headers=headers)
+
+        # The first request is granted, but its outcome arrives only after the revocation.
+        slow.node.is_deaf = True
+        first = asyncio.ensure_future(send(slow))
+        async with asyncio.timeout(5):
+            while not table.held:
+                await asyncio.sleep(0.001)
+        slow.node.is_deaf = False
+        if retry in {"same key", "same owner"}:
+            assert (await send(other)).status == 200
+        await slow.node.tokens.revoke("ci")
+        consensus.elect()  # pending commands are offered again
+        refused = (await first).json
+
+        assert (refused["results"][0] if path == "batch" else refused)["status"] == 401
+        assert table.held == (0 if retry == "none" else 2 if path == "locks" else 1)
+
+
 async def holds(api, who):
     """Take a lock, a group and a session; return the paths that keep and end them."""
     body = {"resources": ["g1", "g2"], "owner": "w", "timeout": 30}

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from gorilla.domain.commands import Release
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import Granted, GrantedAll, Held, Replayed
 from gorilla.service.errors import DrainingError, NotServedError
@@ -364,3 +365,49 @@ async def test_an_owner_who_hung_up_and_was_told_of_the_lock_elsewhere_keeps_it(
 
     assert isinstance(again, Granted)
     assert node.replica.table.holders("db")[0].secret == again.lease.secret
+
+
+@on_virtual_time
+async def test_a_grant_is_taken_back_if_the_caller_hangs_up_during_a_late_claim():
+    node = Node()
+    held = await acquired(node, "ann")
+    hung_up = asyncio.get_running_loop().create_future()
+    call = await waiting(node, "bob", wait_ms=1_000, hung_up=hung_up)
+    node.consensus.lose_leader()  # cluster time stands still, so the wait stays queued
+    await asyncio.sleep(4)
+    node.consensus.elect()
+    node.consensus.fates.append(Fate.DELIVER)
+    node.consensus.fate = Fate.DELAY
+    await node.locks.release("db", held.lease.secret)
+    await asyncio.sleep(2.5)  # past the wait and the request deadline
+    assert not call.done()
+
+    hung_up.set_result(None)
+    await turns(12)
+    node.consensus.fate = Fate.DELIVER
+    node.consensus.deliver_delayed()
+    await call
+    await turns(12)
+
+    assert node.replica.table.largest_fencing_token("db") == 2
+    assert node.replica.table.holders("db") == ()
+
+
+@on_virtual_time
+async def test_a_grant_that_its_session_lists_stays_after_a_hang_up():
+    node = Node()
+    session = (await node.sessions.open(holder="bob", ttl_ms=60_000)).session.id
+    held = await acquired(node, "ann")
+    hung_up = asyncio.get_running_loop().create_future()
+    call = await waiting(node, "bob", session=session, hung_up=hung_up)
+    node.is_deaf = True  # the waiting node lags behind the one that shows the session
+    node.proposals.propose(Release("db", held.lease.secret), node.loop.time() + 5, lambda _: None)
+    await turns(12)
+    assert len((await node.sessions.show(session)).leases) == 1
+
+    hung_up.set_result(None)
+    await call
+    node.is_deaf = False
+    await asyncio.sleep(3)
+
+    assert len((await node.sessions.show(session)).leases) == 1
