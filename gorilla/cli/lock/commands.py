@@ -1,16 +1,19 @@
 """``gorilla lock``: the commands that hold, show and repair locks."""
 
-from collections.abc import Sequence
+import math
+import time
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext
+from functools import partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import click
 
 from gorilla.cli.failures import CommandError, Exit, OutputClosed, explained
 from gorilla.cli.invocation import Cli, person
 from gorilla.cli.lock import views
-from gorilla.cli.lock.keeper import kept_session
+from gorilla.cli.lock.keeper import kept_sessions
 from gorilla.cli.lock.top import top
 from gorilla.cli.lock.watch import watch
 from gorilla.cli.once import once_options, take_label
@@ -39,7 +42,17 @@ from gorilla.cli.terminal.notices import WaitLog, refuse_endless_wait, warn_if_l
 from gorilla.cli.terminal.tables import Column, Table
 from gorilla.cli.terminal.times import shown
 from gorilla.client import Client
-from gorilla.client.errors import CoolingDown, LockHeld, LockNotFound, OutcomeUnknown, WaitTimeout
+from gorilla.client.core.clock import now_s
+from gorilla.client.errors import (
+    CoolingDown,
+    GorillaError,
+    LockHeld,
+    LockNotFound,
+    OutcomeUnknown,
+    SessionNotFound,
+    Unavailable,
+    WaitTimeout,
+)
 from gorilla.client.outer_holds import holds_of, outer_holds
 from gorilla.durations import duration
 from gorilla.plurals import counted
@@ -48,6 +61,8 @@ from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, GroupBody
 from gorilla.wire.lock_views import ForcedBody
 from gorilla.wire.results import EXIT_CODE_MAX, FAILED, SUCCEEDED
+
+T = TypeVar("T")
 
 TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
 _TOKEN_HELP: Final = (
@@ -60,6 +75,9 @@ LIMIT_DEFAULT: Final = 100
 PAGE_MAX: Final = 1_000
 
 _PID_MAX: Final = (1 << 31) - 1
+
+_PAUSE_S: Final = 0.5
+"""Pause between two calls during an outage (seconds)."""
 
 _ONE_HOLD_VERSION: Final = 2
 """The first cluster version that can end a single hold."""
@@ -117,7 +135,12 @@ def lock() -> None:
     Whole(1, _PID_MAX),
 )
 @once_options
-@option("--wait SECONDS", "Longest time to wait for the lock. [0: don't wait]", WAIT, default=0)
+@option(
+    "--wait SECONDS",
+    "Longest time to wait for the lock, also through an outage. [0: don't wait]",
+    WAIT,
+    default=0,
+)
 @option(
     "--mode",
     "Hold the lock alone (the default), or share it with other shared holders.",
@@ -179,39 +202,88 @@ def acquire(
     is_exclusive = options["mode"] == EXCLUSIVE and options["limit"] in {None, 1}
     if label := take_label(options, is_exclusive=is_exclusive, is_any=is_any):
         options["once_for"] = label
-    names = resources + alternatives
+    until_s = now_s() + options["wait"]
+    acquire_with = partial(
+        _acquire_and_show, cli, resources + alternatives, until_s, is_any=is_any, quiet=quiet
+    )
     if keep_alive is None:
         if while_pid is not None:
             raise CommandError("--while-pid goes with --keep-alive.")
-        _acquire_and_show(cli, names, options, is_any=is_any, quiet=quiet)
+        acquire_with(options)
         return
     if options["session"] is not None or options["idempotency_key"] is not None:
         raise CommandError("--keep-alive can't be combined with --session or --idempotency-key.")
     owner = options["owner"] or cli.owner()
-    with kept_session(cli, owner, timeout_s, for_s=keep_alive, while_pid=while_pid) as session:
-        options |= {"owner": owner, "session": session.id, "timeout": None}
-        _acquire_and_show(cli, names, options, is_any=is_any, quiet=quiet, is_kept=True)
+    options |= {"owner": owner, "timeout": None}
+    with kept_sessions(cli, owner, timeout_s, for_s=keep_alive, while_pid=while_pid) as opener:
+        while True:
+            session = _despite_outage(cli, opener, until_s)
+            try:
+                granted = acquire_with(options | {"session": session.id}, is_kept=True)
+            except SessionNotFound:  # an outage has lasted longer than the session
+                if now_s() >= until_s:
+                    raise
+            else:
+                _warn_of_lifetime(cli, granted, keep_alive)
+                return
+
+
+def _despite_outage(cli: Cli, call: Callable[[], T], until_s: float) -> T:
+    """Repeat a call that prepares a wait, while no node can serve it and the wait is not over."""
+    has_warned = False
+    while True:
+        try:
+            return call()
+        except (Unavailable, OutcomeUnknown) as error:
+            if now_s() + _PAUSE_S >= until_s:
+                raise
+            if not has_warned:
+                left = duration(until_s - now_s())
+                cli.out.warn(f"{explained(error).sentence} Trying again for up to {left}.")
+            has_warned = True
+            time.sleep(_PAUSE_S)
+
+
+def _warn_of_lifetime(cli: Cli, granted: LockBody | GroupBody, keep_alive_s: float) -> None:
+    """Warn if a policy ends a lock before ``--keep-alive`` does; a grant does not show that."""
+    try:
+        policies = cli.client().policies.list().policies
+    except GorillaError as error:
+        cli.out.warn(f"A policy may end the lock early: {explained(error).sentence}")
+        return
+    for one in granted.locks if isinstance(granted, GroupBody) else [granted]:
+        matching = (policy for policy in policies if one.resource.startswith(policy.prefix))
+        policy = max(matching, key=lambda policy: len(policy.prefix), default=None)
+        if policy and policy.max_lifetime and policy.max_lifetime < keep_alive_s:
+            cli.out.warn(
+                f"{one.resource!r} ends after {duration(policy.max_lifetime)}, not "
+                f"{duration(keep_alive_s)}: the policy of {policy.prefix!r} allows no more "
+                "(--max-lifetime). Nothing stops your work then."
+            )
 
 
 def _acquire_and_show(
     cli: Cli,
     resources: Sequence[str],
+    until_s: float,
     options: dict[str, Any],
     *,
     is_any: bool,
     quiet: bool,
     is_kept: bool = False,
-) -> None:
+) -> LockBody | GroupBody:
     owner, session, reuse = options["owner"], options["session"], options["reuse"]
     if reuse is None and "once_for" in options:
         reuse = False  # as the cluster has it: two runs of one owner must not both do the work
     is_new_owner = owner is None and session is None
-    if owner is None:
-        owner = cli.owner() if session is None else cli.client().sessions.show(session).owner
+    if is_new_owner:
+        owner = cli.owner()
+    elif owner is None:
+        owner = _despite_outage(cli, partial(cli.client().sessions.show, session), until_s).owner
     # The client is not to warn of a repeated grant: the command does, in terms of its options.
     options |= {"owner": owner, "reuse": reuse is not False}
     try:
-        granted = _acquired(cli, resources, options, is_any=is_any, quiet=quiet)
+        granted = _acquired(cli, resources, until_s, options, is_any=is_any, quiet=quiet)
     except OutcomeUnknown:
         if is_new_owner and reuse is not False:
             cli.out.say(
@@ -238,10 +310,17 @@ def _acquire_and_show(
             cli.client().release(granted.resource, granted.token)
         raise
     warn_if_lowered(cli.client(), cli.out, options["timeout"], _shortest(granted))
+    return granted
 
 
 def _acquired(
-    cli: Cli, resources: Sequence[str], options: dict[str, Any], *, is_any: bool, quiet: bool
+    cli: Cli,
+    resources: Sequence[str],
+    until_s: float,
+    options: dict[str, Any],
+    *,
+    is_any: bool,
+    quiet: bool,
 ) -> LockBody | GroupBody:
     """Acquire one lock or several with the client's ``options``, and report on the wait."""
     client, wait_s, has_key = cli.client(), options["wait"], options["idempotency_key"] is not None
@@ -266,7 +345,8 @@ def _acquired(
     cli.out.remark(f"Waiting for {log.name}, up to {duration(wait_s)}.")
     with nullcontext() if quiet else log:
         try:
-            return request(wait_s)
+            # An outage may have used up a part of the wait; a key needs the same request each time.
+            return request(wait_s if has_key else min(wait_s, math.ceil(max(until_s - now_s(), 1))))
         except WaitTimeout as error:
             if has_key and error.waited_s and error.waited_s < wait_s - 1:
                 cli.out.warn(

@@ -31,7 +31,7 @@ HEARTBEATS_PER_TTL: Final = 3
 AGAIN_S: Final = 1.0
 """Longest pause after a heartbeat that failed (seconds)."""
 
-_HANDED_OVER: Final = b"!"
+_HANDED_OVER: Final = b"!\n"
 
 
 class _Session(msgspec.Struct, frozen=True):
@@ -40,12 +40,13 @@ class _Session(msgspec.Struct, frozen=True):
 
 
 @contextlib.contextmanager
-def kept_session(
+def kept_sessions(
     cli: Cli, owner: str, ttl_s: float, *, for_s: float, while_pid: int | None
-) -> Iterator["SessionBody"]:
-    """Open a session that a keeper keeps alive. This process must have only one thread.
+) -> Iterator[Callable[[], "SessionBody"]]:
+    """Start a keeper, and yield a function that opens a session for it to keep alive.
 
-    If the block fails, or this process dies in it, the keeper ends the session.
+    This process must have only one thread. A new session replaces one that was lost. If the block
+    fails, or this process dies in it, the keeper ends the session.
 
     Args:
         cli: The invocation, whose settings the keeper uses.
@@ -66,7 +67,8 @@ def kept_session(
         os.close(write_end)
         _be_keeper(cli, read_end, for_s, while_pid)
     os.close(read_end)
-    with os.fdopen(write_end, "wb", buffering=0) as keeper:
+
+    def open_session() -> "SessionBody":
         session = cli.client().sessions.open(ttl_s, owner)
         _tell(keeper, msgspec.json.encode(_Session(session.id, session.ttl)) + b"\n")
         if is_lowered(ttl_s, session.ttl):
@@ -74,7 +76,10 @@ def kept_session(
                 f"--timeout is {duration(session.ttl)}, not {duration(ttl_s)}: the cluster allows "
                 "no more (locks.max_timeout_s)."
             )
-        yield session
+        return session
+
+    with os.fdopen(write_end, "wb", buffering=0) as keeper:
+        yield open_session
         _tell(keeper, _HANDED_OVER)
 
 
@@ -115,8 +120,10 @@ def _be_keeper(cli: Cli, read_end: int, for_s: float, while_pid: int | None) -> 
         _leave_files(read_end)
         is_wanted = (lambda: True) if while_pid is None else _life_of(while_pid)
         with os.fdopen(0, "rb", buffering=0) as command:
-            session = msgspec.json.decode(command.readline(), type=_Session)
-            _keep(cli, session, command, for_s, is_wanted)
+            line: bytes | None = command.readline()
+            while line:
+                session = msgspec.json.decode(line, type=_Session)
+                line = _keep(cli, session, command, for_s, is_wanted)
     finally:
         os._exit(0)
 
@@ -135,27 +142,38 @@ def _leave_files(read_end: int) -> None:
 
 def _keep(
     cli: Cli, session: _Session, command: BinaryIO, for_s: float, is_wanted: Callable[[], bool]
-) -> None:
-    """Send heartbeats until the lock is released or lost, or is no longer to be kept."""
+) -> bytes | None:
+    """Send heartbeats until the lock is released or lost, or is no longer to be kept.
+
+    Returns:
+        The message with the next session, if the command has opened another one.
+
+    """
     every_s = session.ttl_s / HEARTBEATS_PER_TTL
     sessions = cli.client(deadline_s=every_s, attempt_s=every_s / HEARTBEATS_PER_TTL).sessions
     until_s, next_s = inf, now_s() + every_s
     while True:
         pause_s = max(0.0, min(next_s, until_s) - now_s())
         if select.select([command] if until_s == inf else [], [], [], pause_s)[0]:
-            if command.read(1) != _HANDED_OVER:
+            line = command.readline()
+            if not line:
                 break
+            if line != _HANDED_OVER:
+                return line
             until_s = now_s() + for_s
             continue
         if now_s() >= until_s or not is_wanted():
-            return
+            return None
         next_s = now_s() + every_s
         try:
             sessions.keep(session.secret)
             if until_s < inf and not sessions.show(session.secret).locks:
                 break
         except SessionNotFound:
-            return
+            # A command that still waits opens another session. One that has its grant hands over.
+            line = command.readline() if until_s == inf else b""
+            return None if line == _HANDED_OVER else line
         except GorillaError:
             next_s = min(next_s, now_s() + AGAIN_S)
     cli.client().sessions.end(session.secret)
+    return None

@@ -5,12 +5,15 @@ import signal
 import socket
 import subprocess
 import time
+from urllib.parse import urlsplit
 
 import pytest
 
 from gorilla.cli.failures import Exit
 from gorilla.client import Client, Conflict
 from tests.support.cli.invoking import PROGRAM, Terminal, clean, process, started
+from tests.support.network.lines import Lines, State
+from tests.support.waiting import until
 
 # -- a holder
 
@@ -210,6 +213,51 @@ def test_who_waits_at_a_terminal_is_told_so(shell):
 
     assert terminal.end() == 0
     assert "fencing token  2" in terminal.text
+
+
+@pytest.fixture
+def lines(served):
+    made = Lines({"n1": urlsplit(served.url).port})
+    yield made
+    made.close()
+
+
+def kept_alive(lines, keep_alive, *arguments):
+    words = ("lock", "acquire", "a", "--wait", "60", "--keep-alive", keep_alive, "-q", *arguments)
+    return started(*words, "--endpoint", lines.urls[0])
+
+
+def test_a_wait_outlasts_an_outage_and_warns_of_a_lifetime_below_keep_alive(shell, lines):
+    shell.done("policy", "set", "", "--max-lifetime", "1h")
+    shell.done("policy", "set", "a", "--max-lifetime", "4")
+    lines.set(State.DEAD, "n1")
+
+    with kept_alive(lines, "5", "--timeout", "60", "--deadline", "1") as waiter:
+        warning = waiter.stderr.readline()
+        lines.set(State.OPEN, "n1")
+        out, err = waiter.communicate(timeout=60)
+
+    assert "Trying again for up to" in warning
+    assert (waiter.returncode, bool(out)) == (0, True), err
+    assert "'a' ends after 4s, not 5s: the policy of 'a'" in err
+
+
+def test_a_wait_with_keep_alive_replaces_a_session_that_an_outage_has_ended(shell, lines):
+    token = shell.token("a")
+
+    with kept_alive(lines, "60", "--timeout", "3", "--deadline", "60") as waiter:
+        until(lambda: shell.json("lock", "show", "a")["waiters"], "the command waits")
+        lines.set(State.DEAD, "n1")
+        until(lambda: not shell.json("session", "list")["count"], "its session has expired")
+        shell.done("lock", "release", "a", token)
+        lines.set(State.OPEN, "n1")
+        out, err = waiter.communicate(timeout=60)
+
+    assert waiter.returncode == 0, err
+    first = shell.json("lock", "status", "a", out.strip())["expireAtMs"]
+    until(lambda: shell.json("lock", "status", "a", out.strip())["expireAtMs"] > first, "kept")
+    shell.done("lock", "release", "a", out.strip())
+    until(lambda: not shell.json("session", "list")["count"], "the keeper has ended the session")
 
 
 def test_a_circle_of_waits_is_refused_with_the_circle(shell):
