@@ -1,5 +1,10 @@
-"""The first state of a new cluster, made from the snapshot of a lost one."""
+"""The first state of a new cluster, made from the snapshot of a lost one, and what it may confirm.
 
+The checks here run in the node, before it proposes a command, so they hold at every cluster
+version (docs/adr/0008-postgresql-restores-never-answers.md).
+"""
+
+from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Final
 
@@ -10,9 +15,10 @@ from gorilla.domain.lease_clock import deadline_ms
 from gorilla.domain.outcomes import Lease, Queued, Session
 from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.snapshot_format import FrozenTable, Marks
-from gorilla.domain.table import LockTable
+from gorilla.domain.table import LockTable, TableReader
 
 _CHAIN_BYTES: Final = 16
+_SECRET_BYTES: Final = 12
 
 
 def restored(
@@ -34,12 +40,14 @@ def restored_state(
 
     The lost cluster may have done anything after the snapshot. So its numbers are skipped, every
     lease gets its full ttl anew, and no new grant is made before a lost one must have ended.
+    A lease or session whose time has run out since the snapshot may have expired in the lost
+    cluster, and its locks gone to others. It still excludes rivals, but its secret is revoked.
 
     Args:
         table: The snapshot's state.
         fencing_floor: A number that the lost cluster certainly did not exceed, 0 if none is known.
         hold_ms: Longest time that a lost grant may still last (milliseconds of cluster time).
-        wall_ms: Wall time of the restore, for display; None keeps the snapshot's own.
+        wall_ms: Wall time of the restore; None keeps the snapshot's own.
         spare_ms: Time for which leases and sessions last beyond their ttl, so that they can be
             examined at leisure.
 
@@ -56,13 +64,15 @@ def restored_state(
     if wall_ms is not None:
         offset_ms = min(max(0, wall_ms), limits.WALL_MS_MAX) - old.now_ms
     marks = _marks_anew(old, fencing_floor, hold_ms, offset_ms)
+    # The latest cluster time that the lost cluster can have reached.
+    lost_ms = old.now_ms + offset_ms - old.wall_offset_ms
     return FrozenTable(
         marks=marks,
-        records=_leases_anew(frozen, from_ms, offset_ms),
+        records=[_record_anew(table, one, from_ms, offset_ms, lost_ms) for one in frozen.records],
         fencing_tokens=frozen.fencing_tokens,
         origins=[],
         # There are no waiters: their nodes are gone, and so are their callers.
-        sessions=[_renewed_session(session, from_ms, offset_ms) for session in frozen.sessions],
+        sessions=[_renewed_session(one, from_ms, offset_ms, lost_ms) for one in frozen.sessions],
         keys=[key for key in frozen.keys if not isinstance(key.outcome, Queued)],
         policies=frozen.policies,
         access=frozen.access,
@@ -76,6 +86,31 @@ def restored_state(
         # earlier event is told of a gap.
         events=[],
     )
+
+
+def reuse_delay_ms(
+    table: TableReader, locks: Iterable[str], holder: str, session_id: str, now_ms: int
+) -> int:
+    """Return for how long an acquire must be refused because it would return a restored lease.
+
+    The owner may have released that lease in the lost cluster. During the hold-off, the next holder
+    may still rely on the lock. Afterwards the fencing token may be lower than that holder's, so
+    only a lease that was extended by its token can be reused.
+    """
+    session = table.session(session_id)
+    party = (holder, 0 if session is None else session.number)
+    until_ms = (
+        max(table.hold_until_ms, table.ends_ms(lease) if lease.restored else 0)
+        for lock in locks
+        for lease in table.holders(lock)
+        if (lease.holder, lease.session) == party
+    )
+    return max(0, max(until_ms, default=0) - now_ms)
+
+
+def is_restored(table: TableReader, session: Session) -> bool:
+    """Return whether ``session`` was opened in a lost cluster: a restore begins a new epoch."""
+    return session.number // limits.FENCING_EPOCH < table.session_counter // limits.FENCING_EPOCH
 
 
 def _marks_anew(old: Marks, fencing_floor: int, hold_ms: int, wall_offset_ms: int) -> Marks:
@@ -96,15 +131,22 @@ def _marks_anew(old: Marks, fencing_floor: int, hold_ms: int, wall_offset_ms: in
     )
 
 
-def _leases_anew(frozen: FrozenTable, from_ms: int, offset_ms: int) -> list[LockRecord]:
-    return [
-        LockRecord(
-            record.lock,
-            record.largest_fencing_token,
-            tuple(_anew(lease, from_ms, offset_ms) for lease in record.holders),
-        )
-        for record in frozen.records
-    ]
+def _record_anew(
+    table: TableReader, record: LockRecord, from_ms: int, offset_ms: int, lost_ms: int
+) -> LockRecord:
+    leases = (
+        msgspec.structs.replace(lease, secret=_revoked(lease.secret), group="")
+        if table.ends_ms(lease) <= lost_ms
+        else lease
+        for lease in record.holders
+    )
+    holders = tuple(_anew(lease, from_ms, offset_ms) for lease in leases)
+    return LockRecord(record.lock, record.largest_fencing_token, holders)
+
+
+def _revoked(secret: str) -> str:
+    """Return a replacement for ``secret`` that no client has."""
+    return blake2b(secret.encode(), digest_size=_SECRET_BYTES).hexdigest()
 
 
 def _next_epoch(number: int) -> int:
@@ -115,9 +157,10 @@ def _next_epoch(number: int) -> int:
     return jumped
 
 
-def _renewed_session(session: Session, now_ms: int, wall_offset_ms: int) -> Session:
+def _renewed_session(session: Session, now_ms: int, wall_offset_ms: int, lost_ms: int) -> Session:
     return msgspec.structs.replace(
         session,
+        id=_revoked(session.id) if session.expires_at_ms <= lost_ms else session.id,
         expires_at_ms=deadline_ms(now_ms, session.ttl_ms),
         expires_wall_ms=now_ms + wall_offset_ms + session.ttl_ms,
     )

@@ -87,6 +87,8 @@ class TableReader:
 
     def __init__(self, state: WorkingState) -> None:
         self._state = state
+        self.was_restored = state.fencing_counter >= limits.FENCING_EPOCH
+        """Whether the cluster began with a restore; an attribute, as every acquire reads it."""
         self.access = state.access
         """The access tokens; for reading only."""
         self.usage = state.usage
@@ -130,6 +132,11 @@ class TableReader:
     def hold_until_ms(self) -> int:
         """Cluster time before which no new grant is made after a restore."""
         return self._state.hold_until_ms
+
+    @property
+    def session_counter(self) -> int:
+        """The number of the last session."""
+        return self._state.session_counter
 
     @property
     def held(self) -> int:

@@ -32,8 +32,10 @@ from gorilla.domain.holders import INSTANCE_CHARS, with_instance
 from gorilla.domain.outcomes import (
     NotFound,
     Outcome,
+    Recovering,
     SessionNotFound,
 )
+from gorilla.domain.restore import reuse_delay_ms
 from gorilla.domain.versions import CHOICE_LEVEL, REPAIR_LEVEL, RESULTS_LEVEL, REUSE_LEVEL
 from gorilla.service.access.rights import holder_for
 from gorilla.service.errors import GorillaError, NotServedError, UpgradeUnfinishedError
@@ -58,6 +60,7 @@ from gorilla.service.replication.submission import (
     may_be_secret,
 )
 from gorilla.wire.idempotency import instance_in
+from gorilla.wire.names import spellings
 
 
 class FencingCheck(msgspec.Struct, frozen=True):
@@ -220,8 +223,19 @@ class LockService(LockReader):
             command, names = Acquire(lock, *terms), lock
         else:
             command, names = AcquireAll(lock, *terms), "".join(lock)
+        if self.replica.table.was_restored and (delay_ms := await self._reuse_delay_ms(command)):
+            return Recovering(delay_ms)
         acquire = self._acquire if names.isascii() else self._acquire_by_every_spelling
         return await acquire(command, keep_ms, key, hung_up, is_gone)
+
+    async def _reuse_delay_ms(self, command: AcquireCommand) -> int:
+        """Return :func:`reuse_delay_ms`. No lease becomes restored later, so lag is safe."""
+        names = [name for lock in locks_in(command) for name in spellings(lock)]
+        request = (names, command.holder, command.session)
+        if not reuse_delay_ms(self.replica.table, *request, self.replica.table.now_ms):
+            return 0
+        now_ms = await self._reads.confirmed_ms()
+        return reuse_delay_ms(self.replica.table, *request, now_ms)
 
     def _place_ms(self, wait_ms: int, keep_ms: int) -> int:
         """Return the time in the queue: the wait, and the time for which the place is kept."""

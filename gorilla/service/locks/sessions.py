@@ -4,13 +4,14 @@ import msgspec
 
 from gorilla.domain.commands import EndSession, KeepSession, OpenSession
 from gorilla.domain.holders import identity_of
-from gorilla.domain.lease_clock import remaining_ms
+from gorilla.domain.lease_clock import deadline_ms, remaining_ms
 from gorilla.domain.outcomes import (
     Lease,
     Outcome,
     Session,
     SessionNotFound,
 )
+from gorilla.domain.restore import is_restored
 from gorilla.domain.state.waiters import Waiter
 from gorilla.service.locks.reads import LeaseView
 from gorilla.service.replication.proposals import IsGone
@@ -83,9 +84,19 @@ class SessionService:
         return await self._commands.submit(command, key, is_gone)
 
     async def keep(self, session_id: str, *, key: Key | None = None) -> Outcome:
-        """Extend a session, and everything in it, by its ttl from now on."""
+        """Extend a session, and everything in it, by its ttl from now on.
+
+        A restored session is not extended beyond the hold-off: its owner may rely on locks that it
+        took after the snapshot, which can be granted to others from then on.
+        """
         if not may_be_secret(session_id):
             return SessionNotFound()
+        table = self._replica.table
+        session = table.session(session_id) if table.was_restored else None
+        if session is not None and is_restored(table, session):
+            now_ms = await self._reads.confirmed_ms()
+            if deadline_ms(now_ms, session.ttl_ms) > table.hold_until_ms:
+                return SessionNotFound()
         return await self._commands.submit(KeepSession(session_id), key)
 
     async def end(self, session_id: str, *, key: Key | None = None) -> Outcome:

@@ -65,9 +65,10 @@ def changed_part(taken: FrozenTable, found: FrozenTable) -> str:
 
 
 def _lasting(state: FrozenTable) -> list[Session]:
-    """Return the sessions without the times that a restore gives anew."""
+    """Return the sessions without the times and the secret that a restore may replace."""
     return [
-        msgspec.structs.replace(one, expires_at_ms=0, expires_wall_ms=0) for one in state.sessions
+        msgspec.structs.replace(one, id="", expires_at_ms=0, expires_wall_ms=0)
+        for one in state.sessions
     ]
 
 

@@ -62,8 +62,8 @@ class VerifiedSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     meta: StoredSnapshot
     table: LockTable
     longest_ttl_ms: int
-    """The longest lease in it, 0 when there is none. Leases lost after the snapshot may have been
-    longer."""
+    """The longest lease or session in it, 0 when there is none. Those lost after the snapshot may
+    have been longer."""
 
 
 class HoldOff(msgspec.Struct, frozen=True):
@@ -196,6 +196,8 @@ def verified(loaded: LoadedSnapshot) -> VerifiedSnapshot:
             f"{meta.fencing_counter}, but contains {table.held} and {table.fencing_counter}"
         )
     longest_ms = max((lease.ttl_ms for lease in all_leases(table)), default=0)
+    for session, _ in table.first_sessions(table.session_count):
+        longest_ms = max(longest_ms, session.ttl_ms)
     return VerifiedSnapshot(meta=meta, table=table, longest_ttl_ms=longest_ms)
 
 
@@ -229,7 +231,7 @@ async def prepare_restore(
         hold_s: Time without new grants (seconds); None is as long as a lost lock may last.
         max_timeout_ms: The longest timeout that the lost cluster could grant (milliseconds).
         node: Name of the node that is prepared, for the record.
-        wall_ms: The present wall time, for display.
+        wall_ms: The present wall time, which decides whose time has run out.
 
     Raises:
         ValueError: ``hold_s`` is out of range.
@@ -306,9 +308,10 @@ def _genesis(table: LockTable, floor: int, hold_ms: int, wall_ms: int | None) ->
 def _explained(meta: StoredSnapshot, locks: int, hold: HoldOff) -> str:
     taken = meta.taken_at.strftime("%Y-%m-%d %H:%M:%S")
     return (
-        f"Restored {counted(locks, 'lock')} as of {taken} UTC. Tokens stay valid and every "
-        "timeout starts again in full, so holders can extend and release at once. No new lock is "
-        f"granted for {duration(hold.ms / 1000)}: {hold.reason}."
+        f"Restored {counted(locks, 'lock')} as of {taken} UTC. Every timeout starts again in "
+        "full. Holders whose time has not run out since can extend and release at once; sessions "
+        "can be kept alive only until new locks are granted. No new lock is granted for "
+        f"{duration(hold.ms / 1000)}: {hold.reason}."
     )
 
 

@@ -138,7 +138,7 @@ def test_locks_come_back_with_their_tokens_and_numbers_go_on(nodes):
     assert "5 locks" in said
     assert f"No new lock is granted for {HOLD_S}s" in " ".join(said.split())
     assert (held_off.status, held_off.body["code"]) == (503, "recovering")
-    assert (again.status, again.body["token"]) == (200, locks[0]["token"])
+    assert (again.status, again.body["code"]) == (503, "recovering")
     assert [reply.status for reply in shown] == [200] * 5
     for name in ("id", "owner", "resource", "token", "metadata"):
         assert [reply.body[name] for reply in shown] == [lock[name] for lock in locks]

@@ -1,5 +1,6 @@
 """Requests that go straight to the API of a node, without a socket: they work on virtual time."""
 
+import asyncio
 from types import SimpleNamespace
 from typing import Any
 
@@ -19,6 +20,8 @@ def request_of(method: str, target: str, body: object = None, key: str | None = 
         body=b"" if body is None else msgspec.json.encode(body),
         request_id="direct",
         is_gone=lambda: False,
+        admit=lambda waits: None,
+        hung_up=lambda: asyncio.get_running_loop().create_future(),
     )
 
 

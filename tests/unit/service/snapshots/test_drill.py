@@ -82,10 +82,11 @@ async def test_a_lock_that_is_missing_added_or_changed_is_found(names, first):
     assert raised.value.code == Exit.NOT_RESTORED
 
 
-def test_sessions_policies_and_access_tokens_come_back():
+@pytest.mark.parametrize("age_ms", [0, 30 * 86_400_000])
+def test_sessions_policies_and_access_tokens_come_back(age_ms):
     table = full_table()
 
-    made = LockTable.load(scratch_state(table, hold_ms=5_000, wall_ms=WALL_MS)).freeze()
+    made = LockTable.load(scratch_state(table, hold_ms=5_000, wall_ms=WALL_MS + age_ms)).freeze()
 
     assert (len(made.sessions), len(made.policies), len(made.access)) == (1, 1, 1)
     assert changed_part(table.freeze(), made) == ""

@@ -6,7 +6,16 @@ import msgspec
 import pytest
 
 from gorilla.domain.access import AccessGrant, AccessToken, AccessTokens, CreateAccessToken
-from gorilla.domain.commands import ENTRY_VERSION, Acquire, Batch, Entry, Release, Renew, Stamp
+from gorilla.domain.commands import (
+    ENTRY_VERSION,
+    Acquire,
+    Batch,
+    Entry,
+    OpenSession,
+    Release,
+    Renew,
+    Stamp,
+)
 from gorilla.domain.limits import FENCING_EPOCH
 from gorilla.domain.outcomes import Granted, Recovering, Released, Renewed
 from gorilla.domain.table import LockTable
@@ -136,6 +145,13 @@ async def test_new_grants_wait_for_the_longest_timeout_and_held_locks_do_not(arc
     assert isinstance(released, Released)
     assert isinstance(still, Recovering), "a slow clock of the lost holder is allowed for"
     assert isinstance(granted, Granted)
+
+
+async def test_the_hold_off_covers_a_session_that_is_longer_than_the_present_limit(archive, table):
+    apply(table, 2_000, OpenSession("secret", "anna", 2 * HOUR_MS, b"[]"))
+    await keep(archive, table)
+
+    assert (await prepared(archive)).hold_ms > 2 * HOUR_MS
 
 
 async def test_without_an_audit_trail_the_operator_is_reminded_of_revoked_tokens(archive, table):
