@@ -90,7 +90,7 @@ class ThrowawayNode:
             # Clients keep no list of themselves, and the code under test may have its own.
             for found in gc.get_objects():
                 if issubclass(type(found), HoldBase):
-                    found.note_ended(self.url, ended)
+                    found._note_ended(self.url, ended)  # noqa: SLF001  not for programs
 
     def reset(self) -> None:
         """Remove all locks, policies, checkpoints and labels. Fencing tokens keep rising."""

@@ -59,7 +59,7 @@ SHARED: Final = (
     "self._requester.",
     "self._following.",
     "self._registry.",
-    "self.let_go",
+    "self._let_go",
     "acquire_in_slices",
     "release_all",
 )

@@ -65,7 +65,8 @@ These names, and their members on this page, keep working in later releases. `im
 `Lock` and `Session`, which other libraries have too. The modules below `gorilla.client` and
 `gorilla.wire` are internal. An import path of 0.1.0 or 0.2.0, such as
 `gorilla.wire.bodies.ClusterBody`, still gives the same object, or the internal part that replaced
-it. A type checker knows only the present path.
+it. A type checker knows only the present path. Members of a hold that releases up to 0.3.0 had
+without an underscore, and that are not on this page, still resolve, with a `DeprecationWarning`.
 """
 
 ASYNC_TEXT: Final = """\
@@ -134,9 +135,10 @@ SECTIONS: Final = (
         (
             Part(HeldSession),
             Part(SessionBase, ("id", "number")),
-            Part(HeldView, ("lost", "check", "remaining")),
+            Part(HeldView),
         ),
-        note="`lock`, `semaphore`, `locks` and `lock_any` work as on a client, in this session.",
+        note="`session.owner` is its owner. `session.lock`, `session.semaphore`, `session.locks`\n"
+        "and `session.lock_any` work as on a client, in this session.",
     ),
     Section(
         "Calls of the API", "client.", (Part(PlainCalls),), (AcquireOptions, HistoryQuery)

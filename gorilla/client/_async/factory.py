@@ -106,9 +106,9 @@ class AsyncHeldSession(MakesAsyncLocks, SessionBase):
 
         """
         try:
-            await self.let_go()
+            await self._let_go()
         except BaseException as error:
-            self.interrupted(error)
+            self._interrupted(error)
             raise
 
     @override

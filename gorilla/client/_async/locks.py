@@ -38,7 +38,7 @@ class AsyncHolder(HolderBase[H]):
         try:
             held = await self._begin(acquisition)
             record(held)
-            held.hand_over()
+            held._hand_over()
             return held  # noqa: TRY300 - an exception may come just here
         except BaseException as error:
             binding.abort(acquisition, error)
@@ -71,7 +71,7 @@ class AsyncHolder(HolderBase[H]):
             return self._exit_by_name(error)
         # The statement drops its ``__aexit__`` now; from here on, the block ends with the
         # coroutine.
-        held.extend_no_more()
+        held._extend_no_more()
         ending = None
         try:
             ending = self._exit_block(block, held, error)
@@ -105,9 +105,9 @@ class AsyncHolder(HolderBase[H]):
 
 async def _end_block(held: HoldBase, error: BaseException | None) -> None:
     try:
-        await held.end_block(error)
+        await held._end_block(error)
     except BaseException as interruption:
-        held.interrupted(interruption)
+        held._interrupted(interruption)
         raise
 
 
@@ -125,7 +125,7 @@ class AsyncHeldLock(HoldBase, LockView):
             GorillaError: It could not be extended; it is still held until its time is over.
 
         """
-        await self.lengthen(timeout)
+        await self._lengthen(timeout)
 
     async def save_checkpoint(self, value: object, *, resource: str | None = None) -> None:
         """Save a value that stays with the lock, for this holder and the next ones.
@@ -140,7 +140,7 @@ class AsyncHeldLock(HoldBase, LockView):
             GorillaError: It was not saved.
 
         """
-        await self.save(value, resource)
+        await self._save(value, resource)
 
     async def release(
         self, *, checkpoint: object = UNSET, **options: Unpack[ReleaseOptions]
@@ -162,10 +162,10 @@ class AsyncHeldLock(HoldBase, LockView):
 
         """
         try:
-            if (invalid := self.conclude(options, checkpoint)) is None:
-                await self.let_go()
+            if (invalid := self._conclude(options, checkpoint)) is None:
+                await self._let_go()
         except BaseException as error:
-            self.interrupted(error)
+            self._interrupted(error)
             raise
         if invalid is not None:
             raise invalid
@@ -177,25 +177,25 @@ class AsyncHeldLock(HoldBase, LockView):
             LockLost: It is no longer held.
 
         """
-        body = await self.look_up()
+        body = await self._look_up()
         assert isinstance(body, LockBody)
         return body
 
     _body: "asyncio.Task[Any] | None" = None
     _has_cancelled = False
 
-    def cancels(self, body: "asyncio.Task[Any]") -> None:
+    def _cancels(self, body: "asyncio.Task[Any]") -> None:
         """Cancel ``body`` when the lock is lost."""
         self._body = body
 
     @override
-    async def pass_on(self, error: LockLost) -> None:
+    async def _pass_on(self, error: LockLost) -> None:
         if self._body is not None:
             self._has_cancelled = True
             self._body.cancel(f"{error}")
 
     @override
-    async def end_block(self, error: BaseException | None) -> None:
+    async def _end_block(self, error: BaseException | None) -> None:
         """End the block that it was held for; a cancellation because of its loss becomes the loss.
 
         Raises:
@@ -208,7 +208,7 @@ class AsyncHeldLock(HoldBase, LockView):
             others = body.uncancel()
             if isinstance(error, asyncio.CancelledError) and others == 0:
                 error = None
-        await super().end_block(error)
+        await super()._end_block(error)
 
 
 class AsyncHeldGroup(AsyncHeldLock, GroupView):
@@ -297,7 +297,7 @@ class AsyncLock(LockBase[L], AsyncHolder[L]):
     ) -> None:
         body = asyncio.current_task()
         if self._callbacks.cancel_on_lost and body is not None:
-            held.cancels(body)
+            held._cancels(body)
         super()._enter(table, block, frame, actor, held)
 
     @override

@@ -97,9 +97,9 @@ class HeldSession(MakesLocks, SessionBase):
 
         """
         try:
-            run_now(self.let_go())
+            run_now(self._let_go())
         except BaseException as error:
-            self.interrupted(error)
+            self._interrupted(error)
             raise
 
     @override

@@ -39,7 +39,7 @@ class Holder(HolderBase[H]):
         try:
             held = run_now(self._begin(acquisition))
             record(held)
-            held.hand_over()
+            held._hand_over()
             return held  # noqa: TRY300 - an exception may come just here
         except BaseException as error:
             binding.abort(acquisition, error)
@@ -87,11 +87,11 @@ class Holder(HolderBase[H]):
 
 def _end_block(held: HoldBase, error: BaseException | None) -> None:
     try:
-        run_now(held.end_block(error))
+        run_now(held._end_block(error))
     except BaseException as interruption:
         if sys.is_finalizing():
             return  # a generator left until exit: the release was sent, no answer can be read
-        held.interrupted(interruption)
+        held._interrupted(interruption)
         raise
 
 
@@ -109,7 +109,7 @@ class HeldLock(HoldBase, LockView):
             GorillaError: It could not be extended; it is still held until its time is over.
 
         """
-        run_now(self.lengthen(timeout))
+        run_now(self._lengthen(timeout))
 
     def save_checkpoint(self, value: object, *, resource: str | None = None) -> None:
         """Save a value that stays with the lock, for this holder and the next ones.
@@ -124,7 +124,7 @@ class HeldLock(HoldBase, LockView):
             GorillaError: It was not saved.
 
         """
-        run_now(self.save(value, resource))
+        run_now(self._save(value, resource))
 
     def release(self, *, checkpoint: object = UNSET, **options: Unpack[ReleaseOptions]) -> None:
         """Release it; a second call does nothing.
@@ -144,10 +144,10 @@ class HeldLock(HoldBase, LockView):
 
         """
         try:
-            if (invalid := self.conclude(options, checkpoint)) is None:
-                run_now(self.let_go())
+            if (invalid := self._conclude(options, checkpoint)) is None:
+                run_now(self._let_go())
         except BaseException as error:
-            self.interrupted(error)
+            self._interrupted(error)
             raise
         if invalid is not None:
             raise invalid
@@ -159,7 +159,7 @@ class HeldLock(HoldBase, LockView):
             LockLost: It is no longer held.
 
         """
-        body = run_now(self.look_up())
+        body = run_now(self._look_up())
         assert isinstance(body, LockBody)
         return body
 

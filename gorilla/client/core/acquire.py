@@ -175,7 +175,7 @@ class Acquisition:
     def abort(self, error: BaseException) -> None:
         """Give it up; after an interruption, also undo what was done."""
         if self.held is not None:
-            self.held.end_as(End.RELEASED)
+            self.held._end_as(End.RELEASED)
         try:
             if self.undo is not None and is_interruption(error):
                 self.registry.cleanup.start(self.undo(), self.keys)

@@ -72,7 +72,7 @@ class HoldTable(Generic[H]):
     def add(self, actor: str, via: Via, held: H) -> None:
         if via is Via.ACQUIRE:
             self._prune(actor)
-            held.pinned_in = ref(self._pinned)
+            held._pinned_in = ref(self._pinned)
         self._pinned.add(held)
         self._rows.pop(id(held), None)  # of a hold that was collected
         self._rows[id(held)] = _Row(ref(held), actor, via)
@@ -92,14 +92,14 @@ class HoldTable(Generic[H]):
     def last_acquired(self, actor: str) -> H | None:
         """Return what ``actor`` got last from ``acquire()``, and has not released."""
         own = reversed(self.holds(Via.ACQUIRE, actor=actor))
-        return next((held for held in own if held.lost is not None or not held.is_over), None)
+        return next((held for held in own if held.lost is not None or not held._is_over), None)
 
     def own(self, actor: str) -> H | None:
         """Return what ``actor`` holds; None: nothing, or it is unclear what."""
         if (acquired := self.last_acquired(actor)) is not None:
             return acquired
         if blocks := self.holds(Via.WITH, Via.ENTER, actor=actor):
-            return min(blocks, key=lambda held: held.is_over)
+            return min(blocks, key=lambda held: held._is_over)
         everything = self.holds()  # perhaps of a block whose halves run in two threads
         return everything[0] if len(everything) == 1 else None
 
@@ -146,7 +146,7 @@ class HoldTable(Generic[H]):
             if held is None:
                 if self._rows.get(key) is row:
                     self._rows.pop(key, None)
-            elif row.via is Via.ACQUIRE and (is_large or row.actor == actor) and held.is_over:
+            elif row.via is Via.ACQUIRE and (is_large or row.actor == actor) and held._is_over:
                 self.remove(held)
 
 
@@ -180,7 +180,7 @@ class Block(Generic[H]):
         held, self.held = self.held, None
         self._watch = None
         if held is not None and self._table is not None:
-            held.forsake()
+            held._forsake()
             self._table.remove(held)
 
 

@@ -7,7 +7,9 @@ import time
 import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from math import inf
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, TypeVar
 from weakref import finalize, ref
 
@@ -114,12 +116,12 @@ class HeldView:
         self._checkpoints: dict[str, Checkpoint] = {}
         self.owner = owner
         """The owner under which it is held."""
-        self.pinned_in: ref[set[object]] | None = None
+        self._pinned_in: ref[set[object]] | None = None
         """The set that keeps it alive until the program uses it; weak, to avoid a cycle."""
 
     @property
     def resource(self) -> str:
-        """The lock's name; for several locks, all names."""
+        """The lock's name; for several locks, all names; for a session, ``session NUMBER``."""
         return self._hold.resource
 
     @property
@@ -139,13 +141,13 @@ class HeldView:
             LockLost: It is lost, or was released.
 
         """
-        if self.pinned_in is not None:
+        if self._pinned_in is not None:
             self._unpin()
         self._check()
 
     def _unpin(self) -> None:
         """Stop keeping it alive: from now on, that is up to the program."""
-        pinned_in, self.pinned_in = self.pinned_in, None
+        pinned_in, self._pinned_in = self._pinned_in, None
         pinned = None if pinned_in is None else pinned_in()
         if pinned is not None:
             pinned.discard(self)
@@ -289,7 +291,7 @@ class HoldBase(HeldView):
     """A hold and its operations; each face adds how they are run.
 
     Attributes:
-        frame: The ``id`` of the frame with its ``with`` statement; 0: there is none.
+        _frame: The ``id`` of the frame with its ``with`` statement; 0: there is none.
 
     """
 
@@ -311,11 +313,11 @@ class HoldBase(HeldView):
         self._keys = keys
         self._label = wanted.label
         self._sequence = 0
-        self.frame = 0
+        self._frame = 0
         self._first_loss: dict[None, object] = {}
         self._finalizer: finalize[..., HoldBase] | None = None
         reports_loss = wishes.on_lost is not None or wishes.cancel_on_lost
-        is_timed = (wanted.extends or reports_loss) and not self.is_kept_by_session
+        is_timed = (wanted.extends or reports_loss) and not self._is_kept_by_session
         self._kept = KeptHold(
             extension,
             ref(self),
@@ -325,23 +327,18 @@ class HoldBase(HeldView):
         )
 
     @property
-    def name(self) -> str:
-        """The name for messages and logs."""
-        return self._hold.resource
-
-    @property
-    def is_over(self) -> bool:
+    def _is_over(self) -> bool:
         """Whether it is lost, or was released; never raises."""
         return self.lost is not None or not self._hold.is_held
 
     @property
-    def is_kept_by_session(self) -> bool:
+    def _is_kept_by_session(self) -> bool:
         """Whether only its session keeps it alive."""
         return self._hold.session is not None and self._hold.expires_s == inf
 
     # Its beginning
 
-    async def begin(self) -> None:
+    async def _begin(self) -> None:
         """Register it, and give it to the keeper.
 
         Raises:
@@ -356,20 +353,20 @@ class HoldBase(HeldView):
             self._finalizer.atexit = False
         self._keeper.add(self._kept)
 
-    def hand_over(self) -> None:
+    def _hand_over(self) -> None:
         """Allow extensions in the background from now on: the program has it."""
         self._kept.is_handed_over = True
 
-    def extend_no_more(self) -> None:
+    def _extend_no_more(self) -> None:
         """Stop extensions in the background: it is about to be released, or to expire."""
         self._kept.is_handed_over = False
 
     # Calls of the program
 
-    async def lengthen(self, timeout_s: float | None) -> None:
+    async def _lengthen(self, timeout_s: float | None) -> None:
         """Extend the hold now; ``timeout_s`` also applies to all later extensions."""
         self._check()
-        if self.is_kept_by_session:
+        if self._is_kept_by_session:
             return
         extension, deadline_s = self._extension, self._requester.settings.deadline_s
         async with self._turn():
@@ -381,9 +378,9 @@ class HoldBase(HeldView):
             call = extension.next_call(timeout_s)
             is_extended = await extension.send(call, deadline_s)
         if is_extended and self._hold.is_held:
-            await self.after_extension()
+            await self._after_extension()
 
-    async def save(self, value: object, resource: str | None) -> None:
+    async def _save(self, value: object, resource: str | None) -> None:
         """Save the checkpoint of a lock; None: of the first."""
         from gorilla.client.calls import results  # noqa: PLC0415  few programs use checkpoints
 
@@ -415,9 +412,9 @@ class HoldBase(HeldView):
             call = extension.next_call(hold.extension_timeout_s(now_s))
             is_extended = await extension.send(call, self._requester.settings.deadline_s)
         if is_extended and hold.is_held:
-            await self.after_extension()
+            await self._after_extension()
 
-    async def look_up(self) -> "LockBody | SessionStateBody":
+    async def _look_up(self) -> "LockBody | SessionStateBody":
         """Ask the cluster for its state."""
         async with self._turn():
             return await self._extension.status()
@@ -437,49 +434,49 @@ class HoldBase(HeldView):
             extension.end_turn(caller)
             self._registry.remove(self._keys, self)
             if self._kept.is_timed:
-                self.nudge()
+                self._nudge()
             elif (lost := self.lost) is not None:
-                await self.tell_lost(lost)
+                await self._tell_lost(lost)
             raise
         finally:
             extension.end_turn(caller)
 
     # News for the program
 
-    def nudge(self) -> None:
+    def _nudge(self) -> None:
         """Make the keeper look at it at once, and report it if it is lost."""
         if (lost := self.lost) is not None:
             self._keeper.report_loss(self._kept, lost)
         elif self._kept.is_timed:
             self._keeper.update(self._kept)
 
-    async def compare(self, numbers: set[int]) -> None:
+    async def _compare(self, numbers: set[int]) -> None:
         """Compare it with the fencing tokens in its session; it is lost if one is missing."""
         if any(lock.fencing_token not in numbers for lock in self._kind.locks):
             self._hold.lose(LossReason.NOT_FOUND)
-            self.nudge()
+            self._nudge()
 
-    def note_ended(self, endpoint: str, numbers: set[int]) -> None:
+    def _note_ended(self, endpoint: str, numbers: set[int]) -> None:
         """Learn that the holds with these fencing tokens have ended at that node; for tests."""
         is_meant = any(lock.fencing_token in numbers for lock in self._kind.locks)
-        if is_meant and not self.is_over and endpoint in self._requester.settings.endpoints:
+        if is_meant and not self._is_over and endpoint in self._requester.settings.endpoints:
             self._hold.lose(LossReason.NOT_FOUND)
-            self.nudge()
+            self._nudge()
 
-    async def after_extension(self) -> None:
+    async def _after_extension(self) -> None:
         await self._call_back("on_extended", self._callbacks.on_extended, self)
 
-    async def tell_lost(self, error: LockLost) -> None:
+    async def _tell_lost(self, error: LockLost) -> None:
         """Tell the program that it is lost; of all calls, in whatever threads, only one does."""
         caller = object()
         if self._first_loss.setdefault(None, caller) is not caller:
             return
-        await self.pass_on(error)
+        await self._pass_on(error)
         log.warning("%s", error)
         self._registry.remove(self._keys, self)
         await self._call_back("on_lost", self._callbacks.on_lost, error)
 
-    async def pass_on(self, error: LockLost) -> None:
+    async def _pass_on(self, error: LockLost) -> None:
         """Do what else its loss requires, before the program is told."""
 
     async def _call_back(
@@ -492,11 +489,11 @@ class HoldBase(HeldView):
             if inspect.isawaitable(result):
                 await result
         except Exception:
-            log.exception("%s failed for %s", name, self.name)
+            log.exception("%s failed for %s", name, self.resource)
 
     # Its end
 
-    def end_as(self, how: End) -> Extension:
+    def _end_as(self, how: End) -> Extension:
         """Stop keeping it; return what it takes to release it."""
         if how is End.CLOSED:
             self._hold.lose(LossReason.CLOSED)
@@ -517,7 +514,7 @@ class HoldBase(HeldView):
     def _release_briefly(self) -> Work:
         return self._extension.release(self._registry.cleanup.uncertain, CLEANUP_S)
 
-    def conclude(self, options: ReleaseOptions, checkpoint: object = UNSET) -> Exception | None:
+    def _conclude(self, options: ReleaseOptions, checkpoint: object = UNSET) -> Exception | None:
         """Note what its release is to tell the cluster; nothing is noted once it is over.
 
         Returns:
@@ -534,11 +531,11 @@ class HoldBase(HeldView):
                 raw = results.checkpoint_of(checkpoint)
         except (TypeError, ValueError) as invalid:
             return invalid
-        if not self.is_over:
+        if not self._is_over:
             self._extension.outcome, self._extension.checkpoint = outcome, raw
         return None
 
-    async def let_go(self, *, failed: bool = False, joins: bool = False) -> None:  # noqa: ARG002
+    async def _let_go(self, *, failed: bool = False, joins: bool = False) -> None:  # noqa: ARG002
         """Release the hold; ``failed`` says that the work under it failed. ``joins`` is ignored.
 
         Raises:
@@ -549,11 +546,11 @@ class HoldBase(HeldView):
         if os.getpid() != self._pid:
             raise ForkedError
         if failed:
-            self.conclude({"failed": True})
+            self._conclude({"failed": True})
         lost = self.lost
         was_held, deadline_s = self._hold.is_held, self._release_s()
         try:
-            extension = self.end_as(End.RELEASED)
+            extension = self._end_as(End.RELEASED)
             if was_held:
                 await extension.release(self._registry.cleanup.uncertain, deadline_s)
         finally:
@@ -569,7 +566,7 @@ class HoldBase(HeldView):
         left_s = self._hold.remaining_s(self._requester.now_s())
         return max(RELEASE_S, min(self._requester.settings.deadline_s, left_s))
 
-    async def end_block(self, error: BaseException | None) -> None:
+    async def _end_block(self, error: BaseException | None) -> None:
         """End the block that it was held for; ``error`` is the exception that ended it, if any.
 
         Raises:
@@ -588,7 +585,7 @@ class HoldBase(HeldView):
             except GorillaError as trouble:
                 log.debug("%s may be held for a moment longer: %s", self.resource, trouble)
         if error is None and self._label is not None:
-            self.conclude({"outcome": SUCCEEDED})
+            self._conclude({"outcome": SUCCEEDED})
             if self._hold.standing is LeaseState.RELEASED and not self._extension.outcome:
                 log.warning(
                     "%s was released inside its block without an outcome, so %r may run again: "
@@ -597,7 +594,7 @@ class HoldBase(HeldView):
                     self._label,
                 )
         try:
-            await self.let_go(failed=error is not None)
+            await self._let_go(failed=error is not None)
         except LockLost as found:
             if error is None:
                 raise
@@ -613,25 +610,48 @@ class HoldBase(HeldView):
                 f", and {self._label!r} may run again" if self._extension.has_succeeded else "",
             )
 
-    def interrupted(self, error: BaseException) -> None:
+    def _interrupted(self, error: BaseException) -> None:
         """Release it after ``error`` interrupted its end, unless that is an error of the client."""
         if not isinstance(error, GorillaError | OtherLoop) and os.getpid() == self._pid:
-            self.end_as(End.INTERRUPTED)
+            self._end_as(End.INTERRUPTED)
 
-    def forsake(self) -> None:
+    def _forsake(self) -> None:
         """Release it from the garbage collector, if it is still held."""
         if self._hold.is_held and os.getpid() == self._pid:
-            self.end_as(End.COLLECTED)
+            self._end_as(End.COLLECTED)
 
-    # Names that earlier releases had; nothing here uses them.
+    if not TYPE_CHECKING:  # a type checker would accept every name
 
-    def discard(self) -> None:
-        self.end_as(End.RELEASED)
+        def __getattr__(self, name: str) -> object:
+            """Serve the internals that had no underscore up to 0.3.0."""
+            former = _FORMER_MEMBERS.get(name)
+            if former is None:
+                return object.__getattribute__(self, name)
+            member = former(self)
+            warnings.warn(
+                f"{type(self).__name__}.{name} is internal: use the members in "
+                "docs/reference/client.md, such as release() of a lock or end() of a session",
+                DeprecationWarning,
+                stacklevel=2,
+            )
+            return member
 
-    def drop(self) -> None:
-        self.end_as(End.CLOSED)
 
-    finish = end_block
+_FORMER_MEMBERS: Final[dict[str, Callable[[HoldBase], object]]] = {
+    **{
+        name: attrgetter(f"_{name}")
+        for name in (
+            "adopt", "after_extension", "begin", "cancels", "compare", "conclude", "end_as",
+            "end_block", "extend_no_more", "forsake", "frame", "hand_over", "hold", "interrupted",
+            "is_kept_by_session", "is_over", "lengthen", "let_go", "look_up", "note_ended", "nudge",
+            "pass_on", "pinned_in", "save", "tell_lost",
+        )
+    },
+    "discard": lambda held: partial(held._end_as, End.RELEASED),
+    "drop": lambda held: partial(held._end_as, End.CLOSED),
+    "finish": attrgetter("_end_block"),
+    "name": attrgetter("resource"),
+}  # fmt: skip
 
 
 def _abandon(keeper: Keeper, kept: KeptHold, pid: int) -> None:

@@ -84,7 +84,7 @@ class HolderBase(Generic[H]):
             return last
         registry = runtime.registry
         table: HoldTable[H] = HoldTable(is_exclusive=self._is_exclusive)
-        earlier = [held for held in (*last.earlier, *last.table.holds()) if not held.is_over]
+        earlier = [held for held in (*last.earlier, *last.table.holds()) if not held._is_over]
         is_inherited = bool(earlier) and (last.is_inherited or last.registry.is_forked)
         made = Binding(runtime.requester, registry.owners, registry, table, earlier, is_inherited)
         # Threads agree without a lock, which a fork could leave locked.
@@ -102,7 +102,7 @@ class HolderBase(Generic[H]):
         if block is None:
             table.add(actor, Via.ENTER, held)
         else:
-            held.frame = frame
+            held._frame = frame
             block.enter(table, actor, held)
 
     @override

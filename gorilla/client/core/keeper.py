@@ -91,9 +91,9 @@ def load_late_modules() -> None:
 class Listener(Protocol):
     """The hold that the program has."""
 
-    async def after_extension(self) -> None: ...
+    async def _after_extension(self) -> None: ...
 
-    async def tell_lost(self, error: LockLost) -> None: ...
+    async def _tell_lost(self, error: LockLost) -> None: ...
 
 
 class Job(Protocol):
@@ -430,10 +430,10 @@ def _note_failure(kept: KeptHold, error: GorillaError, retry_at_s: float) -> Non
 async def _tell_extended(kept: KeptHold) -> None:
     listener = kept.listener()
     if listener is not None and kept.extension.hold.is_held:
-        await listener.after_extension()
+        await listener._after_extension()
 
 
 async def _tell_lost(kept: KeptHold, error: LockLost) -> None:
     listener = kept.listener()
     if listener is not None:
-        await listener.tell_lost(error)
+        await listener._tell_lost(error)

@@ -200,7 +200,7 @@ def parse_options(
     given["mode"] = SHARED if mode == SHARED else None
     given["reuse"] = bool(reuse) if is_once or reuse is False else None
     given["reason"] = tidy_reason(given.get("reason"))
-    given["session"] = None if session is None else session.hold.secret
+    given["session"] = None if session is None else session._hold.secret
     spec = LockSpec(
         resources=resources,
         body=AcquireBody(**{name: value for name, value in given.items() if value is not None}),
@@ -208,7 +208,7 @@ def parse_options(
         is_any=is_any,
         period=period,
         wait_s=wait_s,
-        session=None if session is None else session.hold,
+        session=None if session is None else session._hold,
         extends=extends,
         max_lifetime_s=max_lifetime_s,
         accepts_reuse=reuse is True,
@@ -248,8 +248,8 @@ class LockBase(HolderBase[H]):
 
         """
         binding = self._bound()
-        is_locked = any(not held.is_over for held in binding.table.holds())
-        is_inherited = binding.is_inherited and any(not held.is_over for held in binding.earlier)
+        is_locked = any(not held._is_over for held in binding.table.holds())
+        is_inherited = binding.is_inherited and any(not held._is_over for held in binding.earlier)
         if (is_inherited and not is_locked) or binding.registry.is_forked:
             raise ForkedError
         return is_locked
@@ -290,9 +290,9 @@ class LockBase(HolderBase[H]):
         held = acquisition.held = self._held_type()(
             extension, spec, owner, registry.keeper, registry, self._callbacks, acquisition.keys
         )
-        await held.begin()
+        await held._begin()
         if session is not None:
-            session.adopt(held)
+            session._adopt(held)
         return held
 
     async def _reserve(self, acquisition: Acquisition, holder: str) -> None:

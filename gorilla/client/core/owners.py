@@ -52,9 +52,9 @@ def instance_of(actor: str) -> str:
 
 class RegisteredHold(Protocol):
     @property
-    def is_over(self) -> bool: ...
+    def _is_over(self) -> bool: ...
 
-    frame: int
+    _frame: int
     """The ``id`` of the frame with its ``with`` statement; 0: there is none."""
 
 
@@ -122,7 +122,7 @@ class Registry(Generic[H]):
 
     def _is_held(self, key: tuple[str, str]) -> bool:
         held = self._locks.get(key)
-        return held is not None and not held.is_over
+        return held is not None and not held._is_over
 
     def unreserve(self, keys: LockKeys, acquisition: object) -> None:
         with self._guard:
@@ -158,7 +158,7 @@ class Registry(Generic[H]):
         """Whether the caller is inside a block that holds one of them, and can't end before it."""
         with self._guard:
             held = [self._locks.get(key) for key in keys]
-        frames = {one.frame for one in held if one is not None and one.frame}
+        frames = {one._frame for one in held if one is not None and one._frame}
         frame = currentframe() if frames else None
         while frame is not None and id(frame) not in frames:
             frame = frame.f_back

@@ -108,12 +108,7 @@ class SessionBase(HoldBase):
         body: SessionBody = self._kind.body
         return body.number
 
-    @property
-    def hold(self) -> Hold:
-        """The hold that stands for its life."""
-        return self._hold
-
-    def adopt(self, held: HoldBase) -> None:
+    def _adopt(self, held: HoldBase) -> None:
         """Note that ``held`` is held in it."""
         with self._guard:
             self._locks.add(held)
@@ -124,9 +119,9 @@ class SessionBase(HoldBase):
             return list(self._locks)
 
     @override
-    async def after_extension(self) -> None:
+    async def _after_extension(self) -> None:
         """Check that all its locks are still held: nothing else would report a forced release."""
-        locks = [one for one in self._held_in_it() if one.is_kept_by_session]
+        locks = [one for one in self._held_in_it() if one._is_kept_by_session]
         if not locks:
             return
         # After its next heartbeat, it is checked anew.
@@ -140,12 +135,12 @@ class SessionBase(HoldBase):
             return
         numbers = {lock.fencing_token for lock in state.value.locks}
         for one in locks:
-            await one.compare(numbers)
+            await one._compare(numbers)
 
     @override
-    async def pass_on(self, error: LockLost) -> None:
+    async def _pass_on(self, error: LockLost) -> None:
         for one in self._held_in_it():
-            one.nudge()
+            one._nudge()
 
 
 S = TypeVar("S", bound=SessionBase)
@@ -182,7 +177,7 @@ class SessionHolder(HolderBase[S]):
         held = acquisition.held = self._held_type()(
             extension, spec, owner, registry.keeper, registry, self._callbacks
         )
-        await held.begin()
+        await held._begin()
         return held
 
 

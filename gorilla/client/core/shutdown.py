@@ -82,15 +82,15 @@ class _Releases:
         try:
             for held in holds:
                 if (lost := held.lost) is not None:
-                    log.debug("%s was lost before its client was closed: %s", held.name, lost)
-                    held.end_as(End.RELEASED)
+                    log.debug("%s was lost before its client was closed: %s", held.resource, lost)
+                    held._end_as(End.RELEASED)
                 elif is_late:
                     log.warning(
-                        "%s was still held when its client was closed: it expires", held.name
+                        "%s was still held when its client was closed: it expires", held.resource
                     )
-                    held.end_as(End.CLOSED)
-                elif not held.is_over:
-                    self._pending[held.end_as(End.RELEASED)] = None
+                    held._end_as(End.CLOSED)
+                elif not held._is_over:
+                    self._pending[held._end_as(End.RELEASED)] = None
             await self._release_pending()
         except BaseException as error:
             if is_interruption(error):

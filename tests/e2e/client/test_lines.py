@@ -38,7 +38,7 @@ async def test_a_release_is_done_though_an_extension_gets_no_answer(place: Place
         held = await program.do(program.client.lock(lock, timeout=60).acquire)
         place.lines.set(State.SILENT, program.node)
         held._hold.sent_s -= 30
-        held.nudge()
+        held._nudge()
         await eventually(lambda: held._extension.unanswered is not None, "it is being extended")
 
         await program.do(held.release)

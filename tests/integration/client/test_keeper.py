@@ -64,7 +64,7 @@ async def test_a_client_is_closed_in_time_though_the_node_that_it_talked_to_is_g
             ]
             await first.aclose()
 
-        assert all(lock.is_over for lock in held)
+        assert all(lock._is_over for lock in held)
         assert not (await other.ask("GET", "/api/v1/locks")).json["locks"]
 
 

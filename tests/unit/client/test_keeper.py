@@ -71,7 +71,7 @@ async def test_many_holds_are_kept_by_few_requests():
 
 async def release(held: list[HoldBase]) -> None:
     for lock in held:
-        await lock.let_go()
+        await lock._let_go()
 
 
 @on_virtual_time
@@ -390,7 +390,7 @@ async def test_closing_ends_in_time_though_a_slow_cluster_keeps_answering():
     await one.close()
 
     assert loop.time() - began_s == pytest.approx(2 * RELEASE_S, abs=1.0)
-    assert all(lock.is_over for lock in held)
+    assert all(lock._is_over for lock in held)
 
 
 @on_virtual_time

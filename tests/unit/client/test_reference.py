@@ -12,7 +12,7 @@ from gorilla.client._sync.locks import HeldGroup, HeldLock, Lock
 from gorilla.client.core.refusals import KINDS
 from tests.support.deploy.installing import wanted
 from tests.support.tree import ROOT
-from tools.docs.client import SECTIONS, exported_errors, page
+from tools.docs.client import exported_errors, page
 from tools.docs.docstrings import described, words_of
 
 DOCS = ROOT / "docs"
@@ -29,22 +29,13 @@ def rows(text: str, head: str) -> list[list[str]]:
     ]
 
 
-@pytest.mark.parametrize("kind", [Client, Lock, Events])
+@pytest.mark.parametrize("kind", [Client, Lock, Events, HeldLock, HeldGroup, Session, HeldSession])
 def test_everything_that_a_program_may_call_is_on_the_page(kind: type):
     written = page()
 
     for name, member in inspect.getmembers(kind):
         if not name.startswith("_") and not inspect.isclass(member):
             assert re.search(rf"\w\.{name}\b", written), name
-
-
-@pytest.mark.parametrize("kind", [HeldLock, HeldGroup, Session, HeldSession])
-def test_every_part_of_a_hold_that_is_explained_to_programs_is_on_the_page(kind: type):
-    named = {one.title: one.parts for one in SECTIONS}
-    own = {name for name, one in vars(kind).items() if inspect.isfunction(one) and name[0] != "_"}
-
-    shown = {name for part in named[kind.__name__] for name in part.names or vars(part.kind)}
-    assert own <= shown
 
 
 def test_every_code_is_on_the_page():

@@ -118,11 +118,11 @@ async def test_more_may_be_acquired_in_a_session_while_it_looks_at_what_it_has(
         first, second = await session.lock("a").acquire(), await session.lock("b").acquire()
 
         def meanwhile(held: AsyncHeldLock) -> bool:
-            session.adopt(more[-1])
+            session._adopt(more[-1])
             return held in {first, second}
 
-        monkeypatch.setattr(AsyncHeldLock, "is_kept_by_session", property(meanwhile))
-        await session.after_extension()
+        monkeypatch.setattr(AsyncHeldLock, "_is_kept_by_session", property(meanwhile))
+        await session._after_extension()
         assert session.lost is first.lost is second.lost is None
         monkeypatch.undo()
         for held in more:
