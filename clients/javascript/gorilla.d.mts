@@ -43,12 +43,14 @@ export class LockLost extends GorillaError {
 }
 
 export interface ClientOptions {
-  /** What the names of its owners begin with. */
+  /** What the names of its owners begin with (`GORILLA_CLIENT_NAME`, or `js/HOST:PID`). */
   name?: string;
   /** The longest wait of one request (seconds; 45). */
   slice?: number;
   /** The access token, or a function that returns the present one. */
   token?: string | (() => string | undefined) | undefined;
+  /** A file with the access token, which is read for each request. Not in browsers. */
+  tokenFile?: string | undefined;
 }
 
 export interface LockOptions {
@@ -64,7 +66,10 @@ export interface LockOptions {
   mode?: "exclusive" | "shared";
   /** How many may hold the lock at once. */
   limit?: number;
+  /** A JSON value that others can read. */
   metadata?: unknown;
+  /** The id of a session of `owner`. The lock ends with it; keep the session alive yourself. */
+  session?: string;
   /** Shown to those who wait. */
   reason?: string;
 }
@@ -86,30 +91,47 @@ export interface AskOptions {
 
 export type Work<T, Checkpoint> = (lock: Lock<Checkpoint>) => T | PromiseLike<T>;
 
+/** The name of a lock, or the names of a group: locks that are granted in one step, and lost together. */
+export type Resource = string | readonly string[];
+
+export type OnceResult<T> = { ran: true; value: T } | { ran: false; done: Run };
+
 export class Gorilla {
-  /** Takes the URLs of nodes, or of a load balancer. */
-  constructor(endpoints: string | readonly string[], options?: ClientOptions);
+  /** Takes the URLs of nodes, or of a load balancer. What is left out comes from the environment. */
+  constructor(endpoints?: string | URL | readonly (string | URL)[], options?: ClientOptions);
+  constructor(options: ClientOptions);
 
   /** Hold a lock while `work` runs. Rejects with `LockLost` as soon as it is lost. */
-  withLock<T, Checkpoint = unknown>(resource: string, options: OnceOptions, work: Work<T, Checkpoint>): Promise<T>;
+  withLock<T, Checkpoint = unknown>(resource: Resource, work: Work<T, Checkpoint>): Promise<T>;
+  withLock<T, Checkpoint = unknown>(
+    resource: Resource,
+    options: OnceOptions | undefined,
+    work: Work<T, Checkpoint>,
+  ): Promise<T>;
 
   /** As `withLock`, with the first of `resources` that is free. */
+  withAnyLock<T, Checkpoint = unknown>(resources: readonly string[], work: Work<T, Checkpoint>): Promise<T>;
   withAnyLock<T, Checkpoint = unknown>(
     resources: readonly string[],
-    options: LockOptions,
+    options: LockOptions | undefined,
     work: Work<T, Checkpoint>,
   ): Promise<T>;
 
   /** As `withLock`, unless work for `label` has succeeded. It waits for whoever is at work now. */
   runOnce<T, Checkpoint = unknown>(
-    resource: string,
+    resource: Resource,
     label: string,
-    options: LockOptions,
     work: Work<T, Checkpoint>,
-  ): Promise<{ ran: true; value: T } | { ran: false; done: Run }>;
+  ): Promise<OnceResult<T>>;
+  runOnce<T, Checkpoint = unknown>(
+    resource: Resource,
+    label: string,
+    options: LockOptions | undefined,
+    work: Work<T, Checkpoint>,
+  ): Promise<OnceResult<T>>;
 
   /** Acquire a lock; release it in a `finally`. */
-  acquire<Checkpoint = unknown>(resource: string, options?: OnceOptions): Promise<Lock<Checkpoint>>;
+  acquire<Checkpoint = unknown>(resource: Resource, options?: OnceOptions): Promise<Lock<Checkpoint>>;
 
   /** As `acquire`, for the first of `resources` that is free. */
   acquireAny<Checkpoint = unknown>(resources: readonly string[], options?: LockOptions): Promise<Lock<Checkpoint>>;
@@ -118,15 +140,19 @@ export class Gorilla {
   ask<Body = unknown>(method: string, path: string, options?: AskOptions): Promise<{ status: number; body: Body }>;
 }
 
-/** A lock that is held, and extended in the background. */
+/** A lock or a group that is held, and extended in the background. */
 export class Lock<Checkpoint = unknown> {
   private constructor();
+  /** In a group, this, `fencingToken` and the checkpoint are those of the first lock. */
   readonly resource: string;
+  readonly resources: readonly string[];
   readonly owner: string;
   /** Send it with every write. */
   readonly fencingToken: number;
+  /** The fencing token of each lock, by its name. */
+  readonly fencingTokens: Readonly<Record<string, number>>;
   readonly onceFor: string | undefined;
-  /** What a holder of the lock saved last. */
+  /** What a holder of the lock saved last. An integer that a Number would round is a BigInt. */
   readonly checkpoint: Checkpoint | undefined;
   readonly checkpointSavedBy: string | undefined;
   readonly checkpointSavedAt: string | undefined;
@@ -134,7 +160,7 @@ export class Lock<Checkpoint = unknown> {
   readonly signal: AbortSignal;
   /** Rejects with `LockLost` when the lock is lost. */
   readonly lost: Promise<never>;
-  /** Whether `release` or `finish` was called before it was lost. */
+  /** Whether the cluster has confirmed a `release` or `finish`. */
   readonly isReleased: boolean;
 
   /** Seconds in which nobody else can have the lock. */
@@ -146,6 +172,6 @@ export class Lock<Checkpoint = unknown> {
   /** Release it after work that succeeded, which makes its label done. Rejects unless that is sure. */
   finish(options?: { checkpoint?: Checkpoint | null }): Promise<void>;
 
-  /** Release it. True if it is surely free; otherwise it expires. */
+  /** Release it. True if this call surely did; after false, call it again or let the lock expire. */
   release(options?: { failed?: boolean }): Promise<boolean>;
 }

@@ -1,6 +1,7 @@
 // Locks of Gorilla for JavaScript: Node.js 20 and later, and browsers. No dependencies: copy it.
 // What it promises, and what it leaves out: docs/guides/javascript.md.
 
+const ENDPOINT_DEFAULT = "http://127.0.0.1:4000";
 const ATTEMPT_MS = 6_000; // longest attempt, apart from a wait
 const ATTEMPT_MS_MIN = 100; // in less, not even "nobody listens there" is heard
 const DEADLINE_MS = 15_000; // longest call, likewise
@@ -11,32 +12,78 @@ const SLICE_S = 45; // longest wait of one request: balancers often cut what is 
 const UNKEPT_S = 290; // the same where a node keeps no places; Node's fetch gives up after 300
 const KEEP_PLACE_S = 5; // so long a place in the queue stays for the next request
 const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer fires at once
-const NOT_SENT = new Set(["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "EHOSTUNREACH", "ENETUNREACH"]);
+const OUTAGE_MS = 1_000; // a wait warns after failures for this long; an election is shorter
+const KEYLESS_MS = 30_000; // how long writes go without a key after the key table was full
+const IN_FLIGHT_MS = 1_000; // how long a release waits for an extension before it repeats it
+const EXTENSION_GAP_MS = 20; // near the end of a maxLifetime, a third of the lease is next to nothing
+const DENIALS_MAX = 3; // 401s after which no further access token is tried
+const REPLACED_MAX = 8; // how often late copies of its own requests may end a wait
+const ABANDONED_MS = 60_000; // how long a request that got no response may still lead to a grant
+const ABANDONED_MAX = 256; // abandoned acquires that a client remembers
+const UNDOS_MAX = 8; // of those, how many one refusal looks into
+const NAME_CHARS_MAX = 255;
+const RESOURCES_MAX = 64;
+const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
+
+const UNREACHABLE = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|ConnectionRefused)$/;
+const UNTRUSTED = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|CERT_UNTRUSTED|CERT_SIGNATURE_FAILURE/;
+const NO_HANDSHAKE =
+  /CERT|CRL|(INVALID|UNKNOWN)_(CA|PURPOSE)|HANDSHAKE_FAILURE|PROTOCOL_VERSION|WRONG_VERSION|PACKET_LENGTH/;
+
+/** Refusals by the lock table, which it stores under the idempotency key: no attempt did anything else. */
+const TABLE_REFUSALS = new Set([
+  ...["lock_not_found", "session_not_found", "not_found", "lock_held", "not_owner", "timeout_too_short"],
+  ...["wait_timeout", "deadlock", "idempotency_conflict", "mode_conflict", "cooling_down"],
+  ...["policy_refused", "already_done"],
+]);
+
+/** Refusals that a grant to an abandoned acquire can cause. */
+const BLOCKED = new Set(["lock_held", "wait_timeout", "mode_conflict", "deadlock"]);
 
 /** Never the same twice; `crypto.randomUUID` is missing in pages that came over plain HTTP. */
-const newId = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
+const newId = () =>
+  Array.from(crypto.getRandomValues(new Uint8Array(12)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 
 const pathOf = (resource) => `/api/v1/locks/${encodeURIComponent(resource)}`;
+const leasePath = ({ resource, token }) => `${pathOf(resource)}/${encodeURIComponent(token)}`;
+const groupPath = (group) => `/api/v1/groups/${encodeURIComponent(group)}`;
+const warn = (message) => console.warn(`gorilla: ${message}`);
+
+// Errors. Their names are spelled out, because a minifier renames classes.
 
 export class GorillaError extends Error {
   get name() {
-    return this.constructor.name;
+    return "GorillaError";
   }
 }
 
 /** A definite answer, and it was no. `code` says why: lock_held, wait_timeout, deadlock, … */
 export class Refused extends GorillaError {
   constructor(status, problem) {
-    super(problem.detail);
+    const { detail, holder, resource } = problem;
+    const lock = resource === undefined ? "It" : `The lock ${resource}`;
+    super(holder ? `${detail} ${lock} is held by ${holder.owner}, until ${holder.expireAt} UTC for now.` : detail);
     Object.assign(this, { status, code: problem.code, problem });
+  }
+
+  get name() {
+    return "Refused";
   }
 }
 
 /** No node could do it. Nothing was done. */
-export class Unavailable extends GorillaError {}
+export class Unavailable extends GorillaError {
+  get name() {
+    return "Unavailable";
+  }
+}
 
 /** Nobody knows whether it was done. */
-export class OutcomeUnknown extends GorillaError {}
+export class OutcomeUnknown extends GorillaError {
+  get name() {
+    return "OutcomeUnknown";
+  }
+}
 
 /** What was held is held no more: stop. */
 export class LockLost extends GorillaError {
@@ -44,7 +91,25 @@ export class LockLost extends GorillaError {
     super(`the lock ${lock.resource} (fencing token ${lock.fencingToken}) is lost: ${why}`);
     Object.assign(this, { resource: lock.resource, fencingToken: lock.fencingToken });
   }
+
+  get name() {
+    return "LockLost";
+  }
 }
+
+/** The refusal behind an error, even if an earlier attempt has left the outcome unknown. */
+const refusalIn = (error) => [error, error?.cause].find((one) => one instanceof Refused);
+
+const isTableRefusal = ({ code, problem }) => TABLE_REFUSALS.has(code) || (code === "forbidden" && !!problem.policy);
+
+const rejectsField = (refusal, name) => refusal?.problem.errors?.some(({ field }) => field === name) ?? false;
+
+const unknownOutcome = (cause) =>
+  new OutcomeUnknown(`an earlier attempt got no response, and may have taken effect; then: ${cause.message}`, {
+    cause,
+  });
+
+// Time
 
 /** A moment. `performance.now()` may stand still while a machine sleeps, `Date` may be set. */
 class Moment {
@@ -67,157 +132,686 @@ const pause = (ms, signal) =>
     if (signal?.aborted) end();
   });
 
+async function waitAtMost(ms, promise) {
+  const done = new AbortController();
+  await Promise.race([promise, pause(ms, done.signal)]);
+  done.abort();
+}
+
+/** A pause that does not keep the process alive. */
+const idle = (ms) => new Promise((resolve) => setTimeout(resolve, ms).unref?.());
+
+// JSON
+
+const isObject = (value) => Object.prototype.toString.call(value) === "[object Object]";
+
+function parsed(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+}
+
+/** Copy a value through JSON. Throws TypeError where `JSON.stringify` would silently change it. */
+function jsonCopy(argument, value) {
+  function check(key, converted) {
+    const original = this[key];
+    const isLeftOut = original === undefined && key !== "" && !Array.isArray(this);
+    if (isLeftOut || original === null || (isJson(converted) && !ArrayBuffer.isView(original))) return converted;
+    const isPrimitive = typeof original === "number" || original === undefined;
+    const what = isPrimitive ? original : `this ${original.constructor?.name ?? "value"}`;
+    const remedy = typeof original === "bigint" ? "; convert it to a string" : "";
+    throw new TypeError(`${argument}: must be a JSON value, but ${what}${key && ` at "${key}"`} is not${remedy}`);
+  }
+  return JSON.parse(JSON.stringify(value, check));
+}
+
+function isJson(value) {
+  if (!isObject(value)) {
+    return ["string", "boolean"].includes(typeof value) || Number.isFinite(value) || Array.isArray(value);
+  }
+  // An instance that has only private fields would become {}.
+  const isPlain = !Object.getPrototypeOf(Object.getPrototypeOf(value) ?? Object.prototype);
+  return isPlain || Object.keys(value).length > 0;
+}
+
+/** Parse JSON; an integer that a Number would round becomes a BigInt. */
+function parseExactly(text) {
+  const marker = newId();
+  const marked = text.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, (token) =>
+    /^-?\d{16,}$/.test(token) && String(Number(token)) !== token ? `{"${marker}":"${token}"}` : token,
+  );
+  return JSON.parse(marked, (_, value) => (value?.[marker] ? BigInt(value[marker]) : value));
+}
+
+// Arguments
+
+const isString = (value) => typeof value === "string";
+const isFunction = (value) => typeof value === "function";
+const isName = (value) => isString(value) && /^\P{Cc}+$/u.test(value) && [...value].length <= NAME_CHARS_MAX;
+const isSameName = (one, other) => isString(one) && one.normalize() === other.normalize();
+
+/** Numbers may come as strings, as from a variable of the environment. */
+const numberOf = (value) => (typeof value === "number" || (isString(value) && value.trim()) ? Number(value) : NaN);
+
+/** Each rule is a test, and what the error says that the value must be. */
+const NAME = [isName, `a string of 1 to ${NAME_CHARS_MAX} characters, without control characters`];
+const STRING = [isString, "a string"];
+const BOOLEAN = [(value) => typeof value === "boolean", "true or false"];
+const SECONDS = [(value) => numberOf(value) >= 0, "0 or more seconds"];
+const LENGTH = [(value) => numberOf(value) > 0, "more than 0 seconds"];
+const MILLISECONDS = [(value) => numberOf(value) >= 0, "0 or more milliseconds"];
+const SIGNAL = [(value) => isFunction(value.addEventListener), "an AbortSignal"];
+const STRING_OR_FUNCTION = [
+  (value) => isString(value) || isFunction(value),
+  "a string, or a function that returns one",
+];
+const ANYTHING = [() => true];
+
+const CLIENT_OPTIONS = { name: STRING, slice: LENGTH, token: STRING_OR_FUNCTION, tokenFile: STRING };
+const ANY_LOCK_OPTIONS = {
+  timeout: [(value) => numberOf(value) > 0 && numberOf(value) < Infinity, "more than 0 seconds, and finite"],
+  wait: SECONDS,
+  signal: SIGNAL,
+  owner: NAME,
+  reuse: BOOLEAN,
+  mode: [(value) => value === "exclusive" || value === "shared", '"exclusive" or "shared"'],
+  limit: [(value) => Number.isInteger(numberOf(value)) && numberOf(value) > 0, "an integer, 1 or more"],
+  metadata: ANYTHING,
+  reason: STRING,
+  session: NAME,
+  keepPlace: SECONDS,
+};
+const LOCK_OPTIONS = { ...ANY_LOCK_OPTIONS, onceFor: NAME };
+const ASK_OPTIONS = {
+  body: [isFunction, "a function that returns the body"],
+  key: STRING_OR_FUNCTION,
+  signal: SIGNAL,
+  deadline: MILLISECONDS,
+  attempt: MILLISECONDS,
+  patience: MILLISECONDS,
+};
+
+/** The key of options that only this file passes to `ask`. */
+const INTERNAL = Symbol("internal");
+
+function check(argument, value, [isValid, expected]) {
+  if (!isValid(value)) throw new TypeError(`${argument}: must be ${expected}`);
+  return value;
+}
+
+/** Check options by their rules; return those that are neither undefined nor null. */
+function optionsOf(options, rules) {
+  check("options", options ?? {}, [isObject, "an object"]);
+  const given = Object.entries(options ?? {}).filter(([, value]) => value !== undefined && value !== null);
+  for (const [name, value] of given) {
+    if (!Object.hasOwn(rules, name)) {
+      throw new TypeError(`${name}: is no option; there are ${Object.keys(rules).join(", ")}`);
+    }
+    check(name, value, rules[name]);
+  }
+  return Object.fromEntries(given);
+}
+
+/** Return the options and the work from the last arguments of a call; the options may be left out. */
+function optionsAndWork(rest) {
+  const [options, work] = isFunction(rest[0]) && rest[1] === undefined ? [undefined, rest[0]] : rest;
+  return [options, check("work", work, [isFunction, "a function, and the last argument"])];
+}
+
+function resourceOf(value) {
+  const isId = Number.isSafeInteger(value) || typeof value === "bigint";
+  const name = check("resource", isId ? String(value) : value, NAME);
+  if (name === "." || name === "..") throw new TypeError(`resource: fetch can't send "${name}" in a path`);
+  if (/\p{Cs}/u.test(name)) throw new TypeError("resource: must not have half of a surrogate pair");
+  return name;
+}
+
+function resourcesOf(values) {
+  if (!Array.isArray(values) || values.length < 1 || values.length > RESOURCES_MAX) {
+    throw new TypeError(`resources: must be an array of 1 to ${RESOURCES_MAX} names`);
+  }
+  const names = Array.from(values, resourceOf);
+  if (new Set(names.map((name) => name.normalize())).size < names.length) {
+    throw new TypeError("resources: must name each lock once");
+  }
+  return names;
+}
+
+// The environment
+
+/** A variable of the environment; undefined if it is empty, or if there is no environment. */
+function variable(name) {
+  try {
+    return globalThis.process?.env?.[name]?.trim() || undefined;
+  } catch {
+    return undefined; // a runtime may deny access
+  }
+}
+
+/** A module of Node.js, or undefined. A static import would break browsers and bundlers. */
+async function nodeModule(name) {
+  if (!globalThis.process?.versions?.node) return undefined;
+  return globalThis.process.getBuiltinModule?.(name) ?? import(/* webpackIgnore: true */ /* @vite-ignore */ name);
+}
+
+async function processName() {
+  try {
+    return `js/${(await nodeModule("node:os")).hostname()}:${globalThis.process.pid}`;
+  } catch {
+    return "js"; // a browser
+  }
+}
+
+/** The milliseconds in a variable such as `30`, `500ms` or `1m30s`. */
+function variableMs(name) {
+  const text = variable(name);
+  if (text === undefined) return undefined;
+  const parts = /^([\d.]+(h|ms|m|s|$) *)+$/.test(text) ? [...text.matchAll(/([\d.]+)([a-z]*)/g)] : [];
+  const total = parts.reduce((sum, [, number, unit]) => sum + number * UNITS_MS[unit || "s"], 0);
+  if (total > 0) return total;
+  warn(`${name} is ignored: write it like 30, 90s or 1m30s`);
+  return undefined;
+}
+
+function parsedUrl(text, base) {
+  try {
+    return new URL(text, base);
+  } catch {
+    return undefined;
+  }
+}
+
+function endpointsOf(given) {
+  const page = globalThis.location?.href;
+  const source = given === undefined ? ["GORILLA_ENDPOINTS", "GORILLA_ENDPOINT"].find(variable) : undefined;
+  const fallback = source ? variable(source) : page ? "" : ENDPOINT_DEFAULT;
+  const texts = [given === undefined ? fallback : given].flat().map((one) => (one instanceof URL ? one.href : one));
+  const invalid = (why) => new TypeError(`${source ?? "endpoints"}: ${why}`);
+  if (!texts.length || !texts.every(isString)) throw invalid("must be a URL, or an array of URLs");
+  const urls = texts.flatMap((text) => text.replace(/^[\s,;]+|[\s,;]+$/g, "").split(/[\s,;]+(?=https?:\/\/)/i));
+  const roots = urls.map((text) => {
+    // Checked first, so that no error shows a password.
+    if (/^[^/]*(\/\/[^/]*)?@|[?#]/.test(text)) throw invalid("a URL must have no user, query or fragment");
+    if (/^https?:\/\/[^/]*[\s,;]/i.test(text)) throw invalid("begin each URL of a list with http:// or https://");
+    const isRelative = page !== undefined && /^($|[/.])/.test(text);
+    const url = isRelative || /^https?:\/\//i.test(text) ? parsedUrl(text || "/", page) : undefined;
+    if (!url) throw invalid(`"${text.replace(/.*@/, "…@")}" must be a URL like ${ENDPOINT_DEFAULT}`);
+    return url.origin + url.pathname.replace(/\/+api\/v1(\/.*)?$/, "").replace(/\/+$/, "");
+  });
+  return [...new Set(roots)];
+}
+
+/** An access token without what people copy with it: white space, quotes, the word Bearer. */
+function tokenOf(text, argument = "token") {
+  const unquoted = isString(text ?? "") ? (text ?? "").trim().replace(/^(["'])(.+)\1$/, "$2") : undefined;
+  const token = unquoted?.trim().replace(/^(Authorization: *)?Bearer +/i, "");
+  // The error of fetch would show the token.
+  return check(argument, token, [(one) => isString(one) && /^[!-~]*$/.test(one), "a string of one word"]);
+}
+
+/** Return a function that gives the present access token, or an empty string. */
+function tokenSource({ token, tokenFile }) {
+  if (token !== undefined && tokenFile !== undefined) throw new TypeError("tokenFile: is of no use with token");
+  if (tokenFile !== undefined) return fileTokenSource(tokenFile);
+  const name = ["GORILLA_TOKEN", "GORILLA_TOKEN_FILE", "GORILLA_ID_TOKEN"].find(variable);
+  if (token === undefined && name === "GORILLA_TOKEN_FILE") return fileTokenSource(variable(name));
+  const fixed = token ?? (name && tokenOf(variable(name), name));
+  const present = () => tokenOf(isFunction(token) ? token() : fixed);
+  present();
+  return present;
+}
+
+/** The file is read for each request, because Kubernetes and others replace it. */
+function fileTokenSource(path) {
+  let token;
+  return async () => {
+    try {
+      const file = path.replace(/^~(?=\/)/, () => variable("HOME") ?? "~");
+      const found = tokenOf((await nodeModule("node:fs")).readFileSync(file, "utf8"), "its content");
+      token = check("its content", found, [Boolean, "a token"]);
+    } catch (error) {
+      // The token that was read before may still be valid. The path is not shown: it may be a token by mistake.
+      if (token === undefined) warn(`requests go without a token: can't read the token file (${error.code ?? error})`);
+      token ??= "";
+    }
+    return token;
+  };
+}
+
+/** The header by which a wait names the holds of each `gorilla run` around this program. */
+function outerHoldsHeader() {
+  const holds = parsed(variable("GORILLA_OUTER_HOLDS"));
+  const items = (Array.isArray(holds) ? holds.slice(-64) : [])
+    .map((hold) => `${encodeURIComponent(hold?.resource)};${hold?.fencingToken};${hold?.grantedAt}`)
+    .filter((item) => /;\d+;[\dT:-]{19}$/.test(item));
+  while (items.join().length > 3_072) items.shift();
+  return items.length ? { "Gorilla-Outer-Holds": items.join() } : {};
+}
+
+// Responses
+
+/** What the attempts of one request have shown. It outlives a call, so that a later call can repeat the request. */
+class Attempts {
+  /** An attempt got no definite response, so it may have taken effect. */
+  isUncertain = false;
+  /** The idempotency key is left out, because the cluster has no room for it. */
+  isKeyless = false;
+}
+
+/** Whether `body` is a lock with a secret and a lease, granted to `owner`. */
+const isLease = (body, resource, owner) =>
+  isSameName(body?.resource, resource) &&
+  isSameName(body.owner, owner) &&
+  isString(body.token) &&
+  body.token !== "" &&
+  Number.isFinite(body.timeout) &&
+  Number.isSafeInteger(body.fencingToken);
+
+/** Whether `body` describes the same hold as `lease`. */
+const isSameHold = (body, lease) =>
+  isLease(body, lease.resource, lease.owner) && body.fencingToken === lease.fencingToken;
+
+const isGroup = (body) => isString(body.group) && Array.isArray(body.locks) && body.locks.length > 0;
+
+/**
+ * Judge a response. The result has `body` for a success, `problem` for an error that a node
+ * states, and otherwise describes a failed attempt, as `failureOf` does.
+ *
+ * `isExpected` tests the body of a success; null: there must be none; undefined: any from a node.
+ */
+function verdictOf({ status, type, headers }, text, method, isExpected) {
+  if (type === "opaqueredirect" || (status >= 300 && status < 400)) {
+    const target = headers.get("Location") ?? "another address";
+    return { isPermanent: true, why: `it redirects to ${target}, and no redirect is followed: correct the endpoint` };
+  }
+  const body = parsed(text);
+  const retryMs = 1000 * (Number(headers.get("Retry-After")) || 0);
+  if (status < 300) {
+    const isFromNode = headers.has("X-Gorilla-Node");
+    const isEmpty = text === "" && (status === 204 || method === "HEAD");
+    if (isExpected ? isObject(body) && isExpected(body) : isFromNode && isEmpty) return { status, body: body ?? {} };
+    if (isExpected === undefined && isFromNode && body !== undefined) return { status, body };
+  } else if (headers.get("Content-Type")?.startsWith("application/problem+json")) {
+    if (body?.status === status && isString(body.code)) return { status, problem: body, retryMs };
+  }
+  // A proxy also sends 5xx for a request that it has passed on.
+  const isRejected = status >= 400 && status < 500;
+  return {
+    isUncertain: !isRejected,
+    isPermanent: isRejected && status !== 408 && status !== 429,
+    retryMs,
+    why: `the response (status ${status}) is not Gorilla's response to this request`,
+  };
+}
+
+/** Judge an error of fetch: `isUncertain` unless nothing was sent, `isPermanent` if waiting won't help. */
+function failureOf(error) {
+  const cause = error.cause?.errors?.[0] ?? error.cause ?? error;
+  const code = String(cause.code);
+  const why = String(cause.reason ?? cause.message).trim() || code;
+  if (UNTRUSTED.test(code)) {
+    const file = variable("GORILLA_CA_FILE");
+    const remedy = `to trust a private CA, start Node.js with NODE_EXTRA_CA_CERTS=${file ?? "/path/to/ca.pem"}`;
+    return { isPermanent: true, why: `${why}; ${remedy}${file ? " (fetch can't use GORILLA_CA_FILE)" : ""}` };
+  }
+  if (NO_HANDSHAKE.test(code)) return { isPermanent: true, why: `the TLS handshake failed: ${why}` };
+  if (why === "bad port") return { isPermanent: true, why: "fetch blocks this port: use another one" };
+  const isUnreachable = UNREACHABLE.test(code) || ["connect", "getaddrinfo"].includes(cause.syscall);
+  return { isUncertain: !isUnreachable && !why.includes("before secure TLS connection"), why };
+}
+
+// Acquiring
+
+/** One call that acquires a lock, a group or any of several locks, and what is known of its requests. */
+class Acquisition {
+  /** Where reuse is off, also by a policy, this keeps its requests from being each other's rivals. */
+  instance = newId();
+  /** A request got no definite response, so it may lead to a grant that the caller never hears of. */
+  isUncertain = false;
+  isGranted = false;
+  /** An undo has sent a release. */
+  isUndone = false;
+  /** When the caller stopped using it. */
+  abandoned;
+  /** The undo that is in flight. */
+  undoing;
+
+  /** @param {"one" | "group" | "any"} kind */
+  constructor(kind, names, options, clientName) {
+    const { timeout = 30, wait = 0, owner, signal, reuse, ...fields } = options;
+    const hasLabel = fields.onceFor !== undefined;
+    Object.assign(this, { kind, names, signal, timeout: Number(timeout), wait: Number(wait) });
+    this.path = { one: pathOf(names[0]), group: "/api/v1/locks", any: "/api/v1/any-lock" }[kind];
+    this.owner = owner ?? `${[...clientName].slice(0, NAME_CHARS_MAX - 25).join("")}/${newId()}`;
+    // A label turns reuse off. A generated owner needs no such protection, and with reuse its
+    // retries find their grant even without an idempotency key.
+    const reuses = reuse ?? (owner === undefined || !hasLabel);
+    /** Nobody else can be using what it is granted. */
+    this.isPrivate = owner === undefined || !reuses;
+    this.warnsOfReuse = !this.isPrivate && reuse === undefined;
+    this.body = {
+      ...(kind !== "one" && { resources: names }),
+      ...fields,
+      owner: this.owner,
+      timeout: this.timeout,
+      ...((!reuses || hasLabel) && { reuse: reuses }), // nodes before 0.3 reject the field
+    };
+  }
+
+  newKey = () => `instance=${this.instance};${newId()}`;
+
+  isGrant = (body) => {
+    if (this.kind !== "group") return this.names.some((name) => isLease(body, name, this.owner));
+    return isGroup(body) && this.names.every((name, at) => isLease(body.locks[at], name, this.owner));
+  };
+
+  overlaps(other) {
+    return this.names.some((name) => other.names.some((one) => isSameName(one, name)));
+  }
+}
+
+/** Run `work(lock)`, and release the lock. It is set in `Lock`, whose private members it needs. */
+let runBlock;
+
 export class Gorilla {
   #endpoints;
   #good = 0; // the endpoint that answered last
   #name;
   #slice;
   #token;
+  #deadlineMs = variableMs("GORILLA_DEADLINE") ?? DEADLINE_MS;
+  #attemptMs = variableMs("GORILLA_ATTEMPT") ?? ATTEMPT_MS;
+  #keysFull; // when the cluster last had no room for an idempotency key
+  #hasWarnedOfOutage = false;
+  #abandoned = new Set(); // acquisitions that may have a grant which nobody uses
 
   /**
-   * @param {string | string[]} endpoints URLs of nodes, or of what stands before them.
-   * @param {{name?: string, slice?: number, token?: string | (() => string)}} options `token` is the
-   *   access token, or a function that returns the present one for each request.
+   * @param {string | string[]} [endpoints] URLs of nodes, or of what stands before them.
+   * @param {{name?: string, slice?: number, token?: string | (() => string), tokenFile?: string}} [options]
+   *   What is left out comes from the environment.
    */
-  constructor(endpoints, { name = "js", slice = SLICE_S, token } = {}) {
-    this.#endpoints = [endpoints].flat().map((url) => url.replace(/\/+$/, ""));
-    this.#name = name;
-    this.#slice = slice;
-    this.#token = typeof token === "function" ? token : () => token;
-    this.#authorization();
-  }
-
-  #authorization() {
-    const token = this.#token() ?? "";
-    // The error of fetch would show the token.
-    if (typeof token !== "string" || !/^\s*[!-~]*\s*$/.test(token)) {
-      throw new TypeError("token: must be a string of one word");
-    }
-    return token.trim() ? { Authorization: `Bearer ${token.trim()}` } : {};
+  constructor(endpoints, options) {
+    if (isObject(endpoints) && options === undefined) [endpoints, options] = [undefined, endpoints];
+    const { name, slice, ...tokens } = optionsOf(options, CLIENT_OPTIONS);
+    this.#endpoints = endpointsOf(endpoints);
+    this.#name = name ?? variable("GORILLA_CLIENT_NAME");
+    this.#slice = Number(slice ?? (variableMs("GORILLA_WAIT_SLICE") ?? SLICE_S * 1000) / 1000);
+    this.#token = tokenSource(tokens);
   }
 
   /**
-   * Hold a lock while `work(lock)` runs, and let it go. As soon as it is lost this rejects with
-   * LockLost, and `lock.signal` is aborted, so that the work can stop.
+   * Hold a lock, or an array of locks, while `work(lock)` runs. As soon as it is lost this rejects
+   * with LockLost, and `lock.signal` is aborted, so that the work can stop.
    */
-  async withLock(resource, options, work) {
-    return this.#during(await this.acquire(resource, options), work);
+  async withLock(resource, ...rest) {
+    const [options, work] = optionsAndWork(rest);
+    return runBlock(await this.acquire(resource, options), work);
   }
 
   /** As `withLock`, with the first of `resources` that is free; `lock.resource` says which. */
-  async withAnyLock(resources, options, work) {
-    return this.#during(await this.acquireAny(resources, options), work);
+  async withAnyLock(resources, ...rest) {
+    const [options, work] = optionsAndWork(rest);
+    return runBlock(await this.acquireAny(resources, options), work);
   }
 
   /** As `withLock`, unless work for `label` has succeeded; waits for whoever is at it now. */
-  async runOnce(resource, label, options, work) {
-    if (typeof label !== "string") throw new TypeError("label: must be a string, such as a date");
+  async runOnce(resource, label, ...rest) {
+    check("label", label, [isName, "a string, such as a date"]);
+    const [options, work] = optionsAndWork(rest);
     let lock;
     try {
-      lock = await this.acquire(resource, { wait: Infinity, ...options, onceFor: label });
+      lock = await this.acquire(resource, { wait: Infinity, ...optionsOf(options, LOCK_OPTIONS), onceFor: label });
     } catch (error) {
-      if (error.code !== "already_done") throw error;
+      if (error?.code !== "already_done") throw error;
       return { ran: false, done: error.problem.done };
     }
-    return { ran: true, value: await this.#during(lock, work) };
+    return { ran: true, value: await runBlock(lock, work) };
   }
 
-  async #during(lock, work) {
-    const hasLabel = lock.onceFor !== undefined;
-    try {
-      const value = await Promise.race([Promise.resolve(lock).then(work), lock.lost]);
-      if (hasLabel && !lock.isReleased) await lock.finish();
-      return value;
-    } finally {
-      await lock.release({ failed: hasLabel });
-    }
-  }
-
-  /**
-   * Take a lock. Times are seconds; `wait` may be Infinity.
-   * @param {{timeout?: number, wait?: number, owner?: string, signal?: AbortSignal, mode?: string,
-   *   limit?: number, metadata?: unknown, reason?: string, reuse?: boolean}} options
-   */
+  /** Take a lock, or all locks of an array in one step. Times are seconds; `wait` may be Infinity. */
   async acquire(resource, options) {
-    return this.#acquire(pathOf(resource), [resource], options);
+    const [kind, names] = Array.isArray(resource) ? ["group", resourcesOf(resource)] : ["one", [resourceOf(resource)]];
+    return this.#acquire(kind, names, optionsOf(options, LOCK_OPTIONS));
   }
 
   /** As `acquire`, for the first of `resources` that is free. */
   async acquireAny(resources, options) {
-    if (!Array.isArray(resources)) throw new TypeError("resources: must be an array of names");
-    return this.#acquire("/api/v1/any-lock", resources, { ...options, resources });
+    return this.#acquire("any", resourcesOf(resources), optionsOf(options, ANY_LOCK_OPTIONS));
   }
 
-  async #acquire(path, resources, options = {}) {
-    const { timeout = 30, wait = 0, owner, onceFor, signal, ...rest } = options;
-    const { reuse = onceFor === undefined ? undefined : false, ...more } = rest;
-    const id = newId();
-    const who = { owner: owner ?? `${this.#name}/${id}`, ...(reuse === false && { reuse }), onceFor };
-    // Where reuse is off, also by a policy, this keeps its attempts from being each other's rivals.
-    const key = () => `instance=${id};${newId()}`;
-    let granted;
+  async #acquire(kind, names, options) {
+    if ("metadata" in options) options.metadata = jsonCopy("metadata", options.metadata);
+    if ("session" in options && !("owner" in options)) throw new TypeError("session: needs the session's owner");
+    this.#name ??= await processName();
+    const acquisition = new Acquisition(kind, names, options, this.#name);
+    this.#adoptInstance(acquisition);
     try {
-      granted = await this.#queue(path, { ...who, timeout, ...more }, wait, { key, signal });
-      const { resource, token } = granted.body;
-      if (granted.body.repeated && owner !== undefined && reuse === undefined) {
-        console.warn(
-          `gorilla: ${owner} already held ${resource}: if another job has the same owner, both are ` +
-            "at work now. Pass reuse: false to exclude it, or reuse: true if this is intended.",
-        );
-      }
-      // After a wait the lease counts from the grant, which nobody here saw: ask what is left.
-      const isLate = granted.body.waited !== undefined;
-      const answer = isLate ? await this.ask("GET", `${pathOf(resource)}/${token}`) : granted;
-      return new Lock(this, answer, timeout, onceFor);
+      const lock = await this.#queue(acquisition);
+      lock.remaining(); // the response may have come after the end of the lease
+      lock.signal.throwIfAborted();
+      return lock;
     } catch (error) {
-      const isNothing = !granted && (error instanceof Refused || error instanceof Unavailable);
-      if (!isNothing && (owner === undefined || reuse === false)) {
-        for (const resource of resources) this.#undo(pathOf(resource), who, key);
-      }
-      throw error;
+      if (!acquisition.isUncertain && !acquisition.isGranted) throw error;
+      this.#abandon(acquisition);
+      this.#undoInBackground(acquisition);
+      // Without an idempotency key, its own grant may be what refuses a retry.
+      const isOwn = acquisition.isUncertain && error?.problem?.holder?.owner === acquisition.owner;
+      const isInconclusive = error instanceof Refused && (isOwn || !isTableRefusal(error));
+      throw isInconclusive || error instanceof Unavailable ? unknownOutcome(error) : error;
     }
   }
 
-  /** Ask for a lock; a long wait is made of several requests, each keeping its place for the next. */
-  async #queue(path, wanted, wait, { key, signal }) {
+  /** Request the lock until the wait is over. A long wait is several requests, each keeping its place for the next. */
+  async #queue(acquisition) {
+    const { wait } = acquisition;
     const began = new Moment();
-    for (let keeps = true, longest = this.#slice; ; ) {
-      const left = wait - began.ago / 1000;
-      const isKept = keeps && left > longest;
-      const slice = Math.max(0, Math.min(left, keeps ? longest : UNKEPT_S));
-      const asked = new Moment();
-      const body = () => {
-        if (!wait) return wanted;
-        const rest = Math.max(0.001, slice - asked.ago / 1000); // 0 would not queue at all
-        return { ...wanted, wait: rest, ...(isKept && { keepPlace: KEEP_PLACE_S }) };
-      };
+    const left = () => wait - began.ago / 1000;
+    let [keeps, longest, replaced, hasUndone] = [true, this.#slice, 0, false];
+    // If this program itself may be in the way, a request without a wait finds that out at once.
+    let isProbe = variable("GORILLA_LOCK_TOKEN") !== undefined || this.#abandonedAt(acquisition).length > 0;
+    for (;;) {
+      const abandoned = this.#abandonedAt(acquisition);
+      const most = !keeps ? UNKEPT_S : abandoned.length ? Math.min(longest, 1) : longest;
+      const slice = isProbe || !wait ? undefined : Math.max(0, Math.min(left(), most));
+      const isKept = keeps && slice !== undefined && left() > most;
+      const attempts = new Attempts();
+      const sent = new Moment();
       try {
-        // Each attempt of a wait asks for the time that is left, which takes a key of its own.
-        const options = { body, key: wait ? key : key(), signal, patience: slice * 1000 };
-        return await this.ask("POST", path, options);
+        const granted = await this.#request(acquisition, attempts, slice, isKept);
+        return await this.#lockOf(acquisition, granted);
       } catch (error) {
-        const isUnknown = error.problem?.errors?.some(({ field }) => field === "keepPlace");
-        const isOver = wait - began.ago / 1000 <= 0.1 && !isKept; // a kept place is given up
-        const isSlice = error.code === "wait_timeout" && !isOver;
-        if (!isSlice && !isUnknown) throw error;
-        keeps &&= !isUnknown; // a node of an earlier release
-        const took = asked.ago / 1000; // less than was asked for: the cluster allows no more
-        if (isSlice && took < slice - 0.1) longest = Math.min(longest, Math.max(1, took));
+        const refusal = refusalIn(error);
+        if (!refusal) {
+          const isOutage = error instanceof Unavailable || error instanceof OutcomeUnknown;
+          if (!isOutage || attempts.isMisconfigured || left() <= 0) throw error;
+          await pause(PAUSE_MS, acquisition.signal);
+          continue;
+        }
+        const { code } = refusal;
+        if (code === "wait_timeout") {
+          const took = sent.ago / 1000; // less than was requested: the cluster allows no more
+          if (took < slice - 0.1) longest = Math.min(longest, Math.max(1, took));
+        }
+        if (BLOCKED.has(code) && abandoned.length) {
+          await this.#undoBlockers(abandoned, refusal);
+          if (!hasUndone) {
+            hasUndone = true;
+            continue;
+          }
+        }
+        if (isProbe && wait && (code === "lock_held" || code === "cooling_down")) {
+          isProbe = !(await this.#refuseOwnLock(acquisition, refusal)) && left() > 0;
+        } else if (isKept && rejectsField(refusal, "keepPlace")) {
+          keeps = false; // a node of an earlier release
+        } else {
+          const goesOn = code === "wait_timeout" && (isKept || left() > 0.1); // a kept place must be given up
+          const isOwnCopy = code === "wait_replaced" && acquisition.isUncertain && ++replaced <= REPLACED_MAX;
+          if (!goesOn && !isOwnCopy) throw refusal;
+        }
       }
     }
   }
 
-  /** Let go of what may have been granted unseen: with an owner of its own, or without reuse, it is ours. */
-  async #undo(path, who, key) {
-    const limits = { deadline: RELEASE_MS };
+  /** Send one request for the lock, which queues for `slice` seconds if that is given. */
+  async #request(acquisition, attempts, slice, isKept) {
+    const { path, signal, newKey, isGrant } = acquisition;
+    const queues = slice !== undefined;
+    const began = new Moment();
+    const body = () => {
+      if (!queues) return { ...acquisition.body, keepPlace: undefined };
+      const wait = Math.max(0.001, slice - began.ago / 1000); // 0 would not queue at all
+      return { ...acquisition.body, wait, ...(isKept && { keepPlace: KEEP_PLACE_S }) };
+    };
+    const internal = {
+      attempts,
+      isExpected: isGrant,
+      mayDropKey: () => !attempts.isUncertain,
+      headers: queues ? outerHoldsHeader() : {},
+      waitsFor: acquisition.wait ? acquisition.names.join(", ") : undefined,
+    };
     try {
-      const seen = await this.ask("GET", path, limits);
-      if (!seen.body.holders.some((holder) => holder.owner === who.owner)) return;
-      const body = () => ({ ...who, timeout: 1 });
-      const found = await this.ask("POST", path, { body, key: key(), ...limits });
-      await this.ask("DELETE", `${path}/${found.body.token}`, limits);
+      // Each attempt of a wait names the time that is left, which takes a key of its own.
+      const options = { body, key: queues ? newKey : newKey(), signal, patience: (slice ?? 0) * 1000 };
+      return await this.ask("POST", path, { ...options, [INTERNAL]: internal });
+    } finally {
+      acquisition.isUncertain ||= attempts.isUncertain;
+    }
+  }
+
+  /** Make the Lock for a grant, once it is known how long the grant surely lasts. */
+  async #lockOf(acquisition, { body, text, sent }) {
+    const { owner, signal } = acquisition;
+    acquisition.isGranted = true;
+    const leases = acquisition.kind === "group" ? body.locks : [body];
+    if (body.repeated && acquisition.warnsOfReuse && !acquisition.isUncertain) {
+      warn(
+        `${owner} already held ${leases[0].resource}: if another job has the same owner, both are ` +
+          "at work now. Pass reuse: false to exclude it, or reuse: true if this is intended.",
+      );
+    }
+    let leaseMs = shortestMs(leases);
+    // After a wait, the lease began long after the request was sent: read how much is left.
+    if (sent.ago > leaseMs / 10) {
+      const began = new Moment();
+      const read = (lease) =>
+        this.ask("GET", leasePath(lease), {
+          signal,
+          deadline: Math.min(this.#deadlineMs, Math.max(1_000, leaseMs / 3)),
+          [INTERNAL]: { isExpected: (state) => isSameHold(state, lease), secret: lease.token },
+        });
+      try {
+        leaseMs = shortestMs((await Promise.all(leases.map(read))).map((state) => state.body));
+        sent = began;
+      } catch (error) {
+        if (error?.code === "lock_not_found") throw new LockLost(leases[0], "it ended before its grant arrived");
+        if (signal?.aborted || sent.ago >= leaseMs) throw error;
+      }
+    }
+    const exact = /\d{16}/.test(text) ? parseExactly(text) : body;
+    const grant = { leases, group: body.group, leaseMs, sent, checkpoint: (exact.locks?.[0] ?? exact).checkpoint };
+    return new Lock(this, grant, acquisition, () => this.#abandon(acquisition));
+  }
+
+  /**
+   * Refuse to wait for a lock that GORILLA_LOCK_TOKEN holds: that hold ends only after this program.
+   * Return false if no node could say whether it does.
+   */
+  async #refuseOwnLock({ kind, names, body, signal }, refusal) {
+    const token = variable("GORILLA_LOCK_TOKEN");
+    if (token === undefined || (kind === "any" && names.length > 1)) return true;
+    for (const resource of names) {
+      const internal = { secret: token, isExpected: (lease) => isSameName(lease.resource, resource) };
+      let held;
+      try {
+        held = (await this.ask("GET", leasePath({ resource, token }), { signal, [INTERNAL]: internal })).body;
+      } catch (error) {
+        if (error instanceof Refused) continue;
+        return false;
+      }
+      const hasRoom = body.mode === "shared" ? held.mode === "shared" : held.mode !== "shared" && held.limit > 1;
+      if (hasRoom) continue;
+      const detail =
+        `GORILLA_LOCK_TOKEN already holds ${resource} for this program, so a wait would never succeed. ` +
+        "Acquire it in only one of the two places.";
+      throw new Refused(refusal.status, { ...refusal.problem, code: "deadlock", detail });
+    }
+    return true;
+  }
+
+  /** Remember that an acquisition may have a grant that nobody uses, so that it blocks no later one. */
+  #abandon(acquisition) {
+    acquisition.abandoned = new Moment();
+    this.#abandoned.add(acquisition);
+    const [oldest] = this.#abandoned;
+    if (this.#abandoned.size > ABANDONED_MAX) this.#abandoned.delete(oldest);
+  }
+
+  #abandonedAt(acquisition) {
+    return [...this.#abandoned].filter((other) => other.isPrivate && other.overlaps(acquisition));
+  }
+
+  /**
+   * An owner that others may share gets no undo, because its next request returns the same grant.
+   * Where a policy turns reuse off, that takes the same instance.
+   */
+  #adoptInstance(acquisition) {
+    if (acquisition.isPrivate) return;
+    const isSame = (other) => !other.isPrivate && other.owner === acquisition.owner && other.overlaps(acquisition);
+    const earlier = [...this.#abandoned].find((other) => isSame(other) && !other.isGranted);
+    if (!earlier) return;
+    this.#abandoned.delete(earlier);
+    acquisition.instance = earlier.instance;
+  }
+
+  async #undoBlockers(abandoned, { problem }) {
+    const suspects = abandoned.filter(
+      ({ owner }, at) => owner === problem.holder?.owner || at >= abandoned.length - UNDOS_MAX,
+    );
+    await Promise.all(suspects.map((acquisition) => this.#undo(acquisition)));
+  }
+
+  /** Undo at once, and again after longer and longer pauses: a request may arrive late, or an outage last. */
+  async #undoInBackground(acquisition) {
+    for (let ms = 500; acquisition.isPrivate && this.#abandoned.has(acquisition); ms *= 3) {
+      await this.#undo(acquisition);
+      if (ms > 2 * ABANDONED_MS) return;
+      await idle(ms);
+    }
+  }
+
+  #undo(acquisition) {
+    acquisition.undoing ??= this.#releaseUnused(acquisition)
+      .then(() => acquisition.abandoned.ago > ABANDONED_MS && this.#abandoned.delete(acquisition))
+      .catch(() => undefined) // it stays abandoned, for the next undo
+      .finally(() => (acquisition.undoing = undefined));
+    return acquisition.undoing;
+  }
+
+  /** Release what a private acquisition holds: the same request returns its grant, with the secret. */
+  async #releaseUnused(acquisition) {
+    const { kind, names, owner, path, newKey, isGrant } = acquisition;
+    const read = (name) => this.ask("GET", pathOf(name), { deadline: RELEASE_MS });
+    const states = await Promise.all((kind === "any" ? names : [names[0]]).map(read));
+    const isAmong = (list) => states.some(({ body }) => body[list].some((one) => isSameName(one.owner, owner)));
+    if (!isAmong("holders") && !isAmong("waiters")) return;
+    // The shortest wait, with no place kept, takes a waiter out of the queue.
+    const wait = isAmong("holders") ? undefined : 0.001;
+    const body = () => ({ ...acquisition.body, timeout: Math.min(acquisition.timeout, 5), wait, keepPlace: undefined });
+    const write = (method, target, options, internal) =>
+      this.ask(method, target, {
+        ...options,
+        deadline: RELEASE_MS,
+        [INTERNAL]: { mayDropKey: () => true, ...internal },
+      });
+    try {
+      const { body: grant } = await write("POST", path, { body, key: newKey() }, { isExpected: isGrant });
+      acquisition.isUndone = true;
+      const target = kind === "group" ? groupPath(grant.group) : leasePath(grant);
+      await write("DELETE", target, { key: newId() }, { isExpected: null });
     } catch (error) {
-      if (!(error instanceof GorillaError)) throw error; // else it expires
+      if (!(error instanceof Refused)) throw error;
     }
   }
 
@@ -226,99 +820,189 @@ export class Gorilla {
    * Writes must be the same under `key` however often they are asked; `key` may be a function that
    * returns one for each attempt.
    */
-  async ask(method, path, { body, key, signal, patience = 0, ...limits } = {}) {
-    const { deadline = DEADLINE_MS, attempt = ATTEMPT_MS } = limits;
-    const began = new Moment();
-    const count = this.#endpoints.length;
-    let isUncertain = false;
-    let last = "no time was left";
-    for (let asked = 0, first = this.#good; ; asked++) {
-      const left = () => deadline + patience - began.ago;
-      const index = (first + asked) % count;
-      const ms = Math.min(left(), attempt + patience);
-      if (ms < (asked ? ATTEMPT_MS_MIN : 1)) break;
-      const url = this.#endpoints[index] + path;
-      const answer = await this.#try(method, url, { body: body?.(), key, signal, ms });
-      if (answer.status === 401 && asked < count - 1) {
-        last = answer.body.detail;
-        continue; // its clock or its settings may be wrong: ask the others
-      }
-      if (answer.isDone) {
-        this.#good = index;
-        if (answer.status < 300) return answer;
-        throw new Refused(answer.status, answer.body);
-      }
-      isUncertain ||= answer.isUncertain;
-      last = answer.why;
-      if (asked % count === count - 1) {
-        const backoff = Math.min(PAUSE_MS_MAX, PAUSE_MS * 2 ** (asked / count));
-        await pause(Math.min(left(), Math.max(answer.retryMs, backoff * Math.random())), signal);
-      }
-    }
-    const lost = isUncertain && method !== "GET";
-    throw new (lost ? OutcomeUnknown : Unavailable)(`no answer from ${count} node(s): ${last}`);
+  async ask(method, path, options) {
+    check("method", method, [
+      (one) => isString(one) && /^(GET|HEAD|POST|PUT|PATCH|DELETE)$/i.test(one),
+      "an HTTP method",
+    ]);
+    check("path", path, [(one) => isString(one) && one.startsWith("/"), "a string that begins with /"]);
+    const given = {
+      deadline: this.#deadlineMs,
+      attempt: this.#attemptMs,
+      patience: 0,
+      ...optionsOf(options, ASK_OPTIONS),
+    };
+    const call = { attempts: new Attempts(), ...given, ...options?.[INTERNAL], method: method.toUpperCase(), path };
+    call.isWrite = call.method !== "GET" && call.method !== "HEAD";
+    if (call.body && !call.isWrite) throw new TypeError(`body: can't be sent with ${call.method}`);
+    return this.#retry(call);
   }
 
-  async #try(method, url, { body, key, signal, ms }) {
-    const sent = new Moment();
-    const headers = { ...(body && { "Content-Type": "application/json" }) };
-    if (key) headers["Idempotency-Key"] = typeof key === "function" ? key() : key;
-    const limit = AbortSignal.timeout(Math.ceil(ms));
+  async #retry(call) {
+    const { attempts, signal, isWrite, patience } = call;
+    const began = new Moment();
+    const left = () => call.deadline + patience - began.ago;
+    const count = this.#endpoints.length;
+    const failures = new Map(); // the latest one of each endpoint
+    const isUncertain = () => isWrite && attempts.isUncertain;
+    const summary = () => [...failures].map(([url, { why }]) => `${url}: ${why}`).join("; ") || "no time was left";
+    let [denial, denials, outage, neededMs] = [undefined, 0, undefined, ATTEMPT_MS_MIN];
+    if (call.mayDropKey && !attempts.isUncertain) attempts.isKeyless = this.#keysFull?.ago < KEYLESS_MS;
+    for (let number = 0, first = this.#good; left() >= (number ? neededMs : 1); number++) {
+      const index = (first + number) % count;
+      const sent = new Moment();
+      const result = await this.#attempt(this.#endpoints[index], call, Math.min(left(), call.attempt + patience));
+      const { status, problem } = result;
+      if (problem && /^idempotency_keys/.test(problem.bound) && !attempts.isKeyless && call.mayDropKey?.()) {
+        if (!(this.#keysFull?.ago < KEYLESS_MS))
+          warn("the cluster has no room for idempotency keys: writes go without");
+        this.#keysFull = new Moment();
+        attempts.isKeyless = true;
+        continue;
+      }
+      if (status === 401 && problem) {
+        // That node's clock or settings may be wrong, or the access token has been renewed meanwhile.
+        denial = problem;
+        const isRenewed = async () => denials < DENIALS_MAX && result.token !== (await this.#token());
+        if (++denials < count || (await isRenewed())) continue;
+      }
+      const isFull = /checkpoints/.test(problem?.bound); // only an operator makes room
+      if (status < 500 && (status !== 429 || isFull)) {
+        this.#good = index;
+        this.#hasWarnedOfOutage = false;
+        if (!problem) return { status, body: result.body, text: result.text, sent };
+        throw this.#errorOf(call, problem);
+      }
+      const failure = problem ? { why: problem.detail, isUncertain: status !== 503 && status !== 429 } : result;
+      attempts.isUncertain ||= failure.isUncertain === true;
+      failures.set(this.#endpoints[index], failure);
+      attempts.isMisconfigured = failures.size === count && [...failures.values()].every((one) => one.isPermanent);
+      if (attempts.isMisconfigured) break;
+      // An attempt that is cut off before a slow 503 would make the outcome unknown.
+      if (isWrite && status === 503 && sent.ago < call.attempt) neededMs = Math.max(ATTEMPT_MS_MIN, 1.5 * sent.ago);
+      outage ??= new Moment();
+      if (call.waitsFor && outage.ago >= OUTAGE_MS && !this.#hasWarnedOfOutage) {
+        this.#hasWarnedOfOutage = true;
+        warn(`no node can serve the request for ${call.waitsFor}; trying until the wait is over (${summary()})`);
+      }
+      if (number % count === count - 1) {
+        const backoff = Math.min(PAUSE_MS_MAX, PAUSE_MS * 2 ** (number / count));
+        await pause(Math.min(left(), Math.max(result.retryMs ?? 0, backoff * Math.random())), signal);
+      }
+    }
+    signal?.throwIfAborted();
+    if (denial) throw this.#errorOf(call, denial);
+    if (isUncertain()) throw new OutcomeUnknown(`no definite response, so it may have been done (${summary()})`);
+    throw new Unavailable(`no node could do it (${summary()})`);
+  }
+
+  /** After an uncertain attempt, a refusal is definite only if the cluster has stored it under the same key. */
+  #errorOf({ attempts, isWrite, key }, problem) {
+    const refusal = new Refused(problem.status, problem);
+    const isStored = isString(key) && !attempts.isKeyless && isTableRefusal(refusal);
+    return isWrite && attempts.isUncertain && !isStored ? unknownOutcome(refusal) : refusal;
+  }
+
+  /** Send one request, and return the verdict on it. */
+  async #attempt(endpoint, call, ms) {
+    const { method, signal, attempts, secret } = call;
+    const body = call.body && JSON.stringify(call.body());
+    const headers = new Headers({ ...call.headers, ...(body && { "Content-Type": "application/json" }) });
+    if (call.key && !attempts.isKeyless) headers.set("Idempotency-Key", isFunction(call.key) ? call.key() : call.key);
+    let token;
     try {
-      signal?.throwIfAborted();
-      const response = await fetch(url, {
+      token = await this.#token();
+    } catch (error) {
+      return { why: `there is no access token: ${error?.message}` };
+    }
+    if (token) headers.set("Authorization", `Bearer ${token}`);
+    signal?.throwIfAborted();
+    // Not AbortSignal.any: Node.js 20 lets the garbage collector take a timeout signal out of it.
+    const stop = new AbortController();
+    const abort = () => stop.abort(new Error(`no response within ${(ms / 1000).toFixed(1)} s`));
+    const timer = setTimeout(abort, Math.min(ms, TIMER_MS_MAX));
+    signal?.addEventListener("abort", abort);
+    try {
+      const response = await fetch(endpoint + call.path, {
         method,
-        headers: { ...headers, ...this.#authorization() },
-        body: body && JSON.stringify(body),
-        signal: signal ? AbortSignal.any([signal, limit]) : limit,
+        headers,
+        body,
+        redirect: "manual",
+        signal: stop.signal,
       });
       const text = await response.text();
-      const answer = { status: response.status, body: text ? JSON.parse(text) : {}, sent };
-      const isOurs = response.ok || answer.body.code !== undefined; // and no proxy's
-      const isFull = /checkpoints/.test(answer.body.bound); // only an operator makes room
-      const isUndone = response.status === 503 || (response.status === 429 && !isFull);
-      const isDone = isOurs && !isUndone && response.status !== 500 && response.status < 504;
-      if (isDone) return { ...answer, isDone };
-      const retryMs = 1000 * (Number(response.headers.get("Retry-After")) || 0);
-      const isUncertain = !(isOurs && isUndone);
-      return { isUncertain, retryMs, why: answer.body.detail ?? `status ${response.status}` };
+      const verdict = verdictOf(response, text, method, call.isExpected);
+      // The Location of a redirect repeats the path, and so the lock's secret.
+      return { ...verdict, text, token, why: secret ? verdict.why?.replaceAll(secret, "…") : verdict.why };
     } catch (error) {
-      if (signal?.aborted) throw signal.reason;
-      const isUncertain = !NOT_SENT.has(error.cause?.code);
-      return { isUncertain, retryMs: 0, why: error.cause?.message || error.message };
+      if (!signal?.aborted) return failureOf(error);
+      attempts.isUncertain = true;
+      throw signal.reason;
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
     }
   }
 }
 
+// Holding
+
+/** A group lasts as long as its earliest lock. */
+const shortestMs = (leases) => 1000 * Math.min(...leases.map((lease) => lease.timeout));
+
+const SUCCEEDED = "?outcome=succeeded";
+const FAILED = "?failed=true"; // nodes of 0.2 know no other outcome
+
 export class Lock {
   #gorilla;
-  #token;
-  #timeout; // what is asked for
+  #acquisition;
+  #abandon;
+  #leases; // the locks with their secrets, as of the last extension
+  #group; // the secret of a group
   #leaseMs; // what was given, counted from #sent
   #sent;
   #aborting = new AbortController();
   #stopping = new AbortController();
+  #cancelling = new AbortController(); // ends the background extension that is in flight
   #reject;
   #expiry;
-  #extending;
-  #extension; // the latest one, until its answer is taken in
-  #saves = 0;
+  #extension; // the request that has no definite response yet
+  #extending; // the background extension, until it has succeeded or is given up
+  #ending; // how the program last tried to release it
+  #release; // the latest release request
+  #releasing = Promise.resolve(); // releases take turns
+  #mayBeReleased = false; // an earlier, different release request has an unknown outcome
+  #isGone = false; // the cluster has said that the secret holds nothing
+  #isReleased = false;
+  #sequence = 0; // of the latest save that was begun
+  #savedSequence = 0;
 
-  constructor(gorilla, answer, timeout, onceFor) {
+  static {
+    runBlock = (lock, work) => lock.#runBlock(work);
+  }
+
+  constructor(gorilla, { leases, group, leaseMs, sent, checkpoint }, acquisition, abandon) {
+    const [first] = leases;
     this.#gorilla = gorilla;
-    this.#timeout = timeout;
-    this.resource = answer.body.resource;
-    this.owner = answer.body.owner;
-    this.fencingToken = answer.body.fencingToken;
-    this.onceFor = onceFor;
-    this.checkpoint = answer.body.checkpoint;
-    this.checkpointSavedBy = answer.body.checkpointSavedBy;
-    this.checkpointSavedAt = answer.body.checkpointSavedAt;
+    this.#acquisition = acquisition;
+    this.#abandon = abandon;
+    this.resource = first.resource;
+    this.resources = Object.freeze(leases.map((lease) => lease.resource));
+    this.owner = first.owner;
+    this.fencingToken = first.fencingToken;
+    this.fencingTokens = Object.freeze(Object.fromEntries(leases.map((one) => [one.resource, one.fencingToken])));
+    this.onceFor = acquisition.body.onceFor;
+    this.checkpoint = checkpoint;
+    this.checkpointSavedBy = first.checkpointSavedBy;
+    this.checkpointSavedAt = first.checkpointSavedAt;
     /** Rejects with LockLost when the lock is lost; never resolves. */
     this.lost = new Promise((_, reject) => (this.#reject = reject));
     this.lost.catch(() => undefined); // who does not look at it is not told twice
-    this.#renew(answer);
-    this.#extending = this.#keep();
+    [this.#leases, this.#group, this.#leaseMs, this.#sent] = [leases, group, leaseMs, sent];
+    // A grant that is over on arrival is left to the undo, which knows whether others may use it.
+    if (this.#leftMs <= 0) this.#isGone = true;
+    this.#watch();
+    this.#keepAlive();
   }
 
   /** Aborted, with LockLost as its reason, when the lock is lost. */
@@ -328,139 +1012,296 @@ export class Lock {
 
   /** Seconds in which nobody else can have the lock, counted from when the request was sent. */
   remaining() {
-    return this.#isOver ? 0 : Math.max(0, this.#leaseMs - this.#sent.ago) / 1000;
+    // A blocked thread has run no timers.
+    if (!this.#isOver && this.#leftMs <= 0) this.#lose("it ran out");
+    return this.#isOver ? 0 : Math.max(0, this.#leftMs) / 1000;
   }
 
-  /** Whether `release` or `finish` was called before it was lost. */
+  /** Whether the cluster has confirmed a `release` or `finish`. */
   get isReleased() {
-    return this.#isOver && !this.signal.aborted;
+    return this.#isReleased;
   }
 
-  /** Let the lock go. Whether that is sure; if not, it expires. */
-  async release({ failed = false } = {}) {
-    if (this.#isOver || !(await this.#stop(RELEASE_MS))) return false;
-    return this.#delete(failed ? "?failed=true" : "");
+  /** Release the lock. Whether this call surely did; after false, call it again or let the lock expire. */
+  async release(options) {
+    const { failed } = optionsOf(options, { failed: ANYTHING });
+    try {
+      await this.#end({ query: failed ? FAILED : "", needsAll: !failed });
+      return true;
+    } catch (error) {
+      if (!(error instanceof GorillaError)) throw error;
+      if (!this.#isReleased) this.#abandon();
+      return false;
+    }
   }
 
   /** Save a JSON value for the next holder; null removes it. A lock that is lost saves nothing. */
   async saveCheckpoint(checkpoint) {
-    const body = this.#saving(checkpoint);
+    const body = this.#numbered(jsonCopy("checkpoint", checkpoint));
     for (;;) {
       this.#requireHeld();
-      const token = this.#token;
+      const { token } = this.#leases[0];
       try {
-        const answer = await this.#ask("PUT", { body: () => body, key: undefined }, "/checkpoint");
-        return this.#saved(body, answer);
+        return await this.#save(body, "", {});
       } catch (error) {
-        if (error.code === "checkpoint_outdated" && body.sequence < this.#saves) return;
-        if (error.code !== "lock_not_found") throw error;
+        const code = refusalIn(error)?.code;
+        if (code === "checkpoint_outdated" && body.sequence < this.#sequence) return;
+        if (code !== "lock_not_found") throw error;
         // A save must not hold up an extension, so one may have replaced the token meanwhile.
-        await this.#extension?.catch(() => undefined);
-        if (this.#token === token) this.#lose(error.message);
+        await this.#extending;
+        if (this.#leases[0].token === token && !this.#isOver) this.#lose(refusalIn(error).message);
       }
     }
   }
 
   /** Release it after work that succeeded, which makes its label done. Rejects unless that is sure. */
-  async finish({ checkpoint } = {}) {
-    const body = checkpoint === undefined ? undefined : { ...this.#saving(checkpoint), release: true };
-    this.#requireHeld();
-    if (!(await this.#stop(DEADLINE_MS))) throw new Unavailable("an extension gets no answer");
+  async finish(options) {
+    optionsOf(options, { checkpoint: ANYTHING });
+    const checkpoint = options?.checkpoint === undefined ? undefined : jsonCopy("checkpoint", options.checkpoint);
+    if (checkpoint !== undefined && this.#group) {
+      throw new TypeError("checkpoint: for several locks, call saveCheckpoint() first");
+    }
+    await this.#end({ query: SUCCEEDED, checkpoint, needsAll: true });
+  }
+
+  async #runBlock(work) {
+    const working = Promise.resolve().then(() => {
+      this.#requireHeld();
+      return work(this);
+    });
+    let value;
     try {
-      if (!body) return void (await this.#ask("DELETE", {}, "?outcome=succeeded"));
-      this.#saved(body, await this.#ask("PUT", { body: () => body }, "/checkpoint?outcome=succeeded"));
+      value = await Promise.race([working, this.lost]);
     } catch (error) {
-      if (error.code === "lock_not_found") throw new LockLost(this, error.message);
-      if (!(error instanceof OutcomeUnknown)) await this.#delete("");
+      const release = () => this.release({ failed: true });
+      // Work that outlives its lock keeps whatever is left of the lease, and a policy's lockDelay.
+      if (this.signal.aborted) working.then(release, release);
+      else await release();
+      await waitAtMost(IN_FLIGHT_MS, this.#releasing); // for the rest of a group
       throw error;
+    }
+    // If a release within the work has failed, this repeats it.
+    const ending = this.#ending ?? { query: this.onceFor === undefined ? "" : SUCCEEDED, needsAll: true };
+    try {
+      await this.#end(ending);
+    } catch (error) {
+      if (this.#isReleased && error instanceof LockLost) return value;
+      this.#abandon();
+      if (error instanceof LockLost || ending.query === SUCCEEDED) throw error;
+      warn(`${this.resources.join(", ")} could not be released, and will expire: ${error.message}`);
+    }
+    return value;
+  }
+
+  /** Stop extending, and release. Rejects unless the cluster confirms that it was held until now. */
+  #end(ending) {
+    this.remaining();
+    this.#stop();
+    this.#ending = ending;
+    const released = this.#releasing.then(() => this.#endInTurn(ending));
+    this.#releasing = released.catch(() => undefined);
+    return released;
+  }
+
+  async #endInTurn(ending) {
+    if (this.#isReleased) throw new LockLost(this, "it was released");
+    if (!this.signal.aborted) {
+      try {
+        await this.#sendRelease(ending);
+        this.#isReleased = true;
+        if (this.#acquisition.isUncertain) this.#abandon(); // a late copy of its request may still be granted
+        return;
+      } catch (error) {
+        if (!this.signal.aborted) throw error;
+      }
+    }
+    // It is lost, but the cluster may still hold it, or the rest of its group.
+    if (!this.#isGone) await this.#sendRelease({ query: FAILED }).catch(() => undefined);
+    throw this.signal.reason;
+  }
+
+  async #sendRelease({ query, checkpoint, needsAll }) {
+    const limits = query === SUCCEEDED ? {} : { deadline: RELEASE_MS };
+    await this.#settleExtension(limits);
+    const earlier = this.#release;
+    if (earlier?.query !== query || JSON.stringify(earlier.checkpoint) !== JSON.stringify(checkpoint)) {
+      this.#mayBeReleased ||= earlier?.attempts.isUncertain ?? false;
+      const body = checkpoint === undefined ? undefined : { ...this.#numbered(checkpoint), release: true };
+      this.#release = { query, checkpoint, body, key: newId(), attempts: new Attempts() };
+    }
+    const { body, key, attempts } = this.#release;
+    const mayBeReleased = () => this.#mayBeReleased || this.#acquisition.isUndone;
+    try {
+      // The cluster releases whatever is left of a group, so only an extension shows that all of it is held.
+      if (needsAll && this.#group && !attempts.isUncertain) await this.#extend(limits);
+      if (body) await this.#save(body, query, { key, attempts });
+      else await this.#ask("DELETE", query, { key, ...limits }, { attempts, isExpected: null });
+      this.#isGone = true;
+    } catch (error) {
+      const refusal = refusalIn(error);
+      if (refusal?.code === "lock_not_found") {
+        this.#isGone = true;
+        if (error === refusal && !mayBeReleased()) throw this.#lose(refusal.message);
+        // An earlier attempt may have released it. The hold is over, but its outcome may not be recorded.
+        if (query === SUCCEEDED) throw unknownOutcome(refusal);
+      } else if (query === FAILED && rejectsField(refusal, "failed")) {
+        await this.#sendRelease({ query: "" }); // a node of 0.1
+      } else {
+        // The work is not complete without its outcome or checkpoint, but the lock must not stay held.
+        if (error === refusal && query === SUCCEEDED) {
+          this.#isReleased = await this.#sendRelease({ query: FAILED }).then(
+            () => true,
+            () => false,
+          );
+        }
+        throw error;
+      }
     }
   }
 
-  #saving(checkpoint) {
-    const json = JSON.stringify(checkpoint);
-    if (json === undefined) throw new TypeError("checkpoint: must be a JSON value; null removes it");
-    // By the clock, so that it also grows if another program has had this very hold.
-    this.#saves = Math.max(this.#saves + 1, Date.now() * 1000);
-    // A copy: each attempt must send the same.
-    return { checkpoint: JSON.parse(json), sequence: this.#saves };
+  /** Find out the present secret: an extension that is in flight, or got no response, replaces it. */
+  async #settleExtension(limits) {
+    if (this.#extension) {
+      // Without a key, only the response in flight has the new secret.
+      await waitAtMost(this.#extension.attempts.isKeyless ? RELEASE_MS : IN_FLIGHT_MS, this.#extending);
+    }
+    this.#cancelling.abort();
+    await this.#extending;
+    if (this.#extension?.attempts.isUncertain) await this.#extend(limits);
+    this.#extension = undefined;
   }
 
-  #saved({ checkpoint, sequence }, { body }) {
-    if (sequence < this.#saves) return;
-    this.checkpoint = checkpoint ?? undefined;
-    this.checkpointSavedBy = checkpoint === null ? undefined : body.savedBy;
-    this.checkpointSavedAt = checkpoint === null ? undefined : body.savedAt;
+  /** Number a save by the clock, so that it also grows if another program has had this very hold. */
+  #numbered(checkpoint) {
+    this.#sequence = Math.max(this.#sequence + 1, Date.now() * 1000);
+    return { checkpoint, sequence: this.#sequence };
+  }
+
+  async #save(body, query, { key, attempts = new Attempts() }) {
+    const [lease] = this.#leases;
+    const isExpected = (saved) =>
+      isSameName(saved.resource, lease.resource) && saved.fencingToken === lease.fencingToken && "savedAt" in saved;
+    const internal = { attempts, isExpected, mayDropKey: () => true, secret: lease.token };
+    const path = `${leasePath(lease)}/checkpoint${query}`;
+    const { body: saved } = await this.#gorilla.ask("PUT", path, { body: () => body, key, [INTERNAL]: internal });
+    if (body.sequence < this.#savedSequence) return;
+    const isRemoved = body.checkpoint === null;
+    this.#savedSequence = body.sequence;
+    this.checkpoint = isRemoved ? undefined : body.checkpoint;
+    this.checkpointSavedBy = isRemoved ? undefined : saved.savedBy;
+    this.checkpointSavedAt = isRemoved ? undefined : saved.savedAt;
+  }
+
+  /** Send a request about the whole hold: the lock, or the group. */
+  #ask(method, query, options, internal) {
+    const [lease] = this.#leases;
+    const path = (this.#group ? groupPath(this.#group) : leasePath(lease)) + query;
+    const secret = this.#group ?? lease.token;
+    return this.#gorilla.ask(method, path, { ...options, [INTERNAL]: { ...internal, secret, mayDropKey: () => true } });
   }
 
   #requireHeld() {
+    this.remaining();
     this.signal.throwIfAborted();
     if (this.#isOver) throw new LockLost(this, "it was released");
-  }
-
-  /** Extend no more. Whether the token is known in time: an extension under way replaces it. */
-  async #stop(ms) {
-    this.#stopping.abort();
-    clearTimeout(this.#expiry);
-    const patience = new AbortController();
-    const late = pause(ms, patience.signal).then(() => "late");
-    const isLate = (await Promise.race([this.#extending, late])) === "late";
-    patience.abort();
-    return !isLate;
-  }
-
-  #delete(query) {
-    return this.#ask("DELETE", { deadline: RELEASE_MS }, query).then(
-      () => true,
-      (error) => error.status === 404,
-    );
   }
 
   get #isOver() {
     return this.#stopping.signal.aborted;
   }
 
-  #ask(method, options, rest = "") {
-    const path = `${pathOf(this.resource)}/${this.#token}${rest}`;
-    return this.#gorilla.ask(method, path, { key: newId(), ...options });
+  get #leftMs() {
+    return this.#leaseMs - this.#sent.ago;
   }
 
-  #renew({ body, sent }) {
-    this.#token = body.token;
-    this.#leaseMs = body.timeout * 1000;
-    this.#sent = sent;
-    if (!this.#isOver) this.#watch();
+  #stop() {
+    clearTimeout(this.#expiry);
+    this.#stopping.abort();
   }
 
   #watch() {
     clearTimeout(this.#expiry);
-    const left = this.#leaseMs - this.#sent.ago;
-    if (left <= 0) return this.#lose("it ran out");
-    this.#expiry = setTimeout(() => this.#watch(), Math.min(left, TIMER_MS_MAX));
+    const leftMs = 1000 * this.remaining();
+    if (!this.#isOver) this.#expiry = setTimeout(() => this.#watch(), Math.min(leftMs, TIMER_MS_MAX));
   }
 
+  /** Report the loss, once; return its error. */
   #lose(why) {
-    if (this.#isOver) return;
-    const error = new LockLost(this, why);
-    clearTimeout(this.#expiry);
-    this.#stopping.abort();
-    this.#aborting.abort(error);
-    this.#reject(error);
+    if (!this.signal.aborted) {
+      const error = new LockLost(this, why);
+      this.#stop();
+      this.#cancelling.abort();
+      this.#aborting.abort(error);
+      this.#reject(error);
+      // The other locks of a group may last much longer.
+      if (this.#group) this.release();
+    }
+    return this.signal.reason;
   }
 
   /** Extend after a third of the time; two more chances remain. */
-  async #keep() {
+  async #keepAlive() {
     for (;;) {
-      await pause(this.#leaseMs / 3 - this.#sent.ago, this.#stopping.signal);
-      if (this.#isOver) return;
-      const deadline = this.#leaseMs - this.#sent.ago;
-      const body = () => ({ timeout: this.#timeout });
+      await pause(Math.max(EXTENSION_GAP_MS, this.#leaseMs / 3 - this.#sent.ago), this.#stopping.signal);
+      if (this.remaining() === 0) return;
+      this.#extending = this.#extendInBackground();
+      await this.#extending;
+    }
+  }
+
+  /** Try until the lease is over: only the cluster's word that the lock is gone ends it earlier. */
+  async #extendInBackground() {
+    for (let hasWarned = false; this.remaining() > 0; hasWarned = true) {
+      const deadline = this.#leftMs;
       try {
-        const asking = this.#ask("PUT", { body, deadline, attempt: deadline / 3 });
-        await (this.#extension = asking.then((answer) => this.#renew(answer)));
+        const attempt = Math.min(ATTEMPT_MS, deadline / 3);
+        return await this.#extend({ deadline, attempt, signal: this.#cancelling.signal });
       } catch (error) {
-        // A refusal is final; without an answer, its time is over by now.
-        return this.#lose(error.message);
+        if (this.#isOver) return;
+        if (!hasWarned) warn(`${this.resources.join(", ")} can't be extended: ${error.message}`);
+        await pause(Math.min(PAUSE_MS_MAX, Math.max(EXTENSION_GAP_MS, this.#leftMs / 3)), this.#stopping.signal);
       }
     }
+  }
+
+  /** Send an extension, or repeat the one without a definite response. */
+  async #extend(limits) {
+    const leases = this.#leases;
+    const isExpected = (body) =>
+      this.#group
+        ? isGroup(body) && body.locks.every((one) => leases.some((lease) => isSameHold(one, lease)))
+        : isSameHold(body, leases[0]);
+    for (let timeout = this.#acquisition.timeout, tries = 0; ; tries++) {
+      this.#extension ??= { body: { timeout }, key: newId(), attempts: new Attempts() };
+      const { body, key, attempts } = this.#extension;
+      let response;
+      try {
+        response = await this.#ask("PUT", "", { body: () => body, key, ...limits }, { attempts, isExpected });
+      } catch (error) {
+        const refusal = refusalIn(error);
+        const isTooShort = refusal?.code === "timeout_too_short" && tries <= RESOURCES_MAX;
+        if (error === refusal || isTooShort) this.#extension = undefined;
+        if (refusal?.code === "lock_not_found") {
+          [this.#extension, this.#isGone] = [undefined, true];
+          throw this.#lose(refusal.message);
+        }
+        if (!isTooShort) throw error;
+        // That is the time of one lock. It confirms nothing: another lock, or the session, may end earlier.
+        timeout = refusal.problem.remaining + 0.001;
+        continue;
+      }
+      return this.#renew(response);
+    }
+  }
+
+  #renew({ body, sent }) {
+    const leases = this.#group ? body.locks : [body];
+    // remaining() must not rise again after the program could have seen 0.
+    this.remaining();
+    [this.#leases, this.#group, this.#leaseMs, this.#sent] = [leases, body.group, shortestMs(leases), sent];
+    this.#extension = undefined;
+    const missing = this.resources.filter((name) => !leases.some((lease) => isSameName(lease.resource, name)));
+    if (missing.length) throw this.#lose(`its group no longer holds ${missing.join(", ")}`);
+    this.#watch();
   }
 }

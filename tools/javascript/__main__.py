@@ -24,12 +24,8 @@ SUFFIXES: Final = {".js", ".mjs", ".ts", ".mts"}
 _OLD: Final = ("caller", "live", "rights", "start")
 UNCHECKED: Final = {f"gorilla/dashboard/{name}.js" for name in _OLD}
 """Scripts that are older than the checks. One that is written anew leaves this list."""
-UNCHECKED_CLIENT: Final = {
-    "clients/javascript/gorilla.mjs",
-    "tests/e2e/javascript/faulty.mjs",
-    "tests/e2e/javascript/gorilla.test.mjs",
-}
-"""Likewise. The client's types are in a file of their own, which a test compares with it."""
+UNTYPED: Final = ("clients/javascript/", "tests/e2e/javascript/")
+"""Scripts here need no MARK: the client's types are in a file that a test compares with it."""
 
 MARK: Final = "// @ts-check"
 """TypeScript reports the errors of a script only if it has this line."""
@@ -44,7 +40,8 @@ def main(*, write: bool) -> int:
         say("the scripts are not checked: this needs npm (make programs) and its registry")
         return 1 if os.environ.get("GORILLA_TEST_STRICT") else 0
     scripts = _scripts()
-    unmarked = [one for one in scripts if one.endswith("js") and MARK not in _text(ROOT / one)]
+    typed = [one for one in scripts if one.endswith("js") and not one.startswith(UNTYPED)]
+    unmarked = [one for one in typed if MARK not in _text(ROOT / one)]
     for script in unmarked:
         say(f"{script} lacks the line {MARK}")
     (TOOLS / "bodies.d.ts").write_text(declarations())
@@ -63,7 +60,7 @@ def _scripts() -> list[str]:
     paths = (path for folder in FOLDERS for path in (ROOT / folder).rglob("*"))
     found = (path for path in paths if path.suffix in SUFFIXES and "node_modules" not in path.parts)
     names = {path.relative_to(ROOT).as_posix() for path in found}
-    return sorted(names - UNCHECKED - UNCHECKED_CLIENT)
+    return sorted(names - UNCHECKED)
 
 
 def install() -> bool:

@@ -21,7 +21,7 @@ export async function proxyOf(target) {
       const fate = proxy.loses(seen);
       if (fate === "hold") return; // it is answered, and nobody hears of it
       if (fate) return request.socket.destroy();
-      response.writeHead(answer.statusCode, { "content-type": answer.headers["content-type"] ?? "" });
+      response.writeHead(answer.statusCode, answer.headers);
       response.end(Buffer.concat(parts));
     });
     onward.on("error", () => request.socket.destroy());

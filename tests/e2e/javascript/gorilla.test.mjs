@@ -5,13 +5,7 @@ import { randomUUID } from "node:crypto";
 import http from "node:http";
 import test from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import {
-  Gorilla,
-  LockLost,
-  OutcomeUnknown,
-  Refused,
-  Unavailable,
-} from "gorilla-lock";
+import { Gorilla, LockLost, OutcomeUnknown, Refused, Unavailable } from "gorilla-lock";
 import { boundingNode, busyNode, proxyOf, refusingNode } from "./faulty.mjs";
 
 const nodes = process.env.NODES.split(",");
@@ -19,8 +13,7 @@ const pids = process.env.PIDS.split(",").map(Number);
 const dead = process.env.DEAD;
 const gorilla = new Gorilla(nodes);
 const fresh = (name) => `js/${name}/${randomUUID()}`;
-const show = async (resource) =>
-  (await gorilla.ask("GET", `/api/v1/locks/${encodeURIComponent(resource)}`)).body;
+const show = async (resource) => (await gorilla.ask("GET", `/api/v1/locks/${encodeURIComponent(resource)}`)).body;
 
 // The first request loads fetch, which takes long on a busy machine.
 await show("first");
@@ -40,7 +33,8 @@ test("a token goes with every request, and to the next node after a 401", async 
   const seen = [];
   const doubter = http.createServer((request, response) => {
     seen.push(request.headers.authorization);
-    response.writeHead(401).end(JSON.stringify({ code: "unauthenticated", detail: "Who?" }));
+    response.writeHead(401, { "content-type": "application/problem+json" });
+    response.end(JSON.stringify({ status: 401, code: "unauthenticated", detail: "Who?" }));
   });
   await new Promise((listening) => doubter.listen(0, "127.0.0.1", listening));
   const url = `http://127.0.0.1:${doubter.address().port}`;
@@ -155,7 +149,10 @@ test("a long wait keeps its place from one request to the next", async () => {
   const { since } = (await show(resource)).waiters[0];
   await sleep(2_000);
   const waiters = (await show(resource)).waiters;
-  assert.deepEqual(waiters.map((waiter) => waiter.owner), ["first", "second"]);
+  assert.deepEqual(
+    waiters.map((waiter) => waiter.owner),
+    ["first", "second"],
+  );
   assert.equal(waiters[0].since, since);
   await held.release();
   await (await first).release();
@@ -249,9 +246,9 @@ test("without any node a lock is lost before somebody else can have it", async (
   const resource = fresh("alone");
   const proxy = await proxyOf(nodes[0]);
   const began = performance.now();
-  // A timer, not the clock: on a busy machine both are late, and in order.
-  const tooLate = new Promise((resolve) => setTimeout(resolve, 1_300, "too late"));
   const lock = await new Gorilla(proxy.url).acquire(resource, { timeout: 1.2 });
+  // A timer, not the clock: on a busy machine both are late, and in order.
+  const tooLate = sleep(1_000 * lock.remaining() + 100, "too late");
   proxy.close();
   const error = await Promise.race([lock.lost.catch((lost) => lost), tooLate]);
   assert(error instanceof LockLost, error);
@@ -338,7 +335,10 @@ test("of many who want a lock one has it at a time", async () => {
   await Promise.all(Array.from({ length: 20 }, one));
   assert.equal(most, 1);
   assert.equal(numbers.length, 20);
-  assert.deepEqual(numbers, numbers.toSorted((a, b) => a - b));
+  assert.deepEqual(
+    numbers,
+    numbers.toSorted((a, b) => a - b),
+  );
 });
 
 test("a lock outlives the node that granted it", async () => {

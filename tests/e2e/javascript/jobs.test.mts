@@ -14,7 +14,7 @@ const pathOf = (resource: string) => `/api/v1/locks/${encodeURIComponent(resourc
 const force = (resource: string) => gorilla.ask("DELETE", `${pathOf(resource)}?reason=test`);
 const show = async (resource: string) =>
   (await gorilla.ask<{ held: boolean; waiters: unknown[] }>("GET", pathOf(resource))).body;
-const checkpointOf = (resource: string) => gorilla.withLock(resource, {}, (lock) => lock.checkpoint);
+const checkpointOf = (resource: string) => gorilla.withLock(resource, (lock) => lock.checkpoint);
 
 async function untilWaiting(resource: string, count: number) {
   while ((await show(resource)).waiters.length < count) await sleep(20);
@@ -43,6 +43,7 @@ test("the types name what is there", async () => {
     checkpointSavedAt: 0,
     checkpointSavedBy: 0,
     fencingToken: 0,
+    fencingTokens: 0,
     finish: 0,
     isReleased: 0,
     lost: 0,
@@ -51,6 +52,7 @@ test("the types name what is there", async () => {
     release: 0,
     remaining: 0,
     resource: 0,
+    resources: 0,
     saveCheckpoint: 0,
     signal: 0,
   };

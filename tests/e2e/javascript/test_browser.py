@@ -24,7 +24,7 @@ PAGE = """<!doctype html><meta charset="utf-8"><pre>begun</pre>
 const tell = (text) => document.querySelector("pre").append("\\n", text);
 try {
   const { Gorilla, Refused } = await import("/gorilla.mjs");
-  const gorilla = new Gorilla(location.origin, { name: "page" });
+  const gorilla = new Gorilla();
   tell(`a secure page: ${isSecureContext}`);
   await gorilla.withLock("orders/42", { timeout: 1 }, async (lock) => {
     const other = await gorilla.acquire("orders/42").catch((error) => error);
@@ -32,8 +32,10 @@ try {
     await new Promise((resolve) => setTimeout(resolve, 1500));
     tell(`extended: ${lock.remaining() > 0}`);
   });
-  const next = await gorilla.acquire("orders/42", { wait: 5 });
+  const next = await new Gorilla("/", { name: "page" }).acquire("orders/42", { wait: 5 });
   tell(`afterwards free: ${await next.release()}`);
+  const moved = await new Gorilla("/moved").acquire("orders/42").catch((error) => error);
+  tell(`behind a redirect: ${moved.name}, ${/redirects/.test(moved.message)}`);
 } catch (error) {
   tell(error.stack);
 }
@@ -60,9 +62,15 @@ async def site(node: str) -> AsyncIterator[int]:
             headers={name: request.headers[name] for name in kept},
         ) as answer:
             body = await answer.read()
-            return web.Response(status=answer.status, body=body, content_type=answer.content_type)
+            passed = ("Content-Type", "X-Gorilla-Node")
+            headers = {name: answer.headers[name] for name in passed if name in answer.headers}
+            return web.Response(status=answer.status, body=body, headers=headers)
+
+    async def moved(request: web.Request) -> web.Response:
+        raise web.HTTPMovedPermanently(request.raw_path.removeprefix("/moved"))
 
     app = web.Application()
+    app.router.add_route("*", "/moved/{path:.*}", moved)
     app.router.add_get("/", page)
     app.router.add_get("/gorilla.mjs", module)
     app.router.add_route("*", "/api/{path:.*}", api)
@@ -93,6 +101,7 @@ async def test_a_page_that_came_over_plain_http_takes_extends_and_releases_locks
                 "somebody else: lock_held",
                 "extended: true",
                 "afterwards free: true",
+                "behind a redirect: Unavailable, true",
                 "over",
             ]
     finally:

@@ -1,6 +1,6 @@
 """The package in ``clients/javascript``, as ``npm pack`` makes it, in Node.js against real nodes.
 
-The cases are beside this file; each is run by itself. The last one kills a node.
+The cases are beside this file. Those of ``gorilla.test.mjs`` run one by one; the last kills a node.
 """
 
 import os
@@ -15,6 +15,7 @@ import pytest
 from tests.support import needs
 from tests.support.cluster.local_cluster import free_ports
 from tests.support.cluster.real_cluster import running_nodes
+from tests.support.security.certificates import Certificates
 from tests.support.tree import ROOT
 from tools.javascript.__main__ import TOOLS, install
 
@@ -79,6 +80,22 @@ def test_typescript(project, environment):
     printed = run(needs.program("node"), project / "jobs.test.mjs", env=environment)
 
     assert re.search(r"^\S* ?pass 7$", printed, re.MULTILINE), printed
+
+
+def test_arguments_values_and_environment(project, environment, tmp_path):
+    cert, key = Certificates(tmp_path).issue("node")
+    variables = {**environment, "CERT": str(cert), "KEY": str(key)}
+    cases = project / "client.test.mjs"
+    command = (needs.program("node"), "--expose-gc", "--test-force-exit", cases)
+
+    printed = run(*command, env=variables, cwd=tmp_path)
+
+    count = len(re.findall(r"(?m)^test\(", cases.read_text(encoding="utf-8")))
+    assert re.search(rf"^\S* ?pass {count}$", printed, re.MULTILINE), printed
+
+
+def test_the_package_has_a_readme(project):
+    assert (project / "node_modules" / "gorilla-lock" / "README.md").is_file()
 
 
 @pytest.mark.parametrize("name", NAMES)

@@ -1,0 +1,295 @@
+// What only the JavaScript client has: its arguments, values, environment and runtime.
+// NODES: the URLs of real nodes; DEAD: a URL at which nobody listens; CERT and KEY: a pair from a private CA.
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { readFileSync, writeFileSync } from "node:fs";
+import http from "node:http";
+import https from "node:https";
+import { hostname } from "node:os";
+import test from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Gorilla, GorillaError, LockLost, OutcomeUnknown, Refused, Unavailable } from "gorilla-lock";
+import { proxyOf } from "./faulty.mjs";
+
+const [node] = process.env.NODES.split(",");
+const gorilla = new Gorilla(node);
+const fresh = (name) => `js/${name}/${randomUUID()}`;
+const pathOf = (resource) => `/api/v1/locks/${encodeURIComponent(resource)}`;
+const isHeld = async (resource) => (await gorilla.ask("GET", pathOf(resource))).body.held;
+const force = (resource) => gorilla.ask("DELETE", `${pathOf(resource)}?reason=test`);
+const checkpointOf = (resource) => gorilla.withLock(resource, (lock) => lock.checkpoint);
+
+function setVariables(t, variables) {
+  Object.assign(process.env, variables);
+  t.after(() => {
+    for (const name of Object.keys(variables)) delete process.env[name];
+  });
+}
+
+async function listen(t, server, scheme = "http") {
+  await new Promise((listening) => server.listen(0, "127.0.0.1", listening));
+  t.after(() => server.close().closeAllConnections());
+  return `${scheme}://127.0.0.1:${server.address().port}`;
+}
+
+async function proxied(t) {
+  const proxy = await proxyOf(node);
+  t.after(proxy.close);
+  return proxy;
+}
+
+/** A server that refuses everything as a node would; `seen` collects the requests. */
+async function refusing(t) {
+  const seen = [];
+  const server = http.createServer((request, response) => {
+    seen.push(request);
+    response.writeHead(409, { "content-type": "application/problem+json" });
+    response.end(JSON.stringify({ status: 409, code: "lock_held", detail: "No." }));
+  });
+  return { seen, url: await listen(t, server) };
+}
+
+test("wrong arguments throw a TypeError before any request", async (t) => {
+  const { seen, url } = await refusing(t);
+  const client = new Gorilla(url);
+  const work = () => assert.fail("the work ran");
+  const calls = [
+    [/^work:/, () => client.withLock("a")],
+    [/^work:/, () => client.withLock("a", {})],
+    [/^work:/, () => client.withLock("a", work, { timeout: 5 })],
+    [/^work:/, () => client.withAnyLock(["a"], {}, Promise.resolve())],
+    [/^work:/, () => client.runOnce("a", "today", {})],
+    [/^label:/, () => client.runOnce("a", work)],
+    [/^label:/, () => client.runOnce("a", "", work)],
+    [/^options:/, () => client.withLock("a", 30, work)],
+    [/^options:/, () => client.runOnce("a", "today", "soon", work)],
+    [/^options:/, () => client.acquire("a", work)],
+    ...[undefined, null, "", {}, NaN, "..", "a\nb", "\ud800", "x".repeat(256), ["a", undefined]].map((name) => [
+      /^resource:/,
+      () => client.withLock(name, work),
+    ]),
+    ...[[], ["\u00e9", "e\u0301"]].map((names) => [/^resources:/, () => client.acquire(names)]),
+    ...Object.entries({ ttl: 5, timeout: 0, wait: NaN, limit: 1.5, mode: "read", owner: "", signal: {}, session: "s" })
+      .concat([["metadata", { ids: new Set() }]])
+      .map(([name, value]) => [new RegExp(`^${name}:`), () => client.acquire("a", { [name]: value })]),
+    [/^onceFor:/, () => client.acquireAny(["a"], { onceFor: "today" })],
+    [/^body:/, () => client.ask("POST", "/api/v1/sessions", { body: { ttl: 5 } })],
+    [/^path:/, () => client.ask("GET", "api/v1/locks")],
+  ];
+  for (const [message, call] of calls) await assert.rejects(call, { name: "TypeError", message });
+  assert.equal(seen.length, 0);
+});
+
+test("options may be left out, and numbers may be names or come as strings", async () => {
+  const resource = fresh("optional");
+  assert.equal(await gorilla.withLock(resource, () => "done"), "done");
+  assert.equal(await gorilla.withAnyLock([resource], (lock) => lock.resource), resource);
+  assert.deepEqual(await gorilla.runOnce(resource, "today", () => 7), { ran: true, value: 7 });
+  assert.equal((await gorilla.runOnce(resource, "today", () => 8)).ran, false);
+  const options = { timeout: "20", wait: "1", owner: undefined };
+  assert.equal(await gorilla.withLock(4711, options, (lock) => lock.resource), "4711");
+});
+
+test("an array is a group, with a fencing token for each lock", async () => {
+  const names = [fresh("e\u0301"), fresh("b")];
+  await gorilla.withLock(names, async (lock) => {
+    const states = await Promise.all(names.map(async (name) => (await gorilla.ask("GET", pathOf(name))).body));
+    assert.deepEqual(lock.fencingTokens, Object.fromEntries(states.map((one) => [one.resource, one.fencingToken])));
+    assert.deepEqual([lock.resource, lock.fencingToken], [lock.resources[0], states[0].fencingToken]);
+    await assert.rejects(lock.finish({ checkpoint: 1 }), TypeError);
+  });
+  assert.deepEqual(await Promise.all(names.map(isHeld)), [false, false]);
+});
+
+test("work that blocks the thread beyond its lease ends with LockLost, and its label stays open", async () => {
+  const resource = fresh("blocked");
+  const block = (lock) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1000 * lock.remaining() + 5);
+  await assert.rejects(gorilla.runOnce(resource, "today", { timeout: 1 }, block), LockLost);
+  assert.equal((await gorilla.runOnce(resource, "today", () => 0)).ran, true);
+});
+
+test("a value that JSON can't hold is refused at any depth, and the checkpoint stays", async () => {
+  const resource = fresh("values");
+  const cycle = {};
+  cycle.self = cycle;
+  const values = [NaN, -Infinity, new Set([1]), new Map(), new Date(NaN), 1n, () => 1, Symbol("s"), /a/, cycle];
+  values.push(new Uint8Array(1), Buffer.from("a"), new Error("no"), Promise.resolve(), [undefined], new Array(1));
+  await gorilla.withLock(resource, async (lock) => {
+    await lock.saveCheckpoint({ at: new Date(0), none: null, absent: undefined });
+    for (const value of values.flatMap((one) => [one, { deep: [{ one }] }])) {
+      await assert.rejects(lock.saveCheckpoint(value), TypeError);
+      await assert.rejects(lock.finish({ checkpoint: value }), TypeError);
+    }
+  });
+  assert.deepEqual(await checkpointOf(resource), { at: "1970-01-01T00:00:00.000Z", none: null });
+});
+
+test("a large integer of another client is read as a BigInt, and never written back rounded", async () => {
+  const resource = fresh("large");
+  const body = () => ({ owner: "other", timeout: 30 });
+  const { token } = (await gorilla.ask("POST", pathOf(resource), { body })).body;
+  const checkpoint = '{"id":-1234567890123456789,"text":"\\" 1234567890123456789","round":100000000000000000000}';
+  await fetch(`${node}${pathOf(resource)}/${token}/checkpoint`, {
+    method: "PUT",
+    headers: { "content-type": "application/json" },
+    body: `{"checkpoint":${checkpoint},"release":true}`,
+  });
+  await gorilla.withLock(resource, async (lock) => {
+    assert.deepEqual(lock.checkpoint, { id: -1234567890123456789n, text: '" 1234567890123456789', round: 1e20 });
+    await assert.rejects(lock.saveCheckpoint(lock.checkpoint), /BigInt at "id".*convert it to a string/);
+  });
+});
+
+test("endpoints are read as the Python client reads them", async (t) => {
+  setVariables(t, { GORILLA_ENDPOINTS: ` ${process.env.DEAD}, ${node}/api/v1/ `, GORILLA_ENDPOINT: "ignored" });
+  for (const client of [new Gorilla(), new Gorilla({ name: "a" }), new Gorilla(process.env.GORILLA_ENDPOINTS)]) {
+    assert.equal(await client.withLock(fresh("endpoints"), () => true), true);
+  }
+  for (const given of ["", [], null, "n1:4000", "127.0.0.1:4000", "http://n1,n2", "http://", "http://u:secret@n1"]) {
+    assert.throws(() => new Gorilla(given), { name: "TypeError", message: /^endpoints: (?!.*secret)/ });
+  }
+  process.env.GORILLA_ENDPOINTS = "";
+  assert.throws(() => new Gorilla(), /^TypeError: GORILLA_ENDPOINT: "ignored" must be a URL/);
+});
+
+test("the access token comes from the option, the variable or the file, which is read again", async (t) => {
+  const { seen, url } = await refusing(t);
+  const sent = async (client) => {
+    await assert.rejects(client.acquire("a"), Refused);
+    return seen.at(-1).headers.authorization;
+  };
+  const file = `${randomUUID()}.token`;
+  setVariables(t, { GORILLA_TOKEN: '"Bearer variable"', GORILLA_TOKEN_FILE: file, GORILLA_ID_TOKEN: "id" });
+  assert.equal(await sent(new Gorilla(url, { token: "option" })), "Bearer option");
+  assert.equal(await sent(new Gorilla(url)), "Bearer variable");
+  process.env.GORILLA_TOKEN = "";
+  const client = new Gorilla(url);
+  for (const [content, token] of Object.entries({ "first\n": "first", second: "second", "": "second" })) {
+    writeFileSync(file, content);
+    assert.equal(await sent(client), `Bearer ${token}`);
+  }
+  process.env.GORILLA_TOKEN_FILE = "";
+  assert.equal(await sent(new Gorilla(url)), "Bearer id");
+});
+
+test("the owner names host and process, and a refusal names the owner", async () => {
+  const resource = fresh("owner");
+  await gorilla.withLock(resource, async ({ owner }) => {
+    assert(owner.startsWith(`js/${hostname()}:${process.pid}/`), owner);
+    await assert.rejects(gorilla.acquire(resource), ({ message }) => message.includes(`held by ${owner}`));
+  });
+});
+
+test("a wait for a lock that GORILLA_LOCK_TOKEN holds is refused at once, unless the lock has room", async (t) => {
+  const hold = async (options) => {
+    const resource = fresh("outer");
+    const body = () => ({ owner: "pipeline", timeout: 60, ...options });
+    setVariables(t, { GORILLA_LOCK_TOKEN: (await gorilla.ask("POST", pathOf(resource), { body })).body.token });
+    return resource;
+  };
+  const refusal = { code: "deadlock", message: /GORILLA_LOCK_TOKEN already holds/ };
+  const exclusive = await hold({});
+  await assert.rejects(gorilla.acquire(exclusive, { wait: 60 }), refusal);
+  await assert.rejects(gorilla.acquire([fresh("free"), exclusive], { wait: 60 }), refusal);
+  await assert.rejects(gorilla.acquire(await hold({ mode: "shared" }), { wait: 60 }), refusal);
+  await assert.rejects(gorilla.acquire(exclusive, { wait: 0.1 }), { code: "wait_timeout" });
+  const counted = await hold({ limit: 2 });
+  await gorilla.withLock(counted, { limit: 2, wait: 60 }, () =>
+    assert.rejects(gorilla.acquire(counted, { limit: 2, wait: 0.1 }), { code: "wait_timeout" }),
+  );
+});
+
+test("a wait for the lock of a gorilla run around the program is refused", async (t) => {
+  const resource = fresh("around");
+  const body = () => ({ owner: "run", timeout: 60 });
+  const { fencingToken, createdAt } = (await gorilla.ask("POST", pathOf(resource), { body })).body;
+  setVariables(t, { GORILLA_OUTER_HOLDS: JSON.stringify([{ resource, fencingToken, grantedAt: createdAt }]) });
+  await assert.rejects(gorilla.acquire(resource, { wait: 20 }), { code: "deadlock" });
+});
+
+test("a failed TLS handshake ends even a wait as Unavailable, and says how to trust a private CA", async (t) => {
+  const pair = { cert: readFileSync(process.env.CERT), key: readFileSync(process.env.KEY) };
+  const url = await listen(t, https.createServer(pair), "https");
+  const acquire = (endpoint) => new Gorilla(endpoint).acquire("a", { wait: Infinity });
+  await assert.rejects(acquire(url), { name: "Unavailable", message: /NODE_EXTRA_CA_CERTS=\/path/ });
+  setVariables(t, { GORILLA_CA_FILE: "ours.pem" });
+  await assert.rejects(acquire(url), { name: "Unavailable", message: /NODE_EXTRA_CA_CERTS=ours.pem/ });
+  const plain = await listen(t, http.createServer());
+  await assert.rejects(acquire(plain.replace("http:", "https:")), { name: "Unavailable", message: /handshake/ });
+});
+
+test("ask follows no redirect, and takes no foreign response for a node's", async (t) => {
+  const server = http.createServer((request, response) => {
+    const status = Number(request.url.slice(1));
+    response.writeHead(status, { "content-type": "application/json", location: `${node}/_health` });
+    response.end(JSON.stringify({ status, code: "lock_held" }));
+  });
+  const client = new Gorilla(await listen(t, server));
+  await assert.rejects(client.ask("POST", "/301"), { name: "Unavailable", message: /redirects to http.*_health/ });
+  await assert.rejects(client.ask("POST", "/409"), Unavailable);
+  await assert.rejects(client.ask("POST", "/200", { deadline: 300 }), OutcomeUnknown);
+  await assert.rejects(client.ask("DELETE", "/204", { deadline: 300 }), OutcomeUnknown);
+});
+
+test("an attempt with a signal keeps its timeout through garbage collections", async (t) => {
+  const silent = await listen(t, http.createServer());
+  // Node.js 20 loses a timeout signal inside AbortSignal.any, but only in optimised code.
+  const any = t.mock.method(AbortSignal, "any");
+  const collecting = setInterval(globalThis.gc, 100);
+  t.after(() => clearInterval(collecting));
+  const { signal } = new AbortController();
+  assert.equal((await new Gorilla([silent, node]).ask("GET", "/_health", { signal, attempt: 500 })).status, 200);
+  assert.equal(any.mock.callCount(), 0);
+});
+
+test("errors keep their names when a minifier renames the classes", () => {
+  const errors = [new GorillaError(), new Refused(409, {}), new Unavailable(), new OutcomeUnknown(), new LockLost({})];
+  for (const error of errors) Object.defineProperty(error.constructor, "name", { value: "k" });
+  assert.equal(errors.map(({ name }) => name).join(), "GorillaError,Refused,Unavailable,OutcomeUnknown,LockLost");
+});
+
+test("work that throws is released as failed", async (t) => {
+  const proxy = await proxied(t);
+  const work = () => Promise.reject(new RangeError("no"));
+  await assert.rejects(new Gorilla(proxy.url).withLock(fresh("failed"), work), RangeError);
+  assert.match(proxy.requests.at(-1).url, /\?failed=true$/);
+});
+
+test("a finish without a response is repeated under the same key", async (t) => {
+  setVariables(t, { GORILLA_DEADLINE: "1500ms" });
+  const [proxy, resource] = [await proxied(t), fresh("finish")];
+  const lock = await new Gorilla(proxy.url).acquire(resource, { onceFor: "today", wait: 30 });
+  proxy.loses = () => true;
+  await assert.rejects(lock.finish({ checkpoint: 7 }), OutcomeUnknown);
+  assert.equal(lock.isReleased, false);
+  proxy.loses = () => false;
+  await lock.finish({ checkpoint: 7 });
+  assert.deepEqual([lock.isReleased, lock.checkpoint, await checkpointOf(resource)], [true, 7, 7]);
+  assert.equal(new Set(proxy.requests.filter(({ method }) => method === "PUT").map(({ key }) => key)).size, 1);
+});
+
+test("an aborted acquire leaves no grant of any kind, but spares one that another job may use", async (t) => {
+  const abortAtGrant = async (call, options) => {
+    const [proxy, resource, stop] = [await proxied(t), fresh("aborted"), new AbortController()];
+    proxy.loses = () => !stop.signal.aborted && (stop.abort() ?? "hold");
+    const acquiring = call(new Gorilla(proxy.url), resource, { timeout: 600, signal: stop.signal, ...options });
+    await assert.rejects(acquiring, { name: "AbortError" });
+    return resource;
+  };
+  const one = (client, resource, options) => client.acquire(resource, options);
+  const group = (client, resource, options) => client.acquire([fresh("other"), resource], options);
+  const any = (client, resource, options) => client.acquireAny([resource, fresh("other")], options);
+  const spared = await abortAtGrant(one, { owner: "twin" });
+  const kinds = [
+    [one, { limit: 2 }],
+    [one, { mode: "shared" }],
+    [one, { owner: "twin", reuse: false }],
+    [group],
+    [any],
+  ];
+  for (const resource of await Promise.all(kinds.map((kind) => abortAtGrant(...kind)))) {
+    while (await isHeld(resource)) await sleep(20);
+  }
+  assert.equal(await isHeld(spared), true);
+  await force(spared);
+});
