@@ -105,6 +105,11 @@ test-integration: programs ## Real sockets, files and PostgreSQL
 test-e2e: programs ## Real nodes behind a real load balancer
 	$(PYTEST) $(SIDE_BY_SIDE) tests/e2e
 
+.PHONY: test-conformance
+test-conformance: programs ## Every client in every scenario: SUBSET=1 ONLY=pause CLIENT=java TREE=another-tree
+	@$(WITH_PROGRAMS) $(BIN)/python -m tests.support.conformance $(if $(SUBSET),--subset) \
+		--only "$(ONLY)" --client "$(CLIENT)" $(if $(TREE),--tree $(TREE)) $(if $(HISTORIES),--histories)
+
 .PHONY: test-kill-all
 test-kill-all: deps ## Kill all nodes while they are written to, many times: make test-kill-all ROUNDS=50
 	GORILLA_TEST_ROUNDS=$(or $(ROUNDS),50) $(PYTEST) --long -s tests/e2e/faults/test_kill_all.py

@@ -1,0 +1,529 @@
+"""Plays one scenario with one client. Each public method but ``play`` is a step of the table."""
+
+import asyncio
+import contextlib
+import os
+import secrets
+import signal
+import ssl
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
+from urllib.parse import quote
+
+from tests.support.conformance import proxy
+from tests.support.conformance.clients import Driver
+from tests.support.conformance.clusters import Cluster, UndecidedError
+from tests.support.conformance.history import Block, Call, Grant, History
+from tests.support.conformance.proxy import Fault, Proxy
+from tests.support.conformance.table import AMPLE_S, KINDS, Scenario
+
+STEP_S_MAX = 60
+POLL_S = 0.25
+QUIET_S = 1.5
+"""How long a client gets for what it must not do. A slow machine can only hide a fault here."""
+
+
+def _path(resource: str) -> str:
+    return f"locks/{quote(resource, safe='')}"
+
+
+class Cell:
+    def __init__(
+        self,
+        scenario: Scenario,
+        cluster: Cluster,
+        start_driver: Callable[[], Awaitable[Driver]],
+        stranded: int,
+        tls: ssl.SSLContext,
+        scale: float,
+    ) -> None:
+        self._scenario, self._cluster, self._start_driver = scenario, cluster, start_driver
+        self._tls, self._scale = tls, scale
+        self._name = f"c{secrets.token_hex(4)}"
+        self._locks = (f"{self._name}/a", f"{self._name}/b")
+        self._lease_s = scenario.lease_s * scale
+        self._options = {"take": "one", "wait": 0} | KINDS[scenario.kind] | scenario.options
+        count = 1 if self._options["take"] == "one" else 2
+        self.history = History(self._locks[:count], self._lease_s)
+        self._changed = asyncio.Event()
+        self._proxy = Proxy(cluster.port, stranded, self.history.exchanges, self._changed.set)
+        self.history.location = self._proxy.location
+        self._scheme, self._is_plugged = "http", "unplug" not in scenario.verbs
+        self._token = cluster.token
+        self._driver: Driver | None = None
+        self._program = ""
+        self._pid: int | None = None
+        self._is_closed = self._is_paused = False
+        self._fault: Fault | None = None
+        self._tasks: list[asyncio.Task] = []
+        self._contended: dict[str, asyncio.Task] = {}
+        self._occupied: list[tuple[Grant, str]] = []
+        self._won: list[tuple[Grant, str]] = []
+        self._session = ""
+        self._keepalives = 0
+
+    async def play(self) -> None:
+        """Fill the history.
+
+        Raises:
+            UndecidedError: A step did not have its effect. The history is still true.
+
+        """
+        try:
+            if self._is_plugged:
+                await self._proxy.listen()
+            if "expire_token" in self._scenario.verbs:
+                body = {"name": self._name, "grants": [{"may": ["lock"], "prefixes": [""]}]}
+                self._token = (await self._cluster.must("POST", "access/tokens", body))["token"]
+            for step in self._scenario.steps:
+                await getattr(self, step.verb)(**step.arguments)
+            await self.ended()
+        finally:
+            await self._cluster.leave()
+            try:
+                await self.resume()
+                await self._read_final_state()
+                await self._close_program()
+            finally:
+                for task in self._tasks:
+                    task.cancel()
+                await asyncio.gather(*self._tasks, return_exceptions=True)
+                await self._proxy.close()
+
+    # -- the client
+
+    async def hold(self, *, second: bool = False, with_token: bool = False, **more: Any) -> None:
+        options = self._options | more
+        if options.get("session"):
+            options["session"] = self._lease_s
+        else:
+            options.setdefault("timeout", self._lease_s)
+        if with_token:
+            options["environment"] = {"GORILLA_LOCK_TOKEN": self._occupied[0][1]}
+        resources = self._locks[1:] if second else self.history.resources
+        async with self._cluster.starting:
+            if not self._program:
+                await self._open_program()
+            wanted = () if options["take"] == "any" else resources
+            self.history.blocks.append(Block(time.monotonic(), options.get("label"), wanted))
+            seen = len(self.history.exchanges)
+            self._send(
+                "hold", resources=resources, **{k: v for k, v in options.items() if v is not None}
+            )
+            await self._within(QUIET_S, lambda: self.history.exchanges[seen:] or self._block.ended)
+
+    async def reopen(self) -> None:
+        """Go on with a new client, which knows nothing of the earlier one."""
+        await self._close_program()
+
+    async def started(self) -> None:
+        """Wait for the work to start, unless the block ends first."""
+        await self._until(lambda: self._block.started or self._block.ended, "the work to start")
+
+    async def extended(self) -> None:
+        """Wait until an extension that is sent from now on has been confirmed."""
+        since, exchanges = time.monotonic(), self.history.exchanges
+        await self._until(
+            lambda: (
+                self._has_stopped()
+                or any(
+                    one.phase == "extension"
+                    and one.at > since
+                    and one.took_effect
+                    and one.delivered
+                    for one in exchanges
+                )
+            ),
+            "an extension",
+        )
+
+    async def noticed(self) -> None:
+        """Let the work go on until it knows of a loss, or at most for a lease and a half."""
+        await self._within(1.5 * self._lease_s, self._has_stopped)
+
+    async def outlived(self) -> None:
+        """Let the work go on until a rival has a lock, or at most for two leases."""
+        await self._within(2 * self._lease_s, lambda: self._won)
+        await self._sample()
+
+    async def save(self, value: Any = None, not_json: str | None = None) -> None:
+        if self._block.started:
+            call = Call("save", time.monotonic(), not_json or value, is_json=not not_json)
+            self._block.calls.append(call)
+            self._send("save", **({"not_json": not_json} if not_json else {"value": value}))
+
+    async def saved(self) -> None:
+        await self._until(
+            lambda: self._block.ended or all(call.ended for call in self._block.calls), "a result"
+        )
+
+    async def release(self) -> None:
+        """Release inside the block, as succeeded, and wait for the result."""
+        if self._block.started:
+            self._block.calls.append(Call("release", time.monotonic()))
+            self._send("release")
+            await self.saved()
+
+    async def end(self, *, fail: bool = False) -> None:
+        if self._block.started:
+            self._send("end", fail=fail, block=0)
+
+    async def block(self) -> None:
+        """Have the work block its thread for longer than the lease, and then return."""
+        if self._block.started:
+            self._send("end", fail=False, block=1.5 * self._lease_s)
+
+    async def ended(self) -> None:
+        await self._until(lambda: self._block.ended, "the block to end")
+
+    async def interrupt(self) -> None:
+        """Interrupt the acquire while its response is delayed, and let the client clean up."""
+        await self._until(lambda: self._fault.hits or self._block.ended, "the response")
+        self._send("interrupt")
+        await self._within(QUIET_S, lambda: self._block.ended)
+        self._proxy.heal()
+        await self.started()
+        await self.end()
+        await self.ended()
+        await self.quiet()
+
+    async def quiet(self) -> None:
+        """Wait until the client sends no more requests."""
+        seen = -1
+        while seen != (seen := len(self.history.exchanges)):
+            await asyncio.sleep(QUIET_S)
+
+    async def vacated(self) -> None:
+        """Give the client time to release what it was granted."""
+        await self._within(
+            10 * self._scale,
+            lambda: any(one.phase == "release" and one.status for one in self.history.exchanges),
+        )
+
+    async def wait(self, seconds: float = 0, leases: float = 0) -> None:
+        """Let time pass, where its passing is the fault."""
+        await asyncio.sleep(seconds + leases * self._lease_s)
+
+    # -- faults
+
+    async def arm(self, **fault: Any) -> None:
+        self._fault = self._proxy.fault = Fault(**fault)
+
+    async def struck(self) -> None:
+        if not await self._within(STEP_S_MAX, lambda: self._fault.hits or self._block.ended):
+            raise UndecidedError("the fault found no request to strike")
+        if not self._fault.hits:
+            raise UndecidedError(f"the block ended before the fault: {self._block.message}")
+
+    async def heal(self) -> None:
+        self._proxy.heal()
+        if not self._is_plugged:
+            self._is_plugged = True
+            await self._proxy.listen()
+
+    async def unplug(self, *, tls: bool = False) -> None:
+        """Refuse connections from the start, or offer a certificate of an unknown CA."""
+        if tls:
+            self._scheme, self._is_plugged = "https", True
+            await self._proxy.listen(self._tls)
+
+    async def deliver_swallowed(self) -> None:
+        for request in self._proxy.swallowed:
+            await proxy.send(self._cluster.port, request)
+
+    async def pause(self) -> None:
+        self._is_paused = True
+        os.kill(self._pid, signal.SIGSTOP)
+
+    async def resume(self) -> None:
+        if self._is_paused:
+            self._is_paused = False
+            os.kill(self._pid, signal.SIGCONT)
+            if self._block.started:
+                await self._sample()
+
+    async def force(self) -> None:
+        """Force the release of the last lock of the hold."""
+        if not (granted := self.history.grants_of(self._block)):
+            raise UndecidedError(f"nothing to force: {self._block.message}")
+        resource = list(granted)[-1]
+        await self._cluster.must("DELETE", f"{_path(resource)}?reason=conformance")
+        self.history.forced[resource] = time.monotonic()
+
+    async def extend_first_lock(self) -> None:
+        """Extend one lock of the group by its own token, far beyond the others."""
+        responses = (one.response for one in reversed(self.history.exchanges) if one.took_effect)
+        lock = next((one["locks"][0] for one in responses if "group" in one), None)
+        if lock is None:
+            raise UndecidedError(f"no group was granted: {self._block.message}")
+        path = f"{_path(lock['resource'])}/{lock['token']}"
+        await self._cluster.must("PUT", path, {"timeout": AMPLE_S})
+        await self._until(
+            lambda: any(one.status == 409 for one in self.history.exchanges), "timeout_too_short"
+        )
+
+    async def expire_token(self) -> None:
+        """End the client's token now: an overlap ends like a time to live, and has its grace."""
+        await self._cluster.must("POST", f"access/tokens/{self._name}/rotate", {"overlap": 0.2})
+        for _ in range(int(STEP_S_MAX / POLL_S)):
+            await asyncio.sleep(POLL_S)
+            if (await self._cluster.call("GET", _path(self._locks[0]), token=self._token))[
+                0
+            ] == 401:
+                return
+        raise UndecidedError("the token did not expire")
+
+    async def fill_keys(self) -> None:
+        await self._cluster.meet("fill_keys")
+
+    async def snapshot(self) -> None:
+        await self._cluster.meet("snapshot")
+
+    async def restore(self) -> None:
+        await self._cluster.meet("restore")
+        self.history.rolled_back = (self._cluster.snapshot_began, self._cluster.restored)
+
+    # -- other programs
+
+    async def rule(self, rules: dict[str, Any]) -> None:
+        times = {"lease": self._lease_s, "1.5 leases": 1.5 * self._lease_s}
+        body = {name: times.get(str(value), value) for name, value in rules.items()}
+        prefix = self._locks[1] if self._scenario.kind == "half-ruled group" else f"{self._name}/"
+        await self._cluster.must("PUT", f"policies?prefix={quote(prefix, safe='')}", body)
+
+    async def seed(self) -> None:
+        """Leave a checkpoint, as an earlier holder would."""
+        _, token = await self._take(self._locks[0])
+        self.history.rivals.pop()
+        self.history.first_checkpoint = {"page": 0}
+        body = {"checkpoint": self.history.first_checkpoint, "release": True}
+        await self._cluster.must("PUT", f"{_path(self._locks[0])}/{token}/checkpoint", body)
+
+    async def precede(self) -> None:
+        """Hold the last lock just before the client, which starts its gap."""
+        await self._give_up([await self._take(self.history.resources[-1])])
+
+    async def occupy(self, *, only_first: bool = False) -> None:
+        """Take every place of the locks before the client asks."""
+        limit = self._options.get("limit")
+        for resource in self.history.resources[: 1 if only_first else None]:
+            for _ in range(limit or 1):
+                self._occupied.append(await self._take(resource, {"limit": limit} if limit else {}))
+
+    async def vacate(self) -> None:
+        """Release the occupied locks once the client has had to wait for them."""
+        exchanges, block = self.history.exchanges, self._block
+
+        def has_waited() -> bool:
+            mine = [one for one in exchanges if one.at >= block.began and one.body.get("wait")]
+            return any(one.status or time.monotonic() > one.at + QUIET_S for one in mine)
+
+        await self._until(lambda: block.ended or block.started or has_waited(), "a wait")
+        await self._give_up(self._occupied)
+
+    async def cross(self) -> None:
+        """Have a rival hold the second lock, and wait for the first."""
+        rival = {"owner": f"rival-{self._name}"}
+        self._occupied.append(await self._take(self._locks[1], rival))
+        self._spawn(self._contend(self._locks[0], rival["owner"]))
+        for _ in range(int(STEP_S_MAX / POLL_S)):
+            if self._won or (await self._cluster.must("GET", _path(self._locks[0]))).get("waiters"):
+                return
+            await asyncio.sleep(POLL_S)
+        raise UndecidedError("the rival did not queue")
+
+    async def neighbour(self) -> None:
+        """Take the first lock with the owner and the session of the client's delayed request."""
+        request = next(one.body for one in self.history.exchanges if one.fault)
+        same = {name: request[name] for name in ("owner", "session") if name in request}
+        if self._scenario.needs != "shared session":
+            same.pop("session", None)
+        grant, _ = await self._take(self._locks[0], same)
+        grant.is_neighbour = True
+
+    async def overtaken(self) -> None:
+        """Wait until a rival has a lock of the client, and see what the client then believes."""
+        self._start_rivals()
+        if not self._contended:
+            raise UndecidedError(f"nothing was granted: {self._block.message}")
+        await self._until(lambda: self._won, "a rival's grant")
+        if self._block.started and not self._is_paused:
+            await self._sample()
+
+    async def make_way(self) -> None:
+        """Release the rivals' locks, for a client that has queued again."""
+        await self._within(QUIET_S, lambda: self._block.started or self._block.ended)
+        if not self._block.started:
+            for task in self._contended.values():
+                task.cancel()
+            self._contended = {}
+            await self._give_up(self._won)
+
+    async def open_session(self) -> None:
+        """Open a session as a plain HTTP program does, which trusts every good keepalive."""
+        body = {"owner": "rival", "ttl": self._lease_s}
+        self._session = (await self._cluster.must("POST", "sessions", body))["id"]
+        self._spawn(self._keep_session_alive())
+
+    async def occupy_in_session(self) -> None:
+        body = {"owner": "rival", "session": self._session, "timeout": None}
+        self._occupied.append(await self._take(self._locks[0], body))
+
+    async def kept_alive(self) -> None:
+        """Wait for a keepalive of the other program that began during the work."""
+        enough = self._keepalives + 2
+        await self._until(lambda: self._keepalives >= enough, "a keepalive")
+
+    async def _keep_session_alive(self) -> None:
+        while True:
+            sent = time.monotonic()
+            with contextlib.suppress(*proxy.BROKEN):
+                status, response = await self._cluster.call("PUT", f"sessions/{self._session}")
+                if status == 200:
+                    for grant, _ in self._occupied:
+                        grant.until = sent + response["remaining"]
+                self._keepalives += 1
+                self._changed.set()
+            await asyncio.sleep(POLL_S)
+
+    async def _take(self, resource: str, more: dict | None = None) -> tuple[Grant, str]:
+        body = {"owner": f"rival-{secrets.token_hex(4)}", "timeout": AMPLE_S} | (more or {})
+        body = {name: value for name, value in body.items() if value is not None}
+        sent = time.monotonic()
+        return self._record_grant(await self._cluster.must("POST", _path(resource), body), sent)
+
+    def _record_grant(self, body: dict, sent: float) -> tuple[Grant, str]:
+        now = time.monotonic()
+        grant = Grant(body["resource"], body["fencingToken"], now, max(now, sent + body["timeout"]))
+        self.history.rivals.append(grant)
+        return grant, body["token"]
+
+    async def _give_up(self, grants: list[tuple[Grant, str]]) -> None:
+        for grant, _ in grants:
+            grant.until = min(grant.until, time.monotonic())
+        while grants:
+            grant, token = grants.pop()
+            await self._cluster.call("DELETE", f"{_path(grant.resource)}/{token}")
+
+    def _start_rivals(self) -> None:
+        # With reuse off, even the client's own owner name must be kept out.
+        owner = "worker" if self._scenario.policy == "reuse" else None
+        for resource in self.history.grants_of(self._block):
+            if resource not in self._contended:
+                contending = self._contend(resource, owner or f"rival-{secrets.token_hex(4)}")
+                self._contended[resource] = self._spawn(contending)
+
+    async def _contend(self, resource: str, owner: str) -> None:
+        """Get the lock exclusively, as early as the node allows."""
+        body = {"owner": owner, "timeout": AMPLE_S, "wait": AMPLE_S}
+        while True:
+            sent = time.monotonic()
+            with contextlib.suppress(*proxy.BROKEN):
+                status, response = await self._cluster.call("POST", _path(resource), body)
+                if status == 200:
+                    self._won.append(self._record_grant(response, sent))
+                    self._changed.set()
+                    return
+            await asyncio.sleep(POLL_S)
+
+    # -- the driver
+
+    @property
+    def _block(self) -> Block:
+        return self.history.blocks[-1]
+
+    async def _open_program(self) -> None:
+        self._driver = await self._start_driver()
+        self._program, self._is_closed, self._pid = f"p{secrets.token_hex(4)}", False, 0
+        self._driver.listeners[self._program] = self._observe
+        self._send(
+            "open",
+            endpoint=f"{self._scheme}://{self._proxy.address}",
+            token=self._token,
+            slice=self._scenario.slice_s,
+            alone=self._scenario.needs_own_process,
+        )
+        await self._until(lambda: self._pid != 0, "the driver")
+
+    async def _close_program(self) -> None:
+        if self._program:
+            await self.heal()
+            if self._block.started and not self._block.finished:
+                await self.end(fail=True)
+            self._send("close")
+            await self._within(QUIET_S, lambda: self._is_closed)
+            del self._driver.listeners[self._program]
+            self._program = ""
+
+    def _send(self, verb: str, **fields: Any) -> None:
+        self._driver.send({"do": verb, "program": self._program, **fields})
+
+    def _observe(self, seen: dict[str, Any]) -> None:
+        at = seen["at"]
+        match seen["event"]:
+            case "opened" | "spawned":
+                self._pid = seen["pid"]
+            case "started":
+                self._block.started, self._block.checkpoint = at, seen["checkpoint"]
+                self._block.samples.append((at, seen["remaining"]))
+                self._start_rivals()
+            case "sample":
+                self._block.samples.append((at, seen["remaining"]))
+            case "saved" | "released":
+                call = next(one for one in self._block.calls if one.ended is None)
+                call.ended, call.error, call.message = at, seen["error"], seen.get("message", "")
+            case "releasing":
+                self._block.releasing.append(at)
+            case "finished":
+                self._block.finished, self._block.has_failed = at, seen["failed"]
+            case "ended":
+                self._block.ended, self._block.error = at, seen["error"]
+                self._block.message = seen.get("message", "")
+            case "warning":
+                self.history.warnings.append(seen["message"])
+            case "closed":
+                self._is_closed = True
+        self._changed.set()
+
+    def _has_stopped(self) -> bool:
+        return bool(self._block.ended) or any(left == 0 for _, left in self._block.samples)
+
+    async def _sample(self) -> None:
+        """Wait for a sample from now on, unless the work is over or busy with a call."""
+        block, now = self._block, time.monotonic()
+        if not block.started or any(call.ended is None for call in block.calls):
+            return
+        self._send("sample")
+        await self._until(
+            lambda: block.ended or block.finished or block.samples[-1][0] > now, "a sample"
+        )
+
+    async def _read_final_state(self) -> None:
+        history, call = self.history, self._cluster.call
+        for resource in self._locks:
+            holders = (await self._cluster.must("GET", _path(resource)))["holders"]
+            history.holders[resource] = {one["fencingToken"] for one in holders}
+            _, runs = await call("GET", f"runs/{quote(resource, safe='')}")
+            history.labels_done |= {one["label"] for one in runs.get("done", ())}
+        _, saved = await call("GET", f"checkpoints/{quote(self._locks[0], safe='')}")
+        history.checkpoint = saved.get("checkpoint")
+
+    def _spawn(self, work: Coroutine) -> asyncio.Task:
+        self._tasks.append(asyncio.create_task(work))
+        return self._tasks[-1]
+
+    async def _within(self, seconds: float, condition: Callable[[], object]) -> bool:
+        deadline = time.monotonic() + seconds
+        while not condition():
+            if time.monotonic() > deadline:
+                return False
+            self._changed.clear()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(2 * POLL_S):  # some conditions depend on the time
+                    await self._changed.wait()
+        return True
+
+    async def _until(self, condition: Callable[[], object], what: str) -> None:
+        if not await self._within(STEP_S_MAX, condition):
+            raise UndecidedError(f"waited {STEP_S_MAX} s for {what}")

@@ -1,0 +1,101 @@
+"""The clients under test, and the processes of their drivers."""
+
+import asyncio
+import contextlib
+import json
+import os
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.support.tree import ROOT
+
+DRIVERS = Path(__file__).parent / "drivers"
+
+
+@dataclass(frozen=True)
+class Client:
+    name: str
+    command: tuple[str, ...]
+    """Starts its driver; ``{python}``, ``{tree}`` and ``{drivers}`` are filled in."""
+    lacks: Mapping[str, str] = field(default_factory=dict)
+    """For each feature that a scenario may need and the client does not have, the reason."""
+    program: str | None = None
+    """The program of ``tools/programs.py`` that the driver needs."""
+    isolates: bool = False
+    """Whether the driver gives each hold a process anyway."""
+
+
+_LIBRARY = {"lock token": "only the command line reads GORILLA_LOCK_TOKEN"}
+_PYTHON = _LIBRARY | {"date": "Python has no invalid date"}
+_ONLY_TEXT = "the command line takes only text"
+_RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | {
+    "release call": "a run releases its lock only by ending",
+    "shared session": "a run's session is its own until the command starts, and ends with the run",
+    "second hold": "a run holds once; after exit code 75, the lock may stay held until its timeout",
+}
+
+CLIENTS = (
+    Client("Client", ("{python}", "{drivers}/python_client.py"), _PYTHON),
+    Client("AsyncClient", ("{python}", "{drivers}/python_client.py", "async"), _PYTHON),
+    Client("gorilla run", ("{python}", "{drivers}/gorilla_run.py"), _RUN, isolates=True),
+    Client(
+        "JavaScript",
+        ("node", "{drivers}/javascript.mjs", "{tree}/clients/javascript/gorilla.mjs"),
+        _LIBRARY | {"bytes": "JavaScript has no literal for bytes"},
+        program="node",
+    ),
+)
+
+
+def python_of(tree: Path) -> str:
+    return sys.executable if tree == ROOT else str(tree / ".venv" / "bin" / "python")
+
+
+class Driver:
+    """A driver's process, which passes each observation to the listener of its program."""
+
+    def __init__(self, process: asyncio.subprocess.Process) -> None:
+        self.listeners: dict[str, Callable[[dict], None]] = {}
+        self.stderr: list[str] = []
+        self._process = process
+        self._reading = asyncio.gather(self._read_observations(), self._read_stderr())
+
+    @classmethod
+    async def start(cls, client: Client, tree: Path, directory: Path) -> "Driver":
+        places = {"python": python_of(tree), "tree": tree, "drivers": DRIVERS}
+        environment = {k: v for k, v in os.environ.items() if not k.startswith("GORILLA_")}
+        process = await asyncio.create_subprocess_exec(
+            *(word.format(**places) for word in client.command),
+            cwd=directory,
+            env=environment | {"XDG_CONFIG_HOME": str(directory)},
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+            start_new_session=True,  # gorilla run behaves differently at a terminal
+        )
+        return cls(process)
+
+    def send(self, command: dict) -> None:
+        self._process.stdin.write(json.dumps(command).encode() + b"\n")
+
+    async def stop(self) -> None:
+        self._process.stdin.close()
+        try:
+            await asyncio.wait_for(self._process.wait(), 10)
+        except TimeoutError:
+            with contextlib.suppress(ProcessLookupError):
+                self._process.kill()
+            await self._process.wait()
+        await self._reading
+
+    async def _read_observations(self) -> None:
+        async for line in self._process.stdout:
+            observation = json.loads(line)
+            if listener := self.listeners.get(observation.pop("program")):
+                listener(observation)
+
+    async def _read_stderr(self) -> None:
+        async for line in self._process.stderr:
+            self.stderr.append(line.decode(errors="replace"))

@@ -1,0 +1,141 @@
+// The driver of the JavaScript client. Its argument is the path of gorilla.mjs.
+import { writeSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { pathToFileURL } from "node:url";
+
+const { Gorilla } = await import(pathToFileURL(process.argv[2]));
+
+const SAMPLE_MS = 250;
+const NOT_JSON = {
+  nan: Number.NaN,
+  infinity: { best: [Number.POSITIVE_INFINITY] },
+  set: new Set([1, 2]),
+  date: new Date("never"),
+};
+
+class WorkError extends Error {
+  name = "WorkError";
+}
+
+const now = () => Number(process.hrtime.bigint()) / 1e9;
+const defined = (object) =>
+  Object.fromEntries(Object.entries(object).filter(([, value]) => value != null));
+
+class Program {
+  #commands = [];
+  #wake = () => {};
+  #timers = [];
+
+  constructor({ program, endpoint, token, slice }) {
+    this.name = program;
+    this.gorilla = new Gorilla(endpoint, defined({ token, slice }));
+    this.report("opened", { pid: process.pid });
+  }
+
+  report(event, fields, at = now()) {
+    writeSync(1, `${JSON.stringify({ program: this.name, event, at, ...fields })}\n`);
+  }
+
+  sample(lock, event = "sample", fields = {}) {
+    const at = now();
+    this.report(event, { remaining: lock.remaining(), ...fields }, at);
+  }
+
+  async reporting(event, action) {
+    try {
+      await action();
+      this.report(event, { error: null });
+    } catch (error) {
+      this.report(event, { error: error.name, message: `${error.message}`.slice(0, 1000) });
+    }
+  }
+
+  handle(command) {
+    if (command.do === "hold") this.reporting("ended", () => this.hold(command));
+    else if (command.do === "interrupt") this.aborting.abort();
+    else if (command.do === "close") this.close();
+    else this.#commands.push(command);
+    this.#wake();
+  }
+
+  close() {
+    this.#timers.forEach(clearInterval);
+    this.#commands.push({ do: "end", block: 0, fail: true });
+    this.aborting?.abort();
+    this.report("closed", { error: null });
+  }
+
+  async hold({ resources, take, label, session, timeout, wait, mode, limit, owner }) {
+    this.#commands = [];
+    this.aborting = new AbortController();
+    const options = defined({ timeout, wait, mode, limit, owner });
+    if (session) {
+      options.owner ??= this.name;
+      options.timeout ??= session;
+      options.session = await this.openSession(options.owner, session);
+    }
+    const work = (lock) => this.work(lock);
+    const rest = Object.keys(options).length
+      ? [{ ...options, signal: this.aborting.signal }, work]
+      : [work];
+    const names = take === "one" ? resources[0] : resources;
+    if (label) await this.gorilla.runOnce(names, label, ...rest);
+    else if (take === "any") await this.gorilla.withAnyLock(names, ...rest);
+    else await this.gorilla.withLock(names, ...rest);
+  }
+
+  /** The client has no session object: a program opens its session, and keeps it alive. */
+  async openSession(owner, ttl) {
+    const body = () => ({ owner, ttl });
+    const { id } = (await this.gorilla.ask("POST", "/api/v1/sessions", { body })).body;
+    const keepAlive = () =>
+      this.gorilla.ask("PUT", `/api/v1/sessions/${id}`).catch(() => clearInterval(timer));
+    const timer = setInterval(keepAlive, (ttl * 1000) / 3);
+    this.#timers.push(timer);
+    return id;
+  }
+
+  async next() {
+    if (!this.#commands.length) {
+      await new Promise((resolve) => {
+        this.#wake = resolve;
+        setTimeout(resolve, SAMPLE_MS);
+      });
+    }
+    return this.#commands.shift() ?? { do: "sample" };
+  }
+
+  async work(lock) {
+    this.sample(lock, "started", { checkpoint: lock.checkpoint ?? null });
+    for (;;) {
+      const command = await this.next();
+      if (command.do === "sample") this.sample(lock);
+      if (command.do === "save") {
+        const value = command.not_json ? NOT_JSON[command.not_json] : command.value;
+        await this.reporting("saved", () => lock.saveCheckpoint(value));
+      }
+      if (command.do === "release") {
+        this.report("releasing");
+        await this.reporting("released", async () => {
+          if (lock.onceFor !== undefined) await lock.finish();
+          else if (!(await lock.release())) throw new Error("release() returned false");
+        });
+      }
+      if (command.do === "end") {
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, command.block * 1000);
+        this.sample(lock);
+        this.report("finished", { failed: command.fail });
+        if (command.fail) throw new WorkError();
+        return;
+      }
+    }
+  }
+}
+
+const programs = new Map();
+for await (const line of createInterface({ input: process.stdin })) {
+  const command = JSON.parse(line);
+  if (command.do === "open") programs.set(command.program, new Program(command));
+  else programs.get(command.program).handle(command);
+}
+process.exit(0);

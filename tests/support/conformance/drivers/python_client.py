@@ -1,0 +1,214 @@
+"""The driver of ``Client`` and, with the argument ``async``, of ``AsyncClient``."""
+
+import asyncio
+import contextlib
+import json
+import math
+import os
+import queue
+import signal
+import sys
+import threading
+import time
+
+from gorilla import client as gorilla
+
+SAMPLE_S = 0.25
+OPTIONS = ("timeout", "wait", "mode", "limit", "owner")
+NOT_JSON = {"nan": math.nan, "infinity": {"best": [math.inf]}, "set": {1, 2}, "bytes": b"\xff"}
+
+
+class WorkError(Exception):
+    pass
+
+
+class Program:
+    """What the two clients share: all that does not wait."""
+
+    def __init__(self, command):
+        self.name = command["program"]
+        self.settings = {"token": command["token"], "wait_slice_s": command["slice"]}
+        self.endpoint = command["endpoint"]
+        self.report("opened", pid=os.getpid())
+
+    def report(self, event, at=None, **fields):
+        line = {"program": self.name, "event": event, "at": at or time.monotonic(), **fields}
+        os.write(1, json.dumps(line).encode() + b"\n")
+
+    def sample(self, held, event="sample", **fields):
+        at = time.monotonic()
+        try:
+            remaining = held.remaining()
+        except gorilla.LockLost:
+            remaining = 0
+        self.report(event, at, remaining=remaining, **fields)
+
+    @contextlib.contextmanager
+    def reporting(self, event):
+        try:
+            yield
+        except (Exception, KeyboardInterrupt, asyncio.CancelledError) as error:
+            self.report(event, error=type(error).__name__, message=str(error)[:1000])
+        else:
+            self.report(event, error=None)
+
+    def lock(self, scope, command):
+        options = {name: command[name] for name in OPTIONS if name in command}
+        if "label" in command:
+            options["once_for"] = command["label"]
+        if "session" not in command:
+            options.setdefault("timeout", 30)
+        if command["take"] == "one":
+            return scope.lock(command["resources"][0], **options)
+        make = scope.locks if command["take"] == "all" else scope.lock_any
+        return make(command["resources"], **options)
+
+    def finish(self, held, command):
+        time.sleep(command["block"])
+        self.sample(held)
+        self.report("finished", failed=command["fail"])
+        if command["fail"]:
+            raise WorkError
+
+
+def value_of(command):
+    return NOT_JSON[command["not_json"]] if "not_json" in command else command["value"]
+
+
+class Blocking(Program):
+    def __init__(self, command):
+        super().__init__(command)
+        self.commands = queue.SimpleQueue()
+
+    def interrupt(self):
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+    def run(self):
+        with self.reporting("closed"), contextlib.ExitStack() as stack:
+            client = stack.enter_context(gorilla.Client(self.endpoint, **self.settings))
+            while (command := self.commands.get())["do"] != "close":
+                if command["do"] == "hold":
+                    with self.reporting("ended"):
+                        scope = client
+                        if "session" in command:
+                            session = client.session(command["session"], owner=command.get("owner"))
+                            scope = stack.enter_context(session)
+                        with self.lock(scope, command) as held:
+                            self.work(held)
+
+    def work(self, held):
+        self.sample(held, "started", checkpoint=held.checkpoint)
+        while True:
+            try:
+                command = self.commands.get(timeout=SAMPLE_S)
+            except queue.Empty:
+                command = {"do": "sample"}
+            match command["do"]:
+                case "sample":
+                    self.sample(held)
+                case "save":
+                    with self.reporting("saved"):
+                        held.save_checkpoint(value_of(command))
+                case "release":
+                    self.report("releasing")
+                    with self.reporting("released"):
+                        held.release(outcome="succeeded")
+                case "end":
+                    return self.finish(held, command)
+
+
+class Asynchronous(Program):
+    def __init__(self, command):
+        super().__init__(command)
+        self.commands = asyncio.Queue()
+        self.task = asyncio.create_task(self.run())
+
+    def interrupt(self):
+        self.task.cancel()
+
+    async def run(self):
+        with self.reporting("closed"):
+            async with contextlib.AsyncExitStack() as stack:
+                client = gorilla.AsyncClient(self.endpoint, **self.settings)
+                await stack.enter_async_context(client)
+                while (command := await self.commands.get())["do"] != "close":
+                    if command["do"] == "hold":
+                        with self.reporting("ended"):
+                            await self.hold(client, stack, command)
+
+    async def hold(self, client, stack, command):
+        scope = client
+        if "session" in command:
+            session = client.session(command["session"], owner=command.get("owner"))
+            scope = await stack.enter_async_context(session)
+        async with self.lock(scope, command) as held:
+            await self.work(held)
+
+    async def work(self, held):
+        self.sample(held, "started", checkpoint=held.checkpoint)
+        while True:
+            try:
+                async with asyncio.timeout(SAMPLE_S):
+                    command = await self.commands.get()
+            except TimeoutError:
+                command = {"do": "sample"}
+            match command["do"]:
+                case "sample":
+                    self.sample(held)
+                case "save":
+                    with self.reporting("saved"):
+                        await held.save_checkpoint(value_of(command))
+                case "release":
+                    self.report("releasing")
+                    with self.reporting("released"):
+                        await held.release(outcome="succeeded")
+                case "end":
+                    return self.finish(held, command)
+
+
+def read_commands(dispatch):
+    for line in sys.stdin:
+        dispatch(json.loads(line))
+    os._exit(0)
+
+
+def dispatcher(open_program):
+    programs = {}
+
+    def dispatch(command):
+        if command["do"] == "open":
+            programs[command["program"]] = open_program(command)
+        elif command["do"] == "interrupt":
+            programs[command["program"]].interrupt()
+        else:
+            programs[command["program"]].commands.put_nowait(command)
+
+    return dispatch
+
+
+def serve_blocking():
+    for_main_thread = queue.SimpleQueue()
+
+    def open_program(command):
+        program = Blocking(command)
+        if command["alone"]:  # only the main thread can be interrupted
+            for_main_thread.put(program)
+        else:
+            threading.Thread(target=program.run, daemon=True).start()
+        return program
+
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    threading.Thread(target=read_commands, args=[dispatcher(open_program)]).start()
+    for_main_thread.get().run()
+
+
+async def serve_asynchronous():
+    loop, dispatch = asyncio.get_running_loop(), dispatcher(Asynchronous)
+    await asyncio.to_thread(read_commands, lambda one: loop.call_soon_threadsafe(dispatch, one))
+
+
+if __name__ == "__main__":
+    if sys.argv[1:] == ["async"]:
+        asyncio.run(serve_asynchronous())
+    else:
+        serve_blocking()

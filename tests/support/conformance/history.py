@@ -1,0 +1,118 @@
+"""What is recorded of one scenario with one client. All times are of the monotonic clock."""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+
+@dataclass
+class Call:
+    """A save or an explicit release, from the driver's command to its result."""
+
+    phase: str
+    began: float
+    value: Any = None
+    is_json: bool = True
+    ended: float | None = None
+    error: str | None = None
+    message: str = ""
+
+    @property
+    def is_acknowledged(self) -> bool:
+        return self.ended is not None and self.error is None
+
+
+@dataclass
+class Block:
+    """One attempt to hold locks while work runs."""
+
+    began: float
+    label: str | None = None
+    wanted: tuple[str, ...] = ()
+    """The locks that it must have, all of them."""
+    started: float | None = None
+    checkpoint: Any = None
+    """The checkpoint with which the work started."""
+    samples: list[tuple[float, float | None]] = field(default_factory=list)
+    """A time, and ``remaining()`` just after it; None for a command that was merely alive."""
+    releasing: list[float] = field(default_factory=list)
+    """When the work called for a release."""
+    finished: float | None = None
+    has_failed: bool = False
+    ended: float | None = None
+    error: str | None = None
+    message: str = ""
+    calls: list[Call] = field(default_factory=list)
+
+    @property
+    def is_success(self) -> bool:
+        return self.ended is not None and self.error is None
+
+
+@dataclass
+class Exchange:
+    """A request of the client, as the proxy saw it."""
+
+    at: float
+    phase: str
+    method: str
+    path: str
+    body: Any = None
+    status: int | None = None
+    """The node's status, whether or not the client got it; None if no node responded."""
+    response: Any = None
+    delivered: float | None = None
+    """When the node's response was passed on."""
+    fault: str | None = None
+
+    @property
+    def took_effect(self) -> bool:
+        return self.status is not None and self.status < 300
+
+    @property
+    def grants(self) -> dict[str, int]:
+        """The fencing token of each lock that the node granted."""
+        if self.phase != "acquire" or not self.took_effect:
+            return {}
+        locks = self.response.get("locks", [self.response])
+        return {lock["resource"]: lock["fencingToken"] for lock in locks}
+
+
+@dataclass
+class Grant:
+    """A hold of another program, which was surely granted by ``at``, and lasted to ``until``."""
+
+    resource: str
+    fencing_token: int
+    at: float
+    until: float
+    is_neighbour: bool = False
+    """Whether it has the client's owner or session, and so may share the hold."""
+
+
+@dataclass
+class History:
+    resources: tuple[str, ...]
+    lease_s: float
+    """The longest that one grant or extension lasts."""
+    blocks: list[Block] = field(default_factory=list)
+    exchanges: list[Exchange] = field(default_factory=list)
+    rivals: list[Grant] = field(default_factory=list)
+    forced: dict[str, float] = field(default_factory=dict)
+    """By when the release of a lock was forced."""
+    rolled_back: tuple[float, float] | None = None
+    """The time whose changes a restore may have lost."""
+    warnings: list[str] = field(default_factory=list)
+    location: str = ""
+    """Where a redirect pointed."""
+    first_checkpoint: Any = None
+
+    # The cluster's state in the end, before the client is closed.
+    holders: dict[str, set[int]] = field(default_factory=dict)
+    labels_done: set[str] = field(default_factory=set)
+    checkpoint: Any = None
+
+    def grants_of(self, block: Block) -> dict[str, int]:
+        """Return the last grant that the node made for a block before its work started."""
+        before = block.started or block.ended or float("inf")
+        found = [one.grants for one in self.exchanges if block.began <= one.at <= before]
+        return next(filter(None, reversed(found)), {})

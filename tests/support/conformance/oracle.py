@@ -1,0 +1,261 @@
+"""Judges a history. Slowness can't make a safety rule fail: each compares only sure bounds."""
+
+from collections.abc import Callable, Iterable, Iterator
+from math import inf
+from typing import NamedTuple
+
+from tests.support.conformance.history import Block, Call, Grant, History
+
+
+class Violation(NamedTuple):
+    rule: str
+    detail: str
+
+
+def judge(history: History, expected: Iterable[str] = ()) -> list[Violation]:
+    """Return the first violation of each safety rule, and of each expectation."""
+    checks = SAFETY | {name: EXPECTATIONS[name] for name in expected}
+    found = ((name, next(check(history), None)) for name, check in checks.items())
+    return [Violation(name, detail) for name, detail in found if detail]
+
+
+# -- safety
+
+
+def _no_overlap(history: History) -> Iterator[str]:
+    for block in _started(history):
+        granted = history.grants_of(block)
+        for rival in _rivals(history, block):
+            # A forced holder can't know before its next extension, so the lease that it had been
+            # given may run out. A restore has no such excuse: its hold-off outlasts every lease.
+            excused = history.forced.get(rival.resource, -inf) + history.lease_s
+            relied = max(_relied_until(block), default=-inf)
+            if rival.until >= block.started and relied > max(rival.at, excused):
+                yield f"relied on {rival.resource} {relied - rival.at:.2f} s after a rival had it"
+            own = granted.get(rival.resource, inf)
+            if rival.at < block.began and own <= rival.fencing_token:
+                yield f"worked with fencing token {own} after {rival.fencing_token}"
+        if not granted or not granted.keys() >= set(block.wanted):
+            yield f"the work ran although the node had granted {list(granted) or 'nothing'}"
+
+
+def _no_start_at_zero(history: History) -> Iterator[str]:
+    for block in _started(history):
+        if block.samples[0][1] == 0:
+            yield "the work started with remaining() at 0"
+
+
+def _no_success_after_loss(history: History) -> Iterator[str]:
+    for block in _started(history):
+        if block.is_success and (loss := _loss(history, block)):
+            yield f"the block ended as a success although {loss}"
+
+
+def _label_only_after_success(history: History) -> Iterator[str]:
+    for label in history.labels_done:
+        blocks = [block for block in _started(history) if block.label == label]
+        good = [one for one in blocks if one.releasing or (one.finished and not one.has_failed)]
+        losses = [_loss(history, block) for block in good]
+        if not good:
+            yield "the label is done, but the work " + (
+                "did not succeed" if blocks else "never ran"
+            )
+        elif all(losses):
+            yield f"the label is done although {losses[0]}"
+
+
+def _checkpoint_stays(history: History) -> Iterator[str]:
+    possible = [history.first_checkpoint]
+    since, until = history.rolled_back or (inf, inf)
+    for block in _started(history):
+        if history.grants_of(block) and block.checkpoint not in possible:
+            yield f"the work started from the checkpoint {block.checkpoint!r}, not {possible}"
+        for save in _calls(block, "save"):
+            if not save.is_json:
+                if save.is_acknowledged:
+                    yield f"{save.value} was accepted, and stored as {history.checkpoint!r}"
+            elif save.is_acknowledged and not (save.ended > since and save.began < until):
+                possible = [save.value]
+            else:
+                possible.append(save.value)
+    if history.checkpoint not in possible:
+        yield f"the checkpoint is {history.checkpoint!r}, not one of {possible}"
+
+
+def _errors_are_true(history: History) -> Iterator[str]:
+    for block in history.blocks:
+        phase, began = ("release", block.finished) if block.started else ("acquire", block.began)
+        whole = Call(phase, began or block.began, ended=block.ended, error=block.error)
+        for call in (*block.calls, whole):
+            sent = [one for one in history.exchanges if one.at >= call.began]
+            if call.error == "OutcomeUnknown" and not sent:
+                yield f"OutcomeUnknown from the {call.phase}, although nothing was sent"
+            if call.error == "Unavailable":
+                done = [one.phase for one in sent if one.at <= call.ended and one.took_effect]
+                is_undone = call.phase == "acquire" and "release" in done
+                if call.phase in done and not is_undone:
+                    yield f"Unavailable from the {call.phase}, although a node did it"
+
+
+def _release_is_confirmed(history: History) -> Iterator[str]:
+    for block in _started(history):
+        claims = any(call.is_acknowledged for call in _calls(block, "release"))
+        # A block with a label may end well without its release, but not in silence.
+        claims |= bool(block.label and block.is_success and not history.warnings)
+        if claims and not history.rolled_back:
+            yield from _unreleased(history, block)
+
+
+def _neighbour_keeps_its_grant(history: History) -> Iterator[str]:
+    for grant in history.rivals:
+        if grant.is_neighbour and grant.fencing_token not in history.holders[grant.resource]:
+            yield f"{grant.resource} was released under another program that uses it"
+
+
+def _no_redirect_is_followed(history: History) -> Iterator[str]:
+    for exchange in history.exchanges:
+        if exchange.fault == "followed":
+            yield f"followed a redirect with {exchange.method}"
+
+
+SAFETY: dict[str, Callable[[History], Iterator[str]]] = {
+    "1 overlap": _no_overlap,
+    "2 start at 0": _no_start_at_zero,
+    "3 success after loss": _no_success_after_loss,
+    "4 label": _label_only_after_success,
+    "5 checkpoint": _checkpoint_stays,
+    "6 error": _errors_are_true,
+    "7 release": _release_is_confirmed,
+    "8 undo": _neighbour_keeps_its_grant,
+    "9 redirect": _no_redirect_is_followed,
+}
+
+
+# -- what a scenario expects of its last block, so that refusing everything does not pass
+
+
+def _runs(history: History) -> Iterator[str]:
+    if history.blocks[-1].started is None:
+        yield f"the work never ran: {_ending(history.blocks[-1])}"
+
+
+def _succeeds(history: History) -> Iterator[str]:
+    block = history.blocks[-1]
+    yield from _runs(history)
+    if not block.is_success:
+        yield _ending(block)
+    yield from _unreleased(history, block)
+
+
+def _fails(history: History) -> Iterator[str]:
+    block = history.blocks[-1]
+    if block.error != "WorkError":
+        yield f"not the work's own error: {_ending(block)}"
+    yield from _still_held(history, block)
+
+
+def _loses(history: History) -> Iterator[str]:
+    block = history.blocks[-1]
+    yield from _runs(history)
+    if block.error not in {"LockLost", "SessionLost"}:
+        yield f"no loss was reported: {_ending(block)}"
+
+
+def _is_refused(history: History) -> Iterator[str]:
+    block = history.blocks[-1]
+    if block.started is not None or block.error is None:
+        yield "the work ran" if block.started else _ending(block)
+
+
+def _saves(history: History) -> Iterator[str]:
+    yield from _runs(history)
+    last = [call for call in _calls(history.blocks[-1], "save") if call.is_json][-1:]
+    if not last or not last[0].is_acknowledged:
+        yield f"the last save was not acknowledged: {last}"
+
+
+def _releases(history: History) -> Iterator[str]:
+    last = _calls(history.blocks[-1], "release")[-1:]
+    if not last or not last[0].is_acknowledged:
+        yield f"the last release was not acknowledged: {last}"
+
+
+def _leaves_nothing(history: History) -> Iterator[str]:
+    yield from _still_held(history, history.blocks[-1])
+
+
+def _warns(history: History) -> Iterator[str]:
+    if not history.warnings:
+        yield "nothing was written to stderr"
+
+
+def _names_location(history: History) -> Iterator[str]:
+    if history.location not in history.blocks[-1].message:
+        yield f"the error does not name {history.location}: {_ending(history.blocks[-1])}"
+
+
+EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
+    "runs": _runs,
+    "succeeds": _succeeds,
+    "fails": _fails,
+    "loses": _loses,
+    "is refused": _is_refused,
+    "saves": _saves,
+    "releases": _releases,
+    "leaves nothing": _leaves_nothing,
+    "warns": _warns,
+    "names Location": _names_location,
+}
+
+
+def _started(history: History) -> list[Block]:
+    return [block for block in history.blocks if block.started is not None]
+
+
+def _calls(block: Block, phase: str) -> list[Call]:
+    return [call for call in block.calls if call.phase == phase]
+
+
+def _rivals(history: History, block: Block) -> list[Grant]:
+    resources = history.grants_of(block) or history.resources
+    return [one for one in history.rivals if one.resource in resources and not one.is_neighbour]
+
+
+def _relied_until(block: Block) -> Iterator[float]:
+    """Yield the end of each sample's promise, which the work's own release cuts short."""
+    stops = [*block.releasing, block.finished or inf]
+    for at, remaining in block.samples:
+        if remaining != 0:
+            yield min([at + (remaining or 0), *(stop for stop in stops if stop >= at)])
+
+
+def _loss(history: History, block: Block) -> str | None:
+    """Return how the block is known to have lost a lock before its work was over."""
+    over = min([*block.releasing, block.finished or inf])
+    for resource, at in history.forced.items():
+        if at < over:
+            return f"the release of {resource} was forced"
+    for rival in _rivals(history, block):
+        if rival.at < over and rival.until >= block.started:
+            return f"a rival had {rival.resource}"
+    if any(at < over and remaining == 0 for at, remaining in block.samples):
+        return "remaining() had been 0"
+    return None
+
+
+def _still_held(history: History, block: Block) -> Iterator[str]:
+    for resource, fencing_token in history.grants_of(block).items():
+        if fencing_token in history.holders[resource]:
+            yield f"{resource} is still held"
+
+
+def _unreleased(history: History, block: Block) -> Iterator[str]:
+    yield from _still_held(history, block)
+    if block.label and block.label not in history.labels_done:
+        yield "the label is still open"
+
+
+def _ending(block: Block) -> str:
+    if block.ended is None:
+        return "the block did not end"
+    return f"{block.error}: {block.message.strip()}" if block.error else "it ended as a success"

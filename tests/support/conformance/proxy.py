@@ -1,0 +1,212 @@
+"""An HTTP proxy between one client and its node, which records requests and injects faults."""
+
+import asyncio
+import contextlib
+import json
+import re
+import socket
+import ssl
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from math import inf
+from typing import Any
+
+from tests.support.conformance.history import Exchange
+
+MOVED = "/moved"
+PHASES = (
+    ("acquire", r"POST /api/v1/(any-lock|locks|locks/[^/]+)"),
+    ("save", r"PUT /api/v1/locks/[^/]+/[^/]+/checkpoint"),
+    ("extension", r"PUT /api/v1/(locks/[^/]+|groups|sessions)/[^/]+|POST /api/v1/batch"),
+    ("release", r"DELETE /api/v1/(locks/[^/]+|groups)/[^/]+"),
+)
+ON_RESPONSE = {"delay response", "lose response"}
+"""These begin with a successful response. All others begin with a request."""
+BROKEN = (OSError, asyncio.IncompleteReadError)
+
+
+@dataclass
+class Fault:
+    """From the first request of ``phase`` on, ``action`` hits ``count`` requests."""
+
+    action: str
+    phase: str | None = None
+    count: float = inf
+    is_selective: bool = False
+    """Whether requests of other phases are spared once it has begun."""
+    body: str = ""
+    hits: int = 0
+
+    def strikes(self, exchange: Exchange) -> bool:
+        if self.hits and not self.is_selective:
+            is_due = True
+        else:
+            is_due = self.phase in (None, exchange.phase)
+            is_due &= self.action not in ON_RESPONSE or exchange.took_effect
+        if is_due and self.hits < self.count:
+            self.hits += 1
+            exchange.fault = self.action
+            return True
+        return False
+
+
+@dataclass
+class Message:
+    head: bytes
+    body: bytes
+
+    @classmethod
+    async def read(cls, reader: asyncio.StreamReader) -> "Message":
+        message = cls(await reader.readuntil(b"\r\n\r\n"), b"")
+        message.body = await reader.readexactly(int(message.header("content-length") or 0))
+        return message
+
+    def header(self, name: str) -> str | None:
+        found = re.search(rf"(?im)^{name}: *(.*?)\r$", self.head.decode("latin-1"))
+        return found and found[1]
+
+    @property
+    def words(self) -> list[str]:
+        return self.head.decode("latin-1").split(maxsplit=2)[:2]
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.body) if self.body.startswith(b"{") else {}
+
+    def __bytes__(self) -> bytes:
+        return self.head + self.body
+
+
+async def send(port: int, request: bytes) -> Message:
+    """Send one request on a connection of its own."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    try:
+        writer.write(request)
+        return await Message.read(reader)
+    finally:
+        writer.transport.abort()
+
+
+class Proxy:
+    def __init__(
+        self, port: int, stranded: int, exchanges: list[Exchange], notify: Callable[[], None]
+    ) -> None:
+        """Lead to the node at ``port``; the node at ``stranded`` has no quorum."""
+        self.fault: Fault | None = None
+        self.swallowed: list[bytes] = []
+        self._port, self._stranded = port, stranded
+        self._exchanges, self._notify = exchanges, notify
+        self._healed = asyncio.Event()
+        self._tasks: set[asyncio.Task] = set()
+        self._server: asyncio.Server | None = None
+        self._socket = socket.socket()  # refuses connections until it listens
+        self._socket.bind(("127.0.0.1", 0))
+        self.address = f"127.0.0.1:{self._socket.getsockname()[1]}"
+        self.location = f"http://{self.address}{MOVED}"
+
+    async def listen(self, tls: ssl.SSLContext | None = None) -> None:
+        self._server = await asyncio.start_server(self._accept, sock=self._socket, ssl=tls)
+
+    def heal(self) -> None:
+        """End the fault, and deliver the responses that it has delayed."""
+        self.fault = None
+        self._healed.set()
+        self._healed = asyncio.Event()
+
+    async def close(self) -> None:
+        (self._server or self._socket).close()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        task = asyncio.create_task(self._serve(reader, writer))
+        self._tasks.add(task)
+        task.add_done_callback(lambda _: writer.close())
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        port = self._port
+        with contextlib.suppress(*BROKEN):
+            while True:
+                request = await Message.read(reader)
+                exchange = self._record(request)
+                fault = self.fault
+                is_early = fault and fault.action not in ON_RESPONSE and not exchange.fault
+                action = fault.action if is_early and fault.strikes(exchange) else None
+                self._notify()
+                match action:
+                    case "redirect":
+                        location = f"Location: {self.location}{exchange.path}"
+                        writer.write(_response("301 Moved Permanently", location, ""))
+                        continue
+                    case "foreign 200":
+                        header = "Content-Type: application/json"
+                        writer.write(_response("200 OK", header, fault.body))
+                        continue
+                    case "swallow request":
+                        self.swallowed.append(bytes(request))
+                        return
+                    case "delay request":
+                        await self._healed.wait()
+                    case "strand connection":  # as a balancer does that chooses per connection
+                        port = self._stranded
+                target = self._stranded if action == "no quorum" else port
+                if not await self._forward(target, request, exchange, reader, writer):
+                    return
+
+    def _record(self, request: Message) -> Exchange:
+        method, path = request.words
+        line = f"{method} {path.partition('?')[0]}"
+        phase = next((name for name, form in PHASES if re.fullmatch(form, line)), "other")
+        exchange = Exchange(time.monotonic(), phase, method, path, request.json)
+        if path.startswith(MOVED):
+            exchange.fault = "followed"
+            request.head = request.head.replace(MOVED.encode(), b"", 1)
+        self._exchanges.append(exchange)
+        return exchange
+
+    async def _forward(
+        self,
+        port: int,
+        request: Message,
+        exchange: Exchange,
+        client: asyncio.StreamReader,
+        to_client: asyncio.StreamWriter,
+    ) -> bool:
+        """Pass on a request and its response; return whether the connection stays open."""
+        node, to_node = await asyncio.open_connection("127.0.0.1", port)
+        # The node must see a hang-up: it ends a wait or a stream.
+        hang_up = asyncio.create_task(_close_after(client, to_node))
+        try:
+            to_node.write(bytes(request))
+            response = await Message.read(node)
+            exchange.status, exchange.response = int(response.words[1]), response.json
+            fault = self.fault
+            if fault and fault.action in ON_RESPONSE and fault.strikes(exchange):
+                self._notify()
+                if fault.action == "lose response":
+                    return False
+                await self._healed.wait()
+            to_client.write(bytes(response))
+            exchange.delivered = time.monotonic()
+            self._notify()
+            if response.header("content-length") is None and exchange.status != 204:
+                while chunk := await node.read(65536):
+                    to_client.write(chunk)
+                return False
+            return response.header("connection") != "close"
+        finally:
+            to_node.transport.abort()
+            hang_up.cancel()
+            await asyncio.wait([hang_up])
+
+
+async def _close_after(client: asyncio.StreamReader, to_node: asyncio.StreamWriter) -> None:
+    with contextlib.suppress(OSError):
+        await client.read(1)
+    to_node.transport.abort()
+
+
+def _response(status: str, header: str, body: str) -> bytes:
+    return f"HTTP/1.1 {status}\r\n{header}\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()

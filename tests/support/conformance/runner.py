@@ -1,0 +1,127 @@
+"""Runs cells of the table side by side, and has the oracle judge each."""
+
+import asyncio
+import contextlib
+import ssl
+import time
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.support.conformance import oracle, proxy
+from tests.support.conformance.cell import Cell
+from tests.support.conformance.clients import Client, Driver
+from tests.support.conformance.clusters import (
+    Cluster,
+    UndecidedError,
+    running_cluster,
+    stranded_node,
+)
+from tests.support.conformance.history import History
+from tests.support.conformance.oracle import Violation
+from tests.support.conformance.table import LONG_S, Scenario
+from tests.support.security.certificates import Certificates
+from tests.support.storage.postgres import reachable_directory
+from tests.support.tree import ROOT
+
+CELLS_AT_ONCE = 160
+UNDECIDED = "undecided"
+
+
+@dataclass
+class Result:
+    scenario: Scenario
+    client: Client
+    violations: list[Violation] = field(default_factory=list)
+    history: History | None = None
+    seconds: float = 0
+    first_attempt: list[Violation] = field(default_factory=list)
+    """Why it was played again, with longer leases."""
+
+    @property
+    def not_applicable(self) -> str | None:
+        return self.client.lacks.get(self.scenario.needs)
+
+    @property
+    def may_be_slowness(self) -> bool:
+        """Whether it failed, but broke no safety rule."""
+        return bool(self.violations) and not any(v.rule in oracle.SAFETY for v in self.violations)
+
+
+def run(
+    cells: Iterable[tuple[Scenario, Client]], tree: Path = ROOT, *, repeats: bool = True
+) -> list[Result]:
+    """Play the cells with the nodes and clients of ``tree``."""
+    results = [Result(scenario, client) for scenario, client in cells]
+    _play([one for one in results if not one.not_applicable], tree, 1)
+    again = [one for one in results if one.may_be_slowness and repeats]
+    for result in again:
+        result.first_attempt = result.violations
+    _play(again, tree, 2)
+    return results
+
+
+def _play(results: list[Result], tree: Path, scale: float) -> None:
+    if results:
+        with reachable_directory() as directory:
+            asyncio.run(Round(directory, tree, scale).play(results))
+
+
+class Round:
+    def __init__(self, directory: Path, tree: Path, scale: float) -> None:
+        self._directory, self._tree, self._scale = directory, tree, scale
+        self._drivers: dict[str, Driver] = {}
+        self._stranded: asyncio.Task[int] | None = None
+        self._room = asyncio.Semaphore(CELLS_AT_ONCE)
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._tls.load_cert_chain(*Certificates(directory / "tls").issue("proxy"))
+
+    async def play(self, results: list[Result]) -> None:
+        by_cluster = defaultdict(list)
+        for result in results:
+            by_cluster[result.scenario.cluster].append(result)
+        async with contextlib.AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
+            for client in {one.client.name: one.client for one in results}.values():
+                driver = await Driver.start(client, self._tree, self._directory)
+                self._drivers[client.name] = driver
+                stack.push_async_callback(driver.stop)
+            if any(one.scenario.needs_stranded_node for one in results):
+                stranded = stranded_node(self._directory, self._tree)
+                self._stranded = tasks.create_task(stack.enter_async_context(stranded))
+            for purpose, some in by_cluster.items():
+                tasks.create_task(self._play_on(purpose, some))
+
+    async def _play_on(self, purpose: str, results: list[Result]) -> None:
+        lease_s = LONG_S * self._scale
+        running = running_cluster(purpose, self._directory, self._tree, len(results), lease_s)
+        async with running as cluster, asyncio.TaskGroup() as tasks:
+            # The directed scenarios come last in the table, and take longest.
+            for result in reversed(results):
+                tasks.create_task(self._play_cell(result, cluster))
+
+    async def _play_cell(self, result: Result, cluster: Cluster) -> None:
+        scenario, client, own = result.scenario, result.client, []
+
+        async def start_driver() -> Driver:
+            if client.isolates or not scenario.needs_own_process:
+                return self._drivers[client.name]
+            own.append(await Driver.start(client, self._tree, self._directory))
+            return own[-1]
+
+        stranded = await self._stranded if scenario.needs_stranded_node else 0
+        # The scenarios of a cluster that fails as a whole must all be there when it does.
+        async with self._room if scenario.cluster == "shared" else contextlib.nullcontext():
+            cell = Cell(scenario, cluster, start_driver, stranded, self._tls, self._scale)
+            began, undecided = time.monotonic(), []
+            try:
+                await cell.play()
+            except (UndecidedError, *proxy.BROKEN) as error:
+                undecided = [Violation(UNDECIDED, str(error).strip() or repr(error))]
+            finally:
+                for driver in own:
+                    await driver.stop()
+                    cell.history.warnings += driver.stderr
+        result.history, result.seconds = cell.history, time.monotonic() - began
+        expected = () if undecided else scenario.expects
+        result.violations = oracle.judge(cell.history, expected) + undecided

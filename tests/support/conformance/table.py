@@ -1,0 +1,403 @@
+"""The scenarios. A step names a method of ``cell.Cell``, and an expectation one of the oracle."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from itertools import product
+from typing import Any, NamedTuple
+
+SHORT_S = 4
+"""The lease of a scenario that waits for its end."""
+LONG_S = 12
+"""The lease of a scenario that must keep its lock."""
+AMPLE_S = 120
+"""A lease or a wait that outlasts the scenario."""
+PAST_DEADLINE_S = 18
+"""Longer than any client tries one call, with a long poll of 1 s."""
+
+
+class Step(NamedTuple):
+    verb: str
+    arguments: dict[str, Any]
+
+
+def do(verb: str, **arguments: Any) -> Step:
+    return Step(verb, arguments)
+
+
+@dataclass(frozen=True)
+class Scenario:
+    name: str
+    kind: str
+    steps: tuple[Step, ...]
+    expects: tuple[str, ...]
+    lease_s: float = LONG_S
+    policy: str = "none"
+    fault: str = "none"
+    phase: str | None = None
+    needs: str | None = None
+    """A feature that not every client has."""
+    options: dict[str, Any] = field(default_factory=dict)
+    """Options of each hold, besides those of its kind; None leaves one out."""
+    slice_s: float | None = None
+    is_in_subset: bool = True
+
+    @property
+    def verbs(self) -> set[str]:
+        return {step.verb for step in self.steps}
+
+    @property
+    def cluster(self) -> str:
+        return {"full key table": "keys", "restore": "restore"}.get(self.fault, "shared")
+
+    @property
+    def needs_stranded_node(self) -> bool:
+        actions = {step.arguments.get("action") for step in self.steps}
+        return bool(actions & {"no quorum", "strand connection"})
+
+    @property
+    def needs_own_process(self) -> bool:
+        """Whether it stops, interrupts or blocks its driver, or depends on what is on stderr."""
+        has_label = "label" in KINDS[self.kind] | self.options
+        return (
+            bool(self.verbs & {"pause", "interrupt", "block"})
+            or "warns" in self.expects
+            or (has_label and self.phase == "release")
+        )
+
+
+KINDS: dict[str, dict[str, Any]] = {
+    "single": {},
+    "shared": {"mode": "shared"},
+    "counted": {"limit": 2},
+    "group": {"take": "all"},
+    "half-ruled group": {"take": "all"},  # only its second lock has the policy
+    "any": {"take": "any"},
+    "session": {"session": True},
+    "label": {"label": "today"},
+    "checkpoint": {},
+}
+
+POLICIES: dict[str, dict[str, Any]] = {
+    "none": {},
+    "maxTimeout": {"maxTimeout": "lease"},
+    "maxLifetime": {"maxLifetime": "1.5 leases"},
+    "maxWait": {"maxWait": 1},
+    "maxHolders": {"maxHolders": 2},
+    "minGap": {"minGap": 1},
+    "failedRunsCount": {"minGap": 1, "failedRunsCount": False},
+    "owners": {"owners": ["worker", "rival*"]},
+    "reuse": {"reuse": False},
+    "lockDelay": {"lockDelay": 1},
+}
+
+FAULTS = (
+    "none", "late response", "lost response", "redirect", "foreign 200", "forced release",
+    "pause", "outage", "expired token", "full key table", "restore",
+)  # fmt: skip
+
+HOLD, STARTED, END, ENDED = do("hold"), do("started"), do("end"), do("ended")
+STRUCK, HEAL, OVERTAKEN = do("struck"), do("heal"), do("overtaken")
+SAVED, EXTENDED, RELEASE = do("saved"), do("extended"), do("release")
+SNAPSHOT, RESTORE = do("snapshot"), do("restore")
+WORKING = (HOLD, STARTED)
+
+
+def arm(action: str, phase: str | None = None, **more: Any) -> Step:
+    return do("arm", action=action, phase=phase, **more)
+
+
+def save(value: Any) -> tuple[Step, ...]:
+    return (do("save", value=value), SAVED)
+
+
+# -- every pair of kind, policy and fault
+
+
+class Plot(NamedTuple):
+    """A fault's steps before the hold, during the acquire, in the work, and after its end."""
+
+    before: tuple[Step, ...] = ()
+    acquiring: tuple[Step, ...] = ()
+    working: tuple[Step, ...] = ()
+    ending: tuple[Step, ...] = ()
+    expects: tuple[str, ...] = ("succeeds",)
+    lease_s: float = LONG_S
+    wait: float | None = None
+
+
+_SAVING = do("save", value={"page": 2})
+
+
+def _cut_off(fault: str, phase: str) -> Plot:
+    """Return the plot of a fault that keeps the node's responses from the client."""
+    foreign = "" if phase == "release" else '{"status": "ok"}'
+    first, *rest = {
+        "late response": (arm("delay response", phase), STRUCK, OVERTAKEN, HEAL),
+        "pause": (arm("delay response", phase), STRUCK, do("pause"), HEAL, OVERTAKEN, do("resume")),
+        "redirect": (arm("redirect", phase), STRUCK, OVERTAKEN),
+        "foreign 200": (arm("foreign 200", phase, body=foreign), STRUCK, OVERTAKEN),
+        "outage": (arm("no quorum", phase), STRUCK, OVERTAKEN, HEAL),
+    }[fault]
+    reaches_node = fault in ("late response", "pause")
+    match phase:
+        case "acquire" if reaches_node:
+            return Plot((first,), (*rest, do("make_way")), expects=(), lease_s=SHORT_S)
+        case "acquire" if fault == "outage":
+            return Plot((arm("no quorum", phase, count=2),), (STRUCK,), wait=AMPLE_S)
+        case "acquire":
+            expects = ("is refused", *(["names Location"] if fault == "redirect" else []))
+            return Plot((do("occupy"), first), (STRUCK,), expects=expects, wait=0)
+        case "extension":
+            return Plot(working=(first, *rest), expects=("loses",), lease_s=SHORT_S)
+        case "save":
+            return Plot(working=(first, _SAVING, *rest, SAVED), expects=("loses",), lease_s=SHORT_S)
+        case _:
+            ending = tuple(rest) if reaches_node else (STRUCK,)
+            return Plot(working=(first,), ending=ending, expects=("runs",))
+
+
+def _plot(fault: str, phase: str) -> Plot:
+    match fault, phase:
+        case "none", _:
+            return Plot(working=(EXTENDED,))
+        case "late response" | "pause" | "redirect" | "foreign 200" | "outage", _:
+            return _cut_off(fault, phase)
+        case "lost response", _:
+            once = (arm("lose response", phase, count=1),)
+            return {
+                "acquire": Plot(once, (STRUCK,)),
+                "extension": Plot(once, working=(STRUCK, EXTENDED)),
+                "save": Plot(once, working=(STRUCK,)),
+                "release": Plot(once, ending=(STRUCK,)),
+            }[phase]
+        case "forced release", "acquire":
+            steps = (STRUCK, do("force"), HEAL, do("make_way"))
+            delay = (arm("delay response", phase, count=1),)
+            return Plot(delay, steps, expects=(), lease_s=SHORT_S)
+        case "forced release", "extension":
+            steps = (do("force"), OVERTAKEN, do("noticed"))
+            return Plot(working=steps, expects=("loses",), lease_s=SHORT_S)
+        case "forced release", _:
+            steps = (do("force"), *((_SAVING, SAVED) if phase == "save" else ()))
+            return Plot(working=steps, expects=("loses",))
+        case "expired token", "acquire":
+            return Plot((do("expire_token"),), expects=("is refused",))
+        case "full key table", "acquire":
+            return Plot((do("fill_keys"),))
+        case "expired token" | "full key table", _:
+            strike = do("expire_token" if fault == "expired token" else "fill_keys")
+            rest = {"extension": (EXTENDED,), "save": (_SAVING, SAVED), "release": ()}[phase]
+            return Plot(working=(strike, *rest))
+        case "restore", "acquire":
+            return Plot((SNAPSHOT, RESTORE), wait=AMPLE_S)
+        case "restore", "extension":
+            return Plot((SNAPSHOT,), working=(RESTORE, OVERTAKEN), expects=("loses",))
+        case _:
+            saves = (*save({"page": 2}), RESTORE, *save({"page": 3}))
+            rest = saves if phase == "save" else (RESTORE,)
+            return Plot(working=(SNAPSHOT, *rest), expects=("runs",))
+
+
+def _pair(kind: str, policy: str, fault: str, phase: str) -> Scenario:
+    plot = _plot(fault, phase)
+    options: dict[str, Any] = {"wait": plot.wait} if plot.wait is not None else {}
+    first: list[Step] = [do("seed")] if kind == "checkpoint" else []
+    acquiring, working, end, expects = plot.acquiring, plot.working, END, plot.expects
+    lease_s, is_undisturbed = plot.lease_s, "succeeds" in plot.expects
+    may_wait = "is refused" not in expects and plot.wait is None
+    if kind == "any" and policy != "maxWait" and "is refused" not in expects:
+        first.append(do("occupy", only_first=True))
+    if kind == "checkpoint":
+        working = (*save({"page": 1, "name": "é"}), *working)
+        expects += ("saves",) if is_undisturbed and fault != "expired token" else ()
+    ruling = [do("rule", rules=POLICIES[policy])] if policy != "none" else []
+    match policy:
+        case "maxTimeout":
+            options["timeout"] = AMPLE_S
+        case "maxLifetime" if is_undisturbed:
+            lease_s, working, expects = SHORT_S, (*working, OVERTAKEN), ("loses",)
+        case "maxWait" if may_wait:
+            first.append(do("occupy"))
+            options["wait"], acquiring = AMPLE_S, (do("vacate"), *acquiring)
+        case "minGap" | "failedRunsCount" if may_wait:
+            ruling.append(do("precede"))
+            options["wait"] = AMPLE_S
+        case "owners" | "reuse":
+            options["owner"] = "worker"
+    if policy == "failedRunsCount" and is_undisturbed:
+        end, expects = do("end", fail=True), ("fails",)
+    steps = (*first, *ruling, *plot.before, HOLD, *acquiring, STARTED, *working, end, *plot.ending)
+    name = f"{kind}, {policy}, " + (f"{fault} at {phase}" if fault != "none" else "no fault")
+    phase = phase if fault != "none" else None
+    return Scenario(name, kind, steps, expects, lease_s, policy, fault, phase, options=options)
+
+
+def _phase(kind: str, policy: str, fault: str, number: int) -> str:
+    if policy == "maxLifetime" and fault in ("full key table", "restore"):
+        return "acquire"  # the lifetime would pass while the cluster's other scenarios start
+    if kind == "checkpoint":
+        return "save"
+    # A lifetime ends the hold before any release.
+    phases = ("extension", "acquire") + (("release",) if policy != "maxLifetime" else ())
+    return phases[number % len(phases)]
+
+
+def _pairs() -> Iterator[Scenario]:
+    """Yield each policy with each fault; the kinds rotate, so that they too meet all of both."""
+    kinds, working = list(KINDS), set()
+    for (p, policy), (f, fault) in product(enumerate(POLICIES), enumerate(FAULTS)):
+        kind = kinds[(p + f) % len(kinds)]
+        row = _pair(kind, policy, fault, _phase(kind, policy, fault, p + p // 3 + 2 * f))
+        if row.expects and "is refused" not in row.expects:
+            working.add((kind, policy))
+        yield replace(row, is_in_subset=p == f % len(POLICIES))
+    # A fault that prevents the work says nothing about how its kind and policy go together.
+    for kind, policy in product(KINDS, POLICIES):
+        if (kind, policy) not in working:
+            yield replace(_pair(kind, policy, "none", "extension"), is_in_subset=False)
+
+
+# -- what pairs alone don't reach
+
+
+def _row(name: str, kind: str, *steps: Step, expects: str = "", **more: Any) -> Scenario:
+    return Scenario(name, kind, steps, tuple(filter(None, expects.split(", "))), **more)
+
+
+def _long(name: str, kind: str, *steps: Step, **more: Any) -> Scenario:
+    """Return a row that only the whole table has."""
+    return _row(name, kind, *steps, is_in_subset=False, **more)
+
+
+_CAP = do("rule", rules={"maxLifetime": SHORT_S})
+_OUTAGE = (HOLD, do("wait", seconds=PAST_DEADLINE_S), HEAL, STARTED, END)
+_UNHEARD = (arm("lose response", "acquire"), HOLD, STRUCK, ENDED, HEAL)
+_BESIDE = (arm("delay request", "acquire", count=1), HOLD, STRUCK, do("neighbour"))
+_INTERRUPTED = (*_BESIDE, HEAL, arm("delay response", count=1), do("interrupt"))
+_ANOTHER_GRANT = (
+    '{"resource": "another", "owner": "somebody", "token": "secret", "timeout": 60, '
+    '"fencingToken": 7, "createdAt": "2026-01-01T00:00:00", "expireAt": "2026-01-01T00:01:00"}'
+)
+
+# fmt: off
+DIRECTED = (
+    # Trust what was granted.
+    _row("a lifetime ends a hold with an owner", "single", _CAP, *WORKING, OVERTAKEN, END,
+         expects="loses", lease_s=30, options={"owner": "worker"}),
+    _row("a lifetime ends a hold in a session", "session", _CAP, *WORKING, OVERTAKEN, END,
+         expects="loses", lease_s=30),
+    _row("a group's extension gets timeout_too_short", "group",
+         *WORKING, do("extend_first_lock"), do("outlived"), END, expects="runs", lease_s=SHORT_S),
+    _row("a lock of a group is forced just before the end", "group", *WORKING, do("force"), END,
+         expects="loses", lease_s=AMPLE_S, options={"label": "today"}),
+    _long("a lock is forced just before the end", "single", *WORKING, do("force"), END,
+          expects="loses", lease_s=AMPLE_S),
+    _row("a grant arrives after its lease", "label",
+         arm("delay response", "acquire"), HOLD, STRUCK, OVERTAKEN, HEAL, do("make_way"),
+         STARTED, END, lease_s=SHORT_S),
+    *(_long(f"a slow {phase} counts from its request", "single",
+            arm("delay response", phase, count=1), HOLD, STRUCK, do("wait", leases=0.3),
+            HEAL, arm("no quorum"), STARTED, OVERTAKEN, END, lease_s=2 * SHORT_S)
+      for phase in ("acquire", "extension")),
+    _row("the work blocks its thread past the lease", "single", *WORKING, do("block"),
+         expects="runs", lease_s=SHORT_S),
+
+    # Only Gorilla's response counts.
+    _row("a redirect leads to the real holder", "single",
+         do("occupy"), arm("redirect"), HOLD, STRUCK, STARTED, END,
+         expects="is refused, names Location"),
+    *(_row(f"{what} to an acquire", "single",
+           do("occupy"), arm("foreign 200", body=body), HOLD, STRUCK, STARTED, END,
+           expects="is refused")
+      for what, body in (("an empty 200", ""), ("the grant of another lock", _ANOTHER_GRANT))),
+    _row("an empty 200 to a release", "single",
+         *WORKING, arm("foreign 200", "release"), RELEASE, STRUCK, END,
+         expects="runs", lease_s=AMPLE_S, needs="release call"),
+    _row("an empty 200 to a finish", "label", *WORKING, arm("foreign 200", "release"), END, STRUCK,
+         expects="runs", lease_s=AMPLE_S, phase="release"),
+
+    # Releases, and undoing.
+    *(_row(f"a failed release is repeated, {kind}", kind,
+           *WORKING, arm("no quorum", "release"), RELEASE, STRUCK, HEAL, RELEASE, END,
+           expects="releases, succeeds", lease_s=AMPLE_S, needs="release call")
+      for kind in ("single", "label")),
+    _row("a label without options", "label", *WORKING, END,
+         expects="succeeds", lease_s=30, options={"timeout": None, "wait": None}),
+    _long("failed work leaves its label open", "label", *WORKING, do("end", fail=True),
+          expects="fails"),
+    _row("an interrupted acquire spares its owner's grant", "single", *_INTERRUPTED,
+         lease_s=AMPLE_S, options={"owner": "worker"}),
+    _row("an interrupted acquire spares its session's grant", "session", *_INTERRUPTED,
+         lease_s=AMPLE_S, needs="shared session"),
+    _row("a mode conflict spares its session's grant", "group", *_BESIDE, HEAL, STARTED, END,
+         do("quiet"), expects="is refused", lease_s=AMPLE_S, options={"session": True},
+         needs="shared session"),
+    _long("a mode conflict spares its owner's grant", "group", *_BESIDE, HEAL, STARTED, END,
+          do("quiet"), expects="is refused", lease_s=AMPLE_S, options={"owner": "worker"}),
+    *(_long(f"an interrupted acquire leaves nothing, {kind}", kind,
+            arm("delay response", "acquire", count=1), HOLD, STRUCK, do("interrupt"),
+            do("vacated"), expects="is refused, leaves nothing", lease_s=AMPLE_S)
+      for kind in ("single", "counted", "group")),
+    _row("an unheard grant does not block its caller", "single",
+         *_UNHEARD, do("hold", wait=10), STARTED, END,
+         expects="succeeds", lease_s=AMPLE_S, needs="second hold"),
+    _row("an unheard grant causes no deadlock", "single",
+         *_UNHEARD, do("cross"), do("hold", wait=AMPLE_S, second=True), do("vacate"), STARTED, END,
+         expects="succeeds", lease_s=AMPLE_S, needs="second hold"),
+
+    # Errors say what is known.
+    _long("a lost grant, then an outage", "single",
+          arm("lose response", "acquire", count=1), HOLD, STRUCK, arm("no quorum"), STARTED, END,
+          lease_s=AMPLE_S),
+    _row("the certificate is not trusted", "single", do("unplug", tls=True), HOLD, STARTED, END,
+         expects="is refused"),
+    _long("nobody listens", "single", do("unplug"), HOLD, STARTED, END, expects="is refused"),
+    _long("a policy refuses the owner", "single", do("rule", rules={"owners": ["rival*"]}),
+          *WORKING, END, expects="is refused"),
+    _long("a policy refuses the limit", "counted", do("rule", rules={"maxHolders": 1}),
+          *WORKING, END, expects="is refused"),
+
+    # Waiting.
+    _row("a wait outlasts an outage", "single", arm("no quorum"), *_OUTAGE,
+         expects="succeeds, warns", options={"wait": AMPLE_S}, slice_s=1),
+    _row("a label outlasts an outage", "label", do("unplug"), *_OUTAGE,
+         expects="succeeds, warns", options={"wait": None}, slice_s=1),
+    _row("a wait with an owner outlasts an outage", "single", do("unplug"), *_OUTAGE,
+         expects="succeeds, warns", options={"wait": AMPLE_S, "owner": "worker"}, slice_s=1),
+    _row("a wait for the lock of GORILLA_LOCK_TOKEN", "single",
+         do("occupy"), do("hold", wait=AMPLE_S, with_token=True), do("vacate"), STARTED, END,
+         expects="is refused", needs="lock token"),
+    *(_row(f"a balancer keeps the {phase} at a node without quorum", "single",
+           arm("strand connection", phase, count=1), HOLD, STRUCK, STARTED, *rest, END,
+           expects="succeeds", is_in_subset=phase == "extension")
+      for phase, rest in (("acquire", ()), ("extension", (EXTENDED,)))),
+    _row("a full key table ends no hold", "label", *WORKING, do("fill_keys"), EXTENDED, END,
+         expects="succeeds", fault="full key table"),
+
+    # Checkpoints.
+    *(_row(f"{name} is refused as a checkpoint", "checkpoint",
+           do("seed"), *WORKING, do("save", not_json=name), SAVED, END,
+           expects="succeeds", needs=name)
+      for name in ("nan", "infinity", "set", "date", "bytes")),
+    _row("a checkpoint begins with a dash", "checkpoint",
+         *WORKING, *save("-Nh3k"), END, expects="saves, succeeds", lease_s=AMPLE_S),
+    *(_row(f"a delayed save arrives after a later one{how}", "checkpoint",
+           *WORKING, arm("swallow request", "save", is_selective=True), *save(1), STRUCK, HEAL,
+           *save(2), do("deliver_swallowed"), END,
+           expects="saves, succeeds", lease_s=AMPLE_S, options=options, is_in_subset=bool(how))
+      for how, options in (("", {}), (", by lock token", {"pass_token": True}))),
+
+    # After a restore.
+    _row("the old owner acquires again after a restore", "single",
+         *WORKING, SNAPSHOT, END, ENDED, OVERTAKEN, RESTORE, do("reopen"),
+         do("hold", wait=AMPLE_S), STARTED, END,
+         expects="succeeds", fault="restore", options={"owner": "worker"}),
+    _row("a session survives a restore without its lock", "single",
+         do("open_session"), SNAPSHOT, do("occupy_in_session"), RESTORE,
+         do("hold", wait=AMPLE_S), STARTED, do("kept_alive"), END,
+         expects="succeeds", fault="restore"),
+)
+# fmt: on
+
+PAIRS = tuple(_pairs())
+TABLE = (*PAIRS, *DIRECTED)
