@@ -951,7 +951,7 @@ export class Gorilla {
 const shortestMs = (leases) => 1000 * Math.min(...leases.map((lease) => lease.timeout));
 
 const SUCCEEDED = "?outcome=succeeded";
-const FAILED = "?failed=true"; // nodes of 0.2 know no other outcome
+const FAILED = "?failed=true"; // nodes of 0.2 know no other outcome, and those of 0.1 ignore it
 
 export class Lock {
   #gorilla;
@@ -1144,8 +1144,6 @@ export class Lock {
         if (error === refusal && !mayBeReleased()) throw this.#lose(refusal.message);
         // An earlier attempt may have released it. The hold is over, but its outcome may not be recorded.
         if (query === SUCCEEDED) throw unknownOutcome(refusal);
-      } else if (query === FAILED && rejectsField(refusal, "failed")) {
-        await this.#sendRelease({ query: "" }); // a node of 0.1
       } else {
         // The work is not complete without its outcome or checkpoint, but the lock must not stay held.
         if (error === refusal && query === SUCCEEDED) {
