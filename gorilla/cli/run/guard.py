@@ -20,7 +20,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from gorilla.cli.run.kernel import Watch, adopt_orphans, hurry, name_process
+from gorilla.cli.run.kernel import SLICE_S, Watch, adopt_orphans, hurry, name_process
 from gorilla.cli.run.plan import ENDS, Leftovers, Plan, Step, Why
 from gorilla.cli.run.processes import (
     IGNORED_BY_GUARD,
@@ -152,13 +152,14 @@ class _GuardLoop:
                 self._supervise(self._tree)
 
     def _wake_s(self) -> float:
-        if self._plan is None:
+        if self._plan is None or self._tree is None:
             return inf
         if self._killing_since_s is not None:
             return now_s() + AGAIN_S
-        if self._plan.why is not None:
-            return self._plan.wake_s()
-        return min(self._plan.wake_s(), self._leftovers.wake_s())
+        wake_s = self._plan.wake_s()
+        if self._tree.code is not None and not self._tree.is_listed:
+            wake_s = min(wake_s, now_s() + SLICE_S)  # no signal reports the end of a group
+        return wake_s if self._plan.why is not None else min(wake_s, self._leftovers.wake_s())
 
     # -- messages
 

@@ -4,6 +4,7 @@ import contextlib
 import errno
 import os
 import signal
+import sys
 from collections.abc import Iterator, Mapping
 from itertools import islice
 from math import inf
@@ -12,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from gorilla.cli.run.kernel import Watch, die_with_parent
+from gorilla.cli.run.kernel import IS_LINUX, Watch, die_with_parent
 
 # -- starting the command, as if our caller had started it directly
 
@@ -184,7 +185,6 @@ def first_line(path: str) -> bytes:
 # -- the tree of processes
 
 _PROC: Final = Path("/proc")
-_HAS_PIDFD: Final = hasattr(os, "pidfd_open")
 NAMED_MAX: Final = 20
 """The largest number of processes that a message names."""
 
@@ -291,15 +291,15 @@ def _is_in(pid: int, group: int) -> bool:
 def _send(pid: int, number: int, root: int) -> None:
     """Send a signal to a process below ``root``, and never to another that got its process id."""
     with contextlib.suppress(OSError):  # the process has ended, or belongs to somebody else
-        if not _HAS_PIDFD:
+        if sys.platform == "linux" and hasattr(os, "pidfd_open"):
+            file = os.pidfd_open(pid)
+            try:
+                if is_below(pid, root):
+                    signal.pidfd_send_signal(file, number)
+            finally:
+                os.close(file)
+        else:
             os.kill(pid, number)
-            return
-        file = os.pidfd_open(pid)
-        try:
-            if is_below(pid, root):
-                signal.pidfd_send_signal(file, number)
-        finally:
-            os.close(file)
 
 
 def is_below(pid: int, root: int) -> bool:
@@ -318,13 +318,14 @@ class ProcessTree:
     """The command and all processes that it started, seen from its parent process.
 
     The parent adopts processes that lose their own parent, so all of them are below it. If it has
-    no child left, then nothing is left, whatever groups and sessions were created. On systems that
-    can't adopt (all but Linux), the command's process group takes the place of the tree.
+    no child left, then nothing is left, whatever groups and sessions were created. Outside Linux,
+    or without /proc, the command's process group takes the place of the tree.
 
     Attributes:
         command: The process id of the command.
         code: The exit code of the command (128 + n after signal n); None while it runs.
         is_killed: Whether a signal ended the command itself; a shell exits with the same code.
+        is_listed: Whether /proc lists the processes of the tree.
 
     """
 
@@ -343,6 +344,7 @@ class ProcessTree:
         self._own_group = None if group else command
         self._is_reaped = False
         self._root = os.getpid()
+        self.is_listed = IS_LINUX and _stat_of(self._root) is not None
 
     # -- signals
 
@@ -353,7 +355,7 @@ class ProcessTree:
 
     def signal_group(self, number: int) -> None:
         """Send a signal to the command and its descendants in the same process group."""
-        if self._own_group is not None and not self._is_reaped:
+        if self._has_own_group():
             self._signal_own_group(number)
             return
         # List all before signalling any: children of a dead parent move elsewhere in the tree.
@@ -366,9 +368,9 @@ class ProcessTree:
     def signal_all(self, number: int) -> None:
         """Send a signal to all processes of the tree, as far as that is permitted."""
         everyone = list(below(self._root))
-        if self._own_group is not None and not self._is_reaped:
+        if self._has_own_group():
             self._signal_own_group(number)
-            everyone = [pid for pid in everyone if not _is_in(pid, self._own_group)]
+            everyone = [pid for pid in everyone if not _is_in(pid, self._group)]
         elif not everyone:  # the system has no list of processes
             self.signal_command(number)
         for pid in everyone:
@@ -381,9 +383,21 @@ class ProcessTree:
 
     def wake(self) -> None:
         """Continue stopped processes, which handle no other signal before."""
+        if not self.is_listed:
+            self.signal_all(signal.SIGCONT)
         for one in list(living_below(self._root)):
             if one.state == STOPPED:
                 _send(one.pid, signal.SIGCONT, self._root)
+
+    def _has_own_group(self) -> bool:
+        """Return whether the command has a group whose id can't belong to other processes yet.
+
+        The id stays reserved until the command is reaped and the last member has ended.
+        """
+        group = self._own_group
+        if self._is_reaped and group is not None and (self.is_listed or not _group_exists(group)):
+            self._own_group = None
+        return self._own_group is not None
 
     def _signal_own_group(self, number: int) -> None:
         # This reaches all of them at once, so none can create another in between.
@@ -396,15 +410,29 @@ class ProcessTree:
     def collect(self) -> None:
         """Record which processes have ended.
 
-        The process id of the command, and with it that of its group, stays reserved until
-        :meth:`forget`.
+        Where the system has ``waitid``, the process id of the command, and with it that of its
+        group, stays reserved until :meth:`forget`.
         """
-        if self.code is None:
-            self.code, self.is_killed = _end_of(self.command)
+        if self.code is None and (code := self._poll_command()) is not None:
+            self.code, self.is_killed = (128 - code, True) if code < 0 else (code, False)
         for pid in children_of(self._root):
             if pid != self.command:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(pid, os.WNOHANG)
+
+    def _poll_command(self) -> int | None:
+        """Return the command's exit code, or its negated signal; None while it runs."""
+        try:
+            if hasattr(os, "waitid"):  # macOS has it from Python 3.13 on
+                end = os.waitid(os.P_PID, self.command, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+                if end is None:
+                    return None
+                return int(end.si_status if end.si_code == os.CLD_EXITED else -end.si_status)
+            pid, status = os.waitpid(self.command, os.WNOHANG)
+        except ChildProcessError:
+            return 128 + signal.SIGKILL  # somebody else collected it, so its end is unknown
+        self._is_reaped = pid != 0
+        return os.waitstatus_to_exitcode(status) if self._is_reaped else None
 
     def forget(self) -> bool:
         """Release the process id of the ended command; return whether no process is left."""
@@ -412,7 +440,7 @@ class ProcessTree:
             with contextlib.suppress(ChildProcessError):
                 os.waitpid(self.command, 0)
             self._is_reaped = True
-        return not has_children()
+        return not has_children() and not self._has_own_group()
 
     def is_alone(self) -> bool:
         """Return whether the command has ended and nothing else seems to be left."""
@@ -447,15 +475,13 @@ def some_below(root: int) -> tuple[Process, ...]:
     return tuple(islice(living_below(root), NAMED_MAX + 1))
 
 
-def _end_of(pid: int) -> tuple[int | None, bool]:
-    """Return a child's exit code, None while it runs, and whether a signal killed it."""
+def _group_exists(group: int) -> bool:
     try:
-        end = os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-    except ChildProcessError:
-        return 128 + signal.SIGKILL, False  # somebody else collected it, so its end is unknown
-    if end is None:
-        return None, False
-    return (end.si_status, False) if end.si_code == os.CLD_EXITED else (128 + end.si_status, True)
+        with contextlib.suppress(PermissionError):  # its members belong to another user
+            os.killpg(group, 0)
+    except ProcessLookupError:
+        return False
+    return True
 
 
 def end_everything(pause_s: float) -> Iterator[float]:

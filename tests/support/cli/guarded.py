@@ -17,6 +17,7 @@ from typing import Any
 
 from typing_extensions import override
 
+from gorilla.cli.run import kernel, processes, wrapper as wrapper_module
 from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.plan import Timing
 from gorilla.cli.run.processes import Command, Inherited
@@ -68,7 +69,26 @@ class SlowStart(Inherited):
         time.sleep(SLOW_S)
 
 
+def remove_linux_features(*, has_waitid: bool) -> None:
+    """Leave this process what macOS has: no /proc, subreaper, signalfd or timerfd."""
+    kernel.adopt_orphans()
+    if wrapper := os.fork():  # stay as init: that of a container may reap no orphans
+        statuses = {}
+        with contextlib.suppress(ChildProcessError):
+            while True:
+                statuses.update([os.wait()])
+        os._exit(os.waitstatus_to_exitcode(statuses[wrapper]))
+    kernel.die_with_parent()
+    kernel._libc = None
+    wrapper_module.IS_LINUX = processes.IS_LINUX = False
+    processes._PROC = Path(os.devnull, "proc")
+    if not has_waitid:
+        del os.waitid
+
+
 def main(orders: dict[str, Any], words: list[str]) -> int:
+    if orders.get("without_linux"):
+        remove_linux_features(has_waitid=orders.get("has_waitid", False))
     say = threading.Lock()
 
     def told(sentence: str) -> None:
