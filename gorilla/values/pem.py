@@ -7,6 +7,7 @@ a block stays skipped: people disable an authority that way, and it must not be 
 
 import base64
 import contextlib
+import errno
 import os
 import re
 import ssl
@@ -140,8 +141,14 @@ def load_pair(
         except OSError:
             raise error from None
     try:
-        with _as_file(certificates, cert_file) as first, _as_file(key, key_file) as second:
-            return context.load_cert_chain(first, second)
+        try:
+            with _as_file(certificates, cert_file) as first, _as_file(key, key_file) as second:
+                return context.load_cert_chain(first, second)
+        except OSError as error:
+            if error.errno != errno.ESPIPE:
+                raise
+            # With a pipe, Python reports a failed seek instead of OpenSSL's reason.
+            return context.load_cert_chain(cert_file, key_file, password=b"")
     except OSError as error:
         reason = getattr(error, "reason", None) or "one is damaged"
         if reason in {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}:
@@ -232,9 +239,12 @@ def _as_file(content: bytes, original: str) -> Iterator[str]:
             else:
                 handle, writer = os.pipe()
             stack.callback(os.close, handle)
-            with os.fdopen(writer, "wb", buffering=0, closefd=writer != handle) as file:
+            try:  # no file object: that of eventlet ignores closefd=False
                 os.set_blocking(writer, False)  # a pipe may be too small
-                is_whole = file.write(content) == len(content)
+                is_whole = os.write(writer, content) == len(content)
+            finally:
+                if writer != handle:
+                    os.close(writer)
             if is_whole and Path(f"/dev/fd/{handle}").exists():
                 name = f"/dev/fd/{handle}"
         yield name

@@ -204,7 +204,10 @@ def test_authorities_that_have_all_expired_never_replace_valid_ones(tmp_path):
         ("n1.pem", "/dev/zero", "/dev/zero can't be read: it is larger than 1 MiB"),
     ],
 )
-def test_what_is_wrong_with_a_file_is_said(tmp_path, cert, key, expected):
+@pytest.mark.parametrize("has_memfd", [True, False], ids=["memfd", "pipe, as on macOS"])
+def test_what_is_wrong_with_a_file_is_said(tmp_path, monkeypatch, cert, key, expected, has_memfd):
+    if not has_memfd:
+        monkeypatch.delattr("os.memfd_create", raising=False)
     made = Certificates(tmp_path)
     made.issue("n1")
     made.issue("n2")
