@@ -75,10 +75,11 @@ test-fast: deps ## The tests of test-unit and test-simulation, on all processors
 	$(PYTEST) $(FAST_TESTS)
 
 .PHONY: lint
-lint: deps ## Format, lint, types and the import rules
+lint: deps ## Format, lint, types (also as on macOS) and the import rules
 	$(BIN)/ruff format --check --quiet .
 	$(BIN)/ruff check --quiet .
 	$(BIN)/mypy
+	$(BIN)/mypy --config-file tools/mypy-darwin.ini
 	$(BIN)/lint-imports
 
 .PHONY: lint-scripts

@@ -272,7 +272,7 @@ class DirectoryDisk:
             try:
                 with _placed(self._path(name), "syncing existing data"):
                     _sync(fd)
-                os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+                os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)  # type: ignore[attr-defined,unused-ignore]
             finally:
                 os.close(fd)
 

@@ -408,7 +408,7 @@ def _make_place(account: pwd.struct_passwd, parents: Sequence[Path]) -> Path:
 
 
 def _forbids_programs(directory: Path) -> bool:
-    return bool(os.statvfs(directory).f_flag & os.ST_NOEXEC)
+    return bool(os.statvfs(directory).f_flag & getattr(os, "ST_NOEXEC", 0))  # macOS lacks it
 
 
 def _link(here: Path, place: Path) -> Path:

@@ -96,7 +96,7 @@ def _life_of(pid: int) -> Callable[[], bool]:
     """Return a function that tells whether a process still runs."""
     with contextlib.suppress(AttributeError, OSError):
         # This also sees an end that nobody has collected, and no later process with the same id.
-        file = os.pidfd_open(pid)
+        file = os.pidfd_open(pid)  # type: ignore[attr-defined,unused-ignore]
         return lambda: not select.select([file], [], [], 0)[0]
 
     def exists() -> bool:

@@ -176,6 +176,6 @@ def _is_trusted(peer: socket.socket) -> bool:
     """Return whether the peer is of this user, or is part of the command under another user."""
     if not IS_LINUX:
         return True  # only this user can enter the socket's directory
-    found = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+    found = peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)  # type: ignore[attr-defined,unused-ignore]
     pid, user, _ = _CREDENTIALS.unpack(found)
     return user in {0, os.geteuid()} or is_below(pid, os.getpid())

@@ -45,7 +45,7 @@ class Clocks(NamedTuple):
 def clocks_of(platform: str) -> Clocks:
     """Return the clocks of a system, as ``sys.platform`` calls it."""
     if platform == "linux":
-        return Clocks(time.CLOCK_BOOTTIME, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW)
+        return Clocks(time.CLOCK_BOOTTIME, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW)  # type: ignore[attr-defined,unused-ignore]
     if platform == "darwin":
         # Here both count the sleep, unlike the clock that Python's monotonic() reads.
         return Clocks(time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC, time.CLOCK_MONOTONIC_RAW)
