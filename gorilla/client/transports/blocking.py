@@ -26,6 +26,7 @@ from gorilla.client.transports.common import (
     CLOSED,
     DEAD,
     OK,
+    UNAVAILABLE,
     first_probe_s,
     headers_of,
     reason_of,
@@ -185,7 +186,7 @@ class BlockingIo(Io):
         self, endpoint: str, call: Call[Any], timeout_s: float, *, is_stream: bool
     ) -> Opened:
         attempt = Attempt(is_waiting=call.wait_s > 0)
-        stream = None
+        stream = connection = None
         try:
             # First: whoever closes it after the checks finds the attempt.
             self._attempts.add(attempt)
@@ -207,9 +208,13 @@ class BlockingIo(Io):
             is_last = call.headers and call.headers.get("Connection") == "close"
             if is_last or not response.leaves_connection_usable:
                 connection.close()
+                if response.status == UNAVAILABLE:
+                    pool.leave(connection.address)
             else:
                 pool.put(connection)
         except _FAILURES as error:
+            if connection is not None:
+                self._resolver.demote(connection.address)
             raise self.failure(attempt, error) from error
         finally:
             if stream is None:

@@ -31,6 +31,7 @@ DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 
 OK: Final = 200
 UNAUTHORIZED: Final = 401
+UNAVAILABLE: Final = 503
 
 PIECE_BYTES: Final = 64 * 1024
 

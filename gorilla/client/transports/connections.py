@@ -1,5 +1,6 @@
 """Connections of the blocking transport, and a pool of idle ones for each endpoint."""
 
+import _socket
 import contextlib
 import os
 import socket
@@ -27,6 +28,10 @@ class Connection:
 
     def __init__(self, raw: socket.socket, url: EndpointUrl, tls: "SSLContext | None") -> None:
         self.tls = tls
+        self.address: object = None
+        """The IP address and port of the other side; None if that has already hung up."""
+        with contextlib.suppress(OSError):
+            self.address = raw.getpeername()[:2]
         self._socket = raw
         self._host = host_of(url)
         self._pid = os.getpid()
@@ -99,8 +104,11 @@ class Connection:
         if os.getpid() != self._pid:
             return
         with contextlib.suppress(OSError):
-            # Not the method of the TLS socket, which would change the socket under its reader.
-            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+            if issubclass(type(self._socket), _socket.socket):
+                # Not the method of the TLS socket, which would change the socket under its reader.
+                _socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+            else:  # eventlet and gevent wrap the real socket
+                self._socket.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         self._dropped.detach()
@@ -142,6 +150,11 @@ class Pool:
         self._idle.append(connection)
         if self._is_closed:
             self.close()
+
+    def leave(self, address: object) -> None:
+        """Prefer the other addresses of the host from now on, since this one does not serve."""
+        self._resolver.demote(address)
+        _close_all(self._idle)  # they usually lead to the same address
 
     def close(self) -> None:
         """Close the idle connections, and the others when they are put back."""

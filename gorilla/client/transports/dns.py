@@ -6,6 +6,7 @@ extension of a lock can't wait for that.
 
 import socket
 import threading
+from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
@@ -14,6 +15,8 @@ from gorilla.client.core import clock
 from gorilla.client.transports.latches import Latch
 
 CONNECT_S_LEAST: Final = 0.001
+DEMOTED_MAX: Final = 64
+"""Number of failures of addresses that are remembered."""
 
 Address = tuple[
     socket.AddressFamily, socket.SocketKind, int, str, tuple[str, int] | tuple[str, int, int, int]
@@ -36,9 +39,14 @@ class Resolver:
     def __init__(self) -> None:
         self._guard = threading.Lock()
         self._lookups: dict[tuple[str, int], _Lookup] = {}
+        self._demoted: deque[object] = deque(maxlen=DEMOTED_MAX)
+
+    def demote(self, address: object) -> None:
+        """List this IP address and port last from now on: one name may stand for all nodes."""
+        self._demoted.append(address)
 
     def addresses(self, host: str, port: int, timeout_s: float) -> list[Address]:
-        """Return the addresses of a host.
+        """Return the addresses of a host; the most recently demoted address comes last.
 
         Raises:
             TimeoutError: The resolver did not answer in time.
@@ -54,7 +62,8 @@ class Resolver:
             raise TimeoutError(f"the lookup of the name {host} timed out")
         if lookup.error is not None:
             raise type(lookup.error)(*lookup.error.args)
-        return lookup.found
+        ranks = {address: rank for rank, address in enumerate(self._demoted.copy())}
+        return sorted(lookup.found, key=lambda found: ranks.get(found[4][:2], -1))
 
     def _lookup(self, host: str, port: int) -> _Lookup:
         key = (host, port)

@@ -9,7 +9,9 @@ Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Coroutine[objec
 
 
 @contextlib.asynccontextmanager
-async def serving(handler: Handler, tls: ssl.SSLContext | None = None) -> AsyncIterator[int]:
+async def serving(
+    handler: Handler, tls: ssl.SSLContext | None = None, host: str = "127.0.0.1", port: int = 0
+) -> AsyncIterator[int]:
     """Serve each connection until ``handler`` returns; gives a free port."""
     writers: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
 
@@ -29,7 +31,7 @@ async def serving(handler: Handler, tls: ssl.SSLContext | None = None) -> AsyncI
         writers[task] = writer
         task.add_done_callback(writers.pop)
 
-    server = await asyncio.start_server(connected, "127.0.0.1", 0, ssl=tls, start_serving=False)
+    server = await asyncio.start_server(connected, host, port, ssl=tls, start_serving=False)
     try:
         await server.start_serving()
         yield server.sockets[0].getsockname()[1]
