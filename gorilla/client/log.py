@@ -1,5 +1,11 @@
-"""The client's log, ``gorilla.client``. ``logging`` is loaded when there is something to say."""
+"""The client's log, ``gorilla.client``.
 
+``logging`` is never imported here: it is slow to load, and a finalizer may log in the middle of any
+import, including that of ``logging`` itself. A program that has not loaded it has not configured it
+either, so warnings and errors then go to stderr, as they would by default.
+"""
+
+import contextlib
 import sys
 from typing import Any, Final
 
@@ -18,18 +24,28 @@ class _Log:
         self._is_muted = False
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401  whatever a logger has
-        # Where nobody has loaded logging, nobody has asked for the levels below warnings.
-        if self._is_muted or (name in {"debug", "info"} and "logging" not in sys.modules):
+        if self._is_muted:
             return _ignore
-        try:
-            import logging  # noqa: PLC0415  slow to load
-        except (ImportError, OSError):  # the caller must go on, as to report a lost lock
-            return _ignore
-        return getattr(logging.getLogger("gorilla.client"), name)
+        logging: Any = sys.modules.get("logging")
+        if hasattr(logging, "captureWarnings"):  # its last function, so it is completely loaded
+            return getattr(logging.getLogger("gorilla.client"), name)
+        return {"warning": _write, "error": _write, "exception": _write_error}.get(name, _ignore)
 
 
 def _ignore(*_arguments: object) -> None:
     pass
+
+
+def _write(message: str, *arguments: object) -> None:
+    # The caller must go on, as to report a lost lock, even if stderr is missing, closed or busy.
+    with contextlib.suppress(AttributeError, OSError, RuntimeError, ValueError):
+        sys.stderr.write(f"{message % arguments if arguments else message}\n")
+
+
+def _write_error(message: str, *arguments: object) -> None:
+    _write(message, *arguments)
+    if (error := sys.exception()) is not None:
+        sys.__excepthook__(type(error), error, error.__traceback__)
 
 
 log: Final = _Log()
