@@ -216,7 +216,7 @@ class Supervisor:
             self.say(f"{child.name} is starting again, pid {child.pid}")
 
     async def _stop_nodes(self) -> None:
-        """Ask every node to stop. Kill those left at the deadline, or at a second signal."""
+        """Ask every node to stop. Kill those left at the deadline, or at a second Ctrl-C."""
         if self._children:
             self.say("stopping the nodes (a second Ctrl-C kills them)")
         for child in self._children.values():
@@ -259,8 +259,8 @@ class Supervisor:
     def _signals(self) -> Iterator[None]:
         loop = asyncio.get_running_loop()
         handlers = {
-            signal.SIGINT: self._on_signal,
-            signal.SIGTERM: self._on_signal,
+            signal.SIGINT: self._on_interrupt,
+            signal.SIGTERM: self._stop.set,  # may come twice: make forwards what its group gets
             signal.SIGUSR1: self._restart.set,
         }
         for number, handler in handlers.items():
@@ -271,7 +271,7 @@ class Supervisor:
             for number in handlers:
                 loop.remove_signal_handler(number)
 
-    def _on_signal(self) -> None:
+    def _on_interrupt(self) -> None:
         if self._stop.is_set():
             self._hurry.set()
         self._stop.set()

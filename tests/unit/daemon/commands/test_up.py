@@ -205,16 +205,32 @@ async def test_when_no_node_is_left_the_supervisor_ends_by_itself():
     assert "no node is running any more" in lines.getvalue()
 
 
-async def test_a_second_signal_kills_what_does_not_stop():
+async def test_a_second_ctrl_c_kills_what_does_not_stop():
     task, lines = supervise(two_members(stop_deadline_s=600), {"n1": STUBBORN})
     await lines.until("n1 is up", "n2 is up")
 
-    send()
+    send(signal.SIGINT)
     await lines.until("n2 stops in order")
-    send()
+    send(signal.SIGINT)
 
     assert await finished(task) == Exit.FAILED
     assert "n1 did not stop in time" in lines.getvalue()
+
+
+async def test_a_second_sigterm_kills_nothing_before_the_deadline(monkeypatch):
+    """make forwards the SIGTERM that was sent to its whole process group."""
+    monkeypatch.setattr("gorilla.daemon.commands.up.STOP_MARGIN_S", 0.5)
+    task, lines = supervise(two_members(stop_deadline_s=0.5), {"n1": STUBBORN})
+    await lines.until("n1 is up", "n2 is up")
+    loop = asyncio.get_running_loop()
+    began_s = loop.time()
+
+    send()
+    await lines.until("stopping the nodes")
+    send()
+
+    await finished(task)
+    assert loop.time() - began_s >= 0.95
 
 
 async def test_a_node_that_does_not_stop_is_killed_after_the_deadline(monkeypatch):
