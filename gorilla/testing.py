@@ -11,7 +11,15 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, Self
 
-from gorilla.client import Client, ClientSettings, GorillaError, LockNotFound
+from gorilla.client import (
+    Client,
+    ClientSettings,
+    ExpiredEventBody,
+    ForcedEventBody,
+    GorillaError,
+    NotFound,
+    QueuedEventBody,
+)
 from gorilla.client.core.hold import HoldBase
 
 __all__ = ["ThrowawayNode"]
@@ -19,9 +27,11 @@ __all__ = ["ThrowawayNode"]
 _HOST: Final = "127.0.0.1"
 _START_S_MAX: Final = 120.0
 _STARTS_MAX: Final = 3
+_RESET_S_MAX: Final = 30.0
 _POLL_S: Final = 0.05
 _LOG_CHARS_SHOWN: Final = 2_000
 _BY: Final = "gorilla.testing"
+_REASON: Final = "the test is over"
 
 
 class ThrowawayNode:
@@ -50,6 +60,7 @@ class ThrowawayNode:
             if not any(self._start(stack) for _ in range(_STARTS_MAX)):
                 raise RuntimeError(f"Gorilla's node for tests ended:\n{self._log()}")
             self._client = stack.enter_context(self.client())
+            self._last_event = 0
             self._stack = stack.pop_all()
         return self
 
@@ -93,17 +104,56 @@ class ThrowawayNode:
                     found._note_ended(self.url, ended)  # noqa: SLF001  not for programs
 
     def reset(self) -> None:
-        """Remove all locks, policies, checkpoints and labels. Fencing tokens keep rising."""
+        """Remove all locks, waiters, policies, delays, checkpoints and labels.
+
+        A waiter gets its lock and loses it at once. Fencing tokens keep rising. Idempotency keys,
+        events, incidents and sessions without locks stay: the API can't remove them.
+
+        Raises:
+            RuntimeError: A program that is still running keeps acquiring a lock.
+
+        """
         client = self._client
         for policy in client.policies.list().policies:
-            client.policies.drop(policy.prefix)
-        for resource in {held.resource for held in client.list_locks()}:
-            with suppress(LockNotFound):
-                client.force_release(resource, "the test is over", _BY)
+            client.policies.drop(policy.prefix)  # also ends its gaps
+        contended = self._contended_locks()
+        for resource in contended:
+            with suppress(NotFound):
+                client.lift_gap(resource, _BY, _REASON)
+        until_s = time.monotonic() + _RESET_S_MAX
+        busy = contended | {held.resource for held in client.list_locks()}
+        while busy := {resource for resource in busy if self._evict(resource)}:
+            if time.monotonic() > until_s:
+                raise RuntimeError(
+                    f"{min(busy)!r} is still acquired or waited for after the test: stop the "
+                    "threads and processes that the test has started"
+                )
         for checkpoint in list(client.checkpoints.list()):
             client.checkpoints.delete(checkpoint.resource)
         for runs in list(client.runs.list()):
             client.runs.forget(runs.resource, None)
+
+    def _contended_locks(self) -> set[str]:
+        """Return the locks that may have a delay or waiters; no list shows the free ones."""
+        with self._client.events(positions=True) as events:
+            next(events)
+            newest = events.last_id or 0
+        found = set()
+        with self._client.events(after=self._last_event, positions=True) as events:
+            while (events.last_id or 0) < newest:
+                event = next(events)
+                if isinstance(event, ExpiredEventBody | ForcedEventBody | QueuedEventBody):
+                    found.add(event.resource)
+        self._last_event = newest
+        return found
+
+    def _evict(self, resource: str) -> bool:
+        """End the holds of a lock; return whether it had holders or waiters."""
+        state = self._client.show(resource)
+        if state.held:
+            with suppress(NotFound):
+                self._client.force_release(resource, _REASON, _BY)
+        return state.held or bool(state.waiters)
 
     def _start(self, stack: ExitStack) -> bool:
         """Start the node; return whether it serves, or else has ended."""

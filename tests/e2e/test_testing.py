@@ -1,11 +1,13 @@
 """The node that users' tests get. The plugin is tried in ``docs/test_recipes.py``."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from gorilla.client import AsyncClient, LockLost, NotFound
 from gorilla.testing import ThrowawayNode
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -24,6 +26,39 @@ def test_a_reset_leaves_nothing_of_a_test(gorilla_node, gorilla_client):
         client.runs.show("nightly")
     with client.locks(["nightly", "left"], timeout=30, once_for="today") as again:
         assert again.checkpoint is None
+
+
+def test_a_reset_lifts_the_delays_of_lost_and_expired_locks(gorilla_node, gorilla_client):
+    client = gorilla_client
+    client.policies.set("", lock_delay=600)
+    client.acquire("lost", owner="careless", timeout=600)
+    gorilla_node.lose("lost")
+    client.acquire("expired", owner="careless", timeout=1)
+    until(lambda: not client.show("expired").held, "the hold has expired")
+
+    gorilla_node.reset()
+
+    with client.locks(["lost", "expired"], timeout=30):
+        pass
+
+
+@pytest.mark.parametrize("blocked_by", ["a holder", "a gap", "a delay"])
+def test_a_reset_removes_waiters(gorilla_node, gorilla_client, blocked_by):
+    client = gorilla_client
+    client.policies.set("", **({"min_gap": 600} if blocked_by == "a gap" else {"lock_delay": 600}))
+    client.acquire("job", owner="first", timeout=600)
+    if blocked_by != "a holder":
+        gorilla_node.lose("job")
+    with ThreadPoolExecutor() as pool, gorilla_node.client() as left:
+        for owner in "abc":
+            pool.submit(left.acquire, "job", owner=owner, timeout=600, wait=600)
+        until(lambda: len(client.show("job").waiters) == 3, "all three wait")
+
+        gorilla_node.reset()
+
+        state = client.show("job")
+        assert not state.held
+        assert not state.waiters
 
 
 def test_only_the_lock_that_is_named_gets_lost_and_only_at_this_node(gorilla_node, gorilla_client):
