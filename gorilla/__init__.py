@@ -12,6 +12,11 @@ import sys
 __version__ = "0.4.0.dev0"
 """As in ``pyproject.toml``; asking the installed package takes longer than a whole lock."""
 
+NO_WINDOWS = (
+    "Gorilla does not run on Windows. Use WSL 2 or a Linux container, or the JavaScript client or"
+    " the HTTP API."
+)
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec

@@ -3,15 +3,18 @@
 Every run of pytest loads this module, so it loads nothing else before a test asks for a fixture.
 """
 
+from __future__ import annotations  # old versions of pytest lack the types
+
 import os
 import sys
-from collections.abc import Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
     from gorilla.client import Client
     from gorilla.testing import ThrowawayNode
 
@@ -33,7 +36,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 @pytest.fixture(scope="session")
-def _gorilla_shared_node() -> "Iterator[ThrowawayNode]":
+def _gorilla_shared_node() -> Iterator[ThrowawayNode]:
     from gorilla.testing import ThrowawayNode  # noqa: PLC0415 - see above
 
     with ThrowawayNode() as node:
@@ -42,9 +45,9 @@ def _gorilla_shared_node() -> "Iterator[ThrowawayNode]":
 
 @pytest.fixture
 def gorilla_node(
-    _gorilla_shared_node: "ThrowawayNode", monkeypatch: pytest.MonkeyPatch
-) -> "Iterator[ThrowawayNode]":
-    """A real node without locks, policies, checkpoints or labels.
+    _gorilla_shared_node: ThrowawayNode, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[ThrowawayNode]:
+    """A real node without locks, waiters, policies, lock delays, checkpoints or labels.
 
     During the test, ``Client()`` and the command line use this node and no other.
     """
@@ -57,7 +60,7 @@ def gorilla_node(
 
 
 @pytest.fixture
-def gorilla_client(gorilla_node: "ThrowawayNode") -> "Iterator[Client]":
+def gorilla_client(gorilla_node: ThrowawayNode) -> Iterator[Client]:
     """A client of ``gorilla_node``."""
     with gorilla_node.client() as client:
         yield client

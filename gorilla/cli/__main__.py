@@ -4,6 +4,7 @@ import gc
 import os
 import sys
 
+from gorilla import NO_WINDOWS
 from gorilla.module_path import own_modules_first
 
 TYPE_CHECKING = False  # until own modules come first, `typing` may be another program's
@@ -21,6 +22,9 @@ OBJECTS_PER_COLLECTION = 100_000
 
 def main() -> "NoReturn":
     """Run ``gorilla``, or say which package to install first."""
+    if sys.platform == "win32":
+        sys.stderr.write(f"gorilla: {NO_WINDOWS}\n")
+        sys.exit(2)  # Exit.USAGE
     try:
         gc.set_threshold(OBJECTS_PER_COLLECTION)
         own_modules_first()

@@ -9,9 +9,13 @@ this package are not.
 """
 
 import importlib
+import sys
 from typing import TYPE_CHECKING
 
-from gorilla import keep_old_names
+from gorilla import NO_WINDOWS, keep_old_names
+
+if sys.platform == "win32":
+    raise ImportError(NO_WINDOWS, name=__name__)
 
 if TYPE_CHECKING:
     from gorilla.client._async.areas import (

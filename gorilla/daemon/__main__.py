@@ -3,6 +3,7 @@
 import gc
 import sys
 
+from gorilla import NO_WINDOWS
 from gorilla.module_path import own_modules_first
 
 TYPE_CHECKING = False  # until own modules come first, `typing` may be another program's
@@ -17,6 +18,9 @@ more of the time to load. Examining this many takes a millisecond."""
 
 
 def main(argv: "Sequence[str] | None" = None) -> int:
+    if sys.platform == "win32":
+        sys.stderr.write(f"gorillad: {NO_WINDOWS}\n")
+        return 2  # Exit.USAGE
     if argv is None:
         own_modules_first()
         gc.set_threshold(NEW_OBJECTS)

@@ -34,6 +34,9 @@ COMMANDS = (
     ("cluster", "status"),
     ("cluster", "status", "-o", "yaml"),
 )
+OLDEST_PYTEST = "pytest==6.2.5"
+"""The plugin is loaded into every pytest beside the client."""
+PLUGIN_TEST = "def test_plugin(request): assert request.config.pluginmanager.has_plugin('gorilla')"
 STEP_S_MAX = 1800.0
 
 
@@ -67,6 +70,9 @@ def environment_with(extras: tuple[str, ...], directory: Path) -> Path:
 
 def try_client(python: Path, directory: Path) -> None:
     """Both clients and the command line, with none of the server's packages, on three nodes."""
+    install(python, "--quiet", OLDEST_PYTEST)
+    (directory / "test_plugin.py").write_text(PLUGIN_TEST)
+    run(python, "-m", "pytest", "-q", "-c", os.devnull, "--rootdir", directory, directory)
     with running_nodes(directory) as nodes:
         urls = [nodes.url(name) for name in nodes.names]
         run(python, "-I", ROOT / "tests" / "support" / "client" / "smoke.py", *urls)
