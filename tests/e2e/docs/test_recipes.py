@@ -91,6 +91,16 @@ def ended(sender, **_):
     assert gorilla_client.runs.show("celery/report").done[-1].label == made[0]
 
 
+def test_the_celery_task_can_be_called_without_a_broker(project):
+    save("celery-beat")
+    Path("reports.py").write_text(f"{NOTE}\ndef make_report(day, _): note('made', day)")
+    program = "from tasks import report; report.apply(throw=True)"
+
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=WITHIN_S)
+
+    assert len(lines_of("made")) == 1
+
+
 def test_the_schedulers_of_three_workers_run_a_job_once(project, gorilla_client):
     save("apscheduler", ('minute="*/15"', 'second="*", misfire_grace_time=60'))
     Path("sessions.py").write_text(f"{NOTE}\ndef delete_expired(): note('deleted', 1)")
@@ -170,6 +180,27 @@ async def charge(order, fencing_token):
     with running(["uvicorn", "shop:app", "--port", str(port)]), ThreadPoolExecutor(60) as pool:
         until(lambda: pay(1), "that it serves", WITHIN_S)
         assert set(pool.map(pay, [7] * 60)) == set(range(2, 62))
+
+
+def test_the_fastapi_application_survives_a_second_lifespan(project):
+    """Each ``with TestClient(app)`` is a lifespan in an event loop of its own."""
+    save("fastapi")
+    Path("payments.py").write_text("async def charge(order, fencing_token): return order")
+    program = """
+import asyncio
+from shop import app
+
+async def pay():
+    scope = dict(type="http", method="POST", path="/orders/7/pay", headers=[], query_string=b"")
+    sent = asyncio.Queue()
+    async with app.router.lifespan_context(app):
+        await app(scope, asyncio.Queue().get, sent.put)
+    return sent.get_nowait()["status"]
+
+assert [asyncio.run(pay()), asyncio.run(pay())] == [200, 200]
+"""
+
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=WITHIN_S)
 
 
 def test_the_tests_of_the_page_pass_whatever_cluster_is_configured(tmp_path, monkeypatch):
