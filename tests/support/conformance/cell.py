@@ -16,9 +16,10 @@ from tests.support.conformance.clients import Driver
 from tests.support.conformance.clusters import Cluster, UndecidedError
 from tests.support.conformance.history import Block, Call, Grant, History
 from tests.support.conformance.proxy import Fault, Proxy
-from tests.support.conformance.table import AMPLE_S, KINDS, Scenario
+from tests.support.conformance.table import AMPLE_S, KINDS, Leases, Scenario
 
-STEP_S_MAX = 60
+STEP_S_MAX = 45
+START_S_MAX = 10
 POLL_S = 0.25
 QUIET_S = 1.5
 """How long a client gets for what it must not do. A slow machine can only hide a fault here."""
@@ -111,7 +112,10 @@ class Cell:
             self._send(
                 "hold", resources=resources, **{k: v for k, v in options.items() if v is not None}
             )
-            await self._within(QUIET_S, lambda: self.history.exchanges[seen:] or self._block.ended)
+            await self._within(
+                START_S_MAX if self._is_plugged and self._scheme == "http" else POLL_S,
+                lambda: self.history.exchanges[seen:] or self._block.ended,
+            )
 
     async def reopen(self) -> None:
         """Go on with a new client, which knows nothing of the earlier one."""
@@ -211,8 +215,7 @@ class Cell:
         self._fault = self._proxy.fault = Fault(**fault)
 
     async def struck(self) -> None:
-        if not await self._within(STEP_S_MAX, lambda: self._fault.hits or self._block.ended):
-            raise UndecidedError("the fault found no request to strike")
+        await self._until(lambda: self._fault.hits or self._block.ended, "a request to strike")
         if not self._fault.hits:
             raise UndecidedError(f"the block ended before the fault: {self._block.message}")
 
@@ -287,8 +290,10 @@ class Cell:
     # -- other programs
 
     async def rule(self, rules: dict[str, Any]) -> None:
-        times = {"lease": self._lease_s, "1.5 leases": 1.5 * self._lease_s}
-        body = {name: times.get(str(value), value) for name, value in rules.items()}
+        body = {
+            name: round(value.count * self._lease_s, 3) if isinstance(value, Leases) else value
+            for name, value in rules.items()
+        }
         prefix = self._locks[1] if self._scenario.kind == "half-ruled group" else f"{self._name}/"
         await self._cluster.must("PUT", f"policies?prefix={quote(prefix, safe='')}", body)
 
@@ -525,5 +530,5 @@ class Cell:
         return True
 
     async def _until(self, condition: Callable[[], object], what: str) -> None:
-        if not await self._within(STEP_S_MAX, condition):
-            raise UndecidedError(f"waited {STEP_S_MAX} s for {what}")
+        if not await self._within(seconds := STEP_S_MAX * self._scale, condition):
+            raise UndecidedError(f"waited {seconds} s for {what}")

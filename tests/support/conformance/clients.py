@@ -27,8 +27,7 @@ class Client:
     """Whether the driver gives each hold a process anyway."""
 
 
-_LIBRARY = {"lock token": "only the command line reads GORILLA_LOCK_TOKEN"}
-_PYTHON = _LIBRARY | {"date": "Python has no invalid date"}
+_PYTHON = {"date": "Python has no invalid date"}
 _ONLY_TEXT = "the command line takes only text"
 _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | {
     "release call": "a run releases its lock only by ending",
@@ -43,7 +42,7 @@ CLIENTS = (
     Client(
         "JavaScript",
         ("node", "{drivers}/javascript.mjs", "{tree}/clients/javascript/gorilla.mjs"),
-        _LIBRARY | {"bytes": "JavaScript has no literal for bytes"},
+        {"bytes": "JavaScript has no literal for bytes"},
         program="node",
     ),
 )

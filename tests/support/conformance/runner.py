@@ -25,7 +25,9 @@ from tests.support.security.certificates import Certificates
 from tests.support.storage.postgres import reachable_directory
 from tests.support.tree import ROOT
 
-CELLS_AT_ONCE = 160
+CELLS_AT_ONCE = 100
+SECOND_SCALE = 3
+"""How much longer the leases of a second attempt are."""
 UNDECIDED = "undecided"
 
 
@@ -58,7 +60,7 @@ def run(
     again = [one for one in results if one.may_be_slowness and repeats]
     for result in again:
         result.first_attempt = result.violations
-    _play(again, tree, 2)
+    _play(again, tree, SECOND_SCALE)
     return results
 
 
@@ -96,8 +98,7 @@ class Round:
         lease_s = LONG_S * self._scale
         running = running_cluster(purpose, self._directory, self._tree, len(results), lease_s)
         async with running as cluster, asyncio.TaskGroup() as tasks:
-            # The directed scenarios come last in the table, and take longest.
-            for result in reversed(results):
+            for result in sorted(reversed(results), key=lambda one: not one.scenario.is_slow):
                 tasks.create_task(self._play_cell(result, cluster))
 
     async def _play_cell(self, result: Result, cluster: Cluster) -> None:

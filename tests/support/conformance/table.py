@@ -5,14 +5,20 @@ from dataclasses import dataclass, field, replace
 from itertools import product
 from typing import Any, NamedTuple
 
-SHORT_S = 4
-"""The lease of a scenario that waits for its end."""
+SHORT_S = 5.5
+"""The lease of a scenario that waits for its end. From 6 s on, gorilla run follows events."""
 LONG_S = 12
 """The lease of a scenario that must keep its lock."""
 AMPLE_S = 120
 """A lease or a wait that outlasts the scenario."""
 PAST_DEADLINE_S = 18
 """Longer than any client tries one call, with a long poll of 1 s."""
+
+
+class Leases(NamedTuple):
+    """A time in a policy, as a multiple of the scenario's lease."""
+
+    count: float
 
 
 class Step(NamedTuple):
@@ -50,17 +56,23 @@ class Scenario:
         return {"full key table": "keys", "restore": "restore"}.get(self.fault, "shared")
 
     @property
+    def is_slow(self) -> bool:
+        """Whether it waits for a client's deadline or for the end of a lease."""
+        return bool(self.verbs & {"wait", "ended", "deliver_swallowed", "overtaken", "outlived"})
+
+    @property
     def needs_stranded_node(self) -> bool:
         actions = {step.arguments.get("action") for step in self.steps}
         return bool(actions & {"no quorum", "strand connection"})
 
     @property
     def needs_own_process(self) -> bool:
-        """Whether it stops, interrupts or blocks its driver, or depends on what is on stderr."""
+        """Whether it stops, interrupts or blocks its driver, or needs its stderr or environment."""
         has_label = "label" in KINDS[self.kind] | self.options
         return (
             bool(self.verbs & {"pause", "interrupt", "block"})
             or "warns" in self.expects
+            or self.needs == "lock token"
             or (has_label and self.phase == "release")
         )
 
@@ -79,8 +91,8 @@ KINDS: dict[str, dict[str, Any]] = {
 
 POLICIES: dict[str, dict[str, Any]] = {
     "none": {},
-    "maxTimeout": {"maxTimeout": "lease"},
-    "maxLifetime": {"maxLifetime": "1.5 leases"},
+    "maxTimeout": {"maxTimeout": Leases(1)},
+    "maxLifetime": {"maxLifetime": Leases(1.5)},
     "maxWait": {"maxWait": 1},
     "maxHolders": {"maxHolders": 2},
     "minGap": {"minGap": 1},
@@ -269,8 +281,8 @@ def _long(name: str, kind: str, *steps: Step, **more: Any) -> Scenario:
     return _row(name, kind, *steps, is_in_subset=False, **more)
 
 
-_CAP = do("rule", rules={"maxLifetime": SHORT_S})
-_OUTAGE = (HOLD, do("wait", seconds=PAST_DEADLINE_S), HEAL, STARTED, END)
+_CAP = do("rule", rules={"maxLifetime": Leases(0.2)})
+_OUTAGE = (do("wait", seconds=PAST_DEADLINE_S), HEAL, STARTED, END)
 _UNHEARD = (arm("lose response", "acquire"), HOLD, STRUCK, ENDED, HEAL)
 _BESIDE = (arm("delay request", "acquire", count=1), HOLD, STRUCK, do("neighbour"))
 _INTERRUPTED = (*_BESIDE, HEAL, arm("delay response", count=1), do("interrupt"))
@@ -334,9 +346,10 @@ DIRECTED = (
          needs="shared session"),
     _long("a mode conflict spares its owner's grant", "group", *_BESIDE, HEAL, STARTED, END,
           do("quiet"), expects="is refused", lease_s=AMPLE_S, options={"owner": "worker"}),
-    *(_long(f"an interrupted acquire leaves nothing, {kind}", kind,
+    *(_row(f"an interrupted acquire leaves nothing, {kind}", kind,
             arm("delay response", "acquire", count=1), HOLD, STRUCK, do("interrupt"),
-            do("vacated"), expects="is refused, leaves nothing", lease_s=AMPLE_S)
+            do("vacated"), expects="is refused, leaves nothing", lease_s=AMPLE_S,
+           is_in_subset=kind == "counted")
       for kind in ("single", "counted", "group")),
     _row("an unheard grant does not block its caller", "single",
          *_UNHEARD, do("hold", wait=10), STARTED, END,
@@ -358,11 +371,11 @@ DIRECTED = (
           *WORKING, END, expects="is refused"),
 
     # Waiting.
-    _row("a wait outlasts an outage", "single", arm("no quorum"), *_OUTAGE,
+    _row("a wait outlasts an outage", "single", arm("no quorum"), HOLD, STRUCK, *_OUTAGE,
          expects="succeeds, warns", options={"wait": AMPLE_S}, slice_s=1),
-    _row("a label outlasts an outage", "label", do("unplug"), *_OUTAGE,
+    _row("a label outlasts an outage", "label", do("unplug"), HOLD, *_OUTAGE,
          expects="succeeds, warns", options={"wait": None}, slice_s=1),
-    _row("a wait with an owner outlasts an outage", "single", do("unplug"), *_OUTAGE,
+    _row("a wait with an owner outlasts an outage", "single", do("unplug"), HOLD, *_OUTAGE,
          expects="succeeds, warns", options={"wait": AMPLE_S, "owner": "worker"}, slice_s=1),
     _row("a wait for the lock of GORILLA_LOCK_TOKEN", "single",
          do("occupy"), do("hold", wait=AMPLE_S, with_token=True), do("vacate"), STARTED, END,
@@ -373,6 +386,9 @@ DIRECTED = (
       for phase, rest in (("acquire", ()), ("extension", (EXTENDED,)))),
     _row("a full key table ends no hold", "label", *WORKING, do("fill_keys"), EXTENDED, END,
          expects="succeeds", fault="full key table"),
+    _row("a block ends during an extension without a key", "single",
+         *WORKING, do("fill_keys"), arm("delay response", "extension", count=1), STRUCK, END,
+         do("wait", seconds=0.1), HEAL, expects="succeeds", fault="full key table"),
 
     # Checkpoints.
     *(_row(f"{name} is refused as a checkpoint", "checkpoint",

@@ -65,7 +65,8 @@ class Program {
     this.report("closed", { error: null });
   }
 
-  async hold({ resources, take, label, session, timeout, wait, mode, limit, owner }) {
+  async hold({ resources, take, label, session, timeout, wait, mode, limit, owner, environment }) {
+    Object.assign(process.env, environment);
     this.#commands = [];
     this.aborting = new AbortController();
     const options = defined({ timeout, wait, mode, limit, owner });

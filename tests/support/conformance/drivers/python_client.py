@@ -53,6 +53,7 @@ class Program:
             self.report(event, error=None)
 
     def lock(self, scope, command):
+        os.environ.update(command.get("environment", {}))
         options = {name: command[name] for name in OPTIONS if name in command}
         if "label" in command:
             options["once_for"] = command["label"]
