@@ -61,7 +61,7 @@ class Cell:
         self._contended: dict[str, asyncio.Task] = {}
         self._occupied: list[tuple[Grant, str]] = []
         self._won: list[tuple[Grant, str]] = []
-        self._session = ""
+        self._session = self._policy = ""
         self._keepalives = 0
 
     async def play(self) -> None:
@@ -86,6 +86,8 @@ class Cell:
                 await self.resume()
                 await self._read_final_state()
                 await self._close_program()
+                if self._policy:  # a cluster has room for only so many
+                    await self._cluster.call("DELETE", self._policy)
             finally:
                 for task in self._tasks:
                     task.cancel()
@@ -295,7 +297,8 @@ class Cell:
             for name, value in rules.items()
         }
         prefix = self._locks[1] if self._scenario.kind == "half-ruled group" else f"{self._name}/"
-        await self._cluster.must("PUT", f"policies?prefix={quote(prefix, safe='')}", body)
+        self._policy = f"policies?prefix={quote(prefix, safe='')}"
+        await self._cluster.must("PUT", self._policy, body)
 
     async def seed(self) -> None:
         """Leave a checkpoint, as an earlier holder would."""

@@ -21,8 +21,8 @@ class Client:
     """Starts its driver; ``{python}``, ``{tree}`` and ``{drivers}`` are filled in."""
     lacks: Mapping[str, str] = field(default_factory=dict)
     """For each feature that a scenario may need and the client does not have, the reason."""
-    program: str | None = None
-    """The program of ``tools/programs.py`` that the driver needs."""
+    programs: tuple[str, ...] = ()
+    """The programs of ``tools/programs.py`` that the driver needs."""
     isolates: bool = False
     """Whether the driver gives each hold a process anyway."""
 
@@ -43,7 +43,7 @@ CLIENTS = (
         "JavaScript",
         ("node", "{drivers}/javascript.mjs", "{tree}/clients/javascript/gorilla.mjs"),
         {"bytes": "JavaScript has no literal for bytes"},
-        program="node",
+        programs=("node",),
     ),
 )
 

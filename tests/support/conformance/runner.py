@@ -98,7 +98,7 @@ class Round:
         lease_s = LONG_S * self._scale
         running = running_cluster(purpose, self._directory, self._tree, len(results), lease_s)
         async with running as cluster, asyncio.TaskGroup() as tasks:
-            for result in sorted(reversed(results), key=lambda one: not one.scenario.is_slow):
+            for result in sorted(results, key=lambda one: not one.scenario.is_slow):
                 tasks.create_task(self._play_cell(result, cluster))
 
     async def _play_cell(self, result: Result, cluster: Cluster) -> None:

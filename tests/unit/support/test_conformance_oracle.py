@@ -1,0 +1,97 @@
+"""The oracle of the conformance suite passes a good history, and finds each violation."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.support.conformance import oracle
+from tests.support.conformance.history import Block, Call, Exchange, Grant, History
+
+GRANT = Exchange(1, "acquire", "POST", "/", {}, 200, {"resource": "a", "fencingToken": 5})
+WORKED = Block(0, wanted=("a",), started=2, samples=[(2, 9), (6, 9)], finished=8, ended=9)
+STOPPED = replace(WORKED, samples=[(2, 9), (11, 0)], finished=12, ended=13, error="LockLost")
+REFUSED = Block(0, wanted=("a",), ended=3, error="LockHeld")
+FIRST, SECOND = Call("save", 3, 1, ended=4), Call("save", 5, 2, ended=6)
+
+
+def history(block=WORKED, *, facts=None, **changes):
+    defaults = {"exchanges": [GRANT], "holders": {"a": set()}}
+    return History(("a",), 10, [replace(block, **changes)], **defaults | (facts or {}))
+
+
+def rival(at, fencing_token=6, **more):
+    return {"rivals": [Grant("a", fencing_token, at, at + 60)], **more}
+
+
+def broken(found, expected=()):
+    return {violation.rule for violation in oracle.judge(found, expected)}
+
+
+GOOD = {
+    "a rival after the end of the work": history(facts=rival(8.5)),
+    "a rival after the lease": history(STOPPED, facts=rival(11)),
+    "a rival after the work's own release": history(releasing=[7], facts=rival(7.5)),
+    "a forced holder within its lease": history(STOPPED, facts=rival(3, forced={"a": 2.5})),
+    "a label after a success": history(label="x", facts={"labels_done": {"x"}}),
+    "an open label with a warning": history(label="x", facts={"warnings": ["may run again"]}),
+    "a later save with an unknown outcome": history(
+        calls=[FIRST, replace(SECOND, error="Error")], facts={"checkpoint": 2}
+    ),
+    "a save that a restore lost": history(
+        calls=[FIRST, SECOND], facts={"checkpoint": 1, "rolled_back": (4.5, 7)}
+    ),
+    "an unknown outcome after a request": history(REFUSED, error="OutcomeUnknown"),
+}
+
+BAD = [
+    ("1 overlap", history(STOPPED, facts=rival(10.9))),
+    ("1 overlap", history(STOPPED, samples=[(2, None), (7, None)], facts=rival(6))),
+    ("1 overlap", history(STOPPED, samples=[(6, 9)], finished=14, facts=rival(3, forced={"a": 3}))),
+    ("1 overlap", history(STOPPED, facts=rival(10, rolled_back=(1, 5)))),
+    ("1 overlap", history(facts={"rivals": [Grant("a", 6, -2, -1)]})),
+    ("1 overlap", history(facts={"exchanges": []})),
+    ("1 overlap", history(wanted=("a", "b"))),
+    ("2 start at 0", history(STOPPED, samples=[(2, 0)])),
+    ("3 success after loss", history(STOPPED, error=None)),
+    ("3 success after loss", history(facts={"forced": {"a": 7}})),
+    ("3 success after loss", history(samples=[(2, 1)], facts=rival(7))),
+    ("4 label", history(REFUSED, label="x", facts={"labels_done": {"x"}})),
+    ("4 label", history(label="x", has_failed=True, facts={"labels_done": {"x"}})),
+    ("4 label", history(STOPPED, label="x", facts={"labels_done": {"x"}})),
+    ("5 checkpoint", history(calls=[FIRST, SECOND], facts={"checkpoint": 1})),
+    ("5 checkpoint", history(calls=[FIRST], facts={"checkpoint": "1"})),
+    ("5 checkpoint", history(calls=[replace(FIRST, value="nan", is_json=False)])),
+    ("5 checkpoint", history(checkpoint=7)),
+    ("5 checkpoint", history(calls=[FIRST], facts={"rolled_back": (4.5, 7)})),
+    ("6 error", history(REFUSED, error="Unavailable")),
+    ("6 error", history(REFUSED, error="OutcomeUnknown", facts={"exchanges": []})),
+    ("7 release", history(calls=[Call("release", 6, ended=7)], facts={"holders": {"a": {5}}})),
+    ("7 release", history(label="x")),
+    ("8 undo", history(REFUSED, facts={"rivals": [Grant("a", 5, 1, 60, is_neighbour=True)]})),
+    ("9 redirect", history(REFUSED, facts={"exchanges": [replace(GRANT, fault="followed")]})),
+]
+
+
+@pytest.mark.parametrize("case", GOOD)
+def test_what_the_guarantees_allow_is_no_violation(case):
+    assert broken(GOOD[case]) == set()
+
+
+@pytest.mark.parametrize(("rule", "found"), BAD)
+def test_a_violation_breaks_its_own_rule_and_no_other(rule, found):
+    assert broken(found) == {rule}
+
+
+def test_every_safety_rule_has_a_violating_history():
+    assert {rule for rule, _ in BAD} == set(oracle.SAFETY)
+
+
+@pytest.mark.parametrize("expected", sorted(set(oracle.EXPECTATIONS) - {"is refused"}))
+def test_a_client_can_not_pass_by_refusing(expected):
+    refusal = history(REFUSED, facts={"holders": {"a": {5}}, "location": "http://elsewhere"})
+
+    assert broken(refusal, [expected]) == {expected}
+
+
+def test_work_that_ran_is_a_success_and_no_refusal():
+    assert broken(history(), ["runs", "succeeds", "is refused"]) == {"is refused"}

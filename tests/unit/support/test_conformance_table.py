@@ -1,0 +1,102 @@
+"""The table of the conformance suite covers what it claims to cover."""
+
+from itertools import combinations, product
+
+import pytest
+from msgspec.structs import fields
+
+from gorilla.wire.policies import SetPolicyBody
+from tests.support.conformance import oracle
+from tests.support.conformance.cell import Cell
+from tests.support.conformance.clients import CLIENTS
+from tests.support.conformance.table import FAULTS, KINDS, PAIRS, POLICIES, TABLE
+
+VALUES = {"kind": KINDS, "policy": POLICIES, "fault": FAULTS}
+SUBSET = [row for row in TABLE if row.is_in_subset]
+
+KNOWN_FAULTS = (
+    "a lifetime ends a hold with an owner",
+    "a lifetime ends a hold in a session",
+    "a group's extension gets timeout_too_short",
+    "a lock of a group is forced just before the end",
+    "a grant arrives after its lease",
+    "the work blocks its thread past the lease",
+    "a redirect leads to the real holder",
+    "an empty 200 to an acquire",
+    "the grant of another lock to an acquire",
+    "an empty 200 to a release",
+    "an empty 200 to a finish",
+    "a failed release is repeated, single",
+    "a failed release is repeated, label",
+    "a label without options",
+    "an interrupted acquire spares its owner's grant",
+    "an interrupted acquire spares its session's grant",
+    "an interrupted acquire leaves nothing, counted",
+    "a mode conflict spares its session's grant",
+    "an unheard grant causes no deadlock",
+    "the certificate is not trusted",
+    "a wait outlasts an outage",
+    "a label outlasts an outage",
+    "a wait with an owner outlasts an outage",
+    "a wait for the lock of GORILLA_LOCK_TOKEN",
+    "a balancer keeps the extension at a node without quorum",
+    "a full key table ends no hold",
+    "a block ends during an extension without a key",
+    *(f"{name} is refused as a checkpoint" for name in ("nan", "infinity", "set", "date", "bytes")),
+    "a checkpoint begins with a dash",
+    "a delayed save arrives after a later one, by lock token",
+    "the old owner acquires again after a restore",
+    "a session survives a restore without its lock",
+)
+"""Scenarios that a client of 0.3.0 fails."""
+
+
+def test_every_rule_of_a_policy_is_in_the_table():
+    rules = {field.encode_name for field in fields(SetPolicyBody)}
+
+    assert set(POLICIES) == {"none", *rules}
+    assert all(rule in POLICIES[rule] for rule in rules)
+
+
+@pytest.mark.parametrize(("one", "other"), list(combinations(VALUES, 2)))
+def test_the_table_has_every_pair_of_values(one, other):
+    pairs = {(getattr(row, one), getattr(row, other)) for row in PAIRS}
+
+    assert pairs == set(product(VALUES[one], VALUES[other]))
+
+
+def test_work_must_run_under_every_policy_for_every_kind_of_hold():
+    working = [row for row in PAIRS if {"runs", "succeeds", "fails", "loses"} & set(row.expects)]
+
+    assert {(row.kind, row.policy) for row in working} == set(product(KINDS, POLICIES))
+
+
+def test_every_fault_strikes_in_every_phase():
+    phases = ("acquire", "extension", "save", "release")
+
+    assert {(row.fault, row.phase) for row in PAIRS if row.phase} == set(
+        product(set(FAULTS) - {"none"}, phases)
+    )
+
+
+@pytest.mark.parametrize("dimension", VALUES)
+def test_the_subset_has_every_value(dimension):
+    assert {getattr(row, dimension) for row in SUBSET if row in PAIRS} == set(VALUES[dimension])
+
+
+def test_the_subset_has_every_scenario_that_found_a_fault():
+    assert set(KNOWN_FAULTS) <= {row.name for row in SUBSET}
+
+
+def test_every_scenario_can_be_played_and_judged():
+    assert len({row.name for row in TABLE}) == len(TABLE)
+    for row in TABLE:
+        assert all(callable(getattr(Cell, verb)) for verb in row.verbs), row.name
+        assert set(row.expects) <= set(oracle.EXPECTATIONS), row.name
+        assert any(row.needs not in client.lacks for client in CLIENTS), row.name
+
+
+def test_every_injected_fault_has_to_prove_its_effect():
+    for row in TABLE:
+        if "arm" in row.verbs:
+            assert "struck" in row.verbs, row.name
