@@ -728,6 +728,7 @@ export class Gorilla {
         held = (await this.ask("GET", leasePath({ resource, token }), { signal, [INTERNAL]: internal })).body;
       } catch (error) {
         if (error instanceof Refused) continue;
+        await pause(OUTAGE_MS, signal);
         return false;
       }
       const hasRoom = body.mode === "shared" ? held.mode === "shared" : held.mode !== "shared" && held.limit > 1;
