@@ -92,12 +92,12 @@ test("options may be left out, and numbers may be names or come as strings", asy
 
 test("an array is a group, with a fencing token for each lock", async () => {
   const names = [fresh("e\u0301"), fresh("b")];
-  await gorilla.withLock(names, async (lock) => {
-    const states = await Promise.all(names.map(async (name) => (await gorilla.ask("GET", pathOf(name))).body));
-    assert.deepEqual(lock.fencingTokens, Object.fromEntries(states.map((one) => [one.resource, one.fencingToken])));
-    assert.deepEqual([lock.resource, lock.fencingToken], [lock.resources[0], states[0].fencingToken]);
-    await assert.rejects(lock.finish({ checkpoint: 1 }), TypeError);
-  });
+  const lock = await gorilla.acquire(names);
+  const states = await Promise.all(names.map(async (name) => (await gorilla.ask("GET", pathOf(name))).body));
+  assert.deepEqual(lock.fencingTokens, Object.fromEntries(states.map((one) => [one.resource, one.fencingToken])));
+  assert.deepEqual([lock.resource, lock.fencingToken], [lock.resources[0], states[0].fencingToken]);
+  await assert.rejects(lock.finish({ checkpoint: 1 }), TypeError);
+  assert.equal(await lock.release(), true);
   assert.deepEqual(await Promise.all(names.map(isHeld)), [false, false]);
 });
 
@@ -134,10 +134,10 @@ test("a large integer of another client is read as a BigInt, and never written b
     headers: { "content-type": "application/json" },
     body: `{"checkpoint":${checkpoint},"release":true}`,
   });
-  await gorilla.withLock(resource, async (lock) => {
-    assert.deepEqual(lock.checkpoint, { id: -1234567890123456789n, text: '" 1234567890123456789', round: 1e20 });
-    await assert.rejects(lock.saveCheckpoint(lock.checkpoint), /BigInt at "id".*convert it to a string/);
-  });
+  const lock = await gorilla.acquire(resource);
+  assert.deepEqual(lock.checkpoint, { id: -1234567890123456789n, text: '" 1234567890123456789', round: 1e20 });
+  await assert.rejects(lock.saveCheckpoint(lock.checkpoint), /BigInt at "id".*convert it to a string/);
+  assert.equal(await lock.release(), true);
 });
 
 test("endpoints are read as the Python client reads them", async (t) => {
@@ -174,10 +174,11 @@ test("the access token comes from the option, the variable or the file, which is
 
 test("the owner names host and process, and a refusal names the owner", async () => {
   const resource = fresh("owner");
-  await gorilla.withLock(resource, async ({ owner }) => {
-    assert(owner.startsWith(`js/${hostname()}:${process.pid}/`), owner);
-    await assert.rejects(gorilla.acquire(resource), ({ message }) => message.includes(`held by ${owner}`));
-  });
+  const lock = await gorilla.acquire(resource);
+  const { owner } = lock;
+  assert(owner.startsWith(`js/${hostname()}:${process.pid}/`), owner);
+  await assert.rejects(gorilla.acquire(resource), ({ message }) => message.includes(`held by ${owner}`));
+  assert.equal(await lock.release(), true);
 });
 
 test("a wait for a lock that GORILLA_LOCK_TOKEN holds is refused at once, unless the lock has room", async (t) => {

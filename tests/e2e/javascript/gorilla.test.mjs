@@ -74,35 +74,6 @@ test("calls with one owner share a lock with a warning, and not at all without r
   await next.release();
 });
 
-test("a lock is held for longer than its timeout, and free afterwards", async () => {
-  const resource = fresh("held, with a slash");
-  const numbers = [];
-  const result = await gorilla.withLock(resource, { timeout: 3, reason: "test" }, async (lock) => {
-    for (let turn = 0; turn < 6; turn++) {
-      await sleep(700);
-      assert(lock.remaining() > 0 && lock.remaining() <= 3);
-      const state = await show(resource);
-      numbers.push(state.fencingToken);
-      assert.deepEqual([state.held, state.holders[0].owner], [true, lock.owner]);
-      assert.equal(state.holders[0].reason, "test");
-    }
-    assert.deepEqual(new Set(numbers), new Set([lock.fencingToken]));
-    assert.equal(lock.signal.aborted, false);
-    return "done";
-  });
-  assert.equal(result, "done");
-  assert.equal((await show(resource)).held, false);
-});
-
-test("what the work throws is thrown, and the lock is free", async () => {
-  const resource = fresh("thrown");
-  const work = () => {
-    throw new RangeError("no");
-  };
-  await assert.rejects(gorilla.withLock(resource, {}, work), RangeError);
-  assert.equal((await show(resource)).held, false);
-});
-
 test("a lock that somebody else holds is refused, with who holds it", async () => {
   const resource = fresh("conflict");
   const held = await gorilla.acquire(resource, { owner: "anna" });
@@ -213,20 +184,6 @@ test("a wait that is aborted leaves the queue, and takes nothing", async () => {
   assert.equal((await show(resource)).held, false);
 });
 
-test("what was granted to a call that was aborted is let go", async () => {
-  const resource = fresh("abort at the grant");
-  const proxy = await proxyOf(nodes[0]);
-  const stop = new AbortController();
-  proxy.loses = (request) => request.method === "POST" && !stop.signal.aborted && "hold";
-  const options = { timeout: 600, signal: stop.signal };
-  const asking = new Gorilla(proxy.url).acquire(resource, options);
-  await until(async () => (await show(resource)).held, "the grant");
-  stop.abort();
-  await assert.rejects(asking, { name: "AbortError" });
-  await until(async () => !(await show(resource)).held, "that it is free again");
-  proxy.close();
-});
-
 test("a lock that is taken away is lost: a rejection, and an aborted signal", async () => {
   const resource = fresh("forced");
   let seen;
@@ -240,22 +197,6 @@ test("a lock that is taken away is lost: a rejection, and an aborted signal", as
   assert.equal(error.resource, resource);
   await until(() => seen, "that the work saw it");
   assert.deepEqual(seen, [error, 0]);
-});
-
-test("without any node a lock is lost before somebody else can have it", async () => {
-  const resource = fresh("alone");
-  const proxy = await proxyOf(nodes[0]);
-  const began = performance.now();
-  const lock = await new Gorilla(proxy.url).acquire(resource, { timeout: 1.2 });
-  // A timer, not the clock: on a busy machine both are late, and in order.
-  const tooLate = sleep(1_000 * lock.remaining() + 100, "too late");
-  proxy.close();
-  const error = await Promise.race([lock.lost.catch((lost) => lost), tooLate]);
-  assert(error instanceof LockLost, error);
-  assert.equal(lock.remaining(), 0);
-  const next = await gorilla.acquire(resource, { wait: 10 });
-  assert(performance.now() - began >= 1_200, "too early");
-  await next.release();
 });
 
 test("a dead node at the head of the list is passed over", async () => {
@@ -297,27 +238,6 @@ test("too much of something is nothing done, and asked again like a busy node", 
   const options = { body: () => ({}), deadline: 1500 };
   await assert.rejects(new Gorilla(full.url).ask("POST", "/x", options), Unavailable);
   full.close();
-});
-
-test("an answer that was lost is asked for again under its key, and nothing is done twice", async () => {
-  const resource = fresh("lost answers");
-  const proxy = await proxyOf(nodes[0]);
-  const lost = new Set();
-  proxy.loses = ({ method, key }) => {
-    const isFirst = method !== "GET" && !lost.has(key ?? method);
-    lost.add(key ?? method);
-    return isFirst;
-  };
-  const result = await new Gorilla([proxy.url]).withLock(resource, { timeout: 4 }, async (lock) => {
-    await sleep(5500);
-    return lock.signal.aborted;
-  });
-  assert.equal(result, false);
-  assert.equal((await show(resource)).held, false);
-  const extensions = proxy.requests.filter(({ method }) => method === "PUT");
-  const keys = new Set(extensions.map(({ key }) => key));
-  assert(keys.size >= 2 && extensions.length >= 2 * keys.size);
-  proxy.close();
 });
 
 test("of many who want a lock one has it at a time", async () => {

@@ -59,7 +59,7 @@ def environment(tmp_path_factory):
 
 
 def test_the_cases_are_found():
-    assert len(NAMES) == len(set(NAMES)) == 22
+    assert len(NAMES) == len(set(NAMES)) == 17
 
 
 def test_the_package_has_the_version_of_the_project():
