@@ -11,7 +11,7 @@ from itertools import groupby
 from pathlib import Path
 
 from tests.support.conformance.clients import CLIENTS
-from tests.support.conformance.runner import Result, run
+from tests.support.conformance.runner import Result, is_in_subset, run
 from tests.support.conformance.table import TABLE
 from tests.support.tree import ROOT
 
@@ -28,7 +28,7 @@ def verdict(result: Result) -> str:
 
 
 def report(results: list[Result]) -> Iterator[str]:
-    clients = list(dict.fromkeys(one.client.name for one in results))
+    clients = [client.name for client in CLIENTS if any(one.client is client for one in results)]
     width = max(len(one.scenario.name) for one in results) + 2
 
     def line(first: str, cells: list[object]) -> str:
@@ -36,7 +36,8 @@ def report(results: list[Result]) -> Iterator[str]:
 
     yield line("scenario", clients)
     for name, row in groupby(results, lambda one: one.scenario.name):
-        yield line(name, [verdict(one) for one in row])
+        verdicts = {one.client.name: verdict(one) for one in row}
+        yield line(name, [verdicts.get(client, "-") for client in clients])
     yield ""
     reasons = {(one.client.name, one.not_applicable) for one in results if one.not_applicable}
     yield from (f"n/a for {client}: {reason}" for client, reason in sorted(reasons))
@@ -69,9 +70,10 @@ def main() -> int:
     cells = [
         (scenario, client)
         for scenario in TABLE
-        if re.search(given.only, scenario.name) and (scenario.is_in_subset or not given.subset)
+        if re.search(given.only, scenario.name)
         for client in CLIENTS
         if re.match(given.client, client.name, re.IGNORECASE)
+        if is_in_subset(scenario, client) or not given.subset
     ]
     if not cells:
         parser.error("no scenario and client match")

@@ -20,7 +20,7 @@ from tests.support.conformance.table import AMPLE_S, KINDS, Leases, Scenario
 
 STEP_S_MAX = 45
 START_S_MAX = 10
-POLL_S = 0.25
+POLL_S = 0.5
 QUIET_S = 1.5
 """How long a client gets for what it must not do. A slow machine can only hide a fault here."""
 
@@ -508,12 +508,13 @@ class Cell:
         )
 
     async def _read_final_state(self) -> None:
-        history, call = self.history, self._cluster.call
+        history, call, began = self.history, self._cluster.call, time.monotonic()
         for resource in self._locks:
             holders = (await self._cluster.must("GET", _path(resource)))["holders"]
             history.holders[resource] = {one["fencingToken"] for one in holders}
             _, runs = await call("GET", f"runs/{quote(resource, safe='')}")
             history.labels_done |= {one["label"] for one in runs.get("done", ())}
+        history.holders_read = (began, time.monotonic())
         _, saved = await call("GET", f"checkpoints/{quote(self._locks[0], safe='')}")
         history.checkpoint = saved.get("checkpoint")
 
@@ -528,7 +529,7 @@ class Cell:
                 return False
             self._changed.clear()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(2 * POLL_S):  # some conditions depend on the time
+                async with asyncio.timeout(min(seconds, QUIET_S)):  # a condition may read the time
                     await self._changed.wait()
         return True
 

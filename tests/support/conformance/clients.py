@@ -25,6 +25,8 @@ class Client:
     """The programs of ``tools/programs.py`` that the driver needs."""
     isolates: bool = False
     """Whether the driver gives each hold a process anyway."""
+    turn: int | None = None
+    """Two clients with one core, 0 and 1, take turns in the scenarios of ``make ci``."""
 
 
 _PYTHON = {"date": "Python has no invalid date"}
@@ -36,8 +38,8 @@ _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | 
 }
 
 CLIENTS = (
-    Client("Client", ("{python}", "{drivers}/python_client.py"), _PYTHON),
-    Client("AsyncClient", ("{python}", "{drivers}/python_client.py", "async"), _PYTHON),
+    Client("Client", ("{python}", "{drivers}/python_client.py"), _PYTHON, turn=0),
+    Client("AsyncClient", ("{python}", "{drivers}/python_client.py", "async"), _PYTHON, turn=1),
     Client("gorilla run", ("{python}", "{drivers}/gorilla_run.py"), _RUN, isolates=True),
     Client(
         "JavaScript",

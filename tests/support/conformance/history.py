@@ -108,6 +108,8 @@ class History:
 
     # The cluster's state in the end, before the client is closed.
     holders: dict[str, set[int]] = field(default_factory=dict)
+    holders_read: tuple[float, float] = (0, 0)
+    """Between these times."""
     labels_done: set[str] = field(default_factory=set)
     checkpoint: Any = None
 

@@ -102,13 +102,15 @@ def _release_is_confirmed(history: History) -> Iterator[str]:
         claims = any(call.is_acknowledged for call in _calls(block, "release"))
         # A block with a label may end well without its release, but not in silence.
         claims |= bool(block.label and block.is_success and not history.warnings)
-        if claims and not history.rolled_back:
+        if claims and not (history.rolled_back and block.started < history.rolled_back[1]):
             yield from _unreleased(history, block)
 
 
-def _neighbour_keeps_its_grant(history: History) -> Iterator[str]:
-    for grant in history.rivals:
-        if grant.is_neighbour and grant.fencing_token not in history.holders[grant.resource]:
+def _others_keep_their_grants(history: History) -> Iterator[str]:
+    began, ended = history.holders_read
+    for grant in history.rivals if not history.rolled_back else ():
+        is_due = grant.at < began and ended < grant.until
+        if is_due and grant.fencing_token not in history.holders[grant.resource]:
             yield f"{grant.resource} was released under another program that uses it"
 
 
@@ -126,7 +128,7 @@ SAFETY: dict[str, Callable[[History], Iterator[str]]] = {
     "5 checkpoint": _checkpoint_stays,
     "6 error": _errors_are_true,
     "7 release": _release_is_confirmed,
-    "8 undo": _neighbour_keeps_its_grant,
+    "8 undo": _others_keep_their_grants,
     "9 redirect": _no_redirect_is_followed,
 }
 

@@ -20,7 +20,7 @@ from tests.support.conformance.clusters import (
 )
 from tests.support.conformance.history import History
 from tests.support.conformance.oracle import Violation
-from tests.support.conformance.table import LONG_S, Scenario
+from tests.support.conformance.table import LONG_S, TABLE, Scenario
 from tests.support.security.certificates import Certificates
 from tests.support.storage.postgres import reachable_directory
 from tests.support.tree import ROOT
@@ -49,6 +49,14 @@ class Result:
     def may_be_slowness(self) -> bool:
         """Whether it failed, but broke no safety rule."""
         return bool(self.violations) and not any(v.rule in oracle.SAFETY for v in self.violations)
+
+
+def is_in_subset(scenario: Scenario, client: Client) -> bool:
+    """Return whether ``make ci`` plays a cell."""
+    if not scenario.is_in_subset:
+        return False
+    turn = [row for row in TABLE if row.is_in_subset].index(scenario) % 2
+    return client.turn in (None, turn) or scenario.depends_on_scheduling
 
 
 def run(
@@ -98,10 +106,11 @@ class Round:
         lease_s = LONG_S * self._scale
         running = running_cluster(purpose, self._directory, self._tree, len(results), lease_s)
         async with running as cluster, asyncio.TaskGroup() as tasks:
+            stranded = await self._stranded if self._stranded and purpose == "shared" else 0
             for result in sorted(results, key=lambda one: not one.scenario.is_slow):
-                tasks.create_task(self._play_cell(result, cluster))
+                tasks.create_task(self._play_cell(result, cluster, stranded))
 
-    async def _play_cell(self, result: Result, cluster: Cluster) -> None:
+    async def _play_cell(self, result: Result, cluster: Cluster, stranded: int) -> None:
         scenario, client, own = result.scenario, result.client, []
 
         async def start_driver() -> Driver:
@@ -110,7 +119,6 @@ class Round:
             own.append(await Driver.start(client, self._tree, self._directory))
             return own[-1]
 
-        stranded = await self._stranded if scenario.needs_stranded_node else 0
         # The scenarios of a cluster that fails as a whole must all be there when it does.
         async with self._room if scenario.cluster == "shared" else contextlib.nullcontext():
             cell = Cell(scenario, cluster, start_driver, stranded, self._tls, self._scale)

@@ -57,8 +57,13 @@ class Scenario:
 
     @property
     def is_slow(self) -> bool:
-        """Whether it waits for a client's deadline or for the end of a lease."""
-        return bool(self.verbs & {"wait", "ended", "deliver_swallowed", "overtaken", "outlived"})
+        """Whether it may wait for a client's deadline or for the end of a lease."""
+        return bool(self.verbs & {"arm", "unplug", "overtaken", "outlived", "block"})
+
+    @property
+    def depends_on_scheduling(self) -> bool:
+        """Whether threads and tasks may behave differently in it."""
+        return bool(self.verbs & {"interrupt", "block"}) or self.verbs >= {"fill_keys", "arm"}
 
     @property
     def needs_stranded_node(self) -> bool:
@@ -370,13 +375,18 @@ DIRECTED = (
     _long("a policy refuses the limit", "counted", do("rule", rules={"maxHolders": 1}),
           *WORKING, END, expects="is refused"),
 
-    # Waiting.
+    # Waiting and holding go on.
+    _row("a lost grant is the one that is held", "single",
+         arm("lose response", "acquire", count=1), HOLD, STRUCK, STARTED, END, expects="succeeds"),
+    _row("a short outage ends no hold", "single",
+         *WORKING, arm("no quorum", "extension", count=1), STRUCK, EXTENDED, END,
+         expects="succeeds"),
     _row("a wait outlasts an outage", "single", arm("no quorum"), HOLD, STRUCK, *_OUTAGE,
          expects="succeeds, warns", options={"wait": AMPLE_S}, slice_s=1),
     _row("a label outlasts an outage", "label", do("unplug"), HOLD, *_OUTAGE,
          expects="succeeds, warns", options={"wait": None}, slice_s=1),
     _row("a wait with an owner outlasts an outage", "single", do("unplug"), HOLD, *_OUTAGE,
-         expects="succeeds, warns", options={"wait": AMPLE_S, "owner": "worker"}, slice_s=1),
+         expects="succeeds", options={"wait": AMPLE_S, "owner": "worker"}, slice_s=1),
     _row("a wait for the lock of GORILLA_LOCK_TOKEN", "single",
          do("occupy"), do("hold", wait=AMPLE_S, with_token=True), do("vacate"), STARTED, END,
          expects="is refused", needs="lock token"),

@@ -67,7 +67,7 @@ BAD = [
     ("6 error", history(REFUSED, error="OutcomeUnknown", facts={"exchanges": []})),
     ("7 release", history(calls=[Call("release", 6, ended=7)], facts={"holders": {"a": {5}}})),
     ("7 release", history(label="x")),
-    ("8 undo", history(REFUSED, facts={"rivals": [Grant("a", 5, 1, 60, is_neighbour=True)]})),
+    ("8 undo", history(REFUSED, facts=rival(1, holders_read=(4, 5)))),
     ("9 redirect", history(REFUSED, facts={"exchanges": [replace(GRANT, fault="followed")]})),
 ]
 

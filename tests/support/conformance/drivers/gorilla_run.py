@@ -6,7 +6,7 @@ import select
 import sys
 import time
 
-SAMPLE_S = 0.1
+SAMPLE_S = 1
 WORK_FAILED = 42
 GORILLA = os.path.join(os.path.dirname(sys.executable), "gorilla")  # noqa: PTH118, PTH120 - starts sooner
 ERRORS = {

@@ -5,7 +5,7 @@ import { pathToFileURL } from "node:url";
 
 const { Gorilla } = await import(pathToFileURL(process.argv[2]));
 
-const SAMPLE_MS = 250;
+const SAMPLE_MS = 1000;
 const NOT_JSON = {
   nan: Number.NaN,
   infinity: { best: [Number.POSITIVE_INFINITY] },

@@ -13,7 +13,7 @@ import time
 
 from gorilla import client as gorilla
 
-SAMPLE_S = 0.25
+SAMPLE_S = 1
 OPTIONS = ("timeout", "wait", "mode", "limit", "owner")
 NOT_JSON = {"nan": math.nan, "infinity": {"best": [math.inf]}, "set": {1, 2}, "bytes": b"\xff"}
 
