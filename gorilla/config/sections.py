@@ -357,8 +357,8 @@ class AccessSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
         Meta(
             ge=0,
             le=1_000_000,
-            description="Requests a second that a node takes from one identity. Extensions and "
-            "releases are always served. 0: no limit.",
+            description="Requests a second that a node takes from one identity. Extensions, "
+            "releases and the state of a session are always served. 0: no limit.",
         ),
     ] = 0
 

@@ -334,7 +334,8 @@ class LockRoutes(Routes):
     async def status(self, _call: Call, resource: str, token: str) -> LockBody:
         """Look at a lock that you hold.
 
-        Says how much longer the hold that the token belongs to lasts. The answer is linearizable.
+        Says how much longer the hold that the token belongs to lasts; the token of its group
+        works too. The answer is linearizable.
 
         Returns:
             You hold the lock.

@@ -126,7 +126,7 @@ class SessionRoutes(Routes):
         "GET",
         _SESSION,
         "showSession",
-        Need(Right.LOCK, in_grace=True),
+        _HOLDER,  # only this confirms the locks of a session, as an extension does
         problems=(Code.SESSION_NOT_FOUND, *READ),
     )
     async def show(self, call: Call, session: str) -> SessionStateBody:

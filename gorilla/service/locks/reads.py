@@ -112,14 +112,18 @@ class LockReader:
         return fault_of(lock)
 
     async def status(self, lock: str, secret: str) -> LeaseView | NotFound:
-        """Return the lease of ``lock`` that ``secret`` proves (linearizable).
+        """Return the lease of ``lock`` that has this secret, or whose group has (linearizable).
 
         Raises:
             NotServedError: No leader confirmed that this node's state is the latest.
 
         """
         now_ms = await self._reads.confirmed_ms()
-        lease = lease_of(self.replica.table, lock, secret)
+        table = self.replica.table
+        lease = lease_of(table, lock, secret)
+        if lease is None and secret:
+            holders = table.holders(stored_name(table, lock))
+            lease = next((one for one in holders if one.group == secret), None)
         return NotFound() if lease is None else self._view(lease, now_ms)
 
     async def show(self, lock: str, *, stale: bool = False) -> LockView:
