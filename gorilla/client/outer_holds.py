@@ -1,22 +1,24 @@
 """The locks that are held around a program, by each ``gorilla run`` under which it runs.
 
 They end only after the program has, so it must not wait for them. Each ``gorilla run`` tells its
-command of its own hold and of those around it, in one variable of the environment.
+command of its own hold and of those around it, in one variable of the environment. A pipeline that
+holds a lock over its steps exports the lock's token instead.
 """
 
 import os
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Final, Self
 
 import msgspec
 from typing_extensions import override
 
 from gorilla.client.errors import AlreadyHeld
-from gorilla.wire.bodies import HeldLockBody, LockStateBody
+from gorilla.wire.bodies import HeldLockBody, LockBody, LockStateBody
 from gorilla.wire.lock_requests import SHARED
 from gorilla.wire.names import composed
 
 VARIABLE: Final = "GORILLA_OUTER_HOLDS"
+TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105  a name
 
 HOLDS_MAX: Final = 64
 """A command is told of this many holds, the innermost ones: the environment has a limited size."""
@@ -31,14 +33,18 @@ class OuterHold(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     granted_at: str
     """On the clock of its cluster: another one may have a hold with the same number."""
 
-    def is_one(self, held: HeldLockBody) -> bool:
-        """Return whether ``held``, a hold as the cluster describes it, is this one."""
-        return self == OuterHold(
+    @classmethod
+    def of(cls, held: HeldLockBody | LockBody) -> Self:
+        return cls(
             resource=held.resource,
             owner=held.owner,
             fencing_token=held.fencing_token,
             granted_at=held.created_at,
         )
+
+    def is_one(self, held: HeldLockBody) -> bool:
+        """Return whether ``held``, a hold as the cluster describes it, is this one."""
+        return self == self.of(held)
 
 
 def outer_holds(environment: Mapping[str, str] = os.environ) -> tuple[OuterHold, ...]:
@@ -63,6 +69,16 @@ def holds_of(resources: Iterable[str], holds: Iterable[OuterHold]) -> list[Outer
     """Return those of ``holds`` that hold one of these locks."""
     wanted = set(map(composed, resources))
     return [hold for hold in holds if composed(hold.resource) in wanted]
+
+
+def exported_token() -> str:
+    """Return the token of a lock that is held around this program; empty if there is none."""
+    return os.environ.get(TOKEN_VARIABLE, "").strip()
+
+
+def may_be_held_outside(resources: Iterable[str]) -> bool:
+    """Return whether one of these locks may be held around this program; it sends no request."""
+    return bool(exported_token() or holds_of(resources, outer_holds()))
 
 
 def with_inner(holds: Iterable[OuterHold], inner: OuterHold) -> str:

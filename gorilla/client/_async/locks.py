@@ -145,7 +145,7 @@ class AsyncHeldLock(HoldBase, LockView):
     async def release(
         self, *, checkpoint: object = UNSET, **options: Unpack[ReleaseOptions]
     ) -> None:
-        """Release it; a second call does nothing.
+        """Release it; after a release that succeeded, a second call does nothing.
 
         A block that ends with an exception reports ``failed`` by itself, and one with a label that
         ends without one reports ``succeeded``.
@@ -158,7 +158,7 @@ class AsyncHeldLock(HoldBase, LockView):
         Raises:
             ValueError: An argument is invalid; the lock is still held.
             LockLost: It was lost before.
-            GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
+            GorillaError: The release is not confirmed. Call again, or let the lock expire.
 
         """
         try:
@@ -262,7 +262,7 @@ class AsyncLock(LockBase[L], AsyncHolder[L]):
         Raises:
             RuntimeError: There is nothing to release.
             LockLost: It was lost before.
-            GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
+            GorillaError: The release is not confirmed. Call again, or let the lock expire.
 
         """
         return self._release(self._caller())
@@ -275,6 +275,8 @@ class AsyncLock(LockBase[L], AsyncHolder[L]):
             await held.release()
         finally:
             binding.table.remove(held)
+            if held._extension.has_failed_release:
+                binding.table.add(actor, Via.ACQUIRE, held)  # for the next call
 
     def extend(self, timeout: float | None = None) -> Coroutine[Any, Any, None]:
         """Extend now what this task holds through this object, as :meth:`AsyncHeldLock.extend`.

@@ -93,7 +93,7 @@ class HeldSession(MakesLocks, SessionBase):
 
         Raises:
             SessionLost: It was lost before.
-            GorillaError: It could not be ended, or the outcome is unknown; it expires by itself.
+            GorillaError: Its end is not confirmed. Call again, or let it expire.
 
         """
         try:

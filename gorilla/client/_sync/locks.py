@@ -127,7 +127,7 @@ class HeldLock(HoldBase, LockView):
         run_now(self._save(value, resource))
 
     def release(self, *, checkpoint: object = UNSET, **options: Unpack[ReleaseOptions]) -> None:
-        """Release it; a second call does nothing.
+        """Release it; after a release that succeeded, a second call does nothing.
 
         A block that ends with an exception reports ``failed`` by itself, and one with a label that
         ends without one reports ``succeeded``.
@@ -140,7 +140,7 @@ class HeldLock(HoldBase, LockView):
         Raises:
             ValueError: An argument is invalid; the lock is still held.
             LockLost: It was lost before.
-            GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
+            GorillaError: The release is not confirmed. Call again, or let the lock expire.
 
         """
         try:
@@ -203,15 +203,18 @@ class Lock(LockBase[L], Holder[L]):
         Raises:
             RuntimeError: There is nothing to release.
             LockLost: It was lost before.
-            GorillaError: It could not be released, or the outcome is unknown; it expires by itself.
+            GorillaError: The release is not confirmed. Call again, or let the lock expire.
 
         """
         binding = self._bound()
-        held = binding.table.last_acquired(binding.owners.current()) or raise_nothing_held(binding)
+        actor = binding.owners.current()
+        held = binding.table.last_acquired(actor) or raise_nothing_held(binding)
         try:
             held.release()
         finally:
             binding.table.remove(held)
+            if held._extension.has_failed_release:
+                binding.table.add(actor, Via.ACQUIRE, held)  # for the next call
 
     def extend(self, timeout: float | None = None) -> None:
         """Extend now what this thread holds through this object, as :meth:`HeldLock.extend`.

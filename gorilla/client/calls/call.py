@@ -6,8 +6,9 @@ still works with a newer cluster.
 
 import os
 from binascii import b2a_base64
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import cache
+from math import isfinite
 from typing import Final, Generic, TypeVar
 
 import msgspec
@@ -212,6 +213,48 @@ def decoder(body: type[S]) -> Callable[[bytes], S]:
     """Return the decoder for a type of body; members that it does not know are left out."""
     decoder: msgspec.json.Decoder[S] = msgspec.json.Decoder(body)
     return decoder.decode
+
+
+def expecting(decode: Callable[[bytes], T], fits: Callable[[T], bool]) -> Callable[[bytes], T]:
+    """Return a decoder that refuses the response to another request, as from a cache."""
+
+    def decode_own(body: bytes) -> T:
+        value = decode(body)
+        if not fits(value):
+            raise ValueError("it is the response to another request")
+        return value
+
+    return decode_own
+
+
+def require_json(argument: str, value: object) -> None:
+    """Refuse what would come back as something else: msgspec encodes more than JSON can hold.
+
+    Raises:
+        TypeError: It contains bytes or a set.
+        ValueError: It contains NaN or an infinity, or is nested too deeply.
+
+    """
+    try:
+        _require_json(argument, value)
+    except RecursionError:
+        raise ValueError(f"{argument}: is nested too deeply") from None
+
+
+def _require_json(argument: str, value: object) -> None:
+    if isinstance(value, float) and not isfinite(value):
+        raise ValueError(f"{argument}: JSON has no number {value}")
+    if isinstance(value, bytes | bytearray | memoryview | set | frozenset):
+        raise TypeError(f"{argument}: JSON has no {type(value).__name__}; use a string or a list")
+    parts: Iterable[object] = ()
+    if isinstance(value, dict):
+        parts = [*value, *value.values()]
+    elif isinstance(value, list | tuple):
+        parts = value
+    elif names := getattr(value, "__struct_fields__", getattr(value, "__dataclass_fields__", ())):
+        parts = [getattr(value, name, None) for name in names]
+    for part in parts:
+        _require_json(argument, part)
 
 
 def nothing(body: bytes) -> None:

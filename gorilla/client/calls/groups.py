@@ -4,16 +4,24 @@ from typing import Final
 
 from msgspec import UNSET
 
-from gorilla.client.calls.call import Call, Query, decoder, nothing, segment, write
-from gorilla.client.calls.locks import LOCKS, acquiring
+from gorilla.client.calls.call import Call, Query, decoder, expecting, nothing, segment, write
+from gorilla.client.calls.locks import LOCKS, acquiring, is_grant
 from gorilla.wire.lock_requests import AcquireAllBody, ExtendBody, GroupBody
+from gorilla.wire.names import composed
 
 _GROUPS: Final = "/api/v1/groups"
 
 
 def acquire(body: AcquireAllBody, key: str | None = None, *, instance: str = "") -> Call[GroupBody]:
     """Acquire several locks, all or none, and queue for them as long as the body says."""
-    return acquiring(LOCKS, decoder(GroupBody), body, frozenset(body.resources), key, instance)
+
+    def fits(group: GroupBody) -> bool:
+        is_whole = len(group.locks) == len({composed(str(name)) for name in body.resources})
+        return is_whole and all(is_grant(body.resources, body.owner, one) for one in group.locks)
+
+    return acquiring(
+        LOCKS, expecting(decoder(GroupBody), fits), body, frozenset(body.resources), key, instance
+    )
 
 
 def extend(

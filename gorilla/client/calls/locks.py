@@ -1,6 +1,7 @@
 """Calls on single locks."""
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from msgspec import UNSET
@@ -11,17 +12,19 @@ from gorilla.client.calls.call import (
     Query,
     ask,
     decoder,
+    expecting,
     needing,
     never_twice,
     nothing,
     of_instance,
     read,
+    require_json,
     segment,
     waiting,
     write,
 )
 from gorilla.client.calls.options import tidy_reason
-from gorilla.wire.bodies import HeldLockBody, LockBody, LockListBody, LockStateBody
+from gorilla.wire.bodies import CheckpointBody, HeldLockBody, LockBody, LockListBody, LockStateBody
 from gorilla.wire.lock_requests import (
     AcquireAllBody,
     AcquireAnyBody,
@@ -32,11 +35,13 @@ from gorilla.wire.lock_requests import (
     ExtendBody,
     LiftGapBody,
 )
+from gorilla.wire.names import composed
 
 if TYPE_CHECKING:
     from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
 
 T = TypeVar("T")
+N = TypeVar("N", LockBody, CheckpointBody)
 
 Acquire = AcquireBody | AcquireAllBody | AcquireAnyBody
 
@@ -58,7 +63,7 @@ def acquire(
     resource: str, body: AcquireBody, key: str | None = None, *, instance: str = ""
 ) -> Call[LockBody]:
     """Acquire a lock, and queue for it as long as the body says."""
-    return acquiring(_lock(resource), decoder(LockBody), body, resource, key, instance)
+    return acquiring(_lock(resource), _grant_of((resource,), body), body, resource, key, instance)
 
 
 def acquire_any(
@@ -66,7 +71,30 @@ def acquire_any(
 ) -> Call[LockBody]:
     """Acquire the first free one of several locks, and queue for them as long as the body says."""
     wanted = ("any", frozenset(body.resources))
-    return acquiring("/api/v1/any-lock", decoder(LockBody), body, wanted, key, instance)
+    return acquiring(
+        "/api/v1/any-lock", _grant_of(body.resources, body), body, wanted, key, instance
+    )
+
+
+def _grant_of(resources: Sequence[str], body: Acquire) -> Callable[[bytes], LockBody]:
+    return expecting(decoder(LockBody), partial(is_grant, resources, body.owner))
+
+
+def is_grant(resources: Sequence[str], owner: str, lock: LockBody) -> bool:
+    """Return whether ``lock`` is one of these locks, and held by this owner."""
+    if lock.resource in resources and lock.owner == owner:
+        return True
+    is_named = composed(lock.resource) in map(_canonical, resources)
+    return is_named and composed(lock.owner) == _canonical(owner)
+
+
+def _canonical(name: str | bytes) -> str:
+    return composed(name.decode(errors="replace") if isinstance(name, bytes) else str(name))
+
+
+def about(resource: str, body: type[N]) -> Callable[[bytes], N]:
+    """Return the decoder of a response that must be about this lock."""
+    return expecting(decoder(body), lambda one: composed(one.resource) == _canonical(resource))
 
 
 def acquiring(
@@ -78,6 +106,8 @@ def acquiring(
     instance: str,
 ) -> Call[T]:
     """Return the call of any kind of acquire; ``wanted`` stands for its locks."""
+    if body.metadata is not UNSET:
+        require_json("metadata", body.metadata)
     feature = None
     if isinstance(body, AcquireAnyBody):
         feature = "requests for any one of several locks"
@@ -108,12 +138,12 @@ def extend(
 ) -> Call[LockBody]:
     """Extend a hold to ``timeout_s`` from now on; this replaces its token."""
     body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
-    return write("PUT", lease_path(resource, token), decoder(LockBody), body, key=key)
+    return write("PUT", lease_path(resource, token), about(resource, LockBody), body, key=key)
 
 
 def status(resource: str, token: str) -> Call[LockBody]:
     """Ask how long a hold still lasts."""
-    return read(lease_path(resource, token), LockBody)
+    return Call(method="GET", path=lease_path(resource, token), decode=about(resource, LockBody))
 
 
 def show(resource: str, *, stale: bool = False) -> Call[LockStateBody]:

@@ -9,15 +9,15 @@ from msgspec.structs import replace
 from gorilla.client.calls.call import (
     Call,
     Query,
-    decoder,
     needing,
     never_twice,
     nothing,
     read,
+    require_json,
     segment,
     write,
 )
-from gorilla.client.calls.locks import lease_path
+from gorilla.client.calls.locks import about, lease_path
 from gorilla.client.calls.options import tidy_reason
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.fields import FieldRuleError, json_of
@@ -32,17 +32,16 @@ def checkpoint_of(value: object) -> msgspec.Raw:
 
     Raises:
         TypeError: It is no JSON value.
-        ValueError: It is too large or too deep.
+        ValueError: It is too large or too deep, or has a number that JSON lacks.
 
     """
+    require_json("checkpoint", value)
     try:
         text = json_of(msgspec.json.encode(value))
     except TypeError as error:
         raise TypeError(f"checkpoint: must be a JSON value ({error})") from None
     except (FieldRuleError, UnicodeError, RecursionError) as error:
         raise ValueError(f"checkpoint: {error}") from None
-    if text == b"null" and isinstance(value, float):  # that would remove the checkpoint
-        raise ValueError(f"checkpoint: JSON has no number {value}")
     return msgspec.Raw(text)
 
 
@@ -76,7 +75,7 @@ def _save(
     resource: str, token: str, body: SaveCheckpointBody, key: str | None, query: Query | None
 ) -> Call[CheckpointBody]:
     path = f"{lease_path(resource, token)}/checkpoint"
-    call = write("PUT", path, decoder(CheckpointBody), body, key=key, query=query)
+    call = write("PUT", path, about(resource, CheckpointBody), body, key=key, query=query)
     return needing("checkpoints", call)
 
 

@@ -7,9 +7,11 @@ from msgspec import UNSET
 from gorilla.client.calls.call import (
     Call,
     decoder,
+    expecting,
     never_twice,
     nothing,
     read,
+    require_json,
     segment,
     write,
 )
@@ -26,6 +28,7 @@ def open(  # noqa: A001  the name of the operation
     """Open a session that outlives each heartbeat by ``ttl_s``."""
     from gorilla.wire.sessions import OpenSessionBody, SessionBody  # noqa: PLC0415  not for a plain lock
 
+    require_json("metadata", metadata)
     body = OpenSessionBody(owner=owner, ttl=ttl_s, metadata=metadata)
     return never_twice(write("POST", _SESSIONS, decoder(SessionBody), body, key=key))
 
@@ -34,14 +37,16 @@ def keep(session: str, key: str | None = None) -> Call["SessionBody"]:
     """Send a heartbeat for a session."""
     from gorilla.wire.sessions import SessionBody  # noqa: PLC0415  not for a plain lock
 
-    return write("PUT", _session(session), decoder(SessionBody), key=key)
+    decode = expecting(decoder(SessionBody), lambda kept: kept.id == session)
+    return write("PUT", _session(session), decode, key=key)
 
 
 def show(session: str) -> Call["SessionStateBody"]:
     """Ask how long a session still lives, and what is held in it."""
     from gorilla.wire.sessions import SessionStateBody  # noqa: PLC0415  not for a plain lock
 
-    return read(_session(session), SessionStateBody)
+    decode = expecting(decoder(SessionStateBody), lambda state: state.id == session)
+    return Call(method="GET", path=_session(session), decode=decode)
 
 
 def listed(limit: int | None = None) -> Call["SessionListBody"]:

@@ -11,32 +11,35 @@ from functools import partial
 from math import inf, isfinite
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import asdict, replace
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call, groups, locks
-from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work, is_interruption, undo
+from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work, is_interruption, lock_keys, undo
 from gorilla.client.core.extension import RELEASE_S, Extension, Kind, kind_of
 from gorilla.client.core.grant_warnings import warn_if_repeated
 from gorilla.client.core.hold import End, HoldBase, HoldRegistry
 from gorilla.client.core.lease import Hold
-from gorilla.client.core.retry import Answered, Requester
-from gorilla.client.core.wait import AT_ONCE, Slice, Slices, ask_slice, sliced
+from gorilla.client.core.retry import WAIT_S_MIN, Answered, Requester
+from gorilla.client.core.wait import AT_ONCE, Slice, Slices, ask_slice, refuse_endless_wait, sliced
 from gorilla.client.errors import (
+    AlreadyHeld,
     ClosedError,
+    CoolingDown,
+    Deadlock,
     GorillaError,
     InvalidRequest,
+    LockHeld,
     LossReason,
     ModeConflict,
     NotFound,
-    OutcomeUnknown,
     RequestRefused,
     SessionNotFound,
-    Unavailable,
     WaitReplaced,
     WaitTimeout,
 )
+from gorilla.client.outer_holds import may_be_held_outside
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.fields import name_of
 from gorilla.wire.lock_requests import (
@@ -54,10 +57,6 @@ if TYPE_CHECKING:
 
 WAITED_SHARE: Final = 0.1
 """If a grant took longer than this share of its lease, the client asks when the lease ends."""
-
-PAUSE_S_MIN: Final = 0.1
-PAUSE_S_MAX: Final = 5.0
-"""First and longest pause of a wait without a limit while no node can serve (seconds)."""
 
 REPLACED_MAX: Final = 8
 """How often late requests of earlier calls may end a wait."""
@@ -112,7 +111,7 @@ class LockSpec(Struct, frozen=True, kw_only=True):
             raise ValueError(
                 "timeout: is missing; it says how long a lock is held after each extension"
             )
-        for name, seconds in (("timeout", timeout_s), ("max_lifetime", self.max_lifetime_s)):
+        for name, seconds in (("max_lifetime", self.max_lifetime_s), ("timeout", timeout_s)):
             if seconds is not None and not (isfinite(seconds) and seconds > 0):
                 raise ValueError(f"{name}: must be more than 0 seconds")
         if self.wait_s is not None and not (isfinite(self.wait_s) and self.wait_s >= 0):
@@ -135,6 +134,13 @@ class LockSpec(Struct, frozen=True, kw_only=True):
     def is_exclusive(self) -> bool:
         """Whether only one owner at a time can hold it."""
         return self.mode == EXCLUSIVE and self.body.limit in {UNSET, 1}
+
+    @property
+    def is_private(self) -> bool:
+        """Whether no other program can count as the same holder, and be using its grants."""
+        if self.body.reuse is False:
+            return True
+        return not self.body.owner if self.session is None else not self.session.is_disclosed
 
     def call(
         self, owner: str, instance: str, one: Slice = AT_ONCE, timeout_s_max: float = inf
@@ -187,51 +193,74 @@ class Acquisition:
 class LockAcquirer:
     """Asks the cluster for a lock under one owner, until it is granted or the wait is over."""
 
-    def __init__(self, acquisition: Acquisition, spec: LockSpec, owner: str, instance: str) -> None:
+    def __init__(
+        self,
+        acquisition: Acquisition,
+        spec: LockSpec,
+        owner: str,
+        instance: str,
+        reserve_more: "Callable[[], tuple[str, ...]] | None" = None,
+    ) -> None:
+        """``reserve_more`` returns the locks to choose from, if more may join during the wait."""
         self._acquisition = acquisition
         self._requester = acquisition.requester
         self._cleanup = acquisition.registry.cleanup
         self._spec = spec
         self._owner = owner
         self._instance = instance
+        self._reserve_more = reserve_more
+        self._slices = Slices(self._requester, spec.wait_s, is_polling=reserve_more is not None)
 
     async def acquire(self) -> Extension:
         """Acquire it.
 
         Raises:
+            HeldOutside: The lock is held until this program ends, so a wait would never succeed.
             GorillaError: It was not acquired. After :class:`OutcomeUnknown` it may be held until
                 its timeout; if the same owner asks again, it gets the same lock.
 
         """
+        if self._spec.wait_s == 0:
+            return await self._request()
+        return await self._slices.through_outages(self._wait)
+
+    async def _wait(self) -> Extension:
         spec = self._spec
-        slices = Slices(self._requester, spec.wait_s)
-        # Whether no other thread, task or program counts as the same holder. Then whatever of that
-        # holder is in the way is left over from this client's own earlier calls.
-        is_unique = not spec.body.owner or spec.body.reuse is False
-        replaced, cleared, pause_s = 0, 0, PAUSE_S_MIN
+        if may_be_held_outside(spec.resources):
+            with suppress(LockHeld, CoolingDown):
+                return await self._request(at_once=True)
+            await refuse_endless_wait(
+                self._requester, spec.resources, spec.mode, is_any=spec.is_any
+            )
+        return await self._request()
+
+    async def _request(self, *, at_once: bool = False) -> Extension:
+        """Request it, and clear away what this client's own earlier calls have left in the way."""
+        slices, replaced, cleared = self._slices, 0, 0
         while True:
+            if self._reserve_more is not None:
+                self._spec = replace(self._spec, resources=self._reserve_more())
             try:
-                answered = await self._ask(slices.next())
+                answered = await self._ask(AT_ONCE if at_once else slices.next())
                 if await self._is_new(answered.value):
                     return await self._granted(answered)
             except ModeConflict as error:
                 cleared += 1
                 conflict = error.conflict
-                is_own = is_unique and conflict is not None and conflict.why != "slots"
+                is_own = self._spec.is_private and conflict is not None and conflict.why != "slots"
                 if not is_own or cleared > RESOURCES_MAX:
                     raise
                 await self._release_conflicting(error)
+            except Deadlock as error:
+                cleared += 1
+                if cleared > RESOURCES_MAX or not await self._clear_leftover(error):
+                    raise
             except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
                 if not slices.continues_after(error):
                     replaced += 1
-                    is_late = is_unique and isinstance(error, WaitReplaced)
+                    is_late = self._spec.is_private and isinstance(error, WaitReplaced)
                     if not is_late or replaced > REPLACED_MAX:
                         raise
-            except (Unavailable, OutcomeUnknown):
-                if spec.wait_s is not None:
-                    raise
-                await self._requester.pause(pause_s)
-                pause_s = min(PAUSE_S_MAX, 2 * pause_s)
 
     async def _ask(self, one: Slice) -> Answered[GroupBody | LockBody]:
         session = self._spec.session
@@ -250,15 +279,17 @@ class LockAcquirer:
             raise ClosedError
         self._acquisition.undo = partial(self._undo, call, self._requester.now_s())
 
-    def _undo(self, call: Call[Any], sent_s: float) -> Work:
-        """Return a cleanup that finds out what ``call`` was granted, and releases it."""
+    async def _undo(self, call: Call[Any], sent_s: float) -> None:
+        """Find out what ``call`` was granted, and release it, unless others may be using that."""
+        if not self._spec.is_private:
+            return
         calls, pause_s = [self._probe(self._spec)], 0.0
         if not call.wait_s:
             calls.insert(0, call)
         elif self._requester.now_s() - sent_s < RECEIVED_S:
             calls.append(self._probe(self._spec))
             pause_s = PROBE_AGAIN_S
-        return undo(self._requester, calls, self._release_unwanted, pause_s)
+        await undo(self._requester, calls, self._release_unwanted, pause_s)
 
     def _probe(self, spec: LockSpec) -> Call[Any]:
         """Return a call that gets the lock that the owner was granted before, or one that is free.
@@ -271,20 +302,60 @@ class LockAcquirer:
         kind = kind_of(body)
         try:
             await self._requester.ask(kind.release(), deadline_s=CLEANUP_S, attempt_s=CLEANUP_S / 2)
-        except BaseException as error:
-            self._cleanup.uncertain.add_unless_definite(error, kind.secrets)
+        except BaseException:
+            self._cleanup.uncertain.add(kind.secrets)
             raise
 
     async def _release_conflicting(self, error: ModeConflict) -> None:
         """Release what the owner still holds: a request with the same mode and limit returns it."""
         conflict = error.conflict
         assert conflict is not None
-        mode = UNSET if conflict.mode == EXCLUSIVE else conflict.mode
-        body = replace(self._spec.body, mode=mode, limit=conflict.limit, once_for=UNSET)
-        left = replace(self._spec, resources=(conflict.resource,), body=body)
-        left = replace(left, is_group=False, is_any=False)
+        left = self._single(conflict.resource, conflict.mode, conflict.limit)
         with suppress(RequestRefused):
             await undo(self._requester, [self._probe(left)], self._release_unwanted)
+
+    def _single(self, resource: str, mode: str | UnsetType, limit: int | UnsetType) -> LockSpec:
+        """Return a request of the same holder for one lock, which returns that holder's lease."""
+        mode = UNSET if mode == EXCLUSIVE else mode
+        body = replace(self._spec.body, mode=mode, limit=limit, once_for=UNSET)
+        return replace(self._spec, resources=(resource,), body=body, is_group=False, is_any=False)
+
+    async def _clear_leftover(self, error: Deadlock) -> bool:
+        """End the owner's hold or wait that closes the cycle, unless the program may know of it.
+
+        A request without a response, or a release that failed, leaves such things behind.
+
+        Returns:
+            Whether it is gone.
+
+        """
+        acquisition, link = self._acquisition, error.cycle[-1] if error.cycle else None
+        if link is None or link.held_by != self._owner or not self._spec.is_private:
+            return False
+        [(_, holder), *_] = acquisition.keys
+        keys = lock_keys([link.waits_for], holder) - acquisition.keys
+        try:
+            acquisition.registry.reserve(keys, acquisition)
+            return await self._end_leftover(link.waits_for)
+        except (AlreadyHeld, RequestRefused):
+            return False
+        finally:
+            acquisition.registry.unreserve(keys, acquisition)
+
+    async def _end_leftover(self, resource: str) -> bool:
+        state = await self._requester.value(locks.show(resource))
+        left = self._single(resource, state.mode, UNSET if state.limit == 1 else state.limit)
+        # A request with a wait takes over an earlier wait of its holder, and ends it.
+        probe = left.call(self._owner, self._instance, Slice(WAIT_S_MIN), PROBE_TIMEOUT_S)
+        try:
+            lock: LockBody = await self._requester.value(probe)
+        except WaitTimeout:
+            return True
+        is_known = self._cleanup.seen.may_be_old(lock.resource, self._owner, lock.fencing_token)
+        if is_known and lock.token not in self._cleanup.uncertain:
+            return False
+        await self._release_unwanted(lock)
+        return True
 
     async def _is_new(self, body: GroupBody | LockBody) -> bool:
         """Return whether the grant can be used; release it if it is left from an earlier hold.
@@ -323,37 +394,26 @@ class LockAcquirer:
             fencing_token=max([lock.fencing_token for lock in granted]),
             timeout_s=inf if timeout_s is None else timeout_s,
             sent_s=answered.sent_s,
-            expires_s=inf if timeout_s is None else answered.sent_s + left_s,
+            expires_s=answered.sent_s + left_s,
             session=spec.session,
         )
         extension = Extension(self._requester, hold, kind)
-        self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_S)
+        if spec.is_private or answered.value.repeated is False:
+            self._acquisition.undo = partial(extension.release, uncertain, CLEANUP_S)
         if timeout_s is not None:
             short_grants = self._acquisition.registry.short_grants
             short_grants.check(hold.resource, timeout_s, left_s, granted)
-            if now_s() - hold.sent_s > WAITED_SHARE * left_s:
-                await self._count_from_now(hold, kind)
+        if now_s() - hold.sent_s > WAITED_SHARE * left_s:
+            await extension.refresh()
         if spec.max_lifetime_s is not None:
             hold.ends_s = now_s() + spec.max_lifetime_s
         if (lost := hold.look(now_s())) is not None:
             # It was granted, but was over before its answer came.
-            await extension.release(uncertain)
+            if spec.is_private:
+                with suppress(GorillaError):  # the loss is what the program must learn
+                    await extension.release(uncertain)
             raise lost
         return extension
-
-    async def _count_from_now(self, hold: Hold, kind: Kind[Any]) -> None:
-        """Ask how long a lease lasts whose request was sent long before its grant.
-
-        Without an answer, it counts from the first request: that is short, and never too long.
-        """
-        try:
-            status = await self._requester.ask(kind.status(), deadline_s=max(0.1, kind.left_s / 3))
-        except NotFound:
-            hold.lose(LossReason.NOT_FOUND)
-        except GorillaError as error:
-            hold.trouble = error
-        else:
-            hold.confirmed(hold.secret, status.value.timeout, status.sent_s)
 
 
 keep_old_names(__name__)

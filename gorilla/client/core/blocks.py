@@ -92,7 +92,7 @@ class HoldTable(Generic[H]):
     def last_acquired(self, actor: str) -> H | None:
         """Return what ``actor`` got last from ``acquire()``, and has not released."""
         own = reversed(self.holds(Via.ACQUIRE, actor=actor))
-        return next((held for held in own if held.lost is not None or not held._is_over), None)
+        return next((held for held in own if held.lost is not None or not held._is_settled), None)
 
     def own(self, actor: str) -> H | None:
         """Return what ``actor`` holds; None: nothing, or it is unclear what."""

@@ -42,7 +42,7 @@ def lock_keys(resources: Iterable[str], owner: str) -> LockKeys:
 
 
 class UncertainReleases:
-    """Secrets of locks whose release has an unknown outcome: it may still take effect.
+    """Secrets of locks whose release is not confirmed: it may still take effect, or be repeated.
 
     The cluster gives the same owner the same lock again, with the same secret. A release that is
     still under way would end it under its new holder.
@@ -54,11 +54,6 @@ class UncertainReleases:
 
     def __contains__(self, secret: str) -> bool:
         return secret in self._secrets
-
-    def add_unless_definite(self, error: BaseException, secrets: Sequence[str]) -> None:
-        """Add them if their release has ended with ``error``, and that is no definite outcome."""
-        if not isinstance(error, RequestRefused | Unavailable):
-            self.add(secrets)
 
     def add(self, secrets: Sequence[str]) -> None:
         with self._guard:
@@ -83,16 +78,22 @@ class SeenFencingTokens:
     def __init__(self) -> None:
         self._guard = threading.Lock()
         self._last: dict[tuple[str, str], int] = {}
+        self._forgotten_max = 0
 
     def is_old(self, resource: str, owner: str, fencing_token: int) -> bool:
         return fencing_token <= self._last.get((resource, owner), 0)
+
+    def may_be_old(self, resource: str, owner: str, fencing_token: int) -> bool:
+        """As :meth:`is_old`, but also true if it is too long ago to know."""
+        return fencing_token <= self._last.get((resource, owner), self._forgotten_max)
 
     def add(self, resource: str, owner: str, fencing_token: int) -> None:
         with self._guard:
             self._last.pop((resource, owner), None)
             self._last[resource, owner] = fencing_token
             while len(self._last) > FENCING_TOKENS_MAX:
-                del self._last[next(iter(self._last))]
+                oldest = self._last.pop(next(iter(self._last)))
+                self._forgotten_max = max(self._forgotten_max, oldest)
 
 
 class Cleanup:

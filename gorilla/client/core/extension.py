@@ -4,7 +4,9 @@ An extension replaces the secret of a lock. So these requests take turns, and an
 an answer is repeated before anything else.
 """
 
+from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, TypeVar
 
@@ -12,7 +14,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla.client.calls import Call, groups, locks, sessions
-from gorilla.client.calls.call import Query
+from gorilla.client.calls.call import Query, expecting
 from gorilla.client.calls.options import FAILED, SUCCEEDED
 from gorilla.client.core.cleanup import UncertainReleases
 from gorilla.client.core.lease import Hold
@@ -57,6 +59,9 @@ SAVE_SHARE: Final = 0.75
 """The share of what is left of a lease that the save of a checkpoint may take."""
 
 POLL_S: Final = 0.005
+
+ROUNDING_S: Final = 0.002
+"""Covers the rounding of a time that the cluster names (seconds)."""
 
 _DENIED: Final = (Unauthenticated, Forbidden)
 """Refusals that concern the caller."""
@@ -109,7 +114,8 @@ class OneLock(Kind[LockBody]):
 
     @override
     def extend(self, timeout_s: float) -> Call[LockBody]:
-        return locks.extend(self.body.resource, self.body.token, timeout_s)
+        call, grant = locks.extend(self.body.resource, self.body.token, timeout_s), self.body.id
+        return replace(call, decode=expecting(call.decode, lambda lock: lock.id == grant))
 
     @override
     def release(self, outcome: Query | None = None) -> Call[None]:
@@ -143,7 +149,12 @@ class Group(Kind[GroupBody]):
 
     @override
     def extend(self, timeout_s: float) -> Call[GroupBody]:
-        return groups.extend(self.body.group, timeout_s)
+        call, grants = groups.extend(self.body.group, timeout_s), {one.id for one in self.locks}
+
+        def fits(group: GroupBody) -> bool:
+            return bool(group.locks) and grants.issuperset(one.id for one in group.locks)
+
+        return replace(call, decode=expecting(call.decode, fits))
 
     @override
     def release(self, outcome: Query | None = None) -> Call[None]:
@@ -191,6 +202,11 @@ def kind_of(body: LockBody | GroupBody) -> Kind[Any]:
     return Group(body) if isinstance(body, GroupBody) else OneLock(body)
 
 
+def timeouts_of(state: "SessionStateBody") -> dict[int, float]:
+    """Return how long each lock of a session lasts (seconds), by its fencing token."""
+    return {lock.fencing_token: lock.timeout for lock in state.locks}
+
+
 class Extension:
     """Extends and releases one hold.
 
@@ -198,6 +214,9 @@ class Extension:
         unanswered: The extension that is under way, or got no answer.
         outcome: How the work under it ended; its release tells the cluster.
         checkpoint: What its release saves; None: nothing.
+        group_timeout_s_min: The time that the longest lock of a group has left, if the last
+            extension was refused for asking less; otherwise 0.
+        has_failed_release: Whether a release was attempted, and the cluster has not confirmed it.
 
     """
 
@@ -208,6 +227,11 @@ class Extension:
         self.unanswered: Call[Any] | None = None
         self.outcome: Query | None = None
         self.checkpoint: msgspec.Raw | None = None
+        self.group_timeout_s_min = 0.0
+        self.has_failed_release = False
+        self._size = len(kind.locks)
+        self._is_group_checked = False
+        self._release: Call[Any] | None = None
         self._first_sent_s = 0.0
         # At most one item. Unlike a lock, it tells whose turn it is, so a call that was interrupted
         # at any point can give it back; and it serves threads and tasks alike.
@@ -254,7 +278,7 @@ class Extension:
         self.hold.check(now_s)
         if call is None:
             self._first_sent_s = now_s
-            call = self.unanswered = self.kind.extend(timeout_s)
+            call = self.unanswered = self.kind.extend(max(timeout_s, self.group_timeout_s_min))
             # Again: a release in another thread either finds the call, or prevents it.
             self.hold.check(now_s)
         return call
@@ -290,18 +314,23 @@ class Extension:
         """
         hold, kind = self.hold, self.kind
         if isinstance(outcome, Answered):
-            granted = len(kind.locks)
             kind.body = outcome.value
             hold.confirmed(kind.secrets[0], kind.left_s, outcome.sent_s)
-            self.unanswered = None
-            if len(kind.locks) != granted and hold.is_held:
+            self.unanswered, self.group_timeout_s_min = None, 0.0
+            if len(kind.locks) != self._size and hold.is_held:
                 # One of several locks was released by force; the rest is not what was asked for.
                 hold.lose(LossReason.NOT_FOUND)
                 hold.check(self.requester.now_s())
             return True
         if isinstance(outcome, RequestRefused):
             self.unanswered = None
-        if isinstance(outcome, TimeoutTooShort):
+        if isinstance(outcome, TimeoutTooShort) and self._size > 1:
+            # That is the time of one lock, and confirms nothing: the others may end earlier.
+            named_s = (outcome.remaining_s or 0.0) + ROUNDING_S
+            if named_s > self.group_timeout_s_min:
+                self.group_timeout_s_min = named_s
+                return False
+        elif isinstance(outcome, TimeoutTooShort):
             # It lasts longer than was asked for. The answer may be a repeated one, so it counts
             # from the first request.
             hold.confirmed(hold.secret, outcome.remaining_s or 0.0, self._first_sent_s)
@@ -339,6 +368,34 @@ class Extension:
         except NotFound as error:
             self._raise_lost(error)
 
+    async def refresh(self) -> None:
+        """Read how long a new grant lasts from now on.
+
+        Without a response, it counts from its request: that is short, and never too long.
+        """
+        hold = self.hold
+        ask_briefly = partial(self.requester.ask, deadline_s=max(0.1, self.kind.left_s / 3))
+        try:
+            if hold.session is not None and self._size > 1:
+                # The grant does not show which lock is the shortest if the session is shorter.
+                state = await ask_briefly(sessions.show(hold.session.secret))
+                self.confirm_by_session(timeouts_of(state.value), state.sent_s)
+            else:
+                status = await ask_briefly(self.kind.status())
+                hold.confirmed(hold.secret, status.value.timeout, status.sent_s)
+        except NotFound:
+            hold.lose(LossReason.NOT_FOUND)
+        except GorillaError as error:
+            hold.trouble = error
+
+    def confirm_by_session(self, timeouts_s: Mapping[int, float], sent_s: float) -> None:
+        """Take :func:`timeouts_of` its session, as requested at ``sent_s``."""
+        left_s = min(timeouts_s.get(lock.fencing_token, -inf) for lock in self.kind.locks)
+        if left_s == -inf:
+            self.hold.lose(LossReason.NOT_FOUND)
+        else:
+            self.hold.confirmed(self.hold.secret, left_s, sent_s)
+
     async def save(self, call: Call[T]) -> T:
         """Send a change that needs the hold; like an extension, it has the time that is left.
 
@@ -370,31 +427,61 @@ class Extension:
         [lock] = self.kind.locks
         return results.save_and_release(lock.resource, lock.token, self.checkpoint, self.outcome)
 
-    async def release(self, uncertain: UncertainReleases, deadline_s: float = RELEASE_S) -> None:
-        """Release the hold, whatever is left of it; afterwards it counts as released.
+    async def release(
+        self, uncertain: UncertainReleases, deadline_s: float = RELEASE_S, *, checks: bool = False
+    ) -> None:
+        """Release whatever is left of the hold; from now on it is not extended.
+
+        Args:
+            uncertain: Gets the secrets if the release fails.
+            deadline_s: How long it may take (seconds).
+            checks: Whether to find out if a group has lost a lock, as is always done before a
+                success is reported. That loss is left in ``hold.error``.
 
         Raises:
             LockLost: It was no longer held: somebody had ended it.
-            GorillaError: The release failed, or its outcome is unknown; the hold expires by itself.
+            GorillaError: The release failed, or its outcome is unknown; it can be repeated.
 
         """
         hold, now_s = self.hold, self.requester.now_s
         hold.released()
+        self.has_failed_release = False
         until_s = now_s() + deadline_s
         try:
             if self.unanswered is not None:
                 await self.wait_for_turn(now_s() + min(ANSWER_S, deadline_s / ATTEMPTS))
                 await self.resolve(until_s - now_s())
+            if self._size > 1 and (checks or self.has_succeeded) and not self._is_group_checked:
+                await self._check_group(until_s)
             await self._send_release(until_s)
         except NotFound as error:
-            lost = LockLost(hold.resource, hold.fencing_token, LossReason.NOT_FOUND)
-            raise (hold.error or lost) from error
-        except BaseException as error:
-            uncertain.add_unless_definite(error, self.kind.secrets)
+            raise self._note_lost() from error
+        except BaseException:
+            self.has_failed_release = hold.error is None
+            uncertain.add(self.kind.secrets)
             raise
 
+    async def _check_group(self, until_s: float) -> None:
+        """Extend a group once more: its release succeeds for whatever is left, and hides a loss."""
+        while not self._is_group_checked:
+            timeout_s = max(self.kind.left_s, self.group_timeout_s_min, ROUNDING_S)
+            call = self.unanswered = self.kind.extend(timeout_s)
+            self._is_group_checked = await self.send(call, until_s - self.requester.now_s())
+        if len(self.kind.locks) != self._size:
+            self.outcome = None
+            self._note_lost()
+
+    def _note_lost(self) -> LockLost:
+        """Record a loss that its release has found."""
+        hold = self.hold
+        hold.error = hold.error or LockLost(hold.resource, hold.fencing_token, LossReason.NOT_FOUND)
+        return hold.error
+
     async def _send_release(self, until_s: float) -> None:
-        call = replace(self.release_call(), insists=True)
+        call, earlier = replace(self.release_call(), insists=True), self._release
+        if earlier is not None and (earlier.path, earlier.body) == (call.path, call.body):
+            call = earlier  # under its key, the cluster says whether that one took effect
+        self._release = call
         try:
             await self.requester.ask(call, deadline_s=max(LAST_S, until_s - self.requester.now_s()))
         except RequestRefused as error:

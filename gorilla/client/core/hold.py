@@ -5,7 +5,7 @@ import inspect
 import os
 import time
 import warnings
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from math import inf
@@ -317,7 +317,7 @@ class HoldBase(HeldView):
         self._first_loss: dict[None, object] = {}
         self._finalizer: finalize[..., HoldBase] | None = None
         reports_loss = wishes.on_lost is not None or wishes.cancel_on_lost
-        is_timed = (wanted.extends or reports_loss) and not self._is_kept_by_session
+        is_timed = reports_loss or (wanted.extends and not self._is_kept_by_session)
         self._kept = KeptHold(
             extension,
             ref(self),
@@ -332,9 +332,14 @@ class HoldBase(HeldView):
         return self.lost is not None or not self._hold.is_held
 
     @property
+    def _is_settled(self) -> bool:
+        """Whether it is over, and no release remains to be repeated."""
+        return self._is_over and not self._extension.has_failed_release
+
+    @property
     def _is_kept_by_session(self) -> bool:
         """Whether only its session keeps it alive."""
-        return self._hold.session is not None and self._hold.expires_s == inf
+        return self._hold.timeout_s == inf
 
     # Its beginning
 
@@ -347,7 +352,7 @@ class HoldBase(HeldView):
 
         """
         self._registry.add(self._keys, self)
-        if self._kept.is_timed:
+        if self._kept.is_timed and not self._is_kept_by_session:
             # A hold that the program forgot to release is not extended for ever.
             self._finalizer = finalize(self, _abandon, self._keeper, self._kept, self._pid)
             self._finalizer.atexit = False
@@ -375,8 +380,9 @@ class HoldBase(HeldView):
             elif timeout_s > 0:  # the cluster refuses any other, and would refuse all later ones
                 self._hold.timeout_s = timeout_s
             await extension.resolve(deadline_s)
-            call = extension.next_call(timeout_s)
-            is_extended = await extension.send(call, deadline_s)
+            is_extended = await extension.send(extension.next_call(timeout_s), deadline_s)
+            while extension.group_timeout_s_min:
+                is_extended = await extension.send(extension.next_call(timeout_s), deadline_s)
         if is_extended and self._hold.is_held:
             await self._after_extension()
 
@@ -450,10 +456,10 @@ class HoldBase(HeldView):
         elif self._kept.is_timed:
             self._keeper.update(self._kept)
 
-    async def _compare(self, numbers: set[int]) -> None:
-        """Compare it with the fencing tokens in its session; it is lost if one is missing."""
-        if any(lock.fencing_token not in numbers for lock in self._kind.locks):
-            self._hold.lose(LossReason.NOT_FOUND)
+    def _compare(self, left_s: Mapping[int, float], sent_s: float) -> None:
+        """Take the state of its session; as :meth:`Extension.confirm_by_session`."""
+        self._extension.confirm_by_session(left_s, sent_s)
+        if self.lost is not None:
             self._nudge()
 
     def _note_ended(self, endpoint: str, numbers: set[int]) -> None:
@@ -517,6 +523,8 @@ class HoldBase(HeldView):
     def _conclude(self, options: ReleaseOptions, checkpoint: object = UNSET) -> Exception | None:
         """Note what its release is to tell the cluster; nothing is noted once it is over.
 
+        The repetition of a failed release tells the same, unless it is given something else.
+
         Returns:
             The error of an invalid argument, if any. Raised, it would count as an interruption.
 
@@ -531,7 +539,8 @@ class HoldBase(HeldView):
                 raw = results.checkpoint_of(checkpoint)
         except (TypeError, ValueError) as invalid:
             return invalid
-        if not self._is_over:
+        is_corrected = self._extension.has_failed_release and (options or raw is not None)
+        if is_corrected or not self._is_over:
             self._extension.outcome, self._extension.checkpoint = outcome, raw
         return None
 
@@ -540,23 +549,29 @@ class HoldBase(HeldView):
 
         Raises:
             LockLost: It was lost before.
-            GorillaError: The release failed, or its outcome is unknown; it expires by itself.
+            GorillaError: The release failed, or its outcome is unknown; it can be repeated.
 
         """
         if os.getpid() != self._pid:
             raise ForkedError
-        if failed:
+        extension, cleanup = self._extension, self._registry.cleanup
+        if failed and not self._is_over:
             self._conclude({"failed": True})
-        lost = self.lost
-        was_held, deadline_s = self._hold.is_held, self._release_s()
+        if not self._hold.is_held:
+            await cleanup.wait(self._keys)  # it may be repeating an interrupted release
+        was_held, deadline_s = not self._is_over, self._release_s()
         try:
-            extension = self._end_as(End.RELEASED)
-            if was_held:
-                await extension.release(self._registry.cleanup.uncertain, deadline_s)
+            self._end_as(End.RELEASED)
+            if was_held or extension.has_failed_release:
+                await extension.release(cleanup.uncertain, deadline_s, checks=True)
+        except GorillaError:
+            if self._hold.error is None:
+                raise
         finally:
             await self._keeper.join_callbacks(self._kept)
-        if lost is not None:
-            raise lost
+        if self._hold.error is not None:
+            cleanup.uncertain.add(self._kind.secrets)  # the cluster may still have a part of it
+            raise self._hold.error
 
     def _release_s(self) -> float:
         """Return how long its release may take; longer if work would be repeated without it."""
@@ -585,8 +600,9 @@ class HoldBase(HeldView):
             except GorillaError as trouble:
                 log.debug("%s may be held for a moment longer: %s", self.resource, trouble)
         if error is None and self._label is not None:
-            self._conclude({"outcome": SUCCEEDED})
-            if self._hold.standing is LeaseState.RELEASED and not self._extension.outcome:
+            if not self._is_over:
+                self._conclude({"outcome": SUCCEEDED})
+            elif self.lost is None and not self._extension.outcome:
                 log.warning(
                     "%s was released inside its block without an outcome, so %r may run again: "
                     "release it with outcome='succeeded', or leave that to the block",
@@ -606,7 +622,7 @@ class HoldBase(HeldView):
                 "%s could not be released (%s); it expires in about %s%s",
                 self.resource,
                 trouble,
-                duration(left_s) if left_s < inf else "the time of its session",
+                "the time of its session" if self._is_kept_by_session else duration(left_s),
                 f", and {self._label!r} may run again" if self._extension.has_succeeded else "",
             )
 

@@ -242,7 +242,9 @@ class Keeper(ABC):
         """Cancel what nobody needs after the removal of a hold; ``on_lost`` goes on."""
         if (request := kept.request) is not None:
             job, holds = request
-            if all(one.is_removed for one in holds):
+            # Without a key, only the response has the new secret that the release needs.
+            has_key = not self._requester.endpoints.spares_keys(self._requester.now_s())
+            if has_key and all(one.is_removed for one in holds):
                 job.cancel()
         if kept.on_extended is not None:
             kept.on_extended.cancel()

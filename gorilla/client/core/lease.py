@@ -17,6 +17,9 @@ from gorilla.client.errors import LockLost, LossReason, SessionLost
 EXTEND_AFTER: Final = 1 / 3
 """The share of its time after which a hold is extended: two more chances remain."""
 
+SESSION_SLACK: Final = 0.1
+"""A lock ends with its session if its confirmed time is shorter by less than this share."""
+
 
 class LeaseState(enum.Enum):
     HELD = "held"
@@ -31,11 +34,13 @@ class Hold(Struct):
         resource: Its name, for people and errors.
         secret: The secret that proves it; an extension may replace it.
         fencing_token: The grant's number (of several the largest); 0 for a session.
-        timeout_s: The timeout that the next extension asks for.
+        timeout_s: The timeout that the next extension asks for; ``inf`` if only the heartbeats of
+            its session extend it.
         sent_s: When the request was sent from which ``expires_s`` is counted.
-        expires_s: Until when it is surely held; ``inf`` if that depends on its session alone.
+        expires_s: Until when the cluster has confirmed it.
         ends_s: The end of its maximum lifetime: it is not extended beyond.
         session: The hold of the session that it lives in.
+        is_disclosed: Whether the program has read this session's id, and may have passed it on.
 
     """
 
@@ -48,6 +53,7 @@ class Hold(Struct):
     ends_s: float = inf
     session: "Hold | None" = None
     is_session: bool = False
+    is_disclosed: bool = False
     standing: LeaseState = LeaseState.HELD
     error: LockLost | None = None
     trouble: Exception | None = None
@@ -62,6 +68,14 @@ class Hold(Struct):
     def is_held(self) -> bool:
         """Whether it is neither known to be lost nor released."""
         return self.standing is LeaseState.HELD
+
+    @property
+    def ends_with_session(self) -> bool:
+        """Whether it is confirmed for about as long as its session, or longer."""
+        if (session := self.session) is None:
+            return False
+        slack_s = SESSION_SLACK * (session.expires_s - session.sent_s)
+        return self.expires_s > session.expires_s - slack_s
 
     def confirmed(self, secret: str, left_s: float, sent_s: float) -> None:
         """Take the answer to a request sent at ``sent_s``: it lasts ``left_s`` from then on.
@@ -79,7 +93,7 @@ class Hold(Struct):
 
     def next_extension_s(self) -> float:
         """Return when to extend it; ``inf`` when there is nothing to gain."""
-        if self.expires_s >= self.ends_s:
+        if self.expires_s >= self.ends_s or self.timeout_s == inf:
             return inf
         return self.sent_s + (self.expires_s - self.sent_s) * EXTEND_AFTER
 
@@ -105,6 +119,8 @@ class Hold(Struct):
         if self.session is not None and self.session.standing is LeaseState.RELEASED:
             return self.lose(LossReason.SESSION)
         if now_s >= self.expires_s:
+            if self.timeout_s == inf and self.ends_with_session:
+                return self.lose(LossReason.SESSION)
             had_its_time = self.expires_s >= self.ends_s
             return self.lose(LossReason.LIFETIME if had_its_time else LossReason.EXPIRED)
         return None

@@ -2,6 +2,7 @@
 
 from abc import abstractmethod
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from math import inf
 from typing import Any, Final, NoReturn, TypedDict, TypeVar
@@ -11,7 +12,6 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla import keep_old_names
-from gorilla.client.calls import locks
 from gorilla.client.calls.options import tidy_reason
 from gorilla.client.core.acquire import Acquisition, LockAcquirer, LockSpec
 from gorilla.client.core.cleanup import lock_keys
@@ -22,9 +22,8 @@ from gorilla.client.core.owners import Owners, instance_of
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase
-from gorilla.client.errors import AlreadyHeld, CoolingDown, ForkedError, LockHeld, wrong_type
+from gorilla.client.errors import AlreadyHeld, ForkedError, wrong_type
 from gorilla.client.log import log
-from gorilla.client.outer_holds import HeldOutside, holds_of, refuse_endless
 from gorilla.client.periods import label_of, period_of, zone_of
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
 from gorilla.wire.names import ELECTIONS, composed
@@ -64,7 +63,8 @@ class LockOptions(TypedDict, total=False):
     characters."""
     once_for: str | None
     """A label, such as a date. A block that ends without an exception records it as done; from
-    then on, a request for it raises :class:`AlreadyDone`. It makes ``reuse`` false by default."""
+    then on, a request for it raises :class:`AlreadyDone`. With ``owner`` or in a session, it
+    makes ``reuse`` false by default."""
     once_per: str | float | timedelta | None
     """A period, such as ``"1d"`` or ``"15m"``: the label is that of the period in which the lock
     is asked for. It must divide a day, or be whole days."""
@@ -191,6 +191,8 @@ def parse_options(
     # Whoever waits takes over if the first one fails.
     wait_s, extends = given.pop("wait", None if is_once else 0.0), given.pop("extend", True)
     max_lifetime_s = given.pop("max_lifetime", None)
+    if session is not None and given.get("timeout") is None:
+        given["timeout"] = max_lifetime_s  # heartbeats would keep it for ever
     reuse, mode = given.pop("reuse", None), given.pop("mode", EXCLUSIVE)
     if mode not in {EXCLUSIVE, SHARED}:
         raise ValueError(f"mode: must be {EXCLUSIVE!r} or {SHARED!r}")
@@ -198,7 +200,11 @@ def parse_options(
     # refuse a field that they don't know.
     given["owner"] = given.get("owner") or ""
     given["mode"] = SHARED if mode == SHARED else None
-    given["reuse"] = bool(reuse) if is_once or reuse is False else None
+    if is_once and reuse is None:
+        # A generated owner is unique anyway. Without reuse, its labelled hold would count as
+        # another holder's, and the cluster would miss a deadlock through it.
+        reuse = not given["owner"] and session is None
+    given["reuse"] = reuse if is_once or reuse is False else None
     given["reason"] = tidy_reason(given.get("reason"))
     given["session"] = None if session is None else session._hold.secret
     spec = LockSpec(
@@ -284,15 +290,18 @@ class LockBase(HolderBase[H]):
             else:
                 spec = replace(spec, wait_s=await self._reserve_later(acquisition, holder, error))
         if spec.is_any:
-            extension = await _acquire_any(acquisition, spec, owner, instance)
+            extension = await _acquire_any(acquisition, spec, owner, instance, is_named=bool(named))
         else:
-            extension = await _acquire(acquisition, spec, owner, instance)
+            extension = await LockAcquirer(acquisition, spec, owner, instance).acquire()
         held = acquisition.held = self._held_type()(
             extension, spec, owner, registry.keeper, registry, self._callbacks, acquisition.keys
         )
         await held._begin()
         if session is not None:
             session._adopt(held)
+            if held._is_kept_by_session and not extension.hold.ends_with_session:
+                # A heartbeat may have come since the grant, before the session knew of this lock.
+                await extension.refresh()
         return held
 
     async def _reserve(self, acquisition: Acquisition, holder: str) -> None:
@@ -346,37 +355,30 @@ class LockBase(HolderBase[H]):
         raise error
 
 
-async def _acquire(
-    acquisition: Acquisition, spec: LockSpec, owner: str, instance: str
-) -> Extension:
-    """Acquire it, but don't wait for a lock that is held until this program ends."""
-    around = acquisition.registry.outer
-    if around and spec.wait_s != 0 and (outer := holds_of(spec.resources, around)):
-        try:
-            at_once = replace(spec, wait_s=0.0)
-            return await LockAcquirer(acquisition, at_once, owner, instance).acquire()
-        except (LockHeld, CoolingDown):
-            endless: list[HeldOutside] = []
-            for name in {one.resource for one in outer}:
-                try:
-                    state = await acquisition.requester.value(locks.show(name))
-                    refuse_endless(outer, state, spec.mode)
-                except HeldOutside as error:
-                    endless.append(error)
-            if len(endless) >= (len(spec.resources) if spec.is_any else 1):
-                raise endless[0] from None
-    return await LockAcquirer(acquisition, spec, owner, instance).acquire()
-
-
 async def _acquire_any(
-    acquisition: Acquisition, spec: LockSpec, owner: str, instance: str
+    acquisition: Acquisition, spec: LockSpec, owner: str, instance: str, *, is_named: bool
 ) -> Extension:
-    """Acquire one of those that are reserved: one that the owner has would be returned again."""
-    keys = {key[0]: key for key in acquisition.keys}
-    names = tuple(name for name in spec.resources if composed(name) in keys)
-    extension = await _acquire(acquisition, replace(spec, resources=names), owner, instance)
-    granted = frozenset({keys[composed(extension.hold.resource)]})
-    acquisition.registry.unreserve(acquisition.keys - granted, acquisition)
+    """Acquire one of those that are reserved: one that the owner has would be returned again.
+
+    With a named owner, another thread or task may release one of the others during the wait.
+    """
+    [(_, holder), *_] = acquisition.keys
+    registry, every_key = acquisition.registry, lock_keys(spec.resources, holder)
+
+    def reserve_more() -> tuple[str, ...]:
+        with suppress(AlreadyHeld):
+            others = every_key - acquisition.keys
+            acquisition.keys |= registry.reserve(others, acquisition, is_any=True)
+        return tuple(one for one in spec.resources if (composed(one), holder) in acquisition.keys)
+
+    reserved = replace(spec, resources=reserve_more())
+    may_grow = is_named and acquisition.keys != every_key
+    acquirer = LockAcquirer(
+        acquisition, reserved, owner, instance, reserve_more if may_grow else None
+    )
+    extension = await acquirer.acquire()
+    granted = lock_keys([extension.hold.resource], holder)
+    registry.unreserve(acquisition.keys - granted, acquisition)
     acquisition.keys = granted
     return extension
 

@@ -17,7 +17,6 @@ from gorilla.client.core.cleanup import Cleanup, LockKeys
 from gorilla.client.core.grant_warnings import ShortGrantWarnings
 from gorilla.client.core.keeper import Keeper
 from gorilla.client.errors import AlreadyHeld, ClosedError, ForkedError
-from gorilla.client.outer_holds import outer_holds
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 _RANDOM_BYTES: Final = 5
@@ -67,7 +66,6 @@ class Registry(Generic[H]):
     It keeps no hold alive: what the program forgot to release is not extended because of it.
 
     Attributes:
-        outer: Locks that are held around this program, until it has ended.
         is_closing: Whether the client is being closed, and asks for no more locks.
         is_closed: Whether it takes no more holds either.
 
@@ -78,7 +76,6 @@ class Registry(Generic[H]):
         self.keeper = keeper
         self.cleanup = cleanup
         self.short_grants = ShortGrantWarnings()
-        self.outer = outer_holds()
         self.is_closing = False
         self.is_closed = False
         self._pid = os.getpid()

@@ -1,5 +1,6 @@
 """Reads answers that are no success, and chooses the error that is raised."""
 
+import re
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -25,7 +26,11 @@ UNEXPECTED: Final = "unexpected_answer"
 
 RETRY_AFTER_S_MAX: Final = 3_600.0
 
+NODE_HEADER: Final = "x-gorilla-node"
+
 _SHOWN_CHARS: Final = 120
+_LOCATION_CHARS: Final = 400
+_SECRET_IN_PATH: Final = r"(/api/v1/(?:locks/[^/?]+|groups|sessions)/)[^/?]+"  # noqa: S105  a pattern
 
 _UNKNOWN_FIELD: Final = "onceFor: is not a known field"
 
@@ -114,15 +119,34 @@ def refusal_of(answer: HttpAnswer) -> Refusal | None:
 
 def stranger(answer: HttpAnswer) -> Refusal:
     """Return a refusal that describes an answer that does not come from Gorilla."""
-    beginning = answer.body[:_SHOWN_CHARS].decode(errors="replace")
-    shown = "".join(char if char.isprintable() else " " for char in beginning).strip()
+    location = answer.headers.get("location")
+    if location is not None and answer.status // 100 == 3:  # noqa: PLR2004  a redirect
+        shown = _printable(re.sub(_SECRET_IN_PATH, r"\1…", location)[:_LOCATION_CHARS])
+        what = f"a redirect to {shown!r}, which is not followed: correct the endpoint"
+    else:
+        what = repr(_printable(answer.body[:_SHOWN_CHARS].decode(errors="replace")))
     return Refusal(
         code=UNEXPECTED,
         status=answer.status,
-        detail=f"the answer does not come from Gorilla: status {answer.status}, {shown!r}",
+        detail=f"the answer does not come from Gorilla: status {answer.status}, {what}",
         request_id=answer.headers.get("x-request-id", ""),
         retry_after_s=_retry_after_s(answer, None),
     )
+
+
+def _printable(text: str) -> str:
+    return "".join(char if char.isprintable() else " " for char in text).strip()
+
+
+def require_empty_success(answer: HttpAnswer) -> None:
+    """Check a success that has no body by which to recognise it.
+
+    Raises:
+        ValueError: It may come from any server.
+
+    """
+    if answer.status != 204 or NODE_HEADER not in answer.headers:  # noqa: PLR2004  no content
+        raise ValueError("a node responds with 204 and the header X-Gorilla-Node")
 
 
 def for_feature(feature: str, endpoint: str, refusal: Refusal) -> Refusal:

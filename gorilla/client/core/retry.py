@@ -37,6 +37,7 @@ from gorilla.client.core.refusals import (
     for_feature,
     raised,
     refusal_of,
+    require_empty_success,
     stranger,
     words_of,
 )
@@ -129,6 +130,12 @@ KEYS_SPARED_S: Final = 30.0
 PLACES_SPARED_S: Final = 30.0
 """How long requests don't ask to keep their place after a node did not know that (seconds)."""
 
+OUTAGE_S: Final = 3.0
+"""A wait for a lock warns when no node has served it for this long: more than a failover takes."""
+
+OUTAGE_WARNINGS_S: Final = 60.0
+"""Least time between two such warnings of one client (seconds)."""
+
 _DOUBLINGS_MAX: Final = 16
 
 Send = Callable[[str, Call[Any], float], Awaitable[HttpAnswer]]
@@ -168,6 +175,9 @@ class Endpoints:
         self._urls = rng.sample(urls, len(urls))
         self._keys_again_s = float("-inf")
         self._places_again_s = float("-inf")
+        self._warns_again_s = float("-inf")
+        self.warn: Callable[[str], object] | None = None
+        """Gets the warnings of outages instead of the log."""
 
     def __len__(self) -> int:
         """Return how many there are."""
@@ -208,6 +218,13 @@ class Endpoints:
     def spare_places(self, now_s: float) -> None:
         """Note that a node keeps no places."""
         self._places_again_s = now_s + PLACES_SPARED_S
+
+    def note_outage(self, now_s: float, cause: str) -> None:
+        """Warn that a wait for a lock goes on while no node serves it, but not too often."""
+        if now_s >= self._warns_again_s:
+            self._warns_again_s = now_s + OUTAGE_WARNINGS_S
+            message = f"still trying to acquire the lock, but the cluster does not serve: {cause}"
+            (self.warn or partial(log.warning, "%s"))(message)
 
     def pause_s(self, rounds: int) -> float:
         """Return a pause after this number of rounds (from 1): full jitter, ever longer."""
@@ -427,6 +444,7 @@ class _Attempts(Generic[T]):
         self.until_s = self._started_s + deadline_s + call.wait_s
         self._deadline_s = deadline_s
         self._last_s = min(LAST_S, deadline_s * LAST_SHARE)
+        self._first_pause_s = float("inf")
         self._attempts = 0
         self._faults = 0
         self._denials: list[Refusal] = []
@@ -500,9 +518,14 @@ class _Attempts(Generic[T]):
     async def pause(self, seconds: float) -> None:
         """Pause after a round of all endpoints: as long as they say, while there is time."""
         last_s = max(self._last_s, self._least_s(self._endpoints.order()))
-        left_s = self.until_s - self._io.now_s() - last_s
+        now_s, is_for_lock = self._io.now_s(), self._call.waiter is not None
+        # The wait for a lock also covers an outage. Any other wait is time for a node's work.
+        left_s = self.until_s - now_s - last_s - (0.0 if is_for_lock else self._wait_s)
         if left_s < PAUSE_S_LEAST:
             self.give_up()
+        self._first_pause_s = min(self._first_pause_s, now_s)
+        if is_for_lock and now_s - self._first_pause_s >= OUTAGE_S:
+            self._endpoints.note_outage(now_s, self._causes())
         wanted_s = max(seconds, self._retry_after_s or 0.0)
         self._retry_after_s = None
         self.is_throttled = False
@@ -512,7 +535,7 @@ class _Attempts(Generic[T]):
         """Raise the error for what is known by now."""
         took_s = self._io.now_s() - self._started_s
         took = f" after {took_s:.1f} s" if took_s >= MENTIONED_S else ""
-        trouble = "; ".join(f"{endpoint}: {why}" for endpoint, why in self._troubles.items())
+        trouble = self._causes()
         known = self._last, self._attempts, self._silences.values()
         if self._uncertain and self._call.writes:
             detail = f"no definite answer{took}, so it may have been done ({trouble})"
@@ -523,9 +546,14 @@ class _Attempts(Generic[T]):
             raise raised(self._denials[-1])
         raise Unavailable(f"no node could do it{took} ({trouble})", *known)
 
+    def _causes(self) -> str:
+        return "; ".join(f"{endpoint}: {why}" for endpoint, why in self._troubles.items())
+
     def _judge(self, endpoint: str, answer: HttpAnswer, sent_s: float) -> Answered[T] | None:
         if 200 <= answer.status < 300:  # noqa: PLR2004  successes of HTTP
             try:
+                if self._call.writes and not answer.body:
+                    require_empty_success(answer)
                 value = self._call.decode(answer.body)
             except (msgspec.MsgspecError, ValueError) as error:
                 self._last = stranger(answer)

@@ -14,8 +14,14 @@ from gorilla import keep_old_names
 from gorilla.client.calls import sessions
 from gorilla.client.core.acquire import Acquisition
 from gorilla.client.core.cleanup import CLEANUP_S, undo
-from gorilla.client.core.extension import ATTEMPTS, DEADLINE_S_MIN, Extension, SessionKind
-from gorilla.client.core.hold import Callbacks, HoldBase, HoldRegistry, OnLost
+from gorilla.client.core.extension import (
+    ATTEMPTS,
+    DEADLINE_S_MIN,
+    Extension,
+    SessionKind,
+    timeouts_of,
+)
+from gorilla.client.core.hold import Callbacks, End, HoldBase, HoldRegistry, OnLost
 from gorilla.client.core.holder import HolderBase
 from gorilla.client.core.keeper import Keeper
 from gorilla.client.core.lease import Hold
@@ -23,7 +29,6 @@ from gorilla.client.core.owners import Owners
 from gorilla.client.core.retry import Requester
 from gorilla.client.core.runtime import Runtimes
 from gorilla.client.errors import GorillaError, LockLost, wrong_type
-from gorilla.client.log import log
 
 if TYPE_CHECKING:
     from gorilla.wire.sessions import SessionBody
@@ -100,6 +105,7 @@ class SessionBase(HoldBase):
 
         """
         self.check()
+        self._hold.is_disclosed = True
         return self._hold.secret
 
     @property
@@ -120,7 +126,10 @@ class SessionBase(HoldBase):
 
     @override
     async def _after_extension(self) -> None:
-        """Check that all its locks are still held: nothing else would report a forced release."""
+        """Read how long its locks last: a heartbeat does not prove them.
+
+        A policy may have given a lock an end of its own, or somebody may have forced its release.
+        """
         locks = [one for one in self._held_in_it() if one._is_kept_by_session]
         if not locks:
             return
@@ -131,11 +140,21 @@ class SessionBase(HoldBase):
                 sessions.show(self._hold.secret), deadline_s=left_s, attempt_s=left_s / ATTEMPTS
             )
         except GorillaError as error:
-            log.debug("%s could not be checked: %s", self._hold.resource, error)
+            for one in locks:
+                one._hold.trouble = error
             return
-        numbers = {lock.fencing_token for lock in state.value.locks}
+        timeouts_s = timeouts_of(state.value)
         for one in locks:
-            await one._compare(numbers)
+            one._compare(timeouts_s, state.sent_s)
+
+    @override
+    def _end_as(self, how: End) -> Extension:
+        if self.lost is None:
+            # They end with the session, as the program intends: that is no loss to report.
+            for one in self._held_in_it():
+                if one._is_kept_by_session:
+                    self._keeper.remove(one._kept)
+        return super()._end_as(how)
 
     @override
     async def _pass_on(self, error: LockLost) -> None:

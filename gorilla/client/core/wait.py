@@ -6,7 +6,8 @@ was silent for a minute. So a wait is split into slices of ``ClientSettings.wait
 request each. All but the last one say ``keepPlace``, and the last one ends with the wait itself.
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from math import inf
 from typing import Any, Final, TypeVar
 
@@ -14,13 +15,24 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from gorilla import keep_old_names
-from gorilla.client.calls import Call
+from gorilla.client.calls import Call, locks
 from gorilla.client.core.retry import WAIT_S_MIN, Answered, Requester
 from gorilla.client.errors import (
     GorillaError,
     InvalidRequest,
+    OutcomeUnknown,
+    RequestRefused,
+    Unavailable,
     WaitReplaced,
     WaitTimeout,
+)
+from gorilla.client.outer_holds import (
+    HeldOutside,
+    OuterHold,
+    exported_token,
+    holds_of,
+    outer_holds,
+    refuse_endless,
 )
 from gorilla.wire.fields import KEPT_PLACE_S_MAX
 from gorilla.wire.lock_requests import AcquireAllBody, AcquireAnyBody, AcquireBody
@@ -29,8 +41,11 @@ T = TypeVar("T")
 B = TypeVar("B", AcquireBody, AcquireAllBody, AcquireAnyBody)
 
 WAIT_S: Final = 300.0
-"""Longest wait of one request that keeps no place: the default bound of a cluster. It is also how
-long an outage may last in the middle of a longer wait."""
+"""Longest wait of one request that keeps no place: the default bound of a cluster."""
+
+PAUSE_S_MIN: Final = 0.1
+PAUSE_S_MAX: Final = 5.0
+"""First and longest pause between the calls of a wait while no node can serve (seconds)."""
 
 KEEP_PLACE: Final = "keepPlace"
 
@@ -47,7 +62,7 @@ class Slice(Struct, frozen=True):
     Attributes:
         wait_s: How long to stand in the queue (seconds).
         keep_s: How long the place is kept then (seconds); 0: not at all.
-        outage_s: Time for retries, on top of what any call has (seconds).
+        outage_s: Time for retries, on top of what any call has: each may wait anew (seconds).
 
     """
 
@@ -63,14 +78,19 @@ AT_ONCE: Final = Slice(0.0)
 class Slices:
     """A wait, one slice after the other."""
 
-    def __init__(self, requester: Requester, wait_s: float | None) -> None:
-        """Begin a wait of ``wait_s`` seconds; None: as long as it takes."""
+    def __init__(
+        self, requester: Requester, wait_s: float | None, *, is_polling: bool = False
+    ) -> None:
+        """Begin a wait of ``wait_s`` seconds; None: as long as it takes.
+
+        With ``is_polling``, the slices are as short as they may be.
+        """
         self._requester = requester
         self._is_wait = wait_s != 0
         self._asked_s = requester.now_s()
         self.until_s = inf if wait_s is None else self._asked_s + wait_s
         """When it is over, on the client's own clock."""
-        self._most_s = requester.settings.wait_slice_s
+        self._most_s = min(requester.settings.wait_slice_s, SLICE_S_MIN if is_polling else inf)
         self._slice = AT_ONCE
         self._lost = 0
         """Attempts of earlier slices that got no answer, and may come late."""
@@ -88,8 +108,28 @@ class Slices:
             return Slice(max(WAIT_S_MIN, min(left_s, WAIT_S)))
         if left_s <= self._most_s:
             return Slice(max(WAIT_S_MIN, left_s))
-        outage_s = 0.0 if left_s == inf else max(0.0, min(left_s, WAIT_S) - self._most_s)
-        return Slice(self._most_s, KEPT_PLACE_S_MAX, outage_s)
+        return Slice(self._most_s, KEPT_PLACE_S_MAX, max(0.0, min(left_s, WAIT_S) - self._most_s))
+
+    async def through_outages(self, request: Callable[[], Awaitable[T]]) -> T:
+        """Repeat ``request`` while no node can serve it, until the wait is over.
+
+        Raises:
+            OutcomeUnknown: Any of the requests may have taken effect.
+            Unavailable: None has.
+
+        """
+        unknown, pause_s = None, PAUSE_S_MIN
+        while True:
+            try:
+                return await request()
+            except (Unavailable, OutcomeUnknown) as error:
+                unknown = error if isinstance(error, OutcomeUnknown) else unknown
+                now_s = self._requester.now_s()
+                if now_s >= self.until_s:
+                    raise unknown or error from None
+                self._requester.endpoints.note_outage(now_s, str(error))
+                await self._requester.pause(min(pause_s, self.until_s - now_s))
+            pause_s = min(PAUSE_S_MAX, 2 * pause_s)
 
     def continues_after(self, error: GorillaError) -> bool:
         """Return whether ``error`` ends only a slice, and not the whole wait."""
@@ -125,13 +165,17 @@ async def acquire_in_slices(
     if key is not None or body.wait is UNSET or body.keep_place is not UNSET:
         return await requester.value(make(body, key))
     slices = Slices(requester, float(body.wait))
-    while True:
-        one = slices.next()
-        try:
-            return (await ask_slice(requester, one, make(sliced(body, one), None))).value
-        except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
-            if not slices.continues_after(error):
-                raise
+
+    async def request() -> T:
+        while True:
+            one = slices.next()
+            try:
+                return (await ask_slice(requester, one, make(sliced(body, one), None))).value
+            except (WaitTimeout, WaitReplaced, InvalidRequest) as error:
+                if not slices.continues_after(error):
+                    raise
+
+    return await slices.through_outages(request)
 
 
 async def ask_slice(
@@ -143,6 +187,31 @@ async def ask_slice(
     """Ask for one slice; as :meth:`~gorilla.client.core.retry.Requester.ask`."""
     deadline_s = requester.settings.deadline_s + one.outage_s
     return await requester.ask(call, deadline_s=deadline_s, on_send=on_send)
+
+
+async def refuse_endless_wait(
+    requester: Requester, resources: Sequence[str], mode: str, *, is_any: bool
+) -> None:
+    """Refuse to wait for locks that can't become free before this program has ended.
+
+    Raises:
+        HeldOutside: A hold around this program is in the way; with ``is_any``, at every lock.
+
+    """
+    token, endless = exported_token(), []
+    for name in resources:
+        around = holds_of([name], outer_holds())
+        if token and not around:
+            with suppress(RequestRefused):  # it is the token of another lock
+                lock = await requester.value(locks.status(name, token))
+                around = [OuterHold.of(lock)]
+        try:
+            if around:
+                refuse_endless(around, await requester.value(locks.show(name)), mode)
+        except HeldOutside as error:
+            endless.append(error)
+    if len(endless) >= (len(resources) if is_any else 1):
+        raise endless[0]
 
 
 def sliced(body: B, one: Slice) -> B:

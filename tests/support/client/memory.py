@@ -130,7 +130,7 @@ class MemoryIo(Io):
         head = (call.method, call.path, CIMultiDictProxy(headers), request_id)
         answer = await self.api.handle(Request(*head, body, None, channel, self._shared.shedding))
         more = {name.lower(): value for name, value in answer.more_headers}
-        more["content-type"] = answer.media_type
+        more |= {"content-type": answer.media_type, "x-gorilla-node": "n1"}
         return HttpAnswer(answer.status, more, answer.content)
 
 

@@ -109,7 +109,7 @@ class ScriptedStream(Stream):
 
 def ok(body: bytes = b"", **headers: str) -> HttpAnswer:
     told = {name.replace("_", "-"): value for name, value in headers.items()}
-    return HttpAnswer(200, told, body)
+    return HttpAnswer(200 if body else 204, {"x-gorilla-node": "n1", **told}, body)
 
 
 def problem(

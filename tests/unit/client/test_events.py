@@ -25,7 +25,7 @@ from gorilla.wire.events import (
     StreamBody,
 )
 from gorilla.wire.problems import ProblemCode as Code
-from tests.support.client.scripted import ScriptedIo, Step, ok, page, problem, refused
+from tests.support.client.scripted import ScriptedIo, Step, page, problem, refused
 
 A, B = "http://a:4000", "http://b:4000"
 
@@ -65,7 +65,7 @@ def take(watch: EventWatch, count: int) -> list[StreamBody]:
 
 
 def stream(*chunks: bytes, took_s: float = 0.01) -> Step:
-    return Step(ok(content_type=EVENT_STREAM), took_s, chunks)
+    return Step(page(200, b"", content_type=EVENT_STREAM), took_s, chunks)
 
 
 def last_ids(io: ScriptedIo) -> list[str | None]:

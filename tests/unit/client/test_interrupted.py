@@ -117,11 +117,13 @@ async def test_a_late_release_of_several_does_not_end_one_of_them_that_was_asked
 async def test_a_late_cleanup_does_not_end_what_the_same_owner_was_given_again():
     one = MemoryClient(Node())
     one.io.fate = lambda _call: Fate.SLOW
-    lock = one.lock("db", timeout=600, owner="anna")
-    task = asyncio.ensure_future(lock.acquire())
-    await asyncio.sleep(1)
-    one.io.fate = lambda call: Fate.SILENT if call.method == "DELETE" else Fate.SERVED
-    await cancelled(task)
+    lock = one.lock("db", timeout=600)
+    asyncio.get_running_loop().call_later(
+        0.5, setattr, one.io, "fate", lambda c: Fate.SILENT if c.method == "DELETE" else Fate.SERVED
+    )
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(1):
+            await lock.acquire()
     await one._registry.cleanup.wait()
     late = one.io.sent[-1]
     assert late.method == "DELETE"
@@ -130,7 +132,7 @@ async def test_a_late_cleanup_does_not_end_what_the_same_owner_was_given_again()
     again = await lock.acquire()
     await one.io._serve(late)
 
-    assert holders(one) == ["anna"]
+    assert holders(one) == [again.owner]
     await again.release()
 
 
@@ -427,7 +429,7 @@ def test_what_is_remembered_of_old_holds_is_bounded():
     numbers, uncertain = SeenFencingTokens(), UncertainReleases()
     for number in range(1, FENCING_TOKENS_MAX + 101):
         numbers.add(f"lock-{number}", "anna", number)
-        uncertain.add_unless_definite(ValueError(), [f"s{number}"])
+        uncertain.add([f"s{number}"])
 
     last = FENCING_TOKENS_MAX + 100
     assert numbers.is_old(f"lock-{last}", "anna", last)

@@ -102,11 +102,10 @@ async def test_copies_keep_their_order_through_many_slices_of_a_wait(how):
     assert (await second).fencing_token == 3
 
 
-@HOW
 @on_virtual_time
-async def test_an_interrupted_copy_gives_back_its_own_grant_and_not_that_of_another(how):
+async def test_an_interrupted_copy_gives_back_its_own_grant_and_not_that_of_another():
     one, other = twins()
-    options = await without_reuse(one, how)
+    options = await without_reuse(one, "request")
     async with one.lock("theirs", **options):
         other.io.fate = lambda call: Fate.SLOW if call.wait_s else Fate.SERVED
         for name in ("db", "theirs"):

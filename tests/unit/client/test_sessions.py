@@ -14,6 +14,7 @@ from gorilla.client.errors import (
     LockLost,
     LossReason,
     SessionLost,
+    Unavailable,
 )
 from tests.support.client.memory import Fate, client, force, holders, tasks
 from tests.support.service.node import on_virtual_time
@@ -86,11 +87,13 @@ async def test_a_forced_lock_of_a_session_is_noticed_at_its_next_sign_of_life():
 @on_virtual_time
 async def test_a_session_does_not_die_of_a_look_at_what_is_held_in_it():
     one = client()
-    async with one.session(ttl=5) as session, session.lock("a") as held:
+    async with one.session(ttl=5) as session:
+        held = await session.lock("a").acquire()
         one.io.fate = lambda call: Fate.SILENT if call.method == "GET" else Fate.SERVED
         await asyncio.sleep(60)
-        held.check()
-        assert holders(one, "a") == [held.owner]
+
+        session.check()
+        assert isinstance(held.lost.__cause__, Unavailable), "heartbeats alone prove no lock"
 
 
 @on_virtual_time

@@ -43,7 +43,7 @@ def asker_of(io: ScriptedIo, **settings: float) -> Requester:
 
 
 def taken(io: ScriptedIo, wait_s: float | None, owner: str | None = None, **more: float) -> None:
-    acquire(asker_of(io, **more), owner or "made-here", wait=wait_s, owner=owner)
+    acquire(asker_of(io, **more), owner or "o", wait=wait_s, owner=owner)
 
 
 def acquire(requester: Requester, holder: str, **options: Any) -> None:
@@ -96,7 +96,7 @@ def test_who_does_not_wait_says_nothing_of_waits():
     called(io, 0.0)
 
     assert [msgspec.json.decode(one.call.body) for one in io.attempts] == [
-        {"owner": "made-here", "timeout": 30},
+        {"owner": "o", "timeout": 30},
         {"owner": "o", "timeout": 30},
     ]
 
@@ -157,7 +157,7 @@ def test_that_a_node_keeps_no_places_is_remembered_for_a_while():
     requester = asker_of(io)
 
     def ask() -> None:
-        acquire(requester, f"owner-{len(io.attempts)}", wait=100.0)
+        acquire(requester, "o", wait=100.0)
 
     ask()
     ask()
@@ -219,7 +219,7 @@ def test_a_wait_that_a_late_attempt_of_an_earlier_slice_took_over_is_asked_for_a
     replaced = problem(Code.WAIT_REPLACED)
     io = ScriptedIo([lost(), Step(OVER, 45.0), replaced, ok(LOCK)])
 
-    taken(io, 200.0, owner="bob")
+    taken(io, 200.0, owner="o")
 
     with pytest.raises(errors.WaitReplaced):
         taken(ScriptedIo([Step(OVER, 45.0), replaced]), 200.0, owner="bob")
@@ -233,12 +233,13 @@ def test_an_outage_in_the_middle_of_a_long_wait_is_outlived():
     assert 1_100 < io.now_s() < 1_200
 
 
-def test_an_outage_ends_a_short_wait_and_one_that_is_longer_than_any_request_was():
-    for wait_s, least_s in ((20.0, 34.0), (3_600.0, 310.0)):
+@pytest.mark.parametrize("ask", [taken, called])
+def test_an_outage_ends_a_wait_only_when_its_time_and_one_deadline_are_over(ask):
+    for wait_s in (20.0, 3_600.0):
         io = ScriptedIo([refused()])
         with pytest.raises(errors.Unavailable):
-            taken(io, wait_s)
-        assert least_s < io.now_s() - 1_000.0 < least_s + 10.0
+            ask(io, wait_s)
+        assert wait_s < io.now_s() - 1_000.0 <= wait_s + 15.0
 
 
 @on_virtual_time

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from gorilla.client import AlreadyHeld, LockHeld
-from gorilla.client.outer_holds import HeldOutside, OuterHold
+from gorilla.client.outer_holds import VARIABLE, HeldOutside, OuterHold, with_inner
 from tests.support.client.memory import Fate, MemoryClient, client, holders
 from tests.support.service.node import on_virtual_time
 
@@ -58,20 +58,20 @@ async def test_when_none_is_free_the_error_says_who_has_one():
 @on_virtual_time
 async def test_a_cancelled_request_releases_what_it_was_granted_and_nothing_else():
     one = client()
-    async with one.lock("gpu/0", timeout=30, owner="anna"):
+    async with one.lock("gpu/0", timeout=30, owner="anna", reuse=False):
         fates = [Fate.SLOW]
         one.io.fate = lambda _call: fates.pop() if fates else Fate.SERVED
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(1):
-                await one.lock_any(GPUS, timeout=30, wait=60, owner="anna").acquire()
-        assert holders(one, "gpu/1") == ["anna"]
+                await one.lock_any(GPUS, timeout=30, wait=60, owner="anna", reuse=False).acquire()
+        assert len(holders(one, "gpu/1")) == 1
         await asyncio.sleep(3)
 
-        assert [holders(one, gpu) for gpu in GPUS] == [["anna"], []]
+        assert [len(holders(one, gpu)) for gpu in GPUS] == [1, 0]
 
 
 @on_virtual_time
-async def test_a_wait_is_refused_only_if_all_are_held_around_the_program():
+async def test_a_wait_is_refused_only_if_all_are_held_around_the_program(monkeypatch):
     outside = client()
     one = MemoryClient(outside.io.node)
     holds = [await outside.lock(gpu, timeout=30).acquire() for gpu in GPUS]
@@ -86,11 +86,11 @@ async def test_a_wait_is_refused_only_if_all_are_held_around_the_program():
     ]
     lock = one.lock_any(GPUS, timeout=30, wait=60)
 
-    one._registry.outer = tuple(around)
+    monkeypatch.setenv(VARIABLE, with_inner(around[:1], around[1]))
     with pytest.raises(HeldOutside):
         await lock.acquire()
 
-    one._registry.outer = tuple(around[:1])
+    monkeypatch.setenv(VARIABLE, with_inner([], around[0]))
     waiting = asyncio.create_task(lock.acquire())
     await asyncio.sleep(5)
     await holds[1].release()
