@@ -3,7 +3,7 @@
 import math
 import time
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final, TypeVar
@@ -53,7 +53,7 @@ from gorilla.client.errors import (
     Unavailable,
     WaitTimeout,
 )
-from gorilla.client.outer_holds import holds_of, outer_holds
+from gorilla.client.outer_holds import TOKEN_VARIABLE, may_be_held_outside
 from gorilla.durations import duration
 from gorilla.plurals import counted
 from gorilla.shell import quoted
@@ -64,7 +64,6 @@ from gorilla.wire.results import EXIT_CODE_MAX, FAILED, SUCCEEDED
 
 T = TypeVar("T")
 
-TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
 _TOKEN_HELP: Final = (
     f"TOKEN is the token that acquire printed. To hide it from `ps`, pass `-` to read it from "
     f"stdin, or leave it out and set {TOKEN_VARIABLE}."
@@ -334,13 +333,12 @@ def _acquired(
 
     if not wait_s:
         return request(wait_s)
-    around = holds_of(resources, outer_holds())
     # A key stands for a single request.
-    if around and not has_key and not (is_any and len(around) < len(resources)):
-        try:
-            return request(0)
-        except (LockHeld, CoolingDown):
-            refuse_endless_wait(client, around, options["mode"])
+    if may_be_held_outside(resources) and not has_key:
+        with suppress(LockHeld, CoolingDown):
+            return _despite_outage(cli, partial(request, 0), until_s)
+        refuse = partial(refuse_endless_wait, client, resources, options["mode"], is_any=is_any)
+        _despite_outage(cli, refuse, until_s)
     log = WaitLog(client, cli.out, resources, options["owner"], is_any=is_any)
     cli.out.remark(f"Waiting for {log.name}, up to {duration(wait_s)}.")
     with nullcontext() if quiet else log:

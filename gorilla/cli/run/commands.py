@@ -84,7 +84,12 @@ _kill_after: Final = partial(
     shell_complete=lock_names,
 )
 @once_options
-@option("--wait SECONDS", "Longest time to wait for the lock. [no limit]", WAIT)
+@option(
+    "--wait SECONDS",
+    "Longest time to wait for the lock, also through an outage. [no limit; without a label, an "
+    "outage at the start ends it]",
+    WAIT,
+)
 @flag("--no-wait", "Don't wait for the lock.")
 @option(
     "--timeout SECONDS",
@@ -157,6 +162,7 @@ def run(
     label = take_label(
         given, is_exclusive=not shared and given["limit"] in {None, 1}, is_any=is_any
     )
+    given["outlives_outages"] = label is not None if given["wait"] is None else given["wait"] > 0
     options = _job_options(
         cli, others=also or alternatives, is_any=is_any, once_for=label, mode=mode, **given
     )
@@ -220,7 +226,7 @@ def elect(
         resource = lock_of_election(name)
     except ValueError as error:
         raise CommandError(f"{error}.") from error
-    options = _job_options(cli, resource=resource, outlives_outages=True, **given)
+    options = _job_options(cli, resource=resource, outlives_outages=True, is_election=True, **given)
     with Job(cli, command, options) as job:
         return _campaign(cli, job, once=once, restart=restart)
 

@@ -76,11 +76,13 @@ class Job:
         self._options = options
         self._token_watcher: TokenWatcher | None = None
         self._was_granted = False
-        for name in OPTIONAL_VARIABLES:
-            os.environ.pop(name, None)
+        inherited = {
+            name: os.environ.pop(name) for name in OPTIONAL_VARIABLES if name in os.environ
+        }
         has_terminal = belongs_to_terminal()
         self._has_terminal = has_terminal
         guard = start_guard(Command(words, os.getpgrp() if has_terminal else 0))
+        os.environ.update(inherited)  # only the guard passes variables on to the command
         self.wrapper = Wrapper(guard, has_terminal=has_terminal, say=self.say)
 
     def __enter__(self) -> Self:

@@ -3,6 +3,7 @@
 import contextlib
 import threading
 from collections.abc import Callable
+from math import inf
 from typing import Final, TypedDict
 
 import msgspec
@@ -12,8 +13,10 @@ from gorilla.cli.run.plan import Timing, timing_of
 from gorilla.cli.terminal.notices import WaitLog, is_lowered, refuse_endless_wait, rule_of
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client, HeldGroup, HeldLock, HeldSession, LockOptions
+from gorilla.client.core.clock import now_s
 from gorilla.client.core.lock import parse_options
 from gorilla.client.core.owners import instance_of
+from gorilla.client.core.retry import WAIT_S_MIN
 from gorilla.client.errors import (
     CoolingDown,
     GorillaError,
@@ -23,7 +26,7 @@ from gorilla.client.errors import (
     RequestRefused,
     Unavailable,
 )
-from gorilla.client.outer_holds import VARIABLE, OuterHold, holds_of, outer_holds, with_inner
+from gorilla.client.outer_holds import VARIABLE, OuterHold, outer_holds, with_inner
 from gorilla.durations import duration
 from gorilla.wire.lock_requests import EXCLUSIVE
 
@@ -43,10 +46,7 @@ FRESH_S: Final = 10.0
 than this time of it has passed (seconds)."""
 
 AGAIN_S: Final = 1.0
-"""Pause before another attempt to open a session (seconds)."""
-
-LONG_S: Final = 10 * 365 * 24 * 3_600.0
-"""A wait without limit, which still ends if the cluster can't be reached (seconds)."""
+"""Pause before the acquisition begins anew (seconds)."""
 
 
 class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,7 +68,8 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     session: bool = False
     """Whether to acquire the lock in a session of its own."""
     outlives_outages: bool = False
-    """Whether to keep trying while no node can be reached."""
+    """Whether to keep trying, until the wait is over, if no node serves the first request."""
+    is_election: bool = False
     kill_after: float | None = None
     max_runtime: float | None = None
     wait_all: bool = False
@@ -110,7 +111,7 @@ class AcquiredLock(msgspec.Struct, frozen=True):
     @property
     def trouble(self) -> Exception | None:
         """Why the lock could not be extended lately; None: nothing is wrong."""
-        return (self.session or self.held).trouble
+        return (self.session and self.session.trouble) or self.held.trouble
 
     def save_checkpoint(self, resource: str, value: msgspec.Raw) -> None:
         """Save the checkpoint of one of its locks; raises what the client does."""
@@ -190,6 +191,7 @@ class Acquirer:
         self._session: HeldSession | None = None
         self._session_s = 0.0
         self._over = threading.Event()
+        self._until_s = inf if options.wait is None else now_s() + options.wait
         self._instance = ""
         """That of the thread that asks: under a policy without reuse, only it finds its hold."""
 
@@ -204,19 +206,48 @@ class Acquirer:
         """
         options = self._options
         self._instance = instance_of(self._client._registry.owners.current())  # noqa: SLF001  it is not public
+        unknown: OutcomeUnknown | None = None
+        has_warned = False
+        while True:
+            try:
+                return self._try_to_acquire()
+            except (Unavailable, OutcomeUnknown, LockLost) as error:
+                # An outage may also outlast the session, or a grant whose response it delays.
+                unknown = error if isinstance(error, OutcomeUnknown) else unknown
+                if not options.outlives_outages or now_s() + AGAIN_S >= self._until_s:
+                    if unknown is None:
+                        raise
+                    if not options.session:
+                        self._out.say(
+                            f"If {options.name!r} was granted to this run after all, nobody else "
+                            f"can get it for up to {duration(options.timeout)}."
+                        )
+                    raise unknown from None
+                if not has_warned:
+                    left = "" if options.wait is None else f" for {duration(self._left_s())}"
+                    self._out.warn(f"{explained(error).sentence} Still trying{left}.")
+                has_warned = True
+                if self._over.wait(AGAIN_S):
+                    raise
+
+    def _try_to_acquire(self) -> AcquiredLock:
+        options = self._options
         if options.session:
-            self._session = self._open_session()
-            self._session_s = self._session.remaining()
+            wanted = self._client.session(
+                options.timeout, owner=options.owner, on_lost=self._on_lost
+            )
+            self._session = wanted.open()
         try:
+            if self._session is not None:
+                self._session_s = self._session.remaining()
             return self._with_timing(self._wait_for_lock())
-        except BaseException as error:
+        except BaseException:
             _end(self._session)
-            if isinstance(error, OutcomeUnknown) and not options.session:
-                self._out.say(
-                    f"If {options.name!r} was granted to this run after all, nobody else can "
-                    f"get it for up to {duration(options.timeout)}."
-                )
             raise
+
+    def _left_s(self) -> float:
+        """Return what is left of a limited wait; more than 0, so that it ends as a wait."""
+        return max(WAIT_S_MIN, self._until_s - now_s())
 
     def give_up(self, new_client: Callable[[], Client]) -> bool:
         """End the wait, and release what may have been granted meanwhile.
@@ -272,53 +303,41 @@ class Acquirer:
         """Extend the lease if part of it has passed, and return its length."""
         wanted_s = self._options.timeout
         fresh_s = max(FRESH_SHARE * wanted_s, wanted_s - FRESH_S)
-        if self._session is None and held.remaining() < fresh_s:
+        session = self._session
+        if session is None and held.remaining() < fresh_s:
             held.extend()
-        # A session is kept alive while its lock is waited for, so its initial length counts.
-        granted_s = held.remaining() if self._session is None else self._session_s
+        granted_s = held.remaining()
+        if session is not None and granted_s >= FRESH_SHARE * session.remaining():
+            # A session is kept alive while its lock is waited for, so its initial length counts,
+            # unless a policy ends the lock sooner.
+            granted_s = self._session_s
         return granted_s if granted_s < fresh_s else wanted_s
-
-    def _open_session(self) -> HeldSession:
-        options = self._options
-        wanted = self._client.session(options.timeout, owner=options.owner, on_lost=self._on_lost)
-        while True:
-            try:
-                return wanted.open()
-            except (Unavailable, OutcomeUnknown):
-                if not options.outlives_outages:
-                    raise
-                self._over.wait(AGAIN_S)
 
     def _wait_for_lock(self) -> HeldLock:
         options = self._options
-        around = [] if options.is_any else holds_of(options.resources, outer_holds())
         if options.wait == 0:
             return self._request(0)
-        # First without a wait, to report soon if there is no cluster, or who is in the way.
-        while around or not options.outlives_outages:
+        if not options.is_election:
+            # First without a wait, to report soon if there is no cluster, or who is in the way.
             try:
                 return self._request(0)
             except (LockHeld, CoolingDown) as error:
-                refuse_endless_wait(self._client, around, options.mode)
+                refuse_endless_wait(
+                    self._client, options.resources, options.mode, is_any=options.is_any
+                )
                 until = "" if options.wait is None else f" up to {duration(options.wait)}"
                 if not options.quiet:
                     self._out.remark(f"Waiting{until}. {explained(error).sentence}")
-                break
-            except (Unavailable, OutcomeUnknown):
-                if not options.outlives_outages:
-                    raise
-                self._over.wait(AGAIN_S)
-        wait_s = LONG_S if options.wait is None and not options.outlives_outages else options.wait
+        wait_s = None if options.wait is None else self._left_s()
         if options.quiet:
             return self._request(wait_s)
-        changes = options.outlives_outages
         with WaitLog(
             self._client,
             self._out,
             options.resources,
             options.owner,
             is_any=options.is_any,
-            only_changes=changes,
+            only_changes=options.is_election,
         ):
             return self._request(wait_s)
 

@@ -13,9 +13,10 @@ from gorilla.cli.failures import explained
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import between, shown
 from gorilla.client import Client
+from gorilla.client.core import wait
 from gorilla.client.core.clock import now_s
+from gorilla.client.core.ports import run_now
 from gorilla.client.errors import ClosedError, GorillaError
-from gorilla.client.outer_holds import OuterHold, refuse_endless
 from gorilla.durations import duration
 from gorilla.wire.bodies import LockBody
 
@@ -40,6 +41,7 @@ class AnnouncingClient(Client):
         """Create the client; ``say`` receives the message."""
         super().__init__(*endpoints, **options)
         self._say = say
+        self._requester.endpoints.warn = lambda message: say(f"gorilla: warning: {message}")
         self._is_over = self.settings.deadline_s <= 2 * SILENT_S
 
     @override
@@ -140,10 +142,11 @@ class WaitLog:
                 self._out.say(f"gorilla: waiting for {self.name}{so_far}. {why}")
 
 
-def refuse_endless_wait(client: Client, around: Sequence[OuterHold], mode: str) -> None:
-    """Raise HeldOutside if one of the holds ``around`` this program is in the way until it ends."""
-    for name in {one.resource for one in around}:
-        refuse_endless(around, client.show(name), mode)
+def refuse_endless_wait(
+    client: Client, resources: Sequence[str], mode: str, *, is_any: bool
+) -> None:
+    """Raise HeldOutside if a hold around this program is in the way until the program ends."""
+    run_now(wait.refuse_endless_wait(client._requester, resources, mode, is_any=is_any))  # noqa: SLF001  not for programs
 
 
 def _is_in_the_way(one: "ExplanationBody") -> bool:
