@@ -22,8 +22,8 @@ TEST_PACKAGES = ("hypothesis", "pytest", "pytest-asyncio", "pytest-timeout", "ha
 WHOLE_TREE = {"test_behaviours.py", "test_faces.py", "test_reference.py"}
 """Unit tests that look at more than what is installed there."""
 
-SERVER = "tests.support.client.memory"
-"""What runs the API of a node in the same process: tests that use it need the server's packages."""
+SERVER = re.compile(r"tests\.support\.(client\.memory|service)")
+"""What runs a node in the same process: tests that use it need the server's packages."""
 
 STEP_S_MAX = 600.0
 
@@ -36,7 +36,7 @@ def main(*versions: str) -> int:
         with running_nodes(directory) as nodes:
             for version in versions:
                 try:
-                    tried(version, directory / version, nodes)
+                    tried(version, directory / Path(version).name, nodes)
                 except subprocess.CalledProcessError as error:
                     failed.append(version)
                     print(f"Python {version} failed: {error}", file=sys.stderr)
@@ -56,7 +56,7 @@ def tried(version: str, directory: Path, nodes: Nodes) -> None:
     units = [
         str(path)
         for path in sorted((ROOT / "tests" / "unit" / "client").glob("test_*.py"))
-        if path.name not in WHOLE_TREE and SERVER not in path.read_text()
+        if path.name not in WHOLE_TREE and not SERVER.search(path.read_text())
     ]
     run([str(python), "-m", "pytest", "-q", "-p", "no:cacheprovider", *units], ROOT)
     smoke = ROOT / "tests" / "support" / "client" / "smoke.py"
