@@ -8,7 +8,7 @@ import pytest
 from gorilla import NO_WINDOWS
 
 AS_ON_WINDOWS = """
-import os, sys, time
+import asyncio, os, subprocess, sys, tempfile, time  # before they could take it for real
 sys.platform = "win32"
 sys.modules.update(dict.fromkeys(["fcntl", "pwd", "resource", "termios"]))
 del os.fork, os.uname, time.clock_gettime
