@@ -229,13 +229,15 @@ def acquire(
 
 def _despite_outage(cli: Cli, call: Callable[[], T], until_s: float) -> T:
     """Repeat a call that prepares a wait, while no node can serve it and the wait is not over."""
-    has_warned = False
+    has_warned, unknown = False, None
     while True:
         try:
             return call()
         except (Unavailable, OutcomeUnknown) as error:
+            # Unavailable would say that nothing was done, also by the earlier calls.
+            unknown = error if isinstance(error, OutcomeUnknown) else unknown
             if now_s() + _PAUSE_S >= until_s:
-                raise
+                raise unknown or error from None
             if not has_warned:
                 left = duration(until_s - now_s())
                 cli.out.warn(f"{explained(error).sentence} Trying again for up to {left}.")
