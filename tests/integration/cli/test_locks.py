@@ -274,6 +274,18 @@ def test_a_wait_with_keep_alive_replaces_a_session_that_an_outage_has_ended(shel
     until(lambda: not shell.json("session", "list")["count"], "the keeper has ended the session")
 
 
+def test_a_wait_for_the_lock_of_the_exported_token_is_refused_at_once(shell):
+    wait = ("--timeout", "60", "--wait", "1")
+    token = shell.token("a")
+    shell.token("other")
+
+    own = shell("lock", "acquire", "a", *wait, GORILLA_LOCK_TOKEN=token)
+    other = shell("lock", "acquire", "other", *wait, GORILLA_LOCK_TOKEN=token)
+
+    assert (own.code, other.code) == (Exit.USAGE, Exit.CONFLICT)
+    assert "'a' is already held around this command" in own.err
+
+
 def test_a_circle_of_waits_is_refused_with_the_circle(shell):
     shell.token("a", "--owner", "anna")
     shell.token("b", "--owner", "bert")
