@@ -455,7 +455,7 @@ class Cell:
         await self._until(lambda: self._pid != 0, "the driver")
 
     async def _close_program(self) -> None:
-        if self._program:
+        if self._program and self.history.blocks:
             await self.heal()
             if self._block.started and not self._block.finished:
                 await self.end(fail=True)
@@ -509,7 +509,8 @@ class Cell:
 
     async def _read_final_state(self) -> None:
         history, call, began = self.history, self._cluster.call, time.monotonic()
-        for resource in self._locks:
+        granted = (resource for one in history.exchanges for resource in one.grants)
+        for resource in {*self._locks, *granted}:
             holders = (await self._cluster.must("GET", _path(resource)))["holders"]
             history.holders[resource] = {one["fencingToken"] for one in holders}
             _, runs = await call("GET", f"runs/{quote(resource, safe='')}")

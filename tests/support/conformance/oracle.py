@@ -247,7 +247,7 @@ def _loss(history: History, block: Block) -> str | None:
 
 def _still_held(history: History, block: Block) -> Iterator[str]:
     for resource, fencing_token in history.grants_of(block).items():
-        if fencing_token in history.holders[resource]:
+        if fencing_token in history.holders.get(resource, ()):
             yield f"{resource} is still held"
 
 
