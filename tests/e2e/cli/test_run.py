@@ -292,15 +292,12 @@ def test_what_can_not_be_run_is_told_before_anything_is_asked_for(words, code, t
     assert gorilla.show("a")["waiters"] == []
 
 
-def test_a_cluster_that_allows_short_leases_only_shortens_ours(gorilla):
-    for prefix, seconds in (("short/", 4), ("tiny/", 1)):
-        path = f"/api/v1/policies?prefix={prefix[:-1]}%2F"
-        assert call(gorilla.urls[0], "PUT", path, {"maxTimeout": seconds}).status == 200
+def test_a_lease_that_is_too_short_to_end_the_command_in_time_is_refused(gorilla):
+    path = "/api/v1/policies?prefix=tiny%2F"
+    assert call(gorilla.urls[0], "PUT", path, {"maxTimeout": 1}).status == 200
 
-    short = gorilla("run", "short/a", "--", "sh", "-c", "sleep 5; exit 4")
     tiny = gorilla("run", "tiny/a", "--", "touch", "ran")
 
-    assert short.returncode == 4, short.stderr
     assert tiny.returncode == 3
     assert "The cluster grants this lock for only 1 s" in tiny.stderr
     assert gorilla.show("tiny%2Fa")["held"] is False

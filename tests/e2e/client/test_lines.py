@@ -62,38 +62,6 @@ async def test_a_lock_outlives_a_partition_from_the_node_of_its_client(
     assert await place.owners(lock) == []
 
 
-async def test_a_client_that_is_cut_off_loses_its_lock_before_anybody_else_can_have_it(
-    program: Program, place: Place
-):
-    lock, told = new_name(), []
-
-    def on_lost(error: LockLost) -> None:
-        told.append((error, now_s()))
-
-    with pytest.raises(LockLost) as end:
-        async with program.block(program.client.lock(lock, timeout=2, on_lost=on_lost)) as held:
-            number, until_s = held.fencing_token, now_s() + held.remaining()
-            async with running_program("async", place, endpoints=[place.nodes.url("n1")]) as other:
-                taking = other.start(other.client.lock(lock, timeout=LEASE_S, wait=20).acquire)
-                await place.until_waiting(lock)
-                place.lines.set(State.SILENT)
-                next_one = await taking
-                taken_s = now_s()
-
-                assert [error.reason for error, _ in told] == [LossReason.EXPIRED]
-                assert until_s <= told[0][1] < taken_s
-                assert next_one.fencing_token > number
-                for touch in (held.check, held.remaining, lambda: held.fencing_token):
-                    with pytest.raises(LockLost):
-                        touch()
-                place.lines.set(State.OPEN)
-                with pytest.raises(LockLost):
-                    await program.do(held.release)
-                assert await place.owners(lock) == [next_one.owner]
-                await other.do(next_one.release)
-    assert [error for error, _ in told] == [end.value]
-
-
 async def test_a_client_that_reaches_no_node_says_in_time_what_is_known(place: Place, face: str):
     async with running_program(face, place, deadline_s=1.0, attempt_s=0.4) as program:
         place.lines.set(State.DEAD)
@@ -107,19 +75,6 @@ async def test_a_client_that_reaches_no_node_says_in_time_what_is_known(place: P
         with pytest.raises(OutcomeUnknown):
             await program.do(program.client.lock(new_name(), timeout=2).acquire)
         assert now_s() - began_s < 2.5
-
-
-async def test_a_lock_outlives_a_short_time_without_any_node(program: Program, place: Place):
-    lock = new_name()
-    async with program.block(program.client.lock(lock, timeout=LEASE_S)) as held:
-        await extended(held)
-        place.lines.set(State.DEAD)
-        acquired = program.start(program.client.lock(new_name(), timeout=LEASE_S).acquire)
-        await asyncio.sleep(LEASE_S / 3)
-        place.lines.set(State.OPEN)
-
-        await extended(held)
-        await program.do((await acquired).release)
 
 
 async def test_the_body_of_an_async_block_is_cancelled_when_its_lock_is_lost(place: Place):
@@ -139,40 +94,6 @@ async def test_the_body_of_an_async_block_is_cancelled_when_its_lock_is_lost(pla
         assert end.value.reason is LossReason.EXPIRED
         # Its end tries to leave nothing behind, for a moment.
         assert now_s() - began_s < 1 + 6.0
-
-
-async def test_an_extension_whose_answer_is_lost_loses_nothing(place: Place, face: str):
-    async with running_program(face, place, attempt_s=1.0) as program:
-        lock = new_name()
-        held = await program.do(program.client.lock(lock, timeout=LEASE_S, extend=False).acquire)
-        before, node = held.token, program.node
-        place.lines.set(State.MUTE, node)
-
-        await program.do(held.extend)
-
-        assert place.lines[node].answers_held > 0
-        assert held.token != before
-        await program.do(held.extend)
-        await program.do(held.release)
-        assert await place.owners(lock) == []
-
-
-async def test_a_grant_whose_answer_is_lost_is_the_one_that_is_held(place: Place, face: str):
-    async with running_program(face, place, attempt_s=1.0) as program:
-        lock = new_name()
-        await program.talks_to("n1")
-        place.lines.set(State.MUTE, "n1")
-
-        held = await program.do(program.client.lock(lock, timeout=60, extend=False).acquire)
-
-        assert place.lines["n1"].answers_held > 0
-        assert [one["fencingToken"] for one in (await place.look(lock))["holders"]] == [
-            held.fencing_token
-        ]
-        # Counted from the request that was answered, the second one; so it may be too short only.
-        assert 50 < held.remaining() <= 60
-        await program.do(held.release)
-        assert await place.owners(lock) == []
 
 
 async def test_a_request_that_comes_late_does_not_end_the_wait_of_its_own_call(

@@ -100,6 +100,7 @@ class Cell:
         options = self._options | more
         if options.get("session"):
             options["session"] = self._lease_s
+            options["share_session"] = self._scenario.needs == "shared session" or None
         else:
             options.setdefault("timeout", self._lease_s)
         if with_token:
@@ -342,11 +343,11 @@ class Cell:
         raise UndecidedError("the rival did not queue")
 
     async def neighbour(self) -> None:
-        """Take the first lock with the owner and the session of the client's delayed request."""
+        """Take the first lock as the owner of the client's delayed request, in its session."""
+        if self._scenario.needs == "shared session":
+            await self._until(lambda: self._session, "the session's id")
         request = next(one.body for one in self.history.exchanges if one.fault)
-        same = {name: request[name] for name in ("owner", "session") if name in request}
-        if self._scenario.needs != "shared session":
-            same.pop("session", None)
+        same = {"owner": request["owner"], "session": self._session or None}
         grant, _ = await self._take(self._locks[0], same)
         grant.is_neighbour = True
 
@@ -472,6 +473,8 @@ class Cell:
         match seen["event"]:
             case "opened" | "spawned":
                 self._pid = seen["pid"]
+            case "session":
+                self._session = seen["id"]
             case "started":
                 self._block.started, self._block.checkpoint = at, seen["checkpoint"]
                 self._block.samples.append((at, seen["remaining"]))

@@ -306,15 +306,16 @@ DIRECTED = (
     _row("a group's extension gets timeout_too_short", "group",
          *WORKING, do("extend_first_lock"), do("outlived"), END, expects="runs", lease_s=SHORT_S),
     _row("a lock of a group is forced just before the end", "group", *WORKING, do("force"), END,
-         expects="loses", lease_s=AMPLE_S, options={"label": "today"}),
+         expects="loses", lease_s=SHORT_S, options={"label": "today"}),
     _long("a lock is forced just before the end", "single", *WORKING, do("force"), END,
-          expects="loses", lease_s=AMPLE_S),
+          expects="loses", lease_s=SHORT_S),
     _row("a grant arrives after its lease", "label",
          arm("delay response", "acquire"), HOLD, STRUCK, OVERTAKEN, HEAL, do("make_way"),
          STARTED, END, lease_s=SHORT_S),
-    *(_long(f"a slow {phase} counts from its request", "single",
+    *(_row(f"a slow {phase} counts from its request", "single",
             arm("delay response", phase, count=1), HOLD, STRUCK, do("wait", leases=0.3),
-            HEAL, arm("no quorum"), STARTED, OVERTAKEN, END, lease_s=2 * SHORT_S)
+            HEAL, arm("no quorum"), STARTED, OVERTAKEN, END, lease_s=2 * SHORT_S,
+            is_in_subset=phase == "acquire")
       for phase in ("acquire", "extension")),
     _row("the work blocks its thread past the lease", "single", *WORKING, do("block"),
          expects="runs", lease_s=SHORT_S),
@@ -392,7 +393,7 @@ DIRECTED = (
          expects="is refused", needs="lock token"),
     *(_row(f"a balancer keeps the {phase} at a node without quorum", "single",
            arm("strand connection", phase, count=1), HOLD, STRUCK, STARTED, *rest, END,
-           expects="succeeds", is_in_subset=phase == "extension")
+           expects="succeeds")
       for phase, rest in (("acquire", ()), ("extension", (EXTENDED,)))),
     _row("a full key table ends no hold", "label", *WORKING, do("fill_keys"), EXTENDED, END,
          expects="succeeds", fault="full key table"),

@@ -3,11 +3,13 @@
 import ast
 import re
 
+from tests.support.conformance.table import TABLE
 from tests.support.tree import ROOT
 
 PAGE = ROOT / "docs" / "reference" / "client-behaviours.md"
 FILES = sorted((ROOT / "tests" / "e2e" / "client").glob("test_*.py"))
 
+SCENARIO = r'"([^"]+)"'
 ASYNC_ONLY = "**asyncio: "
 DRIVE_BOTH_AT_ONCE = {
     "test_no_lock_is_held_twice_whatever_fails",
@@ -26,11 +28,11 @@ def parameters_by_test() -> dict[str, set[str]]:
     }
 
 
-def promises() -> list[tuple[str, list[str]]]:
-    """Return each item of the page, with the tests in the comment below it."""
+def promises(form: str = r"test_\w+") -> list[tuple[str, list[str]]]:
+    """Return each item of the page, with the tests or scenarios in the comment below it."""
     items = re.findall(r"(?m)^- (.*(?:\n  .*)*)", PAGE.read_text(encoding="utf-8"))
     parts = (item.partition("<!--") for item in items)
-    return [(promise, re.findall(r"test_\w+", comment)) for promise, _, comment in parts]
+    return [(promise, re.findall(form, comment)) for promise, _, comment in parts]
 
 
 def test_the_page_and_the_files_name_the_same_tests():
@@ -41,7 +43,14 @@ def test_the_page_and_the_files_name_the_same_tests():
 
 
 def test_every_promise_has_a_test():
-    assert [promise for promise, names in promises() if not names] == []
+    assert [promise for promise, names in promises(rf"test_\w+|{SCENARIO}") if not names] == []
+
+
+def test_every_scenario_that_the_page_names_is_in_the_conformance_suite():
+    named = {name for _, names in promises(SCENARIO) for name in names}
+
+    assert named
+    assert named <= {row.name for row in TABLE}
 
 
 def test_a_promise_is_tested_on_both_clients_unless_it_is_for_asyncio_only():

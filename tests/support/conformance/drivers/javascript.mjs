@@ -93,6 +93,7 @@ class Program {
       this.gorilla.ask("PUT", `/api/v1/sessions/${id}`).catch(() => clearInterval(timer));
     const timer = setInterval(keepAlive, (ttl * 1000) / 3);
     this.#timers.push(timer);
+    this.report("session", { id });
     return id;
   }
 

@@ -54,6 +54,8 @@ class Program:
 
     def lock(self, scope, command):
         os.environ.update(command.get("environment", {}))
+        if "share_session" in command:
+            self.report("session", id=scope.id)
         options = {name: command[name] for name in OPTIONS if name in command}
         if "label" in command:
             options["once_for"] = command["label"]

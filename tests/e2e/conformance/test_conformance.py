@@ -1,0 +1,42 @@
+"""Every client in the scenarios of tests/support/conformance/table.py."""
+
+import pytest
+
+from tests.support.conformance.clients import CLIENTS
+from tests.support.conformance.runner import is_in_subset, run
+from tests.support.conformance.table import TABLE
+from tools.programs import find
+
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(1800)]  # the first test waits for all
+
+
+CELLS = [
+    pytest.param(
+        scenario,
+        client,
+        id=f"{scenario.name}-{client.name}",
+        marks=[
+            pytest.mark.needs(*client.programs),
+            *([] if is_in_subset(scenario, client) else [pytest.mark.long]),
+        ],
+    )
+    for scenario in TABLE
+    for client in CLIENTS
+    if scenario.needs not in client.lacks
+]
+
+
+@pytest.fixture(scope="module")
+def results(request):
+    """Play all selected cells side by side: most of their time is waiting."""
+    selected = (item.callspec.params for item in request.session.items if item.path == request.path)
+    cells = [(one["scenario"], one["client"]) for one in selected]
+    possible = [(row, client) for row, client in cells if all(map(find, client.programs))]
+    return {(one.scenario.name, one.client.name): one for one in run(possible)}
+
+
+@pytest.mark.parametrize(("scenario", "client"), CELLS)
+def test_a_client_keeps_the_guarantees(scenario, client, results):
+    result = results[scenario.name, client.name]
+
+    assert result.violations == [], result.history
