@@ -117,4 +117,6 @@ class History:
         """Return the last grant that the node made for a block before its work started."""
         before = block.started or block.ended or float("inf")
         found = [one.grants for one in self.exchanges if block.began <= one.at <= before]
-        return next(filter(None, reversed(found)), {})
+        # The undo of an earlier block may have been granted other locks meanwhile.
+        fitting = [grants for grants in found if grants.keys() & block.wanted]
+        return next(filter(None, reversed(fitting or found)), {})

@@ -109,7 +109,7 @@ def _release_is_confirmed(history: History) -> Iterator[str]:
 def _others_keep_their_grants(history: History) -> Iterator[str]:
     began, ended = history.holders_read
     for grant in history.rivals if not history.rolled_back else ():
-        is_due = grant.at < began and ended < grant.until
+        is_due = grant.at < began and ended < grant.until and grant.resource not in history.forced
         if is_due and grant.fencing_token not in history.holders[grant.resource]:
             yield f"{grant.resource} was released under another program that uses it"
 

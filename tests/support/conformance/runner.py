@@ -131,6 +131,8 @@ class Round:
                 for driver in own:
                     await driver.stop()
                     cell.history.warnings += driver.stderr
+        shared = self._drivers[client.name].stderr
+        cell.history.warnings += [line for line in shared if cell.history.resources[0] in line]
         result.history, result.seconds = cell.history, time.monotonic() - began
         expected = () if undecided else scenario.expects
         result.violations = oracle.judge(cell.history, expected) + undecided
