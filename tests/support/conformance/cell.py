@@ -255,7 +255,7 @@ class Cell:
             raise UndecidedError(f"nothing to force: {self._block.message}")
         resource = list(granted)[-1]
         await self._cluster.must("DELETE", f"{_path(resource)}?reason=conformance")
-        self.history.forced[resource] = time.monotonic()
+        self.history.forced[resource, granted[resource]] = time.monotonic()
 
     async def extend_first_lock(self) -> None:
         """Extend one lock of the group by its own token, far beyond the others."""

@@ -97,8 +97,8 @@ class History:
     blocks: list[Block] = field(default_factory=list)
     exchanges: list[Exchange] = field(default_factory=list)
     rivals: list[Grant] = field(default_factory=list)
-    forced: dict[str, float] = field(default_factory=dict)
-    """By when the release of a lock was forced."""
+    forced: dict[tuple[str, int], float] = field(default_factory=dict)
+    """By when the release of a grant, a lock and its fencing token, was forced."""
     rolled_back: tuple[float, float] | None = None
     """The time whose changes a restore may have lost."""
     warnings: list[str] = field(default_factory=list)

@@ -28,11 +28,11 @@ def _no_overlap(history: History) -> Iterator[str]:
         for rival in _rivals(history, block):
             # A forced holder can't know before its next extension, so the lease that it had been
             # given may run out. A restore has no such excuse: its hold-off outlasts every lease.
-            excused = history.forced.get(rival.resource, -inf) + history.lease_s
+            own = granted.get(rival.resource, inf)
+            excused = history.forced.get((rival.resource, own), -inf) + history.lease_s
             relied = max(_relied_until(block), default=-inf)
             if rival.until >= block.started and relied > max(rival.at, excused):
                 yield f"relied on {rival.resource} {relied - rival.at:.2f} s after a rival had it"
-            own = granted.get(rival.resource, inf)
             if rival.at < block.began and own <= rival.fencing_token:
                 yield f"worked with fencing token {own} after {rival.fencing_token}"
         if not granted or not granted.keys() >= set(block.wanted):
@@ -108,8 +108,9 @@ def _release_is_confirmed(history: History) -> Iterator[str]:
 
 def _others_keep_their_grants(history: History) -> Iterator[str]:
     began, ended = history.holders_read
+    forced = {resource for resource, _ in history.forced}
     for grant in history.rivals if not history.rolled_back else ():
-        is_due = grant.at < began and ended < grant.until and grant.resource not in history.forced
+        is_due = grant.at < began and ended < grant.until and grant.resource not in forced
         if is_due and grant.fencing_token not in history.holders[grant.resource]:
             yield f"{grant.resource} was released under another program that uses it"
 
@@ -234,8 +235,8 @@ def _relied_until(block: Block) -> Iterator[float]:
 def _loss(history: History, block: Block) -> str | None:
     """Return how the block is known to have lost a lock before its work was over."""
     over = min([*block.releasing, block.finished or inf])
-    for resource, at in history.forced.items():
-        if at < over:
+    for resource, fencing_token in history.grants_of(block).items():
+        if history.forced.get((resource, fencing_token), inf) < over:
             return f"the release of {resource} was forced"
     for rival in _rivals(history, block):
         if rival.at < over and rival.until >= block.started:
