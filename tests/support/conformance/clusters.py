@@ -19,6 +19,7 @@ from tests.support.conformance import proxy
 from tests.support.conformance.clients import python_of
 from tests.support.storage.postgres import FAST
 
+ATTEMPTS = 20
 STARTS_AT_ONCE = 2
 """Clients that start at the same time. More would eat into each other's leases."""
 
@@ -65,7 +66,11 @@ class Cluster:
         return await call(self.port, method, path, body, token or self.token)
 
     async def must(self, method: str, path: str, body: object = None) -> Any:
-        status, response = await self.call(method, path, body)
+        for _ in range(ATTEMPTS):
+            status, response = await self.call(method, path, body)
+            if status != 503:  # an overloaded node has done nothing
+                break
+            await asyncio.sleep(0.5)
         if status >= 300:
             raise UndecidedError(f"{method} {path}: {status} {response.get('detail')}")
         return response
