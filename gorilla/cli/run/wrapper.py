@@ -371,9 +371,12 @@ class Wrapper:
         if not has_shell():
             self._guard.link.send(Forward(signal.SIGCONT, to_group=True))
             return
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTSTP})
+        # On Linux the signal is blocked; elsewhere it has a handler.
+        handler = signal.signal(signal.SIGTSTP, signal.SIG_DFL)
+        blocked = signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTSTP})
         os.kill(os.getpid(), signal.SIGTSTP)
-        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTSTP})
+        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
+        signal.signal(signal.SIGTSTP, handler)
 
 
 def belongs_to_terminal() -> bool:

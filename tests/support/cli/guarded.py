@@ -87,6 +87,8 @@ def remove_linux_features(*, has_waitid: bool) -> None:
 
 
 def main(orders: dict[str, Any], words: list[str]) -> int:
+    if orders.get("without_signalfd"):
+        kernel._libc = None
     if orders.get("without_linux"):
         remove_linux_features(has_waitid=orders.get("has_waitid", False))
     say = threading.Lock()

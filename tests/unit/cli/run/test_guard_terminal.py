@@ -116,8 +116,9 @@ def begin(shell, directory, **orders):
     return next(iter(beats(directory)))
 
 
-def test_ctrl_z_stops_the_command_and_fg_lets_it_go_on(shell, tmp_path):
-    pid = begin(shell, tmp_path)
+@pytest.mark.parametrize("without_signalfd", [False, True], ids=["Linux", "any POSIX"])
+def test_ctrl_z_stops_the_command_and_fg_lets_it_go_on(shell, tmp_path, without_signalfd):
+    pid = begin(shell, tmp_path, without_signalfd=without_signalfd)
 
     shell.type(CTRL_Z)
     shell.wait_for(b"Stopped")
