@@ -382,6 +382,11 @@ class _WithGlobals(click.Command):
     """A command that also accepts the global options."""
 
     @override
+    def get_help_option_names(self, ctx: click.Context) -> list[str]:
+        # click builds the option once, so it must not depend on the first context that asks.
+        return ["-h", "--help"]
+
+    @override
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
         own = super().get_params(ctx)
         taken = {name for parameter in own for name in parameter.opts}
