@@ -108,7 +108,9 @@ class AsyncCheckpoints(_Area):
         """
         raw, key = results.checkpoint_of(value), idempotency_key
         if release:
-            call = results.save_and_release(resource, token, raw, outcome_of(options), key)
+            call = results.save_and_release(
+                resource, token, raw, outcome_of(options), key, sequence
+            )
         elif options:
             raise ValueError(f"{', '.join(options)}: is of no use without release=True")
         else:

@@ -65,9 +65,10 @@ def save_and_release(
     checkpoint: msgspec.Raw,
     outcome: Query | None,
     key: str | None = None,
+    sequence: int | None = None,
 ) -> Call[CheckpointBody]:
     """Save the checkpoint of a lock and release it: both, or neither."""
-    body = SaveCheckpointBody(checkpoint=checkpoint, release=True)
+    body = SaveCheckpointBody(checkpoint=checkpoint, sequence=sequence or UNSET, release=True)
     return _save(resource, token, body, key, outcome)
 
 
