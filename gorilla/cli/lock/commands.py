@@ -53,7 +53,7 @@ from gorilla.client.errors import (
     Unavailable,
     WaitTimeout,
 )
-from gorilla.client.outer_holds import TOKEN_VARIABLE, may_be_held_outside
+from gorilla.client.outer_holds import TOKEN_VARIABLE, HeldOutside, may_be_held_outside
 from gorilla.durations import duration
 from gorilla.plurals import counted
 from gorilla.shell import quoted
@@ -337,10 +337,13 @@ def _acquired(
         return request(wait_s)
     # A key stands for a single request.
     if may_be_held_outside(resources) and not has_key:
-        with suppress(LockHeld, CoolingDown):
-            return _despite_outage(cli, partial(request, 0), until_s)
         refuse = partial(refuse_endless_wait, client, resources, options["mode"], is_any=is_any)
-        _despite_outage(cli, refuse, until_s)
+        try:
+            _despite_outage(cli, refuse, until_s)
+        except HeldOutside:
+            with suppress(LockHeld, CoolingDown):
+                return request(0)  # the same owner may get that hold again
+            raise
     log = WaitLog(client, cli.out, resources, options["owner"], is_any=is_any)
     cli.out.remark(f"Waiting for {log.name}, up to {duration(wait_s)}.")
     with nullcontext() if quiet else log:

@@ -305,7 +305,11 @@ class Acquirer:
         fresh_s = max(FRESH_SHARE * wanted_s, wanted_s - FRESH_S)
         session = self._session
         if session is None and held.remaining() < fresh_s:
-            held.extend()
+            try:
+                held.extend()
+            except Unavailable as error:  # it would say that nothing was done
+                detail = f"{held.resource!r} was granted, but could not be extended: {error}"
+                raise OutcomeUnknown(detail, error.refusal, error.attempts) from error
         granted_s = held.remaining()
         if session is not None and granted_s >= FRESH_SHARE * session.remaining():
             # A session is kept alive while its lock is waited for, so its initial length counts,
