@@ -160,7 +160,7 @@ async def test_a_request_that_hangs_for_a_long_lease_does_not_cost_a_short_one_i
         io.send = send_or_hang
         try:
             long._hold.sent_s -= 600  # so that it is due
-            long.nudge()
+            long._nudge()
             await until(is_hanging.is_set, 20.0)
             token = short.token
 

@@ -257,10 +257,10 @@ async def test_a_compressed_answer_is_not_asked_for(kind):
 
 async def test_a_token_is_sent_and_a_path_before_all_paths_is_kept(kind):
     async with (
-        stub(GRANTED) as node,
+        stub() as node,
         face_of(kind, f"{node.url}/below/it/", token="hush") as face,
     ):
-        await face(lambda c: c.status("../a/ü", "."))
+        await face(lambda c: c.release("../a/ü", "."))
 
     assert node.requests[0].headers["authorization"] == "Bearer hush"
     assert node.requests[0].target == "/below/it/api/v1/locks/..%2Fa%2F%C3%BC/%2E"

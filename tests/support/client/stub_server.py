@@ -11,7 +11,7 @@ import msgspec
 
 from tests.support.network.streams import serving
 
-OK: Final = b"HTTP/1.1 204 No Content\r\n\r\n"
+OK: Final = b"HTTP/1.1 204 No Content\r\nX-Gorilla-Node: n1\r\n\r\n"
 HEALTHY: Final = b'{"status":"ok"}'
 
 
