@@ -204,8 +204,8 @@ PROBLEMS: Final[dict[ProblemCode, ProblemKind]] = {
     ProblemCode.RECOVERING: ProblemKind(
         503,
         "Recovering",
-        "After a restore, no lock is granted until every lock that was lost must have expired; "
-        "nothing was done.",
+        "After a restore, no lock is granted, even to its last holder, until every lock that was "
+        "lost must have expired; nothing was done.",
     ),
     ProblemCode.OUTCOME_UNKNOWN: ProblemKind(
         504,
