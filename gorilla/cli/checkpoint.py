@@ -31,6 +31,7 @@ from gorilla.cli.run import saving
 from gorilla.cli.terminal.tables import Cell, Column, Facts
 from gorilla.cli.terminal.times import shown
 from gorilla.client.errors import Conflict
+from gorilla.client.outer_holds import TOKEN_VARIABLE
 from gorilla.text import TextError, decoded, visible_lines
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.names import composed
@@ -41,7 +42,6 @@ TYPED_BYTES_MAX: Final = 64 * 1024
 """Largest value that is read. JSON may have white space that does not count towards its limit."""
 
 _RESOURCE_VARIABLE: Final = "GORILLA_LOCK_RESOURCE"
-_TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105 - a name
 
 _NAMES: Final = names_among(lambda client, start: client.checkpoints.list(start or None))
 
@@ -112,7 +112,7 @@ def checkpoint() -> None:
 )
 @option(
     "--lock-token TOKEN",
-    f"Outside gorilla run: the token that lock acquire printed. [{_TOKEN_VARIABLE}]",
+    f"Outside gorilla run: the token that lock acquire printed. [{TOKEN_VARIABLE}]",
 )
 @flag("--release", "Outside gorilla run: release the lock in the same step.")
 @click.pass_obj
@@ -130,7 +130,7 @@ def save(
     """
     value = value.removeprefix(SHIELD)
     if value == "-" == lock_token:
-        raise CommandError(f"Only one of the two can come from stdin: use {_TOKEN_VARIABLE}.")
+        raise CommandError(f"Only one of the two can come from stdin: use {TOKEN_VARIABLE}.")
     name, saved = _lock_of(resource, "--lock RESOURCE"), _json_of(value)
     around = {composed(one): (address, one) for one, address in saving.sockets().items()}
     if lock_token is None and (run := around.get(composed(name))):
@@ -138,12 +138,12 @@ def save(
             raise CommandError("gorilla run releases the lock itself: leave out --release.")
         saving.save(*run, saved)
         return
-    if lock_token is None and not os.environ.get(_TOKEN_VARIABLE):
+    if lock_token is None and not os.environ.get(TOKEN_VARIABLE):
         raise CommandError(
             f"No gorilla run around this command holds {name!r}. If you hold it, give its token "
-            f"with --lock-token or in {_TOKEN_VARIABLE}."
+            f"with --lock-token or in {TOKEN_VARIABLE}."
         )
-    secret = read_secret(lock_token, _TOKEN_VARIABLE, "the lock's token")
+    secret = read_secret(lock_token, TOKEN_VARIABLE, "the lock's token")
     # As the clients' holds do: a delayed request must not undo a later save.
     sequence = time.time_ns() // 1_000
     try:

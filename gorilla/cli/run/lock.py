@@ -26,7 +26,7 @@ from gorilla.client.errors import (
     RequestRefused,
     Unavailable,
 )
-from gorilla.client.outer_holds import VARIABLE, OuterHold, outer_holds, with_inner
+from gorilla.client.outer_holds import TOKEN_VARIABLE, VARIABLE, OuterHold, outer_holds, with_inner
 from gorilla.durations import duration
 from gorilla.wire.lock_requests import EXCLUSIVE
 
@@ -35,7 +35,7 @@ OPTIONAL_VARIABLES: Final = (
     "GORILLA_CHECKPOINT_SAVED_AT",
     "GORILLA_CHECKPOINT_SAVED_BY",
     "GORILLA_FENCING_TOKENS",
-    "GORILLA_LOCK_TOKEN",
+    TOKEN_VARIABLE,
     "GORILLA_ONCE_FOR",
 )
 """Variables that not every run sets. A command must not inherit those of another lock."""
@@ -154,7 +154,7 @@ class AcquiredLock(msgspec.Struct, frozen=True):
         }
         if options.pass_token:
             first = held.locks[0] if isinstance(held, HeldGroup) else held
-            variables["GORILLA_LOCK_TOKEN"] = first.token
+            variables[TOKEN_VARIABLE] = first.token
         return {name: value for name, value in variables.items() if value is not None}
 
 

@@ -7,12 +7,13 @@ still works with a newer cluster.
 import os
 from binascii import b2a_base64
 from collections.abc import Callable, Hashable, Iterable, Mapping
+from dataclasses import fields, is_dataclass
 from functools import cache
 from math import isfinite
 from typing import Final, Generic, TypeVar
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from gorilla.client.errors import wrong_type
 from gorilla.wire.idempotency import key_in
@@ -251,8 +252,10 @@ def _require_json(argument: str, value: object) -> None:
         parts = [*value, *value.values()]
     elif isinstance(value, list | tuple):
         parts = value
-    elif names := getattr(value, "__struct_fields__", getattr(value, "__dataclass_fields__", ())):
-        parts = [getattr(value, name, None) for name in names]
+    elif isinstance(value, msgspec.Struct):
+        parts = astuple(value)
+    elif is_dataclass(value):
+        parts = [getattr(value, field.name, None) for field in fields(value)]
     for part in parts:
         _require_json(argument, part)
 

@@ -34,8 +34,10 @@ from gorilla.client.errors import (
     LossReason,
     ModeConflict,
     NotFound,
+    OutcomeUnknown,
     RequestRefused,
     SessionNotFound,
+    Unavailable,
     WaitReplaced,
     WaitTimeout,
 )
@@ -209,6 +211,7 @@ class LockAcquirer:
         self._owner = owner
         self._instance = instance
         self._reserve_more = reserve_more
+        self._accepts_reuse = spec.accepts_reuse
         self._slices = Slices(self._requester, spec.wait_s, is_polling=reserve_more is not None)
 
     async def acquire(self) -> Extension:
@@ -272,6 +275,14 @@ class LockAcquirer:
             if lost is None:
                 raise
             raise lost from error
+        except BaseException as error:
+            is_refused = isinstance(error, RequestRefused) and not error.refusal.lost
+            if not (is_refused or isinstance(error, Unavailable)):
+                self._note_unanswered()
+            raise
+
+    def _note_unanswered(self) -> None:
+        self._cleanup.unanswered.add(self._acquisition.keys, has_label=self._spec.label is not None)
 
     def _on_send(self, call: Call[Any]) -> None:
         """Prepare to undo a request; one that has only queued in the client needs nothing."""
@@ -333,16 +344,20 @@ class LockAcquirer:
         if link is None or link.held_by != self._owner or not self._spec.is_private:
             return False
         [(_, holder), *_] = acquisition.keys
-        keys = lock_keys([link.waits_for], holder) - acquisition.keys
+        [key] = lock_keys([link.waits_for], holder)
+        keys = frozenset({key}) - acquisition.keys
         try:
             acquisition.registry.reserve(keys, acquisition)
-            return await self._end_leftover(link.waits_for)
+            return await self._end_leftover(
+                link.waits_for, is_in_doubt=key in self._cleanup.unanswered
+            )
         except (AlreadyHeld, RequestRefused):
             return False
         finally:
             acquisition.registry.unreserve(keys, acquisition)
 
-    async def _end_leftover(self, resource: str) -> bool:
+    async def _end_leftover(self, resource: str, *, is_in_doubt: bool) -> bool:
+        """``is_in_doubt``: whether a request of this holder for the lock got no response."""
         state = await self._requester.value(locks.show(resource))
         left = self._single(resource, state.mode, UNSET if state.limit == 1 else state.limit)
         # A request with a wait takes over an earlier wait of its holder, and ends it.
@@ -352,7 +367,7 @@ class LockAcquirer:
         except WaitTimeout:
             return True
         is_known = self._cleanup.seen.may_be_old(lock.resource, self._owner, lock.fencing_token)
-        if is_known and lock.token not in self._cleanup.uncertain:
+        if (is_known or not is_in_doubt) and lock.token not in self._cleanup.uncertain:
             return False
         await self._release_unwanted(lock)
         return True
@@ -364,16 +379,17 @@ class LockAcquirer:
         this client knows whether it has held it before.
         """
         spec, kind = self._spec, kind_of(body)
-        if body.repeated is not False and self._was_held(kind):
+        # If it was granted for a label, the success of other work would make that label done.
+        may_inherit = body.repeated is True and spec.label is None and spec.is_private
+        has_label = may_inherit and self._cleanup.unanswered.has_label(self._acquisition.keys)
+        if has_label or (body.repeated is not False and self._was_held(kind)):
             with suppress(NotFound):
                 await self._requester.ask(kind.release(), deadline_s=RELEASE_S)
             self._cleanup.uncertain.discard(kind.secrets)
             return False
-        for lock in kind.locks:
-            self._cleanup.seen.add(lock.resource, self._owner, lock.fencing_token)
         # Nobody else has an owner that was made here, but others may know the id of a session.
         is_shared_owner = spec.body.owner or spec.session is not None
-        if is_shared_owner and spec.body.reuse is UNSET and not spec.accepts_reuse:
+        if is_shared_owner and spec.body.reuse is UNSET and not self._accepts_reuse:
             warn_if_repeated(body)
         return True
 
@@ -403,16 +419,25 @@ class LockAcquirer:
         if timeout_s is not None:
             short_grants = self._acquisition.registry.short_grants
             short_grants.check(hold.resource, timeout_s, left_s, granted)
-        if now_s() - hold.sent_s > WAITED_SHARE * left_s:
+        # A heartbeat may have come since the grant, and the session does not know this lock yet.
+        is_behind = timeout_s is None and not hold.ends_with_session
+        if is_behind or now_s() - hold.sent_s > WAITED_SHARE * left_s:
             await extension.refresh()
         if spec.max_lifetime_s is not None:
             hold.ends_s = now_s() + spec.max_lifetime_s
         if (lost := hold.look(now_s())) is not None:
+            if isinstance(hold.trouble, Unavailable) and (not spec.session or spec.session.is_held):
+                self._note_unanswered()
+                self._accepts_reuse = True  # the next request gets this grant again
+                detail = f"{hold.resource!r} was granted, but no node says for how long"
+                raise OutcomeUnknown(f"{detail}: {hold.trouble}", hold.trouble.refusal)
             # It was granted, but was over before its answer came.
             if spec.is_private:
                 with suppress(GorillaError):  # the loss is what the program must learn
                     await extension.release(uncertain)
             raise lost
+        for lock in granted:
+            self._cleanup.seen.add(lock.resource, self._owner, lock.fencing_token)
         return extension
 
 

@@ -31,6 +31,7 @@ CLEANUP_S: Final = 1.5
 
 UNCERTAIN_RELEASES_MAX: Final = 1024
 FENCING_TOKENS_MAX: Final = 4096
+UNANSWERED_ACQUIRES_MAX: Final = 4096
 
 Work = Coroutine[Any, Any, None]
 LockKeys = frozenset[tuple[str, str]]
@@ -96,12 +97,34 @@ class SeenFencingTokens:
                 self._forgotten_max = max(self._forgotten_max, oldest)
 
 
+class UnansweredAcquires:
+    """Locks that an owner requested without a definite response: it may hold them unawares."""
+
+    def __init__(self) -> None:
+        self._guard = threading.Lock()
+        self._has_label: dict[tuple[str, str], bool] = {}
+
+    def __contains__(self, key: tuple[str, str]) -> bool:
+        return key in self._has_label
+
+    def has_label(self, keys: LockKeys) -> bool:
+        return any(map(self._has_label.get, keys))
+
+    def add(self, keys: LockKeys, *, has_label: bool) -> None:
+        with self._guard:
+            for key in keys:
+                self._has_label[key] = self._has_label.pop(key, False) or has_label
+            while len(self._has_label) > UNANSWERED_ACQUIRES_MAX:
+                del self._has_label[next(iter(self._has_label))]
+
+
 class Cleanup:
     """Cleans up in the caller's thread: an interrupted call of the blocking client waits for it."""
 
     def __init__(self) -> None:
         self.uncertain = UncertainReleases()
         self.seen = SeenFencingTokens()
+        self.unanswered = UnansweredAcquires()
 
     def start(self, work: Work, _keys: LockKeys, /) -> None:
         """Run a cleanup of these locks; if it fails, what it would have released expires."""

@@ -217,6 +217,7 @@ class Extension:
         group_timeout_s_min: The time that the longest lock of a group has left, if the last
             extension was refused for asking less; otherwise 0.
         has_failed_release: Whether a release was attempted, and the cluster has not confirmed it.
+        is_gone: Whether the cluster has answered a release: nothing is left there.
 
     """
 
@@ -229,6 +230,7 @@ class Extension:
         self.checkpoint: msgspec.Raw | None = None
         self.group_timeout_s_min = 0.0
         self.has_failed_release = False
+        self.is_gone = False
         self._size = len(kind.locks)
         self._is_group_checked = False
         self._release: Call[Any] | None = None
@@ -455,9 +457,10 @@ class Extension:
                 await self._check_group(until_s)
             await self._send_release(until_s)
         except NotFound as error:
+            self.is_gone = True
             raise self._note_lost() from error
         except BaseException:
-            self.has_failed_release = hold.error is None
+            self.has_failed_release = hold.error is None and not self.is_gone
             uncertain.add(self.kind.secrets)
             raise
 
@@ -484,6 +487,7 @@ class Extension:
         self._release = call
         try:
             await self.requester.ask(call, deadline_s=max(LAST_S, until_s - self.requester.now_s()))
+            self.is_gone = True
         except RequestRefused as error:
             if self.checkpoint is None or isinstance(error, NotFound):
                 raise

@@ -564,14 +564,22 @@ class HoldBase(HeldView):
             self._end_as(End.RELEASED)
             if was_held or extension.has_failed_release:
                 await extension.release(cleanup.uncertain, deadline_s, checks=True)
+            elif self._may_be_left():
+                await self._release_briefly()
         except GorillaError:
             if self._hold.error is None:
                 raise
         finally:
             await self._keeper.join_callbacks(self._kept)
         if self._hold.error is not None:
-            cleanup.uncertain.add(self._kind.secrets)  # the cluster may still have a part of it
             raise self._hold.error
+
+    def _may_be_left(self) -> bool:
+        """Return whether the cluster may still have it, or a part of it, although it is lost."""
+        lost, session = self._hold.error, self._hold.session
+        if lost is None or self._extension.is_gone:
+            return False
+        return lost.reason in _MAY_BE_LEFT or (session is not None and session.is_held)
 
     def _release_s(self) -> float:
         """Return how long its release may take; longer if work would be repeated without it."""
@@ -593,12 +601,6 @@ class HoldBase(HeldView):
             if error is None:
                 raise ForkedError
             return
-        lost = self.lost
-        if lost is not None and lost.reason in _MAY_BE_LEFT:
-            try:
-                await self._release_briefly()
-            except GorillaError as trouble:
-                log.debug("%s may be held for a moment longer: %s", self.resource, trouble)
         if error is None and self._label is not None:
             if not self._is_over:
                 self._conclude({"outcome": SUCCEEDED})

@@ -191,8 +191,9 @@ def parse_options(
     # Whoever waits takes over if the first one fails.
     wait_s, extends = given.pop("wait", None if is_once else 0.0), given.pop("extend", True)
     max_lifetime_s = given.pop("max_lifetime", None)
-    if session is not None and given.get("timeout") is None:
-        given["timeout"] = max_lifetime_s  # heartbeats would keep it for ever
+    if session is not None and given.get("timeout") is None and max_lifetime_s is not None:
+        # Heartbeats would keep it for ever. With a timeout, only its own extensions confirm it.
+        given["timeout"], extends = max_lifetime_s, True
     reuse, mode = given.pop("reuse", None), given.pop("mode", EXCLUSIVE)
     if mode not in {EXCLUSIVE, SHARED}:
         raise ValueError(f"mode: must be {EXCLUSIVE!r} or {SHARED!r}")
@@ -299,9 +300,6 @@ class LockBase(HolderBase[H]):
         await held._begin()
         if session is not None:
             session._adopt(held)
-            if held._is_kept_by_session and not extension.hold.ends_with_session:
-                # A heartbeat may have come since the grant, before the session knew of this lock.
-                await extension.refresh()
         return held
 
     async def _reserve(self, acquisition: Acquisition, holder: str) -> None:

@@ -7,6 +7,7 @@ import asyncio
 import dataclasses
 import logging
 from math import inf, nan
+from typing import ClassVar
 
 import pytest
 
@@ -95,10 +96,26 @@ async def test_the_end_of_a_session_reports_no_loss_of_its_locks():
 
 
 @on_virtual_time
-async def test_max_lifetime_ends_a_lock_in_a_session():
+async def test_the_release_of_a_lock_that_its_session_could_not_confirm_frees_it():
+    one = client()
+    async with one.session(ttl=15) as session:
+        held = await session.lock("db").acquire()
+        one.io.fate = lambda call: Fate.SERVED if call.method == "PUT" else Fate.SILENT
+        await asyncio.sleep(20)
+        for _ in range(2):
+            with pytest.raises(LockLost):
+                await held.release()
+            one.io.fate = always(Fate.SERVED)
+
+        assert holders(one) == []
+
+
+@pytest.mark.parametrize("extend", [True, False])
+@on_virtual_time
+async def test_max_lifetime_ends_a_lock_in_a_session(extend):
     one = client()
     async with one.session(ttl=3) as session:
-        held = await session.lock("db", max_lifetime=10).acquire()
+        held = await session.lock("db", max_lifetime=10, extend=extend).acquire()
         await watch(one, held, "db", 9)
         held.check()
         await watch(one, held, "db", 2)
@@ -286,7 +303,51 @@ async def test_a_deadlock_through_a_lock_whose_handle_was_dropped_releases_nothi
     await rival
 
 
+@on_virtual_time
+async def test_a_deadlock_through_a_grant_to_a_borrowed_owner_releases_nothing():
+    one = client()
+    owner = one._registry.owners.current()
+    await answered(one.io.node, "POST", "locks/a", owner=owner, timeout=600)
+    rival = await wait_across(one, owner)
+
+    with pytest.raises(Deadlock):
+        await one.lock("b", timeout=30, wait=60).acquire()
+
+    assert holders(one, "a") == [owner]
+    await rival
+
+
+@on_virtual_time
+async def test_a_hold_without_a_label_does_not_inherit_that_of_an_unheard_grant():
+    one = client()
+    one.io.fate = always(Fate.UNANSWERED)
+    with pytest.raises(OutcomeUnknown):
+        await one.lock("db", timeout=600, wait=0, once_for="today").acquire()
+    one.io.fate = always(Fate.SERVED)
+
+    held = await one.lock("db", timeout=30).acquire()
+    await held.release(outcome="succeeded")
+
+    assert not await is_done(one, "db")
+
+
 # Waits
+
+
+@pytest.mark.parametrize("in_session", [False, True])
+@on_virtual_time
+async def test_a_wait_outlasts_an_outage_that_begins_with_its_grant(in_session, caplog):
+    one = client()
+    first = await answered(one.io.node, "POST", "locks/db", owner="rival", timeout=35)
+    began_s = one.io.now_s()
+    one.io.fate = lambda _: Fate.NOT_SENT if 34.9 < one.io.now_s() - began_s < 48 else Fate.SERVED
+    async with one.session(ttl=30) as session:
+        options = {"session": session} if in_session else {"timeout": 30}
+
+        async with one.lock("db", wait=None, **options) as held:
+            assert held.fencing_token == first["fencingToken"] + 1
+
+    assert not any("already held" in message for message in caplog.messages)
 
 
 @pytest.mark.parametrize("options", [{"wait": 6 * 3_600}, {"once_for": "today"}])
@@ -443,3 +504,16 @@ async def test_a_value_that_json_cannot_hold_is_refused_before_any_request(value
                 await refused()
 
         assert len(one.io.sent) == sent
+
+
+@on_virtual_time
+async def test_a_class_variable_of_a_dataclass_is_no_part_of_its_value():
+    @dataclasses.dataclass
+    class Progress:
+        KINDS: ClassVar[frozenset] = frozenset({"a"})
+        page: int
+
+    async with client().lock("db", timeout=30) as held:
+        await held.save_checkpoint(Progress(1))
+
+        assert held.checkpoint == {"page": 1}
