@@ -360,8 +360,9 @@ def test_a_checkpoint_save_with_a_token_is_ordered_by_the_clock(shell, served):
     shell.done(*save, "2")
 
     with Client(served.url) as client:
-        with pytest.raises(Conflict, match="larger sequence"):
-            client.checkpoints.save("a", token, 1, sequence=earlier)
+        for release in (False, True):
+            with pytest.raises(Conflict, match="larger sequence"):
+                client.checkpoints.save("a", token, 1, sequence=earlier, release=release)
         client.checkpoints.save("a", token, 3, sequence=earlier + 3_600_000_000)
     behind = shell(*save, "4")
     assert (behind.code, shell.done("checkpoint", "show", "a", "-q")) == (Exit.CONFLICT, "3\n")

@@ -233,6 +233,22 @@ async def test_a_cancelled_acquire_leaves_the_hold_of_another_program_alone(shar
 
 
 @on_virtual_time
+async def test_a_cancellation_after_a_repeated_grant_leaves_the_hold_alone():
+    one = client()
+    await answered(one.io.node, "POST", "locks/db", owner="job", timeout=30)
+    one.io.fate = always(Fate.SLOW)  # so the client reads how long the grant lasts
+    acquiring = asyncio.ensure_future(one.lock("db", owner="job", timeout=30).acquire())
+    await asyncio.sleep(6)
+    assert [call.method for call in one.io.sent] == ["POST", "GET"]
+    one.io.fate = always(Fate.SERVED)
+
+    assert acquiring.cancel()
+    await asyncio.sleep(5)
+
+    assert holders(one) == ["job"]
+
+
+@on_virtual_time
 async def test_a_mode_conflict_leaves_the_hold_of_another_program_in_the_session_alone():
     one = client()
     async with one.session(ttl=60) as session:
