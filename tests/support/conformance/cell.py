@@ -379,6 +379,26 @@ class Cell:
         body = {"owner": "rival", "session": self._session, "timeout": None}
         self._occupied.append(await self._take(self._locks[0], body))
 
+    async def occupy_until_snapshot(self) -> None:
+        """Have another program hold the lock in the snapshot, and then let its lease run out."""
+        body = {"owner": f"rival-{self._name}", "timeout": self._lease_s / 2}
+        self._occupied.append(await self._take(self._locks[0], body))
+        snapshot = self._spawn(self.snapshot())
+        while not snapshot.done():
+            await self._take(self._locks[0], body)  # unlike an extension, this keeps the token
+            await asyncio.wait([snapshot], timeout=self._lease_s / 6)
+        await snapshot
+
+    async def extend_occupied(self) -> None:
+        """Extend as a plain HTTP program does, which trusts a success even after its lease."""
+        [(grant, token)], sent = self._occupied, time.monotonic()
+        path, body = f"{_path(grant.resource)}/{token}", {"timeout": self._lease_s}
+        status, response = await self._cluster.call("PUT", path, body)
+        if status == 200:
+            grant.until = sent + response["timeout"]
+        elif status != 404:
+            raise UndecidedError(f"the extension got {status}: {response.get('detail')}")
+
     async def kept_alive(self) -> None:
         """Wait for a keepalive of the other program that began during the work."""
         enough = self._keepalives + 2

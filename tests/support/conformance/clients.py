@@ -32,6 +32,7 @@ class Client:
 _PYTHON = {"date": "Python has no invalid date"}
 _ONLY_TEXT = "the command line takes only text"
 _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | {
+    "lifetime": "--max-runtime ends the command, not the hold",
     "release call": "a run releases its lock only by ending",
     "shared session": "a run's session is its own until the command starts, and ends with the run",
     "second hold": "a run holds once; after exit code 75, the lock may stay held until its timeout",
@@ -44,7 +45,7 @@ CLIENTS = (
     Client(
         "JavaScript",
         ("node", "{drivers}/javascript.mjs", "{tree}/clients/javascript/gorilla.mjs"),
-        {"bytes": "JavaScript has no literal for bytes"},
+        {"bytes": "JavaScript has no literal for bytes", "lifetime": "there is no such option"},
         programs=("node",),
     ),
 )

@@ -109,8 +109,11 @@ def _release_is_confirmed(history: History) -> Iterator[str]:
 def _others_keep_their_grants(history: History) -> Iterator[str]:
     began, ended = history.holders_read
     forced = {resource for resource, _ in history.forced}
+    # A block that has worked under a neighbour's grant shares it, and may release it.
+    used = {one for block in _started(history) for one in history.grants_of(block).items()}
     for grant in history.rivals if not history.rolled_back else ():
         is_due = grant.at < began and ended < grant.until and grant.resource not in forced
+        is_due &= not (grant.is_neighbour and (grant.resource, grant.fencing_token) in used)
         if is_due and grant.fencing_token not in history.holders[grant.resource]:
             yield f"{grant.resource} was released under another program that uses it"
 

@@ -281,28 +281,40 @@ def _row(name: str, kind: str, *steps: Step, expects: str = "", **more: Any) -> 
     return Scenario(name, kind, steps, tuple(filter(None, expects.split(", "))), **more)
 
 
+def _lifetime(leases: float) -> Step:
+    return do("rule", rules={"maxLifetime": Leases(leases)})
+
+
 def _long(name: str, kind: str, *steps: Step, **more: Any) -> Scenario:
     """Return a row that only the whole table has."""
     return _row(name, kind, *steps, is_in_subset=False, **more)
 
 
-_CAP = do("rule", rules={"maxLifetime": Leases(0.2)})
 _OUTAGE = (do("wait", seconds=PAST_DEADLINE_S), HEAL, STARTED, END)
-_UNHEARD = (arm("lose response", "acquire"), HOLD, STRUCK, ENDED, HEAL)
+_UNHEARD = (arm("lose response", "acquire"), HOLD, STRUCK, ENDED)
 _BESIDE = (arm("delay request", "acquire", count=1), HOLD, STRUCK, do("neighbour"))
 _INTERRUPTED = (*_BESIDE, HEAL, arm("delay response", count=1), do("interrupt"))
-_ANOTHER_GRANT = (
-    '{"resource": "another", "owner": "somebody", "token": "secret", "timeout": 60, '
-    '"fencingToken": 7, "createdAt": "2026-01-01T00:00:00", "expireAt": "2026-01-01T00:01:00"}'
+_IN_A_PIPELINE = {"environment": {"GORILLA_LOCK_TOKEN": "token-of-another-lock"}}
+ANOTHER_GRANT = (
+    '{"id": 7, "resource": "another", "owner": "somebody", "token": "secret", "timeout": 60, '
+    '"fencingToken": 7, "metadata": {}, "createdAt": "2026-01-01T00:00:00", '
+    '"updatedAt": "2026-01-01T00:00:00", "expireAt": "2026-01-01T00:01:00"}'
 )
 
 # fmt: off
 DIRECTED = (
     # Trust what was granted.
-    _row("a lifetime ends a hold with an owner", "single", _CAP, *WORKING, OVERTAKEN, END,
+    _row("a lifetime ends a hold with an owner", "single", _lifetime(0.2), *WORKING, OVERTAKEN, END,
          expects="loses", lease_s=30, options={"owner": "worker"}),
-    _row("a lifetime ends a hold in a session", "session", _CAP, *WORKING, OVERTAKEN, END,
-         expects="loses", lease_s=30),
+    _row("a lifetime ends a hold in a session", "session",  # after one heartbeat
+         _lifetime(0.5), *WORKING, OVERTAKEN, END, expects="loses"),
+    _long("a lifetime ends a hold before its session's first heartbeat", "session",
+          _lifetime(0.2), *WORKING, OVERTAKEN, END, expects="loses", lease_s=30),
+    _row("work with an owner fits into a short lifetime", "single",
+         do("rule", rules={"maxLifetime": 11}), *WORKING, END,  # less than a default run's margins
+         expects="succeeds", lease_s=AMPLE_S, options={"owner": "worker", "timeout": None}),
+    _row("its own lifetime ends a hold in a session", "session", *WORKING, do("outlived"), END,
+         expects="loses", lease_s=SHORT_S, options={"max_lifetime": 5}, needs="lifetime"),
     _row("a group's extension gets timeout_too_short", "group",
          *WORKING, do("extend_first_lock"), do("outlived"), END, expects="runs", lease_s=SHORT_S),
     _row("a lock of a group is forced just before the end", "group", *WORKING, do("force"), END,
@@ -317,7 +329,8 @@ DIRECTED = (
             HEAL, arm("no quorum"), STARTED, OVERTAKEN, END, lease_s=2 * SHORT_S,
             is_in_subset=phase == "acquire")
       for phase in ("acquire", "extension")),
-    _row("the work blocks its thread past the lease", "single", *WORKING, do("block"),
+    _row("the work blocks its thread past the lease", "single",  # no 404 reveals the loss
+         *WORKING, arm("redirect", "release"), do("block"), STRUCK,
          expects="runs", lease_s=SHORT_S),
 
     # Only Gorilla's response counts.
@@ -327,7 +340,10 @@ DIRECTED = (
     *(_row(f"{what} to an acquire", "single",
            do("occupy"), arm("foreign 200", body=body), HOLD, STRUCK, STARTED, END,
            expects="is refused")
-      for what, body in (("an empty 200", ""), ("the grant of another lock", _ANOTHER_GRANT))),
+      for what, body in (("an empty 200", ""), ("the grant of another lock", ANOTHER_GRANT))),
+    _long("the grant of another lock to an extension", "single",
+          *WORKING, arm("foreign 200", "extension", body=ANOTHER_GRANT), STRUCK, OVERTAKEN, END,
+          expects="loses", lease_s=SHORT_S),
     _row("an empty 200 to a release", "single",
          *WORKING, arm("foreign 200", "release"), RELEASE, STRUCK, END,
          expects="runs", lease_s=AMPLE_S, needs="release call"),
@@ -347,6 +363,14 @@ DIRECTED = (
          lease_s=AMPLE_S, options={"owner": "worker"}),
     _row("an interrupted acquire spares its session's grant", "session", *_INTERRUPTED,
          lease_s=AMPLE_S, needs="shared session"),
+    _long("an interruption spares a repeated grant", "session",
+          *_BESIDE, do("wait", leases=0.12), HEAL, arm("delay response", "other", count=1),
+          do("interrupt"), expects="is refused", needs="shared session"),
+    _row("a late grant spares its session's other program", "session",
+         arm("delay response", "acquire", count=1), HOLD, STRUCK, do("neighbour"),
+         do("wait", seconds=2), HEAL, arm("no quorum", "other", is_selective=True), STRUCK,
+         STARTED, END, do("quiet"),
+         expects="is refused", lease_s=AMPLE_S, options={"timeout": 2}, needs="shared session"),
     _row("a mode conflict spares its session's grant", "group", *_BESIDE, HEAL, STARTED, END,
          do("quiet"), expects="is refused", lease_s=AMPLE_S, options={"session": True},
          needs="shared session"),
@@ -357,17 +381,20 @@ DIRECTED = (
             do("vacated"), expects="is refused, leaves nothing", lease_s=AMPLE_S,
            is_in_subset=kind == "counted")
       for kind in ("single", "counted", "group")),
-    _row("an unheard grant does not block its caller", "single",
-         *_UNHEARD, do("hold", wait=10), STARTED, END,
+    _row("an unheard grant does not block its caller", "single",  # the first undo fails too
+         *_UNHEARD, do("wait", seconds=6), HEAL, do("hold", wait=10), STARTED, END,
          expects="succeeds", lease_s=AMPLE_S, needs="second hold"),
     _row("an unheard grant causes no deadlock", "single",
-         *_UNHEARD, do("cross"), do("hold", wait=AMPLE_S, second=True), do("vacate"), STARTED, END,
-         expects="succeeds", lease_s=AMPLE_S, needs="second hold"),
+         *_UNHEARD, HEAL, do("cross"), do("hold", wait=AMPLE_S, second=True), do("vacate"),
+         STARTED, END, expects="succeeds", lease_s=AMPLE_S, needs="second hold"),
 
     # Errors say what is known.
     _long("a lost grant, then an outage", "single",
           arm("lose response", "acquire", count=1), HOLD, STRUCK, arm("no quorum"), STARTED, END,
           lease_s=AMPLE_S),
+    _row("a lost grant, then an outage that outlasts a step's wait", "single",
+         arm("lose response", "acquire", count=1), HOLD, STRUCK, arm("no quorum"), STARTED, END,
+         lease_s=AMPLE_S, options={"wait": 20, **_IN_A_PIPELINE}, slice_s=1, needs="lock token"),
     _row("the certificate is not trusted", "single", do("unplug", tls=True), HOLD, STARTED, END,
          expects="is refused"),
     _long("nobody listens", "single", do("unplug"), HOLD, STARTED, END, expects="is refused"),
@@ -388,6 +415,9 @@ DIRECTED = (
          expects="succeeds, warns", options={"wait": None}, slice_s=1),
     _row("a wait with an owner outlasts an outage", "single", do("unplug"), HOLD, *_OUTAGE,
          expects="succeeds", options={"wait": AMPLE_S, "owner": "worker"}, slice_s=1),
+    _long("a step's wait outlasts an outage", "single", arm("no quorum"), HOLD, STRUCK, *_OUTAGE,
+          expects="succeeds, warns", options={"wait": AMPLE_S, **_IN_A_PIPELINE}, slice_s=1,
+          needs="lock token"),
     _row("a wait for the lock of GORILLA_LOCK_TOKEN", "single",
          do("occupy"), do("hold", wait=AMPLE_S, with_token=True), do("vacate"), STARTED, END,
          expects="is refused", needs="lock token"),
@@ -423,6 +453,9 @@ DIRECTED = (
          do("open_session"), SNAPSHOT, do("occupy_in_session"), RESTORE,
          do("hold", wait=AMPLE_S), STARTED, do("kept_alive"), END,
          expects="succeeds", fault="restore"),
+    _long("an expired holder extends after a restore", "single",
+          do("occupy_until_snapshot"), do("hold", wait=AMPLE_S), STARTED, RESTORE,
+          do("extend_occupied"), END, expects="runs", fault="restore"),
 )
 # fmt: on
 

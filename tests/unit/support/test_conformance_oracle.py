@@ -11,6 +11,7 @@ GRANT = Exchange(1, "acquire", "POST", "/", {}, 200, {"resource": "a", "fencingT
 WORKED = Block(0, wanted=("a",), started=2, samples=[(2, 9), (6, 9)], finished=8, ended=9)
 STOPPED = replace(WORKED, samples=[(2, 9), (11, 0)], finished=12, ended=13, error="LockLost")
 REFUSED = Block(0, wanted=("a",), ended=3, error="LockHeld")
+NEIGHBOUR = {"rivals": [Grant("a", 5, 1, 60, is_neighbour=True)], "holders_read": (10, 11)}
 FIRST, SECOND = Call("save", 3, 1, ended=4), Call("save", 5, 2, ended=6)
 
 
@@ -42,6 +43,7 @@ GOOD = {
         calls=[FIRST, SECOND], facts={"checkpoint": 1, "rolled_back": (4.5, 7)}
     ),
     "an unknown outcome after a request": history(REFUSED, error="OutcomeUnknown"),
+    "the release after work under a neighbour's grant": history(facts=NEIGHBOUR),
 }
 
 BAD = [
@@ -72,6 +74,7 @@ BAD = [
     ("7 release", history(calls=[Call("release", 6, ended=7)], facts={"holders": {"a": {5}}})),
     ("7 release", history(label="x")),
     ("8 undo", history(REFUSED, facts=rival(1, holders_read=(4, 5)))),
+    ("8 undo", history(REFUSED, facts=NEIGHBOUR)),
     ("9 redirect", history(REFUSED, facts={"exchanges": [replace(GRANT, fault="followed")]})),
 ]
 

@@ -2,14 +2,16 @@
 
 from itertools import combinations, product
 
+import msgspec
 import pytest
 from msgspec.structs import fields
 
+from gorilla.wire.bodies import LockBody
 from gorilla.wire.policies import SetPolicyBody
 from tests.support.conformance import oracle
 from tests.support.conformance.cell import Cell
 from tests.support.conformance.clients import CLIENTS
-from tests.support.conformance.table import FAULTS, KINDS, PAIRS, POLICIES, TABLE
+from tests.support.conformance.table import ANOTHER_GRANT, FAULTS, KINDS, PAIRS, POLICIES, TABLE
 
 VALUES = {"kind": KINDS, "policy": POLICIES, "fault": FAULTS}
 SUBSET = [row for row in TABLE if row.is_in_subset]
@@ -17,6 +19,7 @@ SUBSET = [row for row in TABLE if row.is_in_subset]
 KNOWN_FAULTS = (
     "a lifetime ends a hold with an owner",
     "a lifetime ends a hold in a session",
+    "its own lifetime ends a hold in a session",
     "a group's extension gets timeout_too_short",
     "a lock of a group is forced just before the end",
     "a grant arrives after its lease",
@@ -33,6 +36,7 @@ KNOWN_FAULTS = (
     "an interrupted acquire spares its owner's grant",
     "an interrupted acquire spares its session's grant",
     "an interrupted acquire leaves nothing, counted",
+    "a late grant spares its session's other program",
     "a mode conflict spares its session's grant",
     "an unheard grant causes no deadlock",
     "the certificate is not trusted",
@@ -102,3 +106,8 @@ def test_every_injected_fault_has_to_prove_its_effect():
     for row in TABLE:
         if "arm" in row.verbs:
             assert "struck" in row.verbs, row.name
+
+
+def test_the_grant_of_another_lock_is_well_formed():
+    """A client that can't decode the grant would pass without comparing the names."""
+    assert msgspec.json.decode(ANOTHER_GRANT, type=LockBody).resource == "another"

@@ -14,7 +14,7 @@ import time
 from gorilla import client as gorilla
 
 SAMPLE_S = 1
-OPTIONS = ("timeout", "wait", "mode", "limit", "owner")
+OPTIONS = ("timeout", "wait", "mode", "limit", "owner", "max_lifetime")
 NOT_JSON = {"nan": math.nan, "infinity": {"best": [math.inf]}, "set": {1, 2}, "bytes": b"\xff"}
 
 
