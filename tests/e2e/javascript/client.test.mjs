@@ -269,6 +269,13 @@ test("a finish without a response is repeated under the same key", async (t) => 
   assert.equal(new Set(proxy.requests.filter(({ method }) => method === "PUT").map(({ key }) => key)).size, 1);
 });
 
+test("a wait that ends in an outage remembers a request that may have been granted", async (t) => {
+  setVariables(t, { GORILLA_DEADLINE: "200ms" });
+  const server = http.createServer(() => server.close().closeAllConnections());
+  const client = new Gorilla(await listen(t, server), { slice: 0.2 });
+  await assert.rejects(client.acquire(fresh("unknown"), { wait: 0.8 }), OutcomeUnknown);
+});
+
 test("an aborted acquire leaves no grant of any kind, but spares one that another job may use", async (t) => {
   const abortAtGrant = async (call, options) => {
     const [proxy, resource, stop] = [await proxied(t), fresh("aborted"), new AbortController()];

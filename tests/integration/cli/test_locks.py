@@ -242,12 +242,15 @@ def test_a_wait_outlasts_an_outage_and_warns_of_a_lifetime_below_keep_alive(shel
     assert "'a' ends after 4s, not 5s: the policy of 'a'" in err
 
 
-def test_an_outage_after_an_unanswered_request_ends_as_unknown():
+@pytest.mark.parametrize(
+    "command",
+    ["lock acquire a --timeout 60 --keep-alive 60 --wait 2", "run a --wait 2 -- true"],
+    ids=["lock acquire", "run"],
+)
+def test_an_outage_after_an_unanswered_request_ends_as_unknown(command):
     with socket.create_server(("127.0.0.1", 0)) as server:
-        waiter = started(
-            "lock", "acquire", "a", "--timeout", "60", "--keep-alive", "60", "--wait", "2",
-            "--deadline", "0.5", "--endpoint", f"http://127.0.0.1:{server.getsockname()[1]}",
-        )  # fmt: skip
+        endpoint = f"http://127.0.0.1:{server.getsockname()[1]}"
+        waiter = started("--deadline", "0.5", "--endpoint", endpoint, *command.split())
         connection, _ = server.accept()
         with connection:
             connection.recv(65_536)
