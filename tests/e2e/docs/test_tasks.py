@@ -205,7 +205,10 @@ def test_cron_mails_what_was_said_when_the_job_fails_or_cannot_run(server):
     nobody = {"GORILLA_ENDPOINTS": "https://127.0.0.1:1", "GORILLA_DEADLINE": "0.5"}
 
     assert server.run(command, variables).stderr == "the disk is full\n"
-    assert "Nothing was done" in server.run(command, variables | nobody).stderr
+    impatient = server.run(command.replace("--wait 6h", "--wait 3"), variables | nobody)
+    assert impatient.returncode == 69
+    assert "Still trying" in impatient.stderr
+    assert "Nothing was done" in impatient.stderr.splitlines()[-1]
 
 
 def test_cron_mails_a_warning_even_when_the_job_succeeds(server):

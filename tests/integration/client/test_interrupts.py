@@ -72,7 +72,7 @@ class Alarms:
     def _line(self, frame: FrameType, event: str, _argument: object) -> Any:
         if self._task is not None and asyncio.current_task() is not self._task:
             return self._line
-        if event == "line" and not leaves_a_block(frame):
+        if event == "line" and not leaves_a_block(frame) and not enters_release(frame):
             self.left -= 1
             if self.left == 0:
                 sys.settrace(None)
@@ -87,6 +87,13 @@ def leaves_a_block(frame: FrameType) -> bool:
     while names and names[0] in {"SWAP", "POP_TOP", "NOP"}:  # what it returns is put aside
         del names[0]
     return names[:3] == ["LOAD_CONST"] * 3
+
+
+def enters_release(frame: FrameType) -> bool:
+    """Whether ``release()`` has not begun: that is an interruption of the program's own call."""
+    code = frame.f_code
+    before = {dis.opname[one] for one in code.co_code[: frame.f_lasti + 1 : 2]}
+    return code.co_qualname == "HeldLock.release" and before <= {"RESUME", "NOP"}
 
 
 def block(client: Client) -> None:
