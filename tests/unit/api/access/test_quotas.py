@@ -74,6 +74,16 @@ async def test_who_asks_too_often_is_told_when_to_ask_again_but_keeps_its_lock()
     assert (kept.status, other.status) == (200, 200)
 
 
+async def test_the_read_that_confirms_the_locks_of_a_session_is_not_rate_limited():
+    async with guarded_api(limits={"requests_per_s": 20}) as api:
+        await api.allow("one", grant(Right.LOCK))
+        opened = await api.ask("one", "POST", "/api/v1/sessions", json={"owner": "a", "ttl": 60})
+        path = f"/api/v1/sessions/{opened.json['id']}"
+        statuses = {(await api.ask("one", "GET", path)).status for _ in range(40)}
+
+    assert statuses == {200}
+
+
 async def test_wrong_tokens_wait_and_valid_ones_from_the_same_address_do_not():
     async with guarded_api() as api:
         wrong = [
