@@ -224,8 +224,8 @@ class Acquirer:
                         )
                     raise unknown from None
                 if not has_warned:
-                    left = "" if options.wait is None else f" for {duration(self._left_s())}"
-                    self._out.warn(f"{explained(error).sentence} Still trying{left}.")
+                    left = "" if options.wait is None else f", up to {duration(self._left_s())}"
+                    self._out.warn(f"still trying to acquire {options.name!r}{left}: {error}")
                 has_warned = True
                 if self._over.wait(AGAIN_S):
                     raise

@@ -207,7 +207,7 @@ def test_cron_mails_what_was_said_when_the_job_fails_or_cannot_run(server):
     assert server.run(command, variables).stderr == "the disk is full\n"
     impatient = server.run(command.replace("--wait 6h", "--wait 3"), variables | nobody)
     assert impatient.returncode == 69
-    assert "Still trying" in impatient.stderr
+    assert "still trying" in impatient.stderr
     assert "Nothing was done" in impatient.stderr.splitlines()[-1]
 
 
