@@ -19,7 +19,7 @@ WITH_PROGRAMS := PATH="$$($(BIN)/python -m tools.programs --path)"
 # The fast tests need the processors, but a few wait for processes. The others mostly wait, so more
 # of them run at once; those of one file share their cluster.
 PROCESSORS := $(shell getconf _NPROCESSORS_ONLN)
-WORKERS ?= $(if $(filter 1 2,$(PROCESSORS)),5,8)
+WORKERS ?= $(if $(filter 1 2,$(PROCESSORS)),6,8)
 FAST_TESTS := -n $(shell expr $(PROCESSORS) + 1) --dist worksteal tests/test_tidy.py tests/unit tests/simulation
 SIDE_BY_SIDE := -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 HASH := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
