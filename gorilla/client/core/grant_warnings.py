@@ -63,6 +63,8 @@ def warn_if_repeated(given: LockBody | GroupBody) -> None:
 
 
 def _length_s(lock: LockBody) -> float:
-    """Return for how long a lock was granted (seconds), to a second."""
+    """Return for how long a lock was granted (seconds); older nodes say it to a second."""
+    if lock.expire_at_ms and lock.updated_at_ms:
+        return (lock.expire_at_ms - lock.updated_at_ms) / 1_000
     end, begin = map(datetime.fromisoformat, (lock.expire_at, lock.updated_at))
     return (end - begin).total_seconds()
