@@ -47,10 +47,13 @@ class OuterHold(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
         return self == self.of(held)
 
 
+_decode: Final = msgspec.json.Decoder(tuple[OuterHold, ...]).decode
+
+
 def outer_holds(environment: Mapping[str, str] = os.environ) -> tuple[OuterHold, ...]:
     """Return the holds around this program, the outermost first."""
     try:
-        return msgspec.json.decode(environment.get(VARIABLE, "[]"), type=tuple[OuterHold, ...])
+        return _decode(environment.get(VARIABLE, "[]"))
     except msgspec.MsgspecError:
         return ()  # the value is not one that gorilla run has set
 

@@ -21,6 +21,7 @@ import msgspec
 from gorilla.cli.cluster.evidence import Address, Sample, Survey
 from gorilla.cli.invocation import Cli
 from gorilla.client.calls import Call, cluster
+from gorilla.client.calls.call import decoder
 from gorilla.client.core.clock import now_s, steady_s
 from gorilla.client.core.ports import AttemptFailed, HttpAnswer, Io, NotSent, run_now
 from gorilla.client.core.refusals import raised, refusal_of, stranger
@@ -89,7 +90,7 @@ class ClusterProbe:
         if answer.status != HTTPStatus.OK:
             return answer
         try:
-            view = msgspec.json.decode(answer.body, type=ClusterBody)
+            view = decoder(ClusterBody)(answer.body)
         except msgspec.MsgspecError:
             return answer
         if view.certificate:

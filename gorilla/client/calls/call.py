@@ -5,6 +5,7 @@ still works with a newer cluster.
 """
 
 import os
+import threading
 from binascii import b2a_base64
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import fields, is_dataclass
@@ -38,6 +39,12 @@ _ESCAPES: Final = [
 _URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 
 _encode_json: Final = msgspec.json.Encoder().encode
+
+_preparing: Final = threading.RLock()
+# A child would inherit a type that is half prepared, and the lock of a thread that it lacks.
+os.register_at_fork(
+    before=_preparing.acquire, after_in_parent=_preparing.release, after_in_child=_preparing.release
+)
 
 
 class Call(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
@@ -211,8 +218,13 @@ def _random_text(size: int) -> str:
 
 @cache
 def decoder(body: type[S]) -> Callable[[bytes], S]:
-    """Return the decoder for a type of body; members that it does not know are left out."""
-    decoder: msgspec.json.Decoder[S] = msgspec.json.Decoder(body)
+    """Return the decoder for a type of body; members that it does not know are left out.
+
+    Whatever a client's threads decode must go through here. msgspec prepares a type at its first
+    use, and a second thread that decodes it meanwhile crashes the interpreter.
+    """
+    with _preparing:
+        decoder: msgspec.json.Decoder[S] = msgspec.json.Decoder(body)
     return decoder.decode
 
 

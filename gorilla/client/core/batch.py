@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import UNSET
 
-from gorilla.client.calls.call import Call
+from gorilla.client.calls.call import Call, decoder
 from gorilla.client.core.ports import AnswerLost, AttemptFailed, HttpAnswer, NotSent
 from gorilla.client.core.refusals import PROBLEM_JSON, raised, refusal_of, stranger, words_of
 from gorilla.client.core.retry import KEY_BOUNDS, Answered, Requester
@@ -40,7 +40,7 @@ _ENVELOPE_BYTES: Final = 64
 """An upper bound for the bytes around the operations."""
 
 _encode: Final = msgspec.json.Encoder().encode
-_decode: Final = msgspec.json.Decoder(ResultsBody).decode
+_decode: Final = decoder(ResultsBody)
 
 
 class Batch:

@@ -2,13 +2,13 @@
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import msgspec
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
-from gorilla.client.calls.call import target
+from gorilla.client.calls.call import decoder, target
 from gorilla.client.core.ports import AnswerLost, HttpAnswer, Stream
 from gorilla.client.core.retry import Requester, ask
 from gorilla.wire.events import PositionEventBody, StreamBody
@@ -24,7 +24,7 @@ EVENT_BYTES_MAX: Final = 4 * 1024 * 1024
 
 RETRY_S_MAX: Final = 10.0
 
-_decode: Final = msgspec.json.Decoder(StreamBody).decode
+_decode: Final = decoder(cast("type[StreamBody]", StreamBody))
 
 
 class TooLargeError(Exception):

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from gorilla.client import errors
+from gorilla.client.calls.call import decoder
 from gorilla.client.core.ports import HttpAnswer
 from gorilla.client.errors import (
     GorillaError,
@@ -98,13 +99,13 @@ def refusal_of(answer: HttpAnswer) -> Refusal | None:
     if not answer.headers.get("content-type", "").startswith(PROBLEM_JSON):
         return None
     try:
-        said = msgspec.json.decode(answer.body, type=_ProblemFields)
+        said = decoder(_ProblemFields)(answer.body)
     except msgspec.MsgspecError:
         return None
     if said.status != answer.status or not said.code:
         return None
     try:
-        problem = msgspec.json.decode(answer.body, type=ProblemBody)
+        problem = decoder(ProblemBody)(answer.body)
     except msgspec.MsgspecError:
         problem = None
     return Refusal(

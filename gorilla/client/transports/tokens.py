@@ -18,6 +18,7 @@ from typing_extensions import override
 
 from gorilla import keep_old_names
 from gorilla.client.calls import Call
+from gorilla.client.calls.call import decoder
 from gorilla.client.core import clock
 from gorilla.client.core.ports import HttpAnswer, Io, NotSent, Opened, Wakeup
 from gorilla.client.core.refusals import refusal_of
@@ -365,7 +366,7 @@ def lifetime_s(token: str) -> float:
     try:
         payload = token.split(".")[1]
         content = base64.urlsafe_b64decode(payload + "=" * (-len(payload) % 4))
-        times = msgspec.json.decode(content, type=_Times)
+        times: _Times = decoder(_Times)(content)
     except (IndexError, ValueError, msgspec.MsgspecError):
         return LIFETIME_S
     return max(0.0, times.exp - times.iat)
@@ -405,7 +406,7 @@ class IdTokenRequest(NamedTuple):
         headers = {"Authorization": f"Bearer {self.secret}", "Accept": "application/json"}
         try:
             content = self._fetch(headers, clock.now_s() + timeout_s, timeout_s)
-            token = msgspec.json.decode(content, type=_RunnerAnswer).value
+            token: str = decoder(_RunnerAnswer)(content).value
         except HTTPError as error:
             error.close()
             raise TokenUnavailable(f"the CI service answers {error.code}") from None
