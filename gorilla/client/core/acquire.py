@@ -278,11 +278,13 @@ class LockAcquirer:
         except BaseException as error:
             is_refused = isinstance(error, RequestRefused) and not error.refusal.lost
             if not (is_refused or isinstance(error, Unavailable)):
-                self._note_unanswered()
+                self._note_uncertain()
             raise
 
-    def _note_unanswered(self) -> None:
-        self._cleanup.unanswered.add(self._acquisition.keys, has_label=self._spec.label is not None)
+    def _note_uncertain(self) -> None:
+        self._cleanup.uncertain_acquires.add(
+            self._acquisition.keys, has_label=self._spec.label is not None
+        )
 
     def _on_send(self, call: Call[Any]) -> None:
         """Prepare to undo a request; one that has only queued in the client needs nothing."""
@@ -349,7 +351,7 @@ class LockAcquirer:
         try:
             acquisition.registry.reserve(keys, acquisition)
             return await self._end_leftover(
-                link.waits_for, is_in_doubt=key in self._cleanup.unanswered
+                link.waits_for, is_in_doubt=key in self._cleanup.uncertain_acquires
             )
         except (AlreadyHeld, RequestRefused):
             return False
@@ -381,7 +383,9 @@ class LockAcquirer:
         spec, kind = self._spec, kind_of(body)
         # If it was granted for a label, the success of other work would make that label done.
         may_inherit = body.repeated is True and spec.label is None and spec.is_private
-        has_label = may_inherit and self._cleanup.unanswered.has_label(self._acquisition.keys)
+        has_label = may_inherit and self._cleanup.uncertain_acquires.has_label(
+            self._acquisition.keys
+        )
         if has_label or (body.repeated is not False and self._was_held(kind)):
             with suppress(NotFound):
                 await self._requester.ask(kind.release(), deadline_s=RELEASE_S)
@@ -427,7 +431,7 @@ class LockAcquirer:
             hold.ends_s = now_s() + spec.max_lifetime_s
         if (lost := hold.look(now_s())) is not None:
             if isinstance(hold.trouble, Unavailable) and (not spec.session or spec.session.is_held):
-                self._note_unanswered()
+                self._note_uncertain()
                 self._accepts_reuse = True  # the next request gets this grant again
                 detail = f"{hold.resource!r} was granted, but no node says for how long"
                 raise OutcomeUnknown(f"{detail}: {hold.trouble}", hold.trouble.refusal)

@@ -31,7 +31,7 @@ CLEANUP_S: Final = 1.5
 
 UNCERTAIN_RELEASES_MAX: Final = 1024
 FENCING_TOKENS_MAX: Final = 4096
-UNANSWERED_ACQUIRES_MAX: Final = 4096
+UNCERTAIN_ACQUIRES_MAX: Final = 4096
 
 Work = Coroutine[Any, Any, None]
 LockKeys = frozenset[tuple[str, str]]
@@ -97,7 +97,7 @@ class SeenFencingTokens:
                 self._forgotten_max = max(self._forgotten_max, oldest)
 
 
-class UnansweredAcquires:
+class UncertainAcquires:
     """Locks that an owner requested without a definite response: it may hold them unawares."""
 
     def __init__(self) -> None:
@@ -114,7 +114,7 @@ class UnansweredAcquires:
         with self._guard:
             for key in keys:
                 self._has_label[key] = self._has_label.pop(key, False) or has_label
-            while len(self._has_label) > UNANSWERED_ACQUIRES_MAX:
+            while len(self._has_label) > UNCERTAIN_ACQUIRES_MAX:
                 del self._has_label[next(iter(self._has_label))]
 
 
@@ -124,7 +124,7 @@ class Cleanup:
     def __init__(self) -> None:
         self.uncertain = UncertainReleases()
         self.seen = SeenFencingTokens()
-        self.unanswered = UnansweredAcquires()
+        self.uncertain_acquires = UncertainAcquires()
 
     def start(self, work: Work, _keys: LockKeys, /) -> None:
         """Run a cleanup of these locks; if it fails, what it would have released expires."""

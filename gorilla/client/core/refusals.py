@@ -139,14 +139,14 @@ def _printable(text: str) -> str:
     return "".join(char if char.isprintable() else " " for char in text).strip()
 
 
-def require_empty_success(answer: HttpAnswer) -> None:
+def require_empty_success(response: HttpAnswer) -> None:
     """Check a success that has no body by which to recognise it.
 
     Raises:
         ValueError: It may come from any server.
 
     """
-    if answer.status != 204 or NODE_HEADER not in answer.headers:  # noqa: PLR2004  no content
+    if response.status != 204 or NODE_HEADER not in response.headers:  # noqa: PLR2004  no content
         raise ValueError("a node responds with 204 and the header X-Gorilla-Node")
 
 
