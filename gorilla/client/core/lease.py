@@ -53,11 +53,11 @@ class Hold(Struct):
     ends_s: float = inf
     session: "Hold | None" = None
     is_session: bool = False
-    is_disclosed: bool = False
     standing: LeaseState = LeaseState.HELD
     error: LockLost | None = None
     trouble: Exception | None = None
     """Why the last extension failed, for the error that says that it ran out."""
+    is_disclosed: bool = False
 
     @property
     def until_s(self) -> float:
