@@ -377,7 +377,7 @@ class HoldBase(HeldView):
         async with self._turn():
             if timeout_s is None:
                 timeout_s = self._hold.timeout_s
-            elif timeout_s > 0:  # the cluster refuses any other, and would refuse all later ones
+            elif 0 < timeout_s < inf:  # the cluster refuses any other, and all later ones then
                 self._hold.timeout_s = timeout_s
             await extension.resolve(deadline_s)
             is_extended = await extension.send(extension.next_call(timeout_s), deadline_s)

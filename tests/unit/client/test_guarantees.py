@@ -14,6 +14,7 @@ import pytest
 from gorilla.client import (
     AlreadyHeld,
     Deadlock,
+    InvalidRequest,
     LockLost,
     LossReason,
     ModeConflict,
@@ -152,6 +153,16 @@ async def test_a_block_whose_group_lost_a_lock_fails_and_leaves_its_label_open(i
 
         assert holders(one, "a") == []
         assert not await is_done(one, "a")
+
+
+@on_virtual_time
+async def test_an_infinite_timeout_is_refused_and_the_lock_is_extended_as_before():
+    async with client().lock("db", timeout=30) as held:
+        with pytest.raises(InvalidRequest):
+            await held.extend(inf)
+        await asyncio.sleep(100)
+
+        held.check()
 
 
 # Releases
