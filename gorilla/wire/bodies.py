@@ -91,6 +91,14 @@ Checkpoint = Annotated[
     msgspec.Raw,
     Meta(extra_json_schema={"description": "The JSON value that a holder of the lock saved last."}),
 ]
+CheckpointLabel = Annotated[
+    Name,
+    Meta(
+        description="The label of the hold that saved the checkpoint. If it equals onceFor, the "
+        "checkpoint is from an earlier attempt at the same work. From cluster version 4 on."
+    ),
+]
+DueAt = Annotated[Timestamp, Meta(description="The due time of the run, if it has a schedule.")]
 WorkOutcome = Annotated[
     Literal["succeeded", "failed"], Meta(description="How the work ended, as its holder said.")
 ]
@@ -120,6 +128,7 @@ class CheckpointBody(WireBody, frozen=True, kw_only=True):
     saved_at: Timestamp
     saved_at_ms: Milliseconds
     fencing_token: FencingToken
+    label: CheckpointLabel | UnsetType = UNSET
 
     @property
     def value(self) -> Any:  # noqa: ANN401  whatever was saved
@@ -185,6 +194,16 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     checkpoint_saved_by: Owner | UnsetType = UNSET
     checkpoint_saved_at: Timestamp | UnsetType = UNSET
     checkpoint_saved_at_ms: Milliseconds | UnsetType = UNSET
+    checkpoint_label: CheckpointLabel | UnsetType = UNSET
+    once_for: (
+        Annotated[
+            Label,
+            Meta(description="In responses to an acquire: the label, given or made by schedule."),
+        ]
+        | UnsetType
+    ) = UNSET
+    due_at: DueAt | UnsetType = UNSET
+    due_at_ms: Milliseconds | UnsetType = UNSET
 
 
 class HeldLockBody(WireBody, frozen=True, kw_only=True):

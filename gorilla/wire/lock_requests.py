@@ -40,6 +40,7 @@ from gorilla.wire.fields import (
     wait_ms_of,
 )
 from gorilla.wire.names import composed
+from gorilla.wire.schedules import Expression, StartedAt, TimeZone
 
 RESOURCES_MAX: Final = 64
 """Largest number of locks in one request."""
@@ -156,6 +157,14 @@ OnceFor = Annotated[
     ),
     ReadBy(lambda raw: label_of(string_of(raw))),
 ]
+Grace = Annotated[
+    AskedSeconds,
+    Meta(
+        description="Seconds after a due time from which a job without a run is missed. Default: "
+        "an hour, or half the time to the next due time if that is less.",
+        examples=[900],
+    ),
+]
 AnyMetadata = Annotated[
     Any,
     Meta(
@@ -183,13 +192,19 @@ _Resources = Annotated[
 ONE_OF_TIMEOUT_AND_SESSION: Final[dict[str, object]] = {
     "if": {"required": ["session"]},
     "else": {"required": ["timeout"]},
-    "dependentRequired": {"keepPlace": ["wait"]},
+    "dependentRequired": {
+        "keepPlace": ["wait"],
+        **{name: ["schedule"] for name in ("timeZone", "startedAt", "grace")},
+    },
     "dependentSchemas": {
         "limit": {
             "if": {"required": ["mode"], "properties": {"mode": {"const": SHARED}}},
             "then": {"properties": {"limit": {"maximum": 1}}},
         },
         "onceFor": {"properties": {"mode": {"const": EXCLUSIVE}, "limit": {"maximum": 1}}},
+        "schedule": {
+            "properties": {"mode": {"const": EXCLUSIVE}, "limit": {"maximum": 1}, "onceFor": False}
+        },
     },
 }
 """The rules of requests for locks that their types can't express, as JSON Schema."""
@@ -227,6 +242,10 @@ class AcquireBody(_LockRequest, frozen=True, kw_only=True):
         | UnsetType
     ) = UNSET
     once_for: OnceFor | UnsetType = UNSET
+    schedule: Expression | UnsetType = UNSET
+    time_zone: TimeZone | UnsetType = UNSET
+    started_at: StartedAt | UnsetType = UNSET
+    grace: Grace | UnsetType = UNSET
 
 
 # Without kw_only, msgspec puts its own field before those that it inherits.
@@ -235,6 +254,10 @@ class AcquireAllBody(_LockRequest, frozen=True):
 
     resources: Annotated[_Resources, Meta(description="The names of the locks, each only once.")]
     once_for: OnceFor | UnsetType = UNSET
+    schedule: Expression | UnsetType = UNSET
+    time_zone: TimeZone | UnsetType = UNSET
+    started_at: StartedAt | UnsetType = UNSET
+    grace: Grace | UnsetType = UNSET
 
 
 class AcquireAnyBody(_LockRequest, frozen=True):

@@ -13,6 +13,7 @@ from gorilla.wire.bodies import (
     WireBody,
 )
 from gorilla.wire.events import ExpiredEventBody, ForcedEventBody, ReleasedEventBody
+from gorilla.wire.jobs import JobBody, JobSummaryBody
 
 Mishaps = tuple[ForcedEventBody | ExpiredEventBody | ReleasedEventBody, ...]
 
@@ -90,6 +91,10 @@ class OverviewBody(WireBody, frozen=True, kw_only=True):
         | UnsetType
     ) = UNSET
     mishaps_since_ms: Milliseconds | UnsetType = UNSET
+    jobs: (
+        Annotated[JobSummaryBody, Meta(description="Absent if the node can't tell, as concerns.")]
+        | UnsetType
+    ) = UNSET
 
 
 class PrefixListBody(WireBody, frozen=True, kw_only=True):
@@ -113,3 +118,13 @@ class SearchBody(WireBody, frozen=True, kw_only=True):
         bool,
         Meta(description="false: there may be more, because the limit or the time was reached."),
     ]
+    jobs: (
+        Annotated[
+            tuple[JobBody, ...],
+            Meta(
+                description="The jobs whose name contains the text, held or not, the worst first. "
+                "Absent if the node has no leader or is behind, and can't tell their states."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET

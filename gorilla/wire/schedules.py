@@ -1,0 +1,85 @@
+"""The fields and the header with which a request for a lock states the schedule of its job.
+
+Only their form is checked here. The node reads the calendar, so clients need no library for it.
+"""
+
+from datetime import UTC, datetime
+from typing import Annotated, Final
+
+from msgspec import Meta
+
+from gorilla.wire.fields import FieldRuleError, ReadBy, bounded_int, string_of
+from gorilla.wire.times import milliseconds_of
+
+EXPRESSION_CHARS_MAX: Final = 200
+ZONE_CHARS_MAX: Final = 64
+_TIME_CHARS_MAX: Final = 40
+
+PERIOD_HEADER: Final = "Gorilla-Period"
+"""A header and not a field, because nodes of 0.3.0 refuse a field that they don't know."""
+
+PERIOD_S_MAX: Final = 366 * 24 * 3600
+
+period_s_of: Final = bounded_int(1, PERIOD_S_MAX)
+
+
+def expression_of(text: str) -> str:
+    """Check the length of a cron expression."""
+    if not 0 < len(text.strip()) <= len(text) <= EXPRESSION_CHARS_MAX:
+        raise FieldRuleError(f"must have 1 to {EXPRESSION_CHARS_MAX} characters")
+    return text
+
+
+def _zone_name_of(raw: bytes) -> str:
+    name = string_of(raw)
+    if not 0 < len(name) <= ZONE_CHARS_MAX:
+        raise FieldRuleError(f"must have 1 to {ZONE_CHARS_MAX} characters")
+    return name
+
+
+def _started_ms_of(raw: bytes) -> int:
+    text = string_of(raw)
+    try:
+        moment = datetime.fromisoformat(text[: _TIME_CHARS_MAX + 1])
+        started_ms = milliseconds_of(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
+    except ValueError:
+        started_ms = -1
+    # A date alone would mean midnight, and so the due time of the day before.
+    if started_ms < 0 or len(text) > _TIME_CHARS_MAX or ":" not in text:
+        raise FieldRuleError("must be a date and a time since 1970, like 2025-05-04T22:00:00Z")
+    return started_ms
+
+
+Expression = Annotated[
+    str,
+    Meta(
+        min_length=1,
+        max_length=EXPRESSION_CHARS_MAX,
+        description="A cron expression, or a name such as @daily. The request is for the latest "
+        "due time at or before startedAt, and is refused with already_done if a run for that due "
+        "time has succeeded. Not with onceFor; otherwise as that. Needs cluster version 4.",
+        examples=["0 22 * * *"],
+    ),
+    ReadBy(lambda raw: expression_of(string_of(raw))),
+]
+TimeZone = Annotated[
+    str,
+    Meta(
+        min_length=1,
+        max_length=ZONE_CHARS_MAX,
+        description="The time zone of schedule, by its IANA name. Default: UTC.",
+        examples=["Europe/Berlin"],
+    ),
+    ReadBy(_zone_name_of),
+]
+StartedAt = Annotated[
+    str,
+    Meta(
+        max_length=_TIME_CHARS_MAX,
+        description="When the scheduler started the job (RFC 3339; UTC if it has no offset). Send "
+        "the same time with every request of one wait. At most an hour ahead of the cluster's "
+        "clock. Default: now.",
+        examples=["2025-05-04T22:00:01+02:00"],
+    ),
+    ReadBy(_started_ms_of),
+]
