@@ -1,0 +1,68 @@
+"""Finds labels and lock names that are probably not what their writer meant.
+
+Any text is a valid label or name, and trimming or splitting one would make machines of different
+releases disagree. So nothing is corrected here: each function returns a sentence for a warning.
+"""
+
+import re
+from typing import Final
+
+from gorilla.text import trimmed
+
+# The patterns are compiled on use: most programs have no label.
+_UNEXPANDED: Final = r"\$[({]|(?<!\w)\$[A-Za-z_]|`.+`|\{\{|%Y|%F(?![0-9A-Fa-f])|\A%[A-Z_]{3,}%"
+_PERIOD: Final = (
+    # Few digits and no other letters, so that the commit 123456d is no period.
+    r"(?i)(?:[1-9][0-9]{0,2} ?(?:[smhdw]|(?:sec|second|min|minute|hour|day|week|month)s?))"
+    r"|@?(?:hour|dai|night|week|month|year)ly|hour|day|today|week|month"
+    r"|(?=.*\*)(?:[0-9*][0-9*/,-]* +){2}\S+(?: +\S+){2,3}"
+)
+_PATTERN: Final = r"\*\Z|(?:\A|/)\*|(?<![${])\{[^{}\"':]*(?:\.\.|,)[^{}\"':]*\}|\[\w-\w\]"
+
+
+def label_slip(text: str) -> str | None:
+    """Return a warning, with the remedy, if a label would not do what was meant; else None."""
+    if re.search(_UNEXPANDED, text):
+        return (
+            f"the label {text!r} has a variable or a command that nothing has expanded, so it is "
+            "the same each time, and the work runs only once. Pass its value, or state a schedule"
+        )
+    if re.fullmatch(_PERIOD, text):
+        return (
+            f"the label {text!r} looks like a period, but a label is done for good, so the work "
+            "runs only once. To repeat the work, state a schedule or a period instead"
+        )
+    if text != trimmed(text) or any(map(_is_invisible, text)):
+        return (
+            f"the label {text!a} has white space at an end or an invisible character, so it "
+            "differs from the label that it looks like, and the work may run again. Remove that "
+            "character"
+        )
+    return None
+
+
+def _is_invisible(character: str) -> bool:
+    # Persian and emoji need the joiners.
+    return not character.isprintable() and character not in "\u200c\u200d"
+
+
+def is_pattern(text: str) -> bool:
+    """Return whether a lock name is written like a shell's pattern: ``gpu/*``, ``gpu/{1..3}``."""
+    return re.search(_PATTERN, text) is not None
+
+
+def lock_name_slip(text: str) -> str | None:
+    """Return a warning, with the remedy, if the name of one of several locks is probably wrong."""
+    if re.search(_UNEXPANDED, text):
+        return (
+            f"the lock name {text!r} has a variable or a command that nothing has expanded. Pass "
+            "its value"
+        )
+    # The parts of a distinguished name, cn=a,dc=b, belong together.
+    is_list = re.search(r"\S[,;\s]+\S", text) and "=" not in text
+    if is_pattern(text) or is_list:
+        return (
+            f"{text!r} is the name of one lock, not a {'pattern' if is_pattern(text) else 'list'}, "
+            "so it excludes no holder of another name. Name each lock separately"
+        )
+    return None
