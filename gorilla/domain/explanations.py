@@ -102,6 +102,8 @@ def explain(
     holders = tuple(_holder(table, lease, now_ms) for lease in others[:HOLDERS_SHOWN])
     _, delay_until_ms, lost_by = table.delay(lock) or (lock, 0, "")
     choosing = mine or first
+    # The other locks of a wait for any one of several are alternatives, not obstacles.
+    blockers = () if first is None or first.is_any else chain(table.graph, first.party, lock)
     found = Explanation(
         lock=lock,
         owner=None if owner is None else owner_of(owner),
@@ -115,7 +117,7 @@ def explain(
         own_ms=max((remaining_ms(now_ms, table.ends_ms(lease)) for lease in own), default=None),
         others=len(others),
         first="" if first is None else owner_of(first.holder),
-        first_waits_for=() if first is None else chain(table.graph, first.party, lock),
+        first_waits_for=blockers,
         cooling_ms=max(0, table.cooling_until_ms(lock) - now_ms),
         delay_ms=max(0, delay_until_ms - now_ms),
         lost_by=lost_by,

@@ -179,7 +179,7 @@ def _explained(state: State, look: Look, told: Explanation) -> Iterator[str]:
     if told.cooling_ms > max(0, state.cooling.get(look.lock, 0) - state.now_ms):
         yield "is given again earlier"
     yield from _held_as_explained(state, look, told)
-    if told.ahead:
+    if told.ahead and (queue[0].is_group or len(queue[0].locks) == 1):
         yield from _chained(state, queue[0].holder, queue[0].session, told.first_waits_for)
 
 
