@@ -229,6 +229,7 @@ def queue_body(queue: Queue) -> QueueBody:
         reason=queue.first.reason or UNSET,
         since=timestamp(queue.first.since_wall_ms),
         since_ms=queue.first.since_wall_ms,
+        any_of=queue.any_of or UNSET,
     )
 
 

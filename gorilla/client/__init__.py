@@ -168,7 +168,14 @@ if TYPE_CHECKING:
         ReleasedHoldBody,
     )
     from gorilla.wire.membership import ChangeReportBody, RosterMemberBody
-    from gorilla.wire.overviews import OverviewBody, PrefixCountBody, PrefixListBody, SearchBody
+    from gorilla.wire.overviews import (
+        FreeLocksBody,
+        OverviewBody,
+        PrefixCountBody,
+        PrefixListBody,
+        PrefixUseBody,
+        SearchBody,
+    )
     from gorilla.wire.policies import PolicyBody, PolicyListBody
     from gorilla.wire.problem_body import BrokenRuleBody, ConflictBody, PlaceBody, ProblemBody
     from gorilla.wire.problems import FieldError, ProblemCode
@@ -245,6 +252,7 @@ __all__ = [
     "ForcedBody",
     "ForcedEventBody",
     "ForkedError",
+    "FreeLocksBody",
     "GapEventBody",
     "GapLiftedEventBody",
     "GorillaError",
@@ -297,6 +305,7 @@ __all__ = [
     "PositionEventBody",
     "PrefixCountBody",
     "PrefixListBody",
+    "PrefixUseBody",
     "ProblemBody",
     "ProblemCode",
     "QueueBody",
@@ -403,7 +412,8 @@ _NAMES_BY_MODULE = {
         "ReleasedHoldBody"
     ),
     "wire.membership": "ChangeReportBody RosterMemberBody",
-    "wire.overviews": "OverviewBody PrefixCountBody PrefixListBody SearchBody",
+    "wire.overviews": "FreeLocksBody OverviewBody PrefixCountBody PrefixListBody PrefixUseBody "
+    "SearchBody",
     "wire.policies": "PolicyBody PolicyListBody",
     "wire.problem_body": "BrokenRuleBody ConflictBody PlaceBody ProblemBody",
     "wire.problems": "FieldError ProblemCode",

@@ -283,6 +283,10 @@ class TableReader:
         """Return how many held locks start with ``prefix``, without going through them."""
         return self._state.records.count(prefix)
 
+    def unheld_names(self) -> list[str]:
+        """Return the names of the locks that were held most recently and have no holder now."""
+        return self._state.records.unheld_names()
+
     def largest_fencing_token(self, lock: str) -> int | None:
         """Return the largest number ever granted for ``lock``; None when it isn't remembered."""
         return self._state.records.largest_fencing_token(lock)

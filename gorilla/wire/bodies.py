@@ -297,6 +297,16 @@ class QueueBody(WireBody, frozen=True, kw_only=True):
     reason: Reason | UnsetType = UNSET
     since: Timestamp
     since_ms: Milliseconds
+    any_of: (
+        Annotated[
+            tuple[Resource, ...],
+            Meta(
+                description="These waiters take any one of these locks; those that the caller may "
+                "not see are left out. Only in the queues of an overview."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class ConcernBody(WireBody, frozen=True, kw_only=True):

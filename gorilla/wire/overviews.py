@@ -9,6 +9,7 @@ from gorilla.wire.bodies import (
     HeldLockBody,
     Milliseconds,
     QueueBody,
+    Resource,
     Timestamp,
     WireBody,
 )
@@ -42,7 +43,8 @@ class OverviewBody(WireBody, frozen=True, kw_only=True):
         tuple[HeldLockBody, ...],
         Meta(
             description="The held locks with the most waiters, the most waited for first. If a "
-            "lock has several holders, the first one is shown."
+            "lock has several holders, the first one is shown. A lock is left out if all its "
+            "waiters would also take a lock that is listed before it."
         ),
     ]
     held_longest: Annotated[
@@ -53,7 +55,14 @@ class OverviewBody(WireBody, frozen=True, kw_only=True):
         Meta(description="The most common beginnings of names, the most common first."),
     ]
     queues: (
-        Annotated[tuple[QueueBody, ...], Meta(description="The queues of mostWaited.")] | UnsetType
+        Annotated[
+            tuple[QueueBody, ...],
+            Meta(
+                description="The queues of mostWaited. Waiters for any one of the same locks are "
+                "a queue of their own, with anyOf, and are counted only there."
+            ),
+        ]
+        | UnsetType
     ) = UNSET
     leaders: (
         Annotated[
@@ -107,6 +116,34 @@ class PrefixListBody(WireBody, frozen=True, kw_only=True):
             description="The cursor for the next page; null on the last page. A page may be short, "
             "or empty, before the last one."
         ),
+    ]
+
+
+class PrefixUseBody(WireBody, frozen=True, kw_only=True):
+    """The numbers of held and free locks with a prefix."""
+
+    prefix: Annotated[str, Meta(description="The beginning of their names.")]
+    held: Annotated[int, Meta(ge=0, description="The number of held locks.")]
+    free: Annotated[int, Meta(ge=0, description="Only names that were used recently are known.")]
+
+
+class FreeLocksBody(PrefixUseBody, frozen=True, kw_only=True):
+    """The locks with a prefix that were used recently and can be acquired now."""
+
+    reserved: Annotated[
+        int,
+        Meta(
+            ge=0,
+            description="The number of locks that are neither held nor free: kept for a waiter, "
+            "in a gap or a lock delay, or blocked after a restore.",
+        ),
+    ]
+    resources: Annotated[
+        tuple[Resource, ...], Meta(description="The first free locks, in the order of their names.")
+    ]
+    prefixes: Annotated[
+        tuple[PrefixUseBody, ...],
+        Meta(description="The next longer prefixes that have free locks, the most free first."),
     ]
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
 from msgspec import UNSET
 
@@ -23,14 +23,19 @@ from gorilla.api.shared_answers import SharedAnswers
 from gorilla.service.locks.overviews import LISTED_DEFAULT, LISTED_MAX
 from gorilla.text import trimmed
 from gorilla.wire.overviews import (
+    FreeLocksBody,
     Mishaps,
     OverviewBody,
     PrefixCountBody,
     PrefixListBody,
+    PrefixUseBody,
     SearchBody,
 )
 from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.times import timestamp
+
+FREE_PAUSE_S_MAX: Final = 2.0
+"""Longest pause between two counts of the same free locks; 100,000 names take 0.2 s."""
 
 
 class OverviewRoutes(Routes):
@@ -39,6 +44,7 @@ class OverviewRoutes(Routes):
     def __init__(self, deps: ApiDependencies) -> None:
         self._overviews = deps.overviews
         self._shared = SharedAnswers()
+        self._shared_free = SharedAnswers(pause=10, pause_s_max=FREE_PAUSE_S_MAX)
 
     @route(
         "GET",
@@ -104,6 +110,32 @@ class OverviewRoutes(Routes):
 
     @route(
         "GET",
+        "/api/v1/free-locks",
+        "listFreeLocks",
+        LOOK,
+        query=(
+            PREFIX,
+            limit_parameter("The largest length of each list.", LISTED_MAX, LISTED_DEFAULT),
+        ),
+        encoded=FreeLocksBody,
+        problems=(Code.STARTING,),
+    )
+    async def free_locks(self, call: Call, prefix: str, limit: int) -> Answer:
+        """List the free locks that were used recently.
+
+        The cluster remembers the 100,000 names that became free most recently, and no name that
+        was never used. The response comes from the node's own copy and reserves nothing; to get a
+        free lock, acquire any one of several.
+
+        Returns:
+            The numbers of held and free locks, and the first free names.
+        """
+        seen = call.caller.seen
+        make = partial(self._free_locks, prefix, limit, seen)
+        return Answer(200, await self._shared_free.find((prefix, limit, seen), make))
+
+    @route(
+        "GET",
         "/api/v1/search",
         "searchLocks",
         LOOK,
@@ -125,6 +157,23 @@ class OverviewRoutes(Routes):
         )
         locks = tuple(map(held_lock_body, found.leases))
         return SearchBody(locks=locks, is_complete=found.is_complete)
+
+    async def _free_locks(self, prefix: str, limit: int, seen: tuple[str, ...] | None) -> bytes:
+        found = await self._overviews.free_locks(prefix, limit=limit, seen=seen)
+        below = [
+            PrefixUseBody(prefix=name, held=found.held(name), free=free)
+            for name, free in found.by_prefix.most_common(limit + 1)
+            if name
+        ]
+        body = FreeLocksBody(
+            prefix=prefix,
+            held=found.held(""),
+            free=found.by_prefix.total(),
+            reserved=found.reserved,
+            resources=tuple(found.first_names),
+            prefixes=tuple(below[:limit]),
+        )
+        return encode_json(body)
 
     async def _overview(
         self, prefix: str, limit: int, seen: tuple[str, ...] | None, *, with_leaders: bool

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from gorilla.wire.history import HistoryBody, HoldEntryBody, WaitEntryBody
     from gorilla.wire.incidents import IncidentsBody
     from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
-    from gorilla.wire.overviews import OverviewBody, PrefixListBody, SearchBody
+    from gorilla.wire.overviews import FreeLocksBody, OverviewBody, PrefixListBody, SearchBody
 
 
 class AsyncEvents:
@@ -265,6 +265,26 @@ class AsyncPlainCalls:
         from gorilla.client.calls import overviews
 
         return await self._value(overviews.prefixes(prefix, limit, cursor), endpoint)
+
+    async def free_locks(
+        self, prefix: str | None = None, *, limit: int | None = None, endpoint: str | None = None
+    ) -> FreeLocksBody:
+        """Return the recently used locks that are free now, and how many are held.
+
+        This reserves nothing; ``lock_any`` acquires a free lock.
+
+        Args:
+            prefix: Prefix of their names.
+            limit: The most names to return; by default 20.
+            endpoint: The node to send the request to; None: any.
+
+        Raises:
+            NotFound: The node runs 0.3.0 or an earlier release.
+
+        """
+        from gorilla.client.calls import overviews
+
+        return await self._value(overviews.free_locks(prefix, limit), endpoint)
 
     async def search(
         self, text: str, *, limit: int | None = None, endpoint: str | None = None

@@ -3,7 +3,7 @@
 from typing import Final
 
 from gorilla.client.calls.call import Call, read
-from gorilla.wire.overviews import OverviewBody, PrefixListBody, SearchBody
+from gorilla.wire.overviews import FreeLocksBody, OverviewBody, PrefixListBody, SearchBody
 
 LOOK_S: Final = 5.0
 """How long a node may take to go through all locks (seconds)."""
@@ -19,6 +19,12 @@ def prefixes(prefix: str | None, limit: int | None, cursor: str | None) -> Call[
     """Ask for a page of the prefixes below a prefix."""
     query = {"prefix": prefix, "limit": limit, "cursor": cursor}
     return read("/api/v1/prefixes", PrefixListBody, query)
+
+
+def free_locks(prefix: str | None, limit: int | None) -> Call[FreeLocksBody]:
+    """Request the free locks that were used recently."""
+    query = {"prefix": prefix, "limit": limit}
+    return read("/api/v1/free-locks", FreeLocksBody, query, wait_s=LOOK_S)
 
 
 def search(text: str, limit: int | None = None) -> Call[SearchBody]:

@@ -304,6 +304,10 @@ class LockRecords:
         self._is_own = bytearray(PARTS)
         return FrozenRecords(self._names.freeze(), self._parts)
 
+    def unheld_names(self) -> list[str]:
+        """Return the names of the remembered locks without a holder."""
+        return list(dict.keys(self._fencing_tokens))  # many times faster than the ordered view
+
     def copy_fencing_tokens(self) -> list[tuple[str, int]]:
         """Return the remembered tokens of free locks, oldest first."""
         return list(self._fencing_tokens.items())

@@ -80,6 +80,8 @@ class Queue(msgspec.Struct, frozen=True):
     lock: str
     length: int
     first: Waiter
+    any_of: tuple[str, ...] = ()
+    """The locks of which each of these waiters takes any one."""
 
 
 class Concern(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,10 +6,10 @@ Both answer from the node's own state, so they also work without a majority.
 import asyncio
 import re
 import sys
-from collections import OrderedDict
-from collections.abc import Callable, Hashable, Iterable, Sequence
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from heapq import nsmallest
-from itertools import pairwise
+from itertools import islice, pairwise
 from math import inf
 from typing import Final, Generic, TypeGuard, TypeVar
 
@@ -34,7 +34,7 @@ from gorilla.domain.table import TableReader
 from gorilla.service.access.rights import within
 from gorilla.service.background import is_set_within
 from gorilla.service.errors import OverloadedError
-from gorilla.service.locks.concerns import SWEEP_PAUSE_S, Concern, ConcernWatch, Queue, queue_of
+from gorilla.service.locks.concerns import SWEEP_PAUSE_S, Concern, ConcernWatch, Queue
 from gorilla.service.locks.mishaps import Mishap, Mishaps
 from gorilla.service.locks.reads import LeaseView, LockReader
 from gorilla.service.pacing import STEP_LEASES, LongReads
@@ -69,6 +69,9 @@ LISTED_DEFAULT: Final = 20
 NAMES_PASSED_MAX: Final = 1_000
 """Most names that one page of prefixes looks at: some milliseconds."""
 
+QUEUED_PASSED_MAX: Final = 50_000
+"""Places in queues after which an overview lists no further locks: some milliseconds."""
+
 LOOK_S_MAX: Final = 5.0
 """Time limit for a look at all locks (seconds)."""
 
@@ -88,7 +91,7 @@ class Overview(msgspec.Struct, frozen=True, kw_only=True):
     prefixes: tuple[tuple[str, int], ...]
     """Beginnings of names, and how many held locks have each."""
     queues: tuple[Queue, ...]
-    """Those of ``most_waited``."""
+    """Those of ``most_waited``, as :func:`_distinct_queues` gives them."""
     leaders: tuple[tuple[str, int], ...]
     """The prefixes of elected leaders, and how many held locks have each."""
     concerns: tuple[list[Concern], int] | None
@@ -102,6 +105,57 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
     """In order of lock names."""
     is_complete: bool
     """Whether these are all."""
+
+
+class FreeLocks:
+    """Counts the recently used locks of a scope that can be acquired now, step by step.
+
+    Attributes:
+        first_names: The first of the free locks, in order.
+        by_prefix: The number of free locks for each next longer prefix; "" for those without one.
+        reserved: The number of locks that nobody holds, but that a newcomer would not get.
+
+    """
+
+    def __init__(
+        self, replica: LockReplica, prefix: str, limit: int, scope: tuple[str, ...], now_ms: int
+    ) -> None:
+        self._replica = replica
+        self._limit = limit
+        self._scope = scope
+        self._now_ms = now_ms
+        self._next_prefix = re.compile(
+            f"(?:{_BEGINNING.pattern}){{{len(_BEGINNING.findall(prefix)) + 1}}}|"
+        )
+        self._pending: list[str] | None = None
+        self.first_names: list[str] = []
+        self.by_prefix = Counter[str]()
+        self.reserved = 0
+
+    def step(self) -> bool:
+        """Examine some more names; return whether all have been examined."""
+        table = self._replica.table
+        if self._pending is None:
+            self._pending = table.unheld_names()
+        names = [name for name in self._pending[-STEP_LEASES:] if name.startswith(self._scope)]
+        del self._pending[-STEP_LEASES:]
+        unheld = [name for name in names if not table.holders(name)]
+        free = [name for name in unheld if self._is_grantable(table, name)]
+        self.reserved += len(unheld) - len(free)
+        self.first_names = sorted(self.first_names + free)[: self._limit]
+        self.by_prefix.update(found[0] for found in map(self._next_prefix.match, free) if found)
+        return not self._pending
+
+    def _is_grantable(self, table: TableReader, lock: str) -> bool:
+        blocked_until_ms = table.cooling_until_ms(lock)
+        if table.hold_until_ms:
+            restored_ms = table.hold_until_ms + table.policy_of(lock).lock_delay_ms
+            blocked_until_ms = max(blocked_until_ms, restored_ms)
+        return blocked_until_ms <= self._now_ms and lock not in table.waiters.queues
+
+    def held(self, prefix: str) -> int:
+        """Return the number of held locks of the scope that begin with ``prefix``."""
+        return sum(map(self._replica.table.count, within([prefix], self._scope)))
 
 
 class Ranking(Generic[K]):
@@ -492,8 +546,9 @@ class OverviewService:
         led = within(self.concerns.settings.leader_prefixes, scope)
         leaders = {one: count for one in led if (count := table.count(one))}
         without = () if with_leaders else tuple(leaders)
-        queued = [lock for _, lock in figures.locks_waited_for.first(limit, without)]
-        waited_for = map(table.holders, queued)
+        queued = (lock for _, lock in figures.locks_waited_for.first(NAMES_PASSED_MAX, without))
+        queues = tuple(islice(_distinct_queues(table, queued, seen), limit))
+        waited_for = map(table.holders, dict.fromkeys(queue.lock for queue in queues))
         oldest = map(self._hold, figures.holds.first(limit, without))
         return Overview(
             locks=figures.locks,
@@ -503,7 +558,7 @@ class OverviewService:
             most_waited=tuple(self._locks.listed(held[0], now_ms) for held in waited_for if held),
             held_longest=tuple(self._locks.listed(lease, now_ms) for lease in oldest if lease),
             prefixes=tuple((name, -count) for count, name in figures.prefixes.first(limit)),
-            queues=tuple(filter(None, (queue_of(table, lock) for lock in queued))),
+            queues=queues,
             leaders=tuple(leaders.items()),
             concerns=self.concerns.listed(scope, limit),
             mishaps=self._mishaps.latest(scope, limit),
@@ -541,6 +596,20 @@ class OverviewService:
             found.append((below, sum(map(table.count, within([below], scope)))))
             after = below + _BEHIND_ALL
         return found, after.removesuffix(_BEHIND_ALL)
+
+    async def free_locks(
+        self, prefix: str, *, limit: int, seen: tuple[str, ...] | None
+    ) -> FreeLocks:
+        """Return the free locks that start with ``prefix``, of those that the table remembers.
+
+        Raises:
+            StartingError: This node has no state yet.
+
+        """
+        now_ms, _ = await self._reads.read_time(stale=True)
+        found = FreeLocks(self._locks.replica, prefix, limit, _scope(prefix, seen), now_ms)
+        await self._long_reads.finish(found.step)
+        return found
 
     async def search(
         self,
@@ -588,6 +657,33 @@ class OverviewService:
         token, lock = rank
         holders = self._locks.replica.table.holders(lock)
         return next((lease for lease in holders if lease.fencing_token == token), None)
+
+
+def _distinct_queues(
+    table: TableReader, locks: Iterable[str], seen: tuple[str, ...] | None
+) -> Iterator[Queue]:
+    """Yield the queues of ``locks``, so that a wait for any one of several is in only one of them.
+
+    Such waits form a queue of their own for each set of locks, at the first of ``locks`` in it.
+    """
+    listed: set[int] = set()
+    visible = ("",) if seen is None else seen
+    passed = 0
+    for lock in locks:
+        queue = table.waiters.queue(lock)
+        by_choice: dict[frozenset[str], list[Waiter]] = {}
+        for ticket in sorted(queue.keys() - listed):
+            waiter = queue[ticket]
+            choice = frozenset(waiter.locks if waiter.is_any else ())
+            by_choice.setdefault(choice, []).append(waiter)
+            if choice:
+                listed.add(ticket)
+        for choice, waiters in by_choice.items():
+            any_of = sorted(name for name in choice if name.startswith(visible))
+            yield Queue(lock, len(waiters), waiters[0], tuple(any_of))
+        passed += len(queue)
+        if passed > QUEUED_PASSED_MAX:
+            return
 
 
 def beginning_of(lock: str) -> str:

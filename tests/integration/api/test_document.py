@@ -29,6 +29,7 @@ PATHS = {
     "/api/v1/any-lock": {"post"},
     "/api/v1/overview": {"get"},
     "/api/v1/prefixes": {"get"},
+    "/api/v1/free-locks": {"get"},
     "/api/v1/search": {"get"},
     "/api/v1/fencing/{resource}": {"post"},
     "/api/v1/groups/{group}": {"put", "delete"},

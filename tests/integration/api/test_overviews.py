@@ -1,7 +1,7 @@
 """The overview of all held locks, and the search through them, over HTTP."""
 
 import asyncio
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 import pytest
 
@@ -117,6 +117,7 @@ async def test_the_search_finds_the_lock_that_somebody_waits_for(monkeypatch):
         ("overview?limit=101", "limit"),
         ("overview?prefix=%00", "prefix"),
         ("overview?q=a", "q"),
+        ("free-locks?limit=101", "limit"),
         ("search", "q"),
         ("search?q=", "q"),
         ("search?q=%0A", "q"),
@@ -292,3 +293,76 @@ async def test_prefixes_below_a_prefix_come_page_by_page_and_count_what_the_call
         assert await below("root", "t/a") == {"t/a/": 2}
         assert await below("some", "") == {"t/": 2}
         assert await below("some", "t/") == {"t/a/": 1, "t/c:": 1}
+
+
+async def test_a_wait_for_any_of_several_locks_is_listed_once_and_is_not_called_stuck():
+    phones = [f"phones/{number}" for number in range(4)]
+    async with guarded_api() as api:
+        await api.allow("some", grant(Right.LOOK, prefixes=("phones/2", "phones/3")))
+        for lock in (*phones, "shop"):
+            await acquired(api.node, "anna", lock)
+        requests = [
+            ("any-lock", {"resources": phones}),
+            ("any-lock", {"resources": phones[::-1]}),
+            ("any-lock", {"resources": phones[2:]}),
+            ("locks/phones%2F2", {}),
+            ("locks/shop", {}),
+        ]
+        waits = []
+        for path, fields in requests:
+            body = {"owner": f"ci-{len(waits)}", "timeout": 60, "wait": 30, **fields}
+            waits.append(asyncio.create_task(api.ask("root", "POST", f"/api/v1/{path}", json=body)))
+            await until(lambda: len(api.node.replica.table.waiters) == len(waits))
+        whole = (await api.ask("root", "GET", "/api/v1/overview?limit=4")).json
+        part = (await api.ask("some", "GET", "/api/v1/overview")).json
+        why = (await api.ask("root", "GET", "/api/v1/locks/phones%2F1/explain")).json
+        for wait in waits:
+            wait.cancel()
+
+    assert (whole["waiting"], names(whole["mostWaited"])) == (5, ["phones/2", "shop"])
+    assert [(one["owner"], one["waiting"], one.get("anyOf")) for one in whole["queues"]] == [
+        ("ci-0", 2, phones),
+        ("ci-2", 1, phones[2:]),
+        ("ci-3", 1, None),
+        ("ci-4", 1, None),
+    ]
+    assert part["queues"][0]["anyOf"] == phones[2:]
+    assert "firstWaitsFor" not in why
+    assert "takes whichever of 4 locks is free first" in why["sentence"]
+
+
+async def test_free_locks_are_those_used_before_that_a_newcomer_would_get(monkeypatch):
+    monkeypatch.setattr(overviews, "STEP_LEASES", 2)
+    async with guarded_api() as api:
+        await api.allow("some", grant(Right.LOOK, prefixes=("gpu/b/", "gpu/held")))
+
+        async def free(who, query):
+            return (await api.ask(who, "GET", f"/api/v1/free-locks?{query}")).json
+
+        for lock, policy in (("gpu/gap", {"minGap": 600}), ("gpu/delay", {"lockDelay": 600})):
+            await api.ask("root", "PUT", f"/api/v1/policies?prefix={lock}", json=policy)
+        for lock in ("gpu/2", "gpu/b/1", "gpu/1", "gpu/gap", "gpu/delay", "gpu/kept", "phones/0"):
+            await acquired(api.node, "anna", lock)
+            await api.ask("root", "DELETE", f"/api/v1/locks/{quote(lock, safe='')}?reason=test")
+        await acquired(api.node, "anna", "gpu/held")
+        group = {"resources": ["gpu/held", "gpu/kept"], "owner": "ben", "timeout": 60, "wait": 30}
+        wait = asyncio.create_task(api.ask("root", "POST", "/api/v1/locks", json=group))
+        await until(lambda: len(api.node.replica.table.waiters) == 1)
+        gpus = await free("root", "prefix=gpu/&limit=2")
+        everything, visible = await free("root", ""), await free("some", "")
+        wait.cancel()
+
+    assert gpus == {
+        "prefix": "gpu/",
+        "held": 1,
+        "free": 3,
+        "reserved": 3,
+        "resources": ["gpu/1", "gpu/2"],
+        "prefixes": [{"prefix": "gpu/b/", "held": 0, "free": 1}],
+    }
+    assert everything["prefixes"] == [
+        {"prefix": "gpu/", "held": 1, "free": 3},
+        {"prefix": "phones/", "held": 0, "free": 1},
+    ]
+    assert (visible["resources"], visible["reserved"]) == (["gpu/b/1"], 0)
+    assert visible["prefixes"] == [{"prefix": "gpu/", "held": 1, "free": 1}]

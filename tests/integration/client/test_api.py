@@ -74,6 +74,7 @@ def calls() -> dict[str, Call]:
         "listLocks": locks.page(prefix="a", owner="o", limit=7, cursor="c", stale=True),
         "getOverview": call_of(Client.overview, "a", limit=7),
         "listPrefixes": call_of(Client.prefixes, "a/", limit=7, cursor="a/b/"),
+        "listFreeLocks": call_of(Client.free_locks, "a/", limit=7),
         "searchLocks": call_of(Client.search, "a b/c", limit=7),
         "showLock": locks.show("a", stale=True),
         "explainLock": locks.explain("a", "o", stale=True),

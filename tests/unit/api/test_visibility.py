@@ -21,7 +21,7 @@ EVERYBODY_SEES_IT_IN = {
     *("listLocks", "showLock", "explainLock", "getOverview", "searchLocks", "watchEvents"),
     *("showSession", "listPolicies", "listHistory", "listIncidents", "listTokens", "showToken"),
     *("acquireLock", "acquireLocks", "acquireAnyLock", "runBatch", "listAudit"),
-    "listPrefixes",
+    *("listPrefixes", "listFreeLocks"),
 }
 """Calls that tell an operator of all locks the hidden names; so the test does lead to them."""
 
@@ -61,6 +61,8 @@ async def entangled():
         await wait("z", "a/1", f"{HIDDEN}/2")
         await take("x", f"{HIDDEN}/4")
         assert (await take("y", f"{HIDDEN}/4", wait=1))["code"] == "deadlock"
+        await take("f", f"{HIDDEN}/free")
+        await api.ask("root", "DELETE", f"/api/v1/locks/{HIDDEN}%2Ffree?reason=test")
         await take("last", "a/last")
         while await writer.step() or writer.health().behind:
             continue
