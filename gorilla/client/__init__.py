@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from gorilla.client._async.areas import (
         AsyncCheckpoints,
         AsyncCluster,
+        AsyncJobs,
         AsyncPolicies,
         AsyncRuns,
         AsyncSessions,
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from gorilla.client._sync.areas import (
         Checkpoints,
         Cluster,
+        Jobs,
         Policies,
         Runs,
         Sessions,
@@ -157,6 +159,14 @@ if TYPE_CHECKING:
         WaitEntryBody,
     )
     from gorilla.wire.incidents import IncidentBody, IncidentsBody
+    from gorilla.wire.jobs import (
+        JobBody,
+        JobCountsBody,
+        JobListBody,
+        JobRunBody,
+        JobSummaryBody,
+        ScheduleBody,
+    )
     from gorilla.wire.lock_requests import AskedHoldersBody, GroupBody
     from gorilla.wire.lock_views import (
         ExplainedHolderBody,
@@ -205,6 +215,7 @@ __all__ = [
     "AsyncHeldGroup",
     "AsyncHeldLock",
     "AsyncHeldSession",
+    "AsyncJobs",
     "AsyncLock",
     "AsyncLockOptions",
     "AsyncPolicies",
@@ -275,6 +286,12 @@ __all__ = [
     "IncidentBody",
     "IncidentsBody",
     "InvalidRequest",
+    "JobBody",
+    "JobCountsBody",
+    "JobListBody",
+    "JobRunBody",
+    "JobSummaryBody",
+    "Jobs",
     "LabelForgottenEventBody",
     "LeaderBody",
     "LeftEventBody",
@@ -325,6 +342,7 @@ __all__ = [
     "RunBody",
     "Runs",
     "RunsBody",
+    "ScheduleBody",
     "SearchBody",
     "ServerError",
     "SessionBody",
@@ -359,13 +377,13 @@ __all__ = [
 _NAMES_BY_MODULE = {
     "client._async.areas": (
         "AsyncCheckpoints AsyncCluster AsyncPolicies AsyncRuns AsyncSessions AsyncSnapshots "
-        "AsyncTokens"
+        "AsyncJobs AsyncTokens"
     ),
     "client._async.calls": "AsyncEvents",
     "client._async.client": "AsyncClient",
     "client._async.factory": "AsyncHeldSession AsyncSession",
     "client._async.locks": "AsyncHeldGroup AsyncHeldLock AsyncLock",
-    "client._sync.areas": "Checkpoints Cluster Policies Runs Sessions Snapshots Tokens",
+    "client._sync.areas": "Checkpoints Cluster Jobs Policies Runs Sessions Snapshots Tokens",
     "client._sync.calls": "Events",
     "client._sync.client": "Client",
     "client._sync.factory": "HeldSession Session",
@@ -406,6 +424,7 @@ _NAMES_BY_MODULE = {
         "CompleteUpToBody EntryBody HistoryBody HistoryGapBody HoldEntryBody WaitEntryBody"
     ),
     "wire.incidents": "IncidentBody IncidentsBody",
+    "wire.jobs": "JobBody JobCountsBody JobListBody JobRunBody JobSummaryBody ScheduleBody",
     "wire.lock_requests": "AskedHoldersBody GroupBody",
     "wire.lock_views": (
         "ExplainedHolderBody ExplanationBody FencingBody ForcedBody LinkBody LockDelayBody "

@@ -260,7 +260,7 @@ class PolicyRefused(Conflict):
 
 
 class AlreadyDone(Conflict):
-    """The work for this label (``once_for``, ``once_per``) has already succeeded."""
+    """The work for this due time or label has already succeeded."""
 
     @property
     def done(self) -> RunBody | None:

@@ -3,9 +3,19 @@
 A scheduler goes by the wall clock, so periods longer than an hour do too: a day is the date in the
 job's time zone, and lasts 23 or 25 hours when summer time begins or ends. Shorter periods go by
 UTC, because the hour that a wall clock repeats has scheduled times of its own.
+
+It also finds the name of a time zone, which a node needs to read a schedule.
 """
 
+import os
+import re
+import time
+from bisect import bisect_left
+from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta, tzinfo
+from functools import lru_cache, partial
+from itertools import pairwise
 from typing import Final
 
 from gorilla.durations import DAY_S, HOUR_S, MINUTE_S
@@ -17,6 +27,25 @@ EARLY_S: Final = 0.5
 EARLY_SHARE: Final = 0.1
 """A scheduler may start a job this early: these seconds, at most this share of the period."""
 
+_LOCALTIME: Final = "/etc/localtime"
+_TIMEZONE: Final = "/etc/timezone"
+_COMPARED_DAYS: Final = range(-31, 367)
+"""The days, from today, on which a named zone must have the offsets of the zone to be named."""
+_HISTORY_S: Final = range(-(2**31), 2**31, 100 * DAY_S)
+"""Moments that tell zones apart whose present rules are the same."""
+_ETC_HOURS: Final = range(-12, 15)
+
+_PERIOD_OF_WORD: Final = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
+
+
+def seconds_in(length: str | float | timedelta) -> float:
+    """Read a length of time: a text like ``15m``, seconds, or a ``timedelta``."""
+    if isinstance(length, str):
+        from gorilla.values.lengths import seconds_of  # noqa: PLC0415  slow to load
+
+        return seconds_of(length)
+    return length.total_seconds() if isinstance(length, timedelta) else length
+
 
 def period_of(value: str | float | timedelta) -> int:
     """Read a period (seconds): a length like ``15m`` or ``1d``, seconds, or a ``timedelta``.
@@ -26,12 +55,9 @@ def period_of(value: str | float | timedelta) -> int:
             every day.
 
     """
-    if isinstance(value, str):
-        from gorilla.values.lengths import seconds_of  # noqa: PLC0415  slow to load
-
-        seconds = seconds_of(value)
-    else:
-        seconds = value.total_seconds() if isinstance(value, timedelta) else value
+    if isinstance(value, str) and (meant := _PERIOD_OF_WORD.get(value.lower().strip("@ "))):
+        raise ValueError(f"must be a length of time: write {meant}, not {value}")
+    seconds = seconds_in(value)
     is_whole = 1 <= seconds <= DAYS_MAX * DAY_S and seconds % 1 == 0
     if not is_whole or (DAY_S % seconds and seconds % DAY_S):
         raise ValueError(
@@ -57,10 +83,114 @@ def zone_of(zone: str | tzinfo) -> tzinfo:
     try:
         return ZoneInfo(zone.strip())
     except (ZoneInfoNotFoundError, ValueError, OSError) as error:
+        known = _known_zones()
+        wanted = zone.strip().lower().replace(" ", "_")
+        meant = [name for name in known if f"/{name.lower()}".endswith(f"/{wanted}")]
+        remedy = f"write {meant[0]}" if meant else "use a name like Europe/Berlin or UTC"
         raise ValueError(
-            f"{zone!r} is no time zone that this machine knows: use a name like Europe/Berlin or "
-            "UTC, or install the package tzdata"
+            f"{zone!r} is no time zone that this machine knows: {remedy}"
+            f"{'' if meant else ', or install the package tzdata'}"
         ) from error
+
+
+def machine_zone_name() -> str:
+    """Return the IANA name of this machine's time zone, or of one with the same offsets.
+
+    Raises:
+        ValueError: No such name can be found.
+
+    """
+    return zone_name(None)
+
+
+def zone_name(zone: tzinfo | None) -> str:
+    """Return an IANA name for a time zone; None: for that of this machine.
+
+    A name counts only if its offsets are those of the zone: a container may have the host's
+    ``/etc/localtime`` mounted over a link to another zone.
+
+    Raises:
+        ValueError: No such name can be found.
+
+    """
+    offsets = _offsets_of(zone)
+    distinct = {offset_s for _, offset_s in offsets}
+    if distinct == {0}:
+        return "UTC"
+    for claimed in _claimed_names(zone):
+        name = re.sub(r"^(.*/zoneinfo[^/]*/)?(posix/|right/)?", "", claimed.strip())
+        if "/" in name and _has_offsets(name, offsets):
+            return name
+    hours, rest_s = divmod(min(distinct), HOUR_S)
+    if len(distinct) == 1 and not rest_s and hours in _ETC_HOURS:
+        return f"Etc/GMT{-hours:+d}"  # these names have the sign of POSIX
+    if found := _search_zone(offsets, tuple((at_s, _offset_s(zone, at_s)) for at_s in _HISTORY_S)):
+        return found
+    what = "the time zone of this machine" if zone is None else repr(zone)
+    raise ValueError(f"no name was found for {what}: give one, like Europe/Berlin")
+
+
+_Offsets = tuple[tuple[int, int], ...]
+"""Moments (seconds since 1970), each with a zone's offset from UTC (seconds)."""
+
+
+def _offset_s(zone: tzinfo | None, at_s: int) -> int:
+    if zone is None:
+        return time.localtime(at_s).tm_gmtoff
+    return int((datetime.fromtimestamp(at_s, zone).utcoffset() or timedelta()).total_seconds())
+
+
+def _offsets_of(zone: tzinfo | None) -> _Offsets:
+    """Return the offsets on each day of a year, and in the two seconds around each change."""
+    today = int(time.time()) // DAY_S  # noqa: TID251  the rules of this year count
+    offset_at = partial(_offset_s, zone)
+    offsets = {(today + day) * DAY_S: offset_at((today + day) * DAY_S) for day in _COMPARED_DAYS}
+    for (from_s, before), (to_s, after) in pairwise(list(offsets.items())):
+        if before != after:
+            changed_s = bisect_left(range(to_s), True, from_s, key=lambda s: offset_at(s) != before)  # noqa: FBT003
+            offsets |= {changed_s - 1: before, changed_s: offset_at(changed_s)}
+    return tuple(offsets.items())
+
+
+def _claimed_names(zone: tzinfo | None) -> Iterator[str]:
+    """Yield the names and paths that may be those of the zone, the most likely first."""
+    if zone is not None:
+        # Those of zoneinfo, pytz and dateutil.
+        yield from (str(getattr(zone, name, "")) for name in ("key", "zone", "_filename"))
+        return
+    variable = os.environ.get("TZ", "").removeprefix(":")
+    yield variable
+    yield os.path.realpath(variable or _LOCALTIME)
+    with suppress(OSError), open(_TIMEZONE, errors="replace") as file:  # noqa: PTH123  pathlib is slow to load
+        yield file.readline(200)
+
+
+def _has_offsets(name: str, offsets: _Offsets) -> bool:
+    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError  # noqa: PLC0415  slow to load
+
+    try:
+        zone = ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        return False
+    return all(_offset_s(zone, at_s) == offset_s for at_s, offset_s in offsets)
+
+
+def _known_zones() -> list[str]:
+    from zoneinfo import available_timezones  # noqa: PLC0415  slow to load
+
+    return sorted(name for name in available_timezones() if "/" in name)
+
+
+@lru_cache(maxsize=8)
+def _search_zone(offsets: _Offsets, history: _Offsets) -> str | None:
+    """Return the known zone with these offsets whose history is most like this one."""
+
+    def likeness(name: str) -> int:
+        zone = zone_of(name)
+        return sum(_offset_s(zone, at_s) == offset_s for at_s, offset_s in history)
+
+    fitting = (name for name in _known_zones() if _has_offsets(name, offsets))
+    return max(fitting, key=likeness, default=None)
 
 
 def label_of(

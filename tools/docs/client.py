@@ -12,6 +12,7 @@ from gorilla.client import errors, settings
 from gorilla.client._sync.areas import (
     Checkpoints,
     Cluster,
+    Jobs,
     Policies,
     Runs,
     Sessions,
@@ -146,6 +147,7 @@ SECTIONS: Final = (
     Section("client.sessions", "client.sessions.", (Part(Sessions),)),
     Section("client.checkpoints", "client.checkpoints.", (Part(Checkpoints),)),
     Section("client.runs", "client.runs.", (Part(Runs),)),
+    Section("client.jobs", "client.jobs.", (Part(Jobs),)),
     Section("client.policies", "client.policies.", (Part(Policies),), (Rules,)),
     Section("client.cluster", "client.cluster.", (Part(Cluster),), (ChangeOptions,)),
     Section("client.snapshots", "client.snapshots.", (Part(Snapshots),)),

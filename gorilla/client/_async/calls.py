@@ -16,9 +16,9 @@ from gorilla.client.calls.options import (
     HistoryQuery,
     Moment,
     ReleaseOptions,
-    fields_of,
     names_of,
     outcome_of,
+    request_of,
 )
 from gorilla.client.core.grant_warnings import warn_if_repeated
 from gorilla.client.core.pages import Cursor, each
@@ -125,8 +125,9 @@ class AsyncPlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> LockBody:
         """Acquire a lock; it is held until it is released, or its timeout is over."""
-        body = AcquireBody(**fields_of(options))
-        make = partial(locks.acquire, resource, instance=new_instance())
+        fields, period_s = request_of(options, idempotency_key)
+        body = AcquireBody(**fields)
+        make = partial(locks.acquire, resource, instance=new_instance(), period_s=period_s)
         lock = await acquire_in_slices(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:
             warn_if_repeated(lock)
@@ -168,8 +169,9 @@ class AsyncPlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> GroupBody:
         """Acquire several locks at once: all of them, or none."""
-        body = AcquireAllBody(resources=names_of(resources), **fields_of(options))
-        make = partial(groups.acquire, instance=new_instance())
+        fields, period_s = request_of(options, idempotency_key)
+        body = AcquireAllBody(resources=names_of(resources), **fields)
+        make = partial(groups.acquire, instance=new_instance(), period_s=period_s)
         group = await acquire_in_slices(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:
             warn_if_repeated(group)
@@ -183,9 +185,11 @@ class AsyncPlainCalls:
         **options: Unpack[AcquireOptions],
     ) -> LockBody:
         """Acquire the first free one of several locks; ``resource`` of the answer says which."""
-        if options.get("once_for") is not None:
-            raise ValueError("once_for: needs one lock or a group, not any one of several")
-        body = AcquireAnyBody(resources=names_of(resources), **fields_of(options))
+        for name in ("schedule", "once_per", "once_for"):
+            if options.get(name) is not None:
+                raise ValueError(f"{name}: needs one lock or a group, not any one of several")
+        fields, _ = request_of(options, idempotency_key)
+        body = AcquireAnyBody(resources=names_of(resources), **fields)
         make = partial(locks.acquire_any, instance=new_instance())
         lock = await acquire_in_slices(self._requester, make, body, idempotency_key)
         if options.get("reuse") is None:

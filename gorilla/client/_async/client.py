@@ -104,6 +104,13 @@ class AsyncClient(AsyncHolds, AsyncPlainCalls, ClientBase[AsyncIo]):
         return areas.AsyncRuns(self._runtimes)
 
     @cached_property
+    def jobs(self) -> "areas.AsyncJobs":
+        """Calls on jobs."""
+        from gorilla.client._async import areas
+
+        return areas.AsyncJobs(self._runtimes)
+
+    @cached_property
     def policies(self) -> "areas.AsyncPolicies":
         """Calls on policies."""
         from gorilla.client._async import areas

@@ -327,7 +327,7 @@ class AsyncLock(LockBase[L], AsyncHolder[L]):
     ) -> Callable[P, Coroutine[Any, Any, R | None]]:
         """Decorate ``function`` as the lock itself does, but let a call return None if it is done.
 
-        This is for a lock with ``once_for`` or ``once_per``, and raises no :class:`AlreadyDone`.
+        This is for a lock with a schedule or a label, and raises no :class:`AlreadyDone`.
         """
         _check_decorated(function)
 

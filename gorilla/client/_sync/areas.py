@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from typing_extensions import Unpack
 
-from gorilla.client.calls import Call, access, cluster, policies, results, sessions
+from gorilla.client.calls import Call, access, cluster, jobs, policies, results, sessions
 from gorilla.client.calls.options import ChangeOptions, Grant, ReleaseOptions, Rules, outcome_of
 from gorilla.client.core.pages import Cursor, each_now
 from gorilla.client.core.ports import run_now
@@ -19,6 +19,7 @@ from gorilla.wire.access import CallerBody, TokenBody, TokenListBody
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.cluster import ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
+from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.membership import ChangeReportBody
 from gorilla.wire.policies import PolicyBody, PolicyListBody
 from gorilla.wire.results import RunsBody
@@ -163,6 +164,72 @@ class Runs(_Area):
     ) -> None:
         """Let a label run again (None: all of them); ``by`` and ``reason`` stay on record."""
         self._value(results.forget_runs(resource, label, by, reason, idempotency_key))
+
+
+class Jobs(_Area):
+    """Jobs: locks that were requested with a schedule or a label, and whether they are on time."""
+
+    def list(
+        self,
+        prefix: str | None = None,
+        *,
+        state: str | None = None,
+        page: int | None = None,
+        stale: bool = False,
+    ) -> Iterator[JobBody]:
+        """Yield the jobs, the worst first.
+
+        Args:
+            prefix: Prefix of their names.
+            state: ``missed``, ``failed``, ``running``, ``pending``, ``ok`` or ``unscheduled``; or
+                ``problem`` for those that are missed, failed or overrun.
+            page: How many to request at a time.
+            stale: Let each node respond at once from its own copy.
+
+        """
+        pages = partial(jobs.page, prefix, state, page, stale=stale)
+        return each_now(Cursor(self._requester, pages, lambda body: (body.jobs, body.cursor)))
+
+    def page(
+        self,
+        prefix: str | None = None,
+        *,
+        state: str | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+        stale: bool = False,
+        endpoint: str | None = None,
+    ) -> JobListBody:
+        """Return one page of :meth:`list`, with the ``counts`` of all jobs under the prefix."""
+        return self._value(jobs.page(prefix, state, limit, cursor, stale=stale), endpoint)
+
+    def show(self, resource: str) -> JobBody:
+        """Return the state of a job, its schedules and its recent runs.
+
+        Raises:
+            NotFound: The lock is no job.
+
+        """
+        return self._value(jobs.show(resource))
+
+    def retire(
+        self,
+        resource: str,
+        *,
+        schedule: str | None = None,
+        by: str | None = None,
+        reason: str | None = None,
+        idempotency_key: str | None = None,
+    ) -> None:
+        """Forget the schedules, runs and labels of a job; its next start registers it again.
+
+        With ``schedule``, only that schedule is forgotten. ``by`` and ``reason`` stay on record.
+
+        Raises:
+            NotFound: There is no such job or schedule.
+
+        """
+        self._value(jobs.retire(resource, schedule, by, reason, idempotency_key))
 
 
 class Policies(_Area):

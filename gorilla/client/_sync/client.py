@@ -107,6 +107,13 @@ class Client(Holds, PlainCalls, ClientBase[BlockingIo]):
         return areas.Runs(self._runtimes)
 
     @cached_property
+    def jobs(self) -> "areas.Jobs":
+        """Calls on jobs."""
+        from gorilla.client._sync import areas
+
+        return areas.Jobs(self._runtimes)
+
+    @cached_property
     def policies(self) -> "areas.Policies":
         """Calls on policies."""
         from gorilla.client._sync import areas

@@ -252,7 +252,7 @@ class Lock(LockBase[L], Holder[L]):
     def unless_done(self, function: Callable[P, R]) -> Callable[P, R | None]:
         """Decorate ``function`` as the lock itself does, but let a call return None if it is done.
 
-        This is for a lock with ``once_for`` or ``once_per``, and raises no :class:`AlreadyDone`.
+        This is for a lock with a schedule or a label, and raises no :class:`AlreadyDone`.
         """
         _check_decorated(function)
 

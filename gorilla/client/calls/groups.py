@@ -12,16 +12,17 @@ from gorilla.wire.names import composed
 _GROUPS: Final = "/api/v1/groups"
 
 
-def acquire(body: AcquireAllBody, key: str | None = None, *, instance: str = "") -> Call[GroupBody]:
+def acquire(
+    body: AcquireAllBody, key: str | None = None, *, instance: str = "", period_s: int | None = None
+) -> Call[GroupBody]:
     """Acquire several locks, all or none, and queue for them as long as the body says."""
 
     def fits(group: GroupBody) -> bool:
         is_whole = len(group.locks) == len({composed(str(name)) for name in body.resources})
         return is_whole and all(is_grant(body.resources, body.owner, one) for one in group.locks)
 
-    return acquiring(
-        LOCKS, expecting(decoder(GroupBody), fits), body, frozenset(body.resources), key, instance
-    )
+    decode = expecting(decoder(GroupBody), fits)
+    return acquiring(LOCKS, decode, body, frozenset(body.resources), key, instance, period_s)
 
 
 def extend(

@@ -36,6 +36,7 @@ from gorilla.wire.lock_requests import (
     LiftGapBody,
 )
 from gorilla.wire.names import composed
+from gorilla.wire.schedules import PERIOD_HEADER
 
 if TYPE_CHECKING:
     from gorilla.wire.lock_views import ExplanationBody, FencingBody, ForcedBody
@@ -60,10 +61,17 @@ def wait_of(body: Acquire) -> float:
 
 
 def acquire(
-    resource: str, body: AcquireBody, key: str | None = None, *, instance: str = ""
+    resource: str,
+    body: AcquireBody,
+    key: str | None = None,
+    *,
+    instance: str = "",
+    period_s: int | None = None,
 ) -> Call[LockBody]:
     """Acquire a lock, and queue for it as long as the body says."""
-    return acquiring(_lock(resource), _grant_of((resource,), body), body, resource, key, instance)
+    return acquiring(
+        _lock(resource), _grant_of((resource,), body), body, resource, key, instance, period_s
+    )
 
 
 def acquire_any(
@@ -104,8 +112,12 @@ def acquiring(
     wanted: Hashable,
     key: str | None,
     instance: str,
+    period_s: int | None = None,
 ) -> Call[T]:
-    """Return the call of any kind of acquire; ``wanted`` stands for its locks."""
+    """Return the call of any kind of acquire.
+
+    ``wanted`` stands for its locks; ``period_s`` is the period that its label was made for.
+    """
     if body.metadata is not UNSET:
         require_json("metadata", body.metadata)
     feature = None
@@ -113,11 +125,14 @@ def acquiring(
         feature = "requests for any one of several locks"
     elif body.once_for is not UNSET:
         feature = "labels (once for, once per)"
+    elif body.schedule is not UNSET:
+        feature = "schedules"
 
     def make(wait_s: float) -> "Call[T]":
         keep_place = body.keep_place if wait_s else UNSET
         asked = replace(body, wait=wait_s or UNSET, keep_place=keep_place)
-        return needing(feature, of_instance(write("POST", path, decode, asked, key=key), instance))
+        call = needing(feature, of_instance(write("POST", path, decode, asked, key=key), instance))
+        return call if period_s is None else replace(call, headers={PERIOD_HEADER: str(period_s)})
 
     return waiting(make, wait_of(body), fixed=key is not None, waiter=(wanted, body.owner))
 

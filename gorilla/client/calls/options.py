@@ -1,17 +1,22 @@
 """The keyword arguments that several methods of a client take, or that programs fill in."""
 
 from collections.abc import Iterable, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta, tzinfo
 from math import isfinite
-from typing import Any, Final, Literal, Required, TypedDict
+from typing import TYPE_CHECKING, Any, Final, Literal, Required, TypedDict, cast
 
 from gorilla.client.errors import wrong_type
 from gorilla.wire.fields import NAME_CHARS_MAX
+
+if TYPE_CHECKING:
+    from gorilla.client.recurrence import Recurrence
 
 Moment = str | datetime
 
 SUCCEEDED: Final = "succeeded"
 FAILED: Final = "failed"
+
+_RECURRENCE: Final = frozenset({"schedule", "once_per", "time_zone", "grace", "started_at"})
 
 _UNSENDABLE: Final = dict.fromkeys([*range(0x20), *range(0x7F, 0xA0)], " ")
 
@@ -42,9 +47,38 @@ class AcquireOptions(TypedDict, total=False):
     once_for: str | None
     """A label, such as a date: it is refused with ``AlreadyDone`` if a hold for this label was
     released with the outcome ``succeeded``."""
+    schedule: str | None
+    """A cron expression: the label is that of the latest due time, as in :class:`LockOptions`."""
+    once_per: str | float | timedelta | None
+    """A period: the label is that of the current one, as in :class:`LockOptions`."""
+    time_zone: str | tzinfo | None
+    """The time zone of ``schedule`` or ``once_per``; by default this machine's."""
+    grace: str | float | timedelta | None
+    """How long after a due time a job without a run is missed."""
+    started_at: datetime | None
+    """The moment that decides the due time or the period; by default that of the call."""
     reuse: bool | None
     """False: a hold of the same owner counts as somebody else's. True: get that hold again. By
     default it is returned too, with a warning in the log."""
+
+
+def recurrence_in(options: dict[str, Any]) -> "Recurrence | None":
+    """Remove the options of recurring work from ``options``; raises as ``take_recurrence``."""
+    for name in _RECURRENCE & options.keys():
+        if options[name] is not None:
+            from gorilla.client.recurrence import take_recurrence  # noqa: PLC0415  not for a plain lock
+
+            return take_recurrence(options)
+        del options[name]
+    return None
+
+
+def request_of(options: AcquireOptions, key: str | None) -> tuple[dict[str, Any], int | None]:
+    """Return the fields of a request's body, and the period of ``once_per`` (seconds)."""
+    given: dict[str, Any] = {**options}
+    if (recurrence := recurrence_in(given)) is not None:
+        given |= recurrence.start(is_keyed=key is not None)
+    return fields_of(cast("AcquireOptions", given)), recurrence.period_s if recurrence else None
 
 
 def fields_of(options: AcquireOptions) -> dict[str, Any]:
@@ -56,7 +90,7 @@ def fields_of(options: AcquireOptions) -> dict[str, Any]:
     """
     given = {**options, "reason": tidy_reason(options.get("reason"))}
     fields = {name: value for name, value in given.items() if value is not None}
-    if fields.get("reuse") is True and "once_for" not in fields:
+    if fields.get("reuse") is True and "once_for" not in fields and "schedule" not in fields:
         del fields["reuse"]  # the default, which nodes of earlier releases would refuse
     for name in ("timeout", "wait", "keep_place"):
         value = fields.get(name, 0.0)
@@ -127,7 +161,7 @@ class ReleaseOptions(TypedDict, total=False):
     failed: bool
     """True: the same as ``outcome="failed"``."""
     outcome: Literal["succeeded", "failed"] | None
-    """Only ``succeeded`` records a label (``once_for``) as done. Under some policies, a hold that
+    """Only ``succeeded`` records a label or a due time as done. Under some policies, a hold that
     ``failed`` does not count."""
     exit_code: int | None
     """The exit code of the work; a negative one names a signal, as in ``subprocess``. Without an

@@ -6,7 +6,6 @@ acquisition knows at any moment how to undo what it has asked for so far.
 """
 
 from contextlib import suppress
-from datetime import tzinfo
 from functools import partial
 from math import inf, isfinite
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -57,6 +56,8 @@ from gorilla.wire.lock_requests import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from gorilla.client.recurrence import Recurrence
+
 WAITED_SHARE: Final = 0.1
 """If a grant took longer than this share of its lease, the client asks when the lease ends."""
 
@@ -81,7 +82,7 @@ class LockSpec(Struct, frozen=True, kw_only=True):
             task or the session asks.
         is_group: Whether they are acquired as a group, even if there is only one.
         is_any: Whether any one of them is acquired.
-        period: The period whose label is asked for (seconds), and its time zone.
+        recurrence: Makes the label or the start time of ``body`` anew for each acquire.
         wait_s: How long to queue (seconds); None: as long as it takes.
         extends: Whether to extend it in the background.
         max_lifetime_s: How long it is extended at most (seconds).
@@ -93,7 +94,7 @@ class LockSpec(Struct, frozen=True, kw_only=True):
     body: AcquireBody
     is_group: bool = False
     is_any: bool = False
-    period: tuple[int, tzinfo | None] | None = None
+    recurrence: "Recurrence | None" = None
     wait_s: float | None = 0.0
     session: Hold | None = None
     extends: bool = True
@@ -126,7 +127,8 @@ class LockSpec(Struct, frozen=True, kw_only=True):
 
     @property
     def label(self) -> str | None:
-        return None if self.body.once_for is UNSET else self.body.once_for
+        """The label, or the schedule from which the node makes one."""
+        return self.body.once_for or self.body.schedule or None
 
     @property
     def mode(self) -> str:
@@ -151,14 +153,15 @@ class LockSpec(Struct, frozen=True, kw_only=True):
         timeout_s = self.timeout_s
         timeout = UNSET if timeout_s is None else min(timeout_s, timeout_s_max)
         body = sliced(replace(self.body, owner=owner, timeout=timeout), one)
+        period_s = self.recurrence.period_s if self.recurrence else None
         if self.is_group:
             several = AcquireAllBody(resources=self.resources, **asdict(body))
-            return groups.acquire(several, instance=instance)
+            return groups.acquire(several, instance=instance, period_s=period_s)
         if self.is_any:
             fields = {name: value for name, value in asdict(body).items() if value is not UNSET}
             any_one = AcquireAnyBody(resources=self.resources, **fields)
             return locks.acquire_any(any_one, instance=instance)
-        return locks.acquire(self.resources[0], body, instance=instance)
+        return locks.acquire(self.resources[0], body, instance=instance, period_s=period_s)
 
 
 class Acquisition:
@@ -330,8 +333,16 @@ class LockAcquirer:
     def _single(self, resource: str, mode: str | UnsetType, limit: int | UnsetType) -> LockSpec:
         """Return a request of the same holder for one lock, which returns that holder's lease."""
         mode = UNSET if mode == EXCLUSIVE else mode
-        body = replace(self._spec.body, mode=mode, limit=limit, once_for=UNSET)
-        return replace(self._spec, resources=(resource,), body=body, is_group=False, is_any=False)
+        no_job = dict.fromkeys(("once_for", "schedule", "time_zone", "started_at", "grace"), UNSET)
+        body = replace(self._spec.body, mode=mode, limit=limit, **no_job)
+        return replace(
+            self._spec,
+            resources=(resource,),
+            body=body,
+            is_group=False,
+            is_any=False,
+            recurrence=None,
+        )
 
     async def _clear_leftover(self, error: Deadlock) -> bool:
         """End the owner's hold or wait that closes the cycle, unless the program may know of it.

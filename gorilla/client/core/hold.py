@@ -7,6 +7,7 @@ import time
 import warnings
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime, tzinfo
 from functools import partial
 from math import inf
 from operator import attrgetter
@@ -73,14 +74,15 @@ class Checkpoint(Struct, frozen=True):
     value: Any = None
     saved_by: str | None = None
     saved_at: str | None = None
+    label: str | None = None
 
 
 def _checkpoint_of(
-    raw: Raw | UnsetType, saved_by: str | UnsetType, saved_at: str | UnsetType
+    raw: Raw | UnsetType, saved_by: str | UnsetType, saved_at: str | UnsetType, label: str | None
 ) -> Checkpoint:
     if raw is UNSET or (value := json.decode(raw)) is None:
         return Checkpoint()
-    return Checkpoint(bytes(raw).decode(), value, saved_by or None, saved_at or None)
+    return Checkpoint(bytes(raw).decode(), value, saved_by or None, saved_at or None, label)
 
 
 class End(enum.Enum):
@@ -103,6 +105,9 @@ class HeldView:
     Its tokens and the time that it has left raise :class:`LockLost` once it is lost, and
     :class:`ForkedError` in another process than the one that acquired it.
     """
+
+    _zone: tzinfo | None = None
+    """The time zone of its schedule; None: that of this machine."""
 
     def __init__(self, extension: Extension, owner: str) -> None:
         self._extension = extension
@@ -161,7 +166,10 @@ class HeldView:
         known = self._checkpoints.get(lock.resource)
         if known is None:
             read = _checkpoint_of(
-                lock.checkpoint, lock.checkpoint_saved_by, lock.checkpoint_saved_at
+                lock.checkpoint,
+                lock.checkpoint_saved_by,
+                lock.checkpoint_saved_at,
+                lock.checkpoint_label or None,
             )
             known = self._checkpoints.setdefault(lock.resource, read)
         return known
@@ -232,9 +240,30 @@ class LockView(HeldView):
         return next((request for request in requests if request is not UNSET), None)
 
     @property
-    def once_for(self) -> str | None:
-        """The label that it was acquired for, also if ``once_per`` made it; None: there is none."""
+    def label(self) -> str | None:
+        """The label, given or made by ``schedule`` or ``once_per``; None: there is none."""
         return self._label
+
+    @property
+    def once_for(self) -> str | None:
+        """The same as ``label``."""
+        return self._label
+
+    @property
+    def due_at(self) -> datetime | None:
+        """The due time that this run is for, in the job's time zone; None: it has no schedule."""
+        due_ms = self._granted[0].due_at_ms
+        if due_ms is UNSET:
+            return None
+        return datetime.fromtimestamp(due_ms / 1_000, UTC).astimezone(self._zone)
+
+    @property
+    def checkpoint_is_current(self) -> bool:
+        """Whether the checkpoint was saved for this very due time or label.
+
+        Below cluster version 4, that is known only of a checkpoint that this hold has saved.
+        """
+        return self._label is not None and self._checkpoint(self._granted[0]).label == self._label
 
     @property
     def checkpoint(self) -> Any:  # noqa: ANN401  whatever the program saved
@@ -311,7 +340,7 @@ class HoldBase(HeldView):
         self._registry = registered
         self._callbacks = wishes
         self._keys = keys
-        self._label = wanted.label
+        self._label = wanted.label and (self._granted[0].once_for or wanted.label)
         self._sequence = 0
         self._frame = 0
         self._first_loss: dict[None, object] = {}
@@ -407,7 +436,9 @@ class HoldBase(HeldView):
             saved = await extension.save(
                 results.save(lock.resource, lock.token, raw, self._sequence)
             )
-            self._checkpoints[lock.resource] = _checkpoint_of(raw, saved.saved_by, saved.saved_at)
+            self._checkpoints[lock.resource] = _checkpoint_of(
+                raw, saved.saved_by, saved.saved_at, self._label
+            )
 
     async def _extend_for_keeper(self) -> None:
         extension, hold = self._extension, self._hold

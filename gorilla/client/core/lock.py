@@ -3,7 +3,7 @@
 from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import datetime, timedelta, tzinfo
 from math import inf
 from typing import Any, Final, NoReturn, TypedDict, TypeVar
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from gorilla import keep_old_names
-from gorilla.client.calls.options import tidy_reason
+from gorilla.client.calls.options import recurrence_in, tidy_reason
 from gorilla.client.core.acquire import Acquisition, LockAcquirer, LockSpec
 from gorilla.client.core.cleanup import lock_keys
 from gorilla.client.core.extension import Extension
@@ -24,7 +24,6 @@ from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase
 from gorilla.client.errors import AlreadyHeld, ForkedError, wrong_type
 from gorilla.client.log import log
-from gorilla.client.periods import label_of, period_of, zone_of
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
 from gorilla.wire.names import ELECTIONS, composed
 
@@ -42,7 +41,7 @@ class LockOptions(TypedDict, total=False):
     lock then lasts as long as the session."""
     wait: float | None
     """How long to queue for it (seconds), first come, first served; 0: not at all; None: as long as
-    it takes. By default 0, but None with ``once_for`` or ``once_per``."""
+    it takes. By default 0, but None with ``schedule``, ``once_for`` or ``once_per``."""
     mode: str
     """``exclusive``, the default, or ``shared``."""
     limit: int | None
@@ -65,11 +64,22 @@ class LockOptions(TypedDict, total=False):
     """A label, such as a date. A block that ends without an exception records it as done; from
     then on, a request for it raises :class:`AlreadyDone`. With ``owner`` or in a session, it
     makes ``reuse`` false by default."""
+    schedule: str | None
+    """The cron expression by which the job is started, such as ``"0 22 * * *"`` or ``"@daily"``.
+    Like ``once_for``, with a label for the latest due time at or before the start. The cluster
+    reports a due time without a run as missed. It needs cluster version 4."""
+    grace: str | float | timedelta | None
+    """How long after a due time a job without a run is missed; by default an hour, or half the time
+    to the next due time if that is less."""
+    started_at: datetime | None
+    """The moment that decides the due time or the period, with a time zone; by default that of each
+    acquire. A past one repeats a run that has failed."""
     once_per: str | float | timedelta | None
     """A period, such as ``"1d"`` or ``"15m"``: the label is that of the period in which the lock
     is asked for. It must divide a day, or be whole days."""
     time_zone: str | tzinfo | None
-    """The time zone of ``once_per``, such as ``"Europe/Berlin"``; by default this machine's."""
+    """The time zone of ``schedule`` or ``once_per``, such as ``"Europe/Berlin"``; by default this
+    machine's."""
     session: SessionBase | None
     """The session in which it is held."""
     extend: bool
@@ -122,8 +132,6 @@ _TYPES: Final[dict[str, tuple[Any, str]]] = {
     "owner": (str, "a string"),
     "reuse": (bool, "True, False or None"),
     "once_for": (str, "a string"),
-    "once_per": ((str, int, float, timedelta), "a length of time, like '1d'"),
-    "time_zone": ((str, tzinfo), "a name or a tzinfo"),
     "session": (SessionBase, "an open session"),
     "on_lost": _FUNCTION,
     "on_extended": _FUNCTION,
@@ -147,23 +155,6 @@ def _checked(options: LockOptions | AsyncLockOptions) -> dict[str, Any]:
     return given
 
 
-def _period_of(given: dict[str, Any]) -> tuple[int, tzinfo | None] | None:
-    """Take the period and its time zone out of the options."""
-    period, zone = given.pop("once_per", None), given.pop("time_zone", None)
-    if period is None:
-        if zone is not None:
-            raise ValueError("time_zone: is of no use without once_per")
-        return None
-    if given.get("once_for") is not None:
-        raise ValueError("once_per: makes the label, so leave out once_for")
-    name = "once_per"
-    try:
-        period_s, name = period_of(period), "time_zone"
-        return period_s, None if zone is None else zone_of(zone)
-    except ValueError as error:
-        raise ValueError(f"{name}: {error}") from None
-
-
 def parse_options(
     resources: tuple[str, ...],
     options: LockOptions | AsyncLockOptions,
@@ -180,8 +171,10 @@ def parse_options(
 
     """
     given = _checked(options)
-    period = _period_of(given)
-    is_once = period is not None or given.get("once_for") is not None
+    recurrence = recurrence_in(given)
+    if recurrence is not None:
+        given |= recurrence.start()
+    is_once = recurrence is not None or given.get("once_for") is not None
     callbacks = Callbacks(
         given.pop("on_lost", None),
         given.pop("on_extended", None),
@@ -213,7 +206,7 @@ def parse_options(
         body=AcquireBody(**{name: value for name, value in given.items() if value is not None}),
         is_group=is_group,
         is_any=is_any,
-        period=period,
+        recurrence=recurrence,
         wait_s=wait_s,
         session=None if session is None else session._hold,
         extends=extends,
@@ -221,7 +214,7 @@ def parse_options(
         accepts_reuse=reuse is True,
     )
     if is_once and (is_any or not spec.is_exclusive):
-        name = "once_for" if period is None else "once_per"
+        name = next(one for one in ("schedule", "once_per", "once_for") if options.get(one))
         raise ValueError(f"{name}: needs an exclusive lock, without a limit and not of lock_any")
     return spec, callbacks, session
 
@@ -268,9 +261,8 @@ class LockBase(HolderBase[H]):
     @override
     async def _begin(self, acquisition: Acquisition) -> H:
         spec, session, registry = self._spec, self._session, acquisition.registry
-        if spec.period is not None:
-            label = label_of(spec.period[0], datetime.now(UTC), spec.period[1])  # noqa: TID251
-            spec = replace(spec, body=replace(spec.body, once_for=label))
+        if spec.recurrence is not None:
+            spec = replace(spec, body=replace(spec.body, **spec.recurrence.start()))
         actor = registry.owners.current()
         # A session has one owner, whoever acquires in it.
         named = spec.body.owner or (None if session is None else session.owner)
@@ -297,6 +289,8 @@ class LockBase(HolderBase[H]):
         held = acquisition.held = self._held_type()(
             extension, spec, owner, registry.keeper, registry, self._callbacks, acquisition.keys
         )
+        if spec.recurrence is not None:
+            held._zone = spec.recurrence.zone
         await held._begin()
         if session is not None:
             session._adopt(held)

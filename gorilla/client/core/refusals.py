@@ -33,7 +33,7 @@ _SHOWN_CHARS: Final = 120
 _LOCATION_CHARS: Final = 400
 _SECRET_IN_PATH: Final = r"(/api/v1/(?:locks/[^/?]+|groups|sessions)/)[^/?]+"  # noqa: S105  a pattern
 
-_UNKNOWN_FIELD: Final = "onceFor: is not a known field"
+_UNKNOWN_FIELD: Final = "(onceFor|schedule): is not a known field"
 
 KINDS: Final[dict[ProblemCode, type[GorillaError]]] = {
     ProblemCode.INVALID_REQUEST: errors.InvalidRequest,
@@ -155,14 +155,17 @@ def for_feature(feature: str, endpoint: str, refusal: Refusal) -> Refusal:
     is_unknown = (
         refusal.code == ProblemCode.METHOD_NOT_ALLOWED
         or refusal.detail.startswith(PROBLEMS[ProblemCode.NOT_FOUND].detail)
-        or (refusal.code == ProblemCode.INVALID_REQUEST and _UNKNOWN_FIELD in refusal.detail)
+        or (
+            refusal.code == ProblemCode.INVALID_REQUEST
+            and re.search(_UNKNOWN_FIELD, refusal.detail)
+        )
     )
     if not is_unknown:
         return refusal
     code = ProblemCode.UPGRADE_UNFINISHED
     detail = (
-        f"The node at {endpoint} does not know {feature}; nothing was done. Upgrade all nodes to "
-        "0.3 or later, and finalise the upgrade."
+        f"The node at {endpoint} does not know {feature}; nothing was done. Upgrade all nodes, "
+        "and finalise the upgrade."
     )
     return Refusal(
         code=code, status=PROBLEMS[code].status, detail=detail, request_id=refusal.request_id

@@ -7,8 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from gorilla.client import AlreadyDone, LockLost, Unavailable
-from gorilla.client.core import lock as locks
+from gorilla.client import AlreadyDone, LockLost, Unavailable, recurrence
 from tests.support.client.memory import Fate, MemoryClient, client, force, holders
 from tests.support.service.node import on_virtual_time
 
@@ -97,7 +96,7 @@ async def test_a_decorated_job_gets_the_label_of_each_call_and_needs_no_try(monk
         def now(cls, _zone):
             return datetime(2026, 5, cls.day, 23, tzinfo=UTC)
 
-    monkeypatch.setattr(locks, "datetime", Clock)
+    monkeypatch.setattr(recurrence, "datetime", Clock)
     one = client()
 
     @one.lock("db", timeout=30, once_per="1d", time_zone="Asia/Tokyo").unless_done

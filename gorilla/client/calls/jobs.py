@@ -1,0 +1,46 @@
+"""Calls on jobs: locks that were requested with a schedule or a label."""
+
+from typing import Final
+
+from gorilla.client.calls.call import Call, needing, never_twice, nothing, read, segment, write
+from gorilla.client.calls.locks import consistency
+from gorilla.client.calls.options import tidy_reason
+from gorilla.wire.jobs import JobBody, JobListBody
+
+_JOBS: Final = "/api/v1/jobs"
+_FEATURE: Final = "the states of jobs"
+
+
+def page(
+    prefix: str | None,
+    state: str | None,
+    limit: int | None,
+    cursor: str | None,
+    *,
+    stale: bool = False,
+) -> Call[JobListBody]:
+    query = {
+        "prefix": prefix,
+        "state": state,
+        "limit": limit,
+        "cursor": cursor,
+        "consistency": consistency(stale=stale),
+    }
+    return needing(_FEATURE, read(_JOBS, JobListBody, query))
+
+
+def show(resource: str) -> Call[JobBody]:
+    return needing(_FEATURE, read(_job(resource), JobBody))
+
+
+def retire(
+    resource: str, schedule: str | None, by: str | None, reason: str | None, key: str | None = None
+) -> Call[None]:
+    query = {"schedule": schedule, "by": by, "reason": tidy_reason(reason)}
+    call = write("DELETE", _job(resource), nothing, key=key, query=query)
+    # A second time, it might forget a run that has succeeded since.
+    return needing(_FEATURE, never_twice(call))
+
+
+def _job(resource: str) -> str:
+    return f"{_JOBS}/{segment(resource, 'resource')}"
