@@ -82,8 +82,7 @@ class OverviewBody(WireBody, frozen=True, kw_only=True):
         | UnsetType
     ) = UNSET
     concern_count: (
-        Annotated[int, Meta(ge=0, description="How many locks need a look, up to 10,000.")]
-        | UnsetType
+        Annotated[int, Meta(ge=0, description="How many locks need a look.")] | UnsetType
     ) = UNSET
     mishaps: (
         Annotated[

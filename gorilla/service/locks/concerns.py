@@ -9,13 +9,14 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from functools import partial
-from itertools import accumulate, islice
+from itertools import accumulate, chain, islice
 from typing import Final
 
 import msgspec
 
 from gorilla.domain.lease_clock import deadline_ms
 from gorilla.domain.outcomes import Lease, Run
+from gorilla.domain.state.leases import LockNames
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.table import TableReader
 from gorilla.service.errors import GorillaError
@@ -44,7 +45,7 @@ STEP_PAUSE_S: Final = 0.2
 """Pause after a sweep for each of its steps, if that is longer: a hundredth of a processor."""
 
 FOUND_MAX: Final = 10_000
-"""Most locks that a sweep remembers."""
+"""Most silent and overdue locks that a sweep remembers. It remembers every failed run."""
 
 QUEUE_HEAD: Final = 64
 """Waiters of a lock among which one is sought that has no other lock to choose."""
@@ -179,10 +180,8 @@ class ConcernWatch:
         self._history = history
         self._steps = LongReads(loop)
         self._found: dict[str, ConcernKind] | None = None
-        """In the order in which they are shown: by the longest wait, then the failed ones.
-
-        None until a sweep could tell.
-        """
+        """The locks with waiters, by the longest wait. None until a sweep could tell."""
+        self._failed = LockNames([])
         self._recorded: dict[str, tuple[int, list[int]]] = {}
         """By lock: the fencing token of its first holder, and the lengths in the history then."""
         self._look_up_from_s = 0.0
@@ -204,13 +203,19 @@ class ConcernWatch:
         """
         if not self.can_tell or self._found is None:
             return None
-        locks = [lock for lock in self._found if lock.startswith(scope)]
-        concerns = list(filter(None, map(self._judge, locks[:limit])))
-        return concerns, len(concerns) + len(locks[limit:])
+        waited_for = [lock for lock in self._found if lock.startswith(scope)]
+        failed = (lock for prefix in scope for lock in self._failed.starting_with(prefix, ""))
+        first = list(islice(chain(waited_for, failed), limit))
+        concerns = list(filter(None, map(self._judge, first)))
+        unlisted = len(waited_for) + sum(map(self._failed.count, scope)) - len(first)
+        return concerns, len(concerns) + unlisted
 
     def counts(self) -> dict[ConcernKind, int]:
         """Return how many locks the last sweep found, by kind; 0 if this node can't tell."""
-        counted = Counter(self._found.values() if self._found and self.can_tell else ())
+        counted = Counter[ConcernKind]()
+        if self._found is not None and self.can_tell:
+            counted.update(self._found.values())
+            counted[ConcernKind.FAILED] = self._failed.count("")
         return {kind: counted[kind] for kind in ConcernKind}
 
     async def sweep(self) -> float:
@@ -220,7 +225,8 @@ class ConcernWatch:
             return 0.0
         found: dict[str, ConcernKind] = {}
         old: dict[str, int] = {}
-        work = self._examine(found, old)
+        failed: list[str] = []
+        work = chain(self._examine(found, old), self._find_failed(failed))
         steps = 0
 
         def step() -> bool:
@@ -229,7 +235,7 @@ class ConcernWatch:
             return all(done < STEP_LEASES for done in accumulate(work))
 
         await self._steps.finish(step)
-        self._found = found
+        self._found, self._failed = found, LockNames(failed)
         await self._look_up(old)
         return max(SWEEP_PAUSE_S, steps * STEP_PAUSE_S)
 
@@ -240,23 +246,29 @@ class ConcernWatch:
             holders = table.holders(lock)
             yield 1 + len(holders)
             is_young = holders and table.now_ms - holders[0].granted_ms < self.settings.after_ms
-            if not lock or is_young:
+            if not holders or is_young:
                 continue
-            if holders and len(old) < FOUND_MAX:
+            if len(old) < FOUND_MAX:
                 old[lock] = holders[0].fencing_token
             if len(found) < FOUND_MAX and (concern := self._judge(lock)):
                 found[lock] = concern.kind
 
-    def _candidates(self) -> Iterator[str]:
-        """Yield each lock that may need a look once, and an empty name for each that is skipped."""
+    def _find_failed(self, failed: list[str]) -> Iterator[int]:
+        """Fill in the failed locks that nobody has taken over, in order; yield amounts of work."""
         table = self._locks.replica.table
-        failed = [lock for lock, _ in islice(table.results.failed_runs(), FOUND_MAX)]
+        for lock in list(table.results.failed.starting_with("", "")):
+            yield 1
+            if not table.holders(lock) and not table.waiters.queue(lock):
+                failed.append(lock)
+
+    def _candidates(self) -> Iterator[str]:
+        """Yield each lock with waiters once, and an empty name for each that is skipped."""
+        table = self._locks.replica.table
         seen: set[str] = set()
         for waiter in table.waiters.copy_waiters():
             for lock in ("",) if waiter.is_any else waiter.locks:
                 yield "" if lock in seen else lock
                 seen.add(lock)
-        yield from failed
 
     def _judge(self, lock: str) -> Concern | None:
         _, recorded = self._recorded.get(lock, (0, ()))

@@ -4,33 +4,33 @@ The history knows more of them, but has to go through all holds to find the rare
 """
 
 from collections import deque
-from itertools import islice
+from collections.abc import Iterator
+from itertools import chain, islice
 from typing import Final
 
 from gorilla.domain.events import Expired, Finished, Forced
+from gorilla.service.locks.prefixes import beginning_of
 from gorilla.service.ports import EventSource
 
 Mishap = Forced | Expired | Finished
 
 KEPT_MAX: Final = 200
-"""Of each kind, so that a flood of one does not push out the others."""
+"""Of each kind and first prefix, so that a flood of one does not push out the others."""
+
+LISTS_MAX: Final = 64
+"""Most pairs of a kind and a prefix. The list that has not grown for longest is dropped."""
+
+_KINDS: Final = (Forced, Expired, Finished)
 
 
 class Mishaps:
-    """Holds that were forced, expired or failed. It must follow before the events are dropped.
-
-    Attributes:
-        since_wall_ms: Before this time, it may have missed some; None: it has missed none.
-
-    """
+    """Holds that were forced, expired or failed. It must follow before the events are dropped."""
 
     def __init__(self, events: EventSource) -> None:
-        self.since_wall_ms: int | None = None
+        self._since_wall_ms = 0
         self._events = events
         self._number = 0
-        self._kept: dict[type, deque[Mishap]] = {
-            kind: deque(maxlen=KEPT_MAX) for kind in (Forced, Expired, Finished)
-        }
+        self._kept: dict[tuple[type, str], deque[Mishap]] = {}
 
     def follow(self) -> None:
         """Take in the events since the last call."""
@@ -38,22 +38,37 @@ class Mishaps:
         if not events:
             return
         if events[0].number > self._number + 1:
-            self.since_wall_ms = events[0].wall_ms
+            self._since_wall_ms = events[0].wall_ms
         self._number = events[-1].number
         kept = self._kept
-        for event in [event for event in events if type(event) in kept]:
+        for event in [event for event in events if type(event) in _KINDS]:
             assert isinstance(event, Mishap)
             if isinstance(event, Finished) and event.succeeded:
                 continue
-            of_kind = kept[type(event)]
-            if len(of_kind) == KEPT_MAX:
-                self.since_wall_ms = max(self.since_wall_ms or 0, of_kind[0].wall_ms)
-            of_kind.append(event)
+            key = type(event), beginning_of(event.lock)
+            kept[key] = kept.pop(key) if key in kept else deque(maxlen=KEPT_MAX)
+            kept[key].append(event)
+            if len(kept) > LISTS_MAX:
+                dropped = kept.pop(next(iter(kept)))
+                self._since_wall_ms = max(self._since_wall_ms, dropped[-1].wall_ms)
 
     def latest(self, scope: tuple[str, ...], limit: int) -> list[Mishap]:
         """Return up to ``limit`` of each kind for locks with some prefixes, the latest first."""
         self.follow()
         found: list[Mishap] = []
-        for kept in self._kept.values():
+        for kept in self._lists(scope):
             found += islice((one for one in reversed(kept) if one.lock.startswith(scope)), limit)
-        return sorted(found, key=lambda one: -one.number)
+        found.sort(key=lambda one: -one.number)
+        by_kind = ([one for one in found if type(one) is kind][:limit] for kind in _KINDS)
+        return sorted(chain(*by_kind), key=lambda one: -one.number)
+
+    def since_wall_ms(self, scope: tuple[str, ...]) -> int | None:
+        """Return the time before which some in ``scope`` may be missing; None: none is missing."""
+        oldest = (kept[0].wall_ms for kept in self._lists(scope) if len(kept) == KEPT_MAX)
+        return max([self._since_wall_ms, *oldest]) or None
+
+    def _lists(self, scope: tuple[str, ...]) -> Iterator[deque[Mishap]]:
+        """Yield the lists that can have a lock in ``scope``."""
+        for (_, prefix), kept in self._kept.items():
+            if prefix.startswith(scope) or prefix in map(beginning_of, scope):
+                yield kept

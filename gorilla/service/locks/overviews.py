@@ -36,6 +36,7 @@ from gorilla.service.background import is_set_within
 from gorilla.service.errors import OverloadedError
 from gorilla.service.locks.concerns import SWEEP_PAUSE_S, Concern, ConcernWatch, Queue
 from gorilla.service.locks.mishaps import Mishap, Mishaps
+from gorilla.service.locks.prefixes import BEGINNING, beginning_of
 from gorilla.service.locks.reads import LeaseView, LockReader
 from gorilla.service.pacing import STEP_LEASES, LongReads
 from gorilla.service.ports import EventSource
@@ -55,8 +56,6 @@ LISTED_MAX: Final = 100
 
 PLACES_KEPT: Final = 4_000
 """Places of each ranking that are known at least: enough for many changes."""
-
-_BEGINNING: Final = re.compile(r"[^/:]*[/:]")
 
 _BEHIND_ALL: Final = chr(sys.maxunicode) * NAME_CHARS_MAX
 """After a prefix, this sorts behind every name that has the prefix."""
@@ -125,7 +124,7 @@ class FreeLocks:
         self._scope = scope
         self._now_ms = now_ms
         self._next_prefix = re.compile(
-            f"(?:{_BEGINNING.pattern}){{{len(_BEGINNING.findall(prefix)) + 1}}}|"
+            f"(?:{BEGINNING.pattern}){{{len(BEGINNING.findall(prefix)) + 1}}}|"
         )
         self._pending: list[str] | None = None
         self.first_names: list[str] = []
@@ -562,7 +561,7 @@ class OverviewService:
             leaders=tuple(leaders.items()),
             concerns=self.concerns.listed(scope, limit),
             mishaps=self._mishaps.latest(scope, limit),
-            mishaps_since_wall_ms=self._mishaps.since_wall_ms,
+            mishaps_since_wall_ms=self._mishaps.since_wall_ms(scope),
         )
 
     async def prefixes(
@@ -578,15 +577,15 @@ class OverviewService:
         """
         await self._reads.read_time(stale=True)
         table, scope = self._locks.replica.table, _scope(prefix, seen)
-        depth = len(_BEGINNING.findall(prefix))
+        depth = len(BEGINNING.findall(prefix))
         found: list[tuple[str, int]] = []
-        if len(_BEGINNING.findall(after)) > depth:
+        if len(BEGINNING.findall(after)) > depth:
             after += _BEHIND_ALL
         for _ in range(NAMES_PASSED_MAX):
             name = next((name for part in scope for name in table.names(part, after, 1)), None)
             if name is None:
                 return found, None
-            steps = _BEGINNING.findall(name)
+            steps = BEGINNING.findall(name)
             if len(steps) <= depth:
                 after = name
                 continue
@@ -684,12 +683,6 @@ def _distinct_queues(
         passed += len(queue)
         if passed > QUEUED_PASSED_MAX:
             return
-
-
-def beginning_of(lock: str) -> str:
-    """Return the name up to its first ``/`` or ``:``; empty if it has none."""
-    found = _BEGINNING.match(lock)
-    return "" if found is None else found[0]
 
 
 def _folded(text: str) -> str:

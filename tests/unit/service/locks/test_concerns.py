@@ -228,3 +228,17 @@ async def test_a_sweep_looks_only_at_locks_with_waiters_and_rests_longer_for_man
     monkeypatch.setattr(concerns, "FOUND_MAX", 30)
     assert await node.concerns.sweep() > 40 * concerns.STEP_PAUSE_S
     assert node.concerns.counts()[ConcernKind.SILENT] == 30
+
+
+@on_virtual_time
+async def test_the_failed_runs_of_one_team_hide_none_of_another(monkeypatch):
+    monkeypatch.setattr(concerns, "FOUND_MAX", 3)
+    node = Office()
+    for lock in [*(f"a/{number}" for number in range(6)), "b/backup"]:
+        await node.take(lock, ttl_s=1, once_for="night")
+    await asyncio.sleep(2)
+    await node.take("a/0", once_for="night")
+
+    assert await node.swept(("b/",)) == (["b/backup"], 1)
+    assert await node.swept(limit=2) == (["a/1", "a/2"], 6)
+    assert node.concerns.counts()[ConcernKind.FAILED] == 6

@@ -7,7 +7,8 @@ import pytest
 from gorilla.domain.table import LockTable
 from gorilla.service.events import EventLog
 from gorilla.service.locks import overviews as overview_figures
-from gorilla.service.locks.overviews import OverviewFigures, beginning_of
+from gorilla.service.locks.overviews import OverviewFigures
+from gorilla.service.locks.prefixes import beginning_of
 from gorilla.service.replication.replica import LockReplica
 from tests.support.domain.builders import release, reloaded
 from tests.support.domain.queue_commands import Draw
