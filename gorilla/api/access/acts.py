@@ -19,6 +19,9 @@ _TARGETS: Final = ("prefix", "name", "to")
 _CALLERS: Final = ("by", "owner")
 """Members with the name that the caller gives itself."""
 
+_PARTS: Final = ("label", "schedule")
+"""Query parameters that limit an act to a part of its target. They are recorded with the reason."""
+
 
 async def answer_and_record(call: Call, trail: AuditTrail) -> Answer:
     """Answer an act whose caller was admitted, and record it with its outcome."""
@@ -41,29 +44,32 @@ async def answer_and_record(call: Call, trail: AuditTrail) -> Answer:
 
 
 def _record(trail: AuditTrail, call: Call, outcome: str) -> None:
-    given = _texts_of(call)
+    body, query = _texts_of(call)
+    given = body | query
     if given.get("dry_run") == "true":
         return
     target = next((given[name] for name in _TARGETS if name in given), None)
+    parts = "".join(f"[{name} {query[name]}] " for name in _PARTS if name in query)
     trail.add(
         call.route.operation_id,
         target=decoded_if_valid(call.segments[0]) if call.segments else target,
         identity=call.caller.identity.name,
         address=call.request.address(),
         by=next((given[name] for name in _CALLERS if name in given), ""),
-        reason=given.get("reason", ""),
+        reason=parts + given["reason"] if "reason" in given else parts.rstrip(),
         outcome=outcome,
         request_id=call.request.request_id,
     )
 
 
-def _texts_of(call: Call) -> dict[str, str]:
-    """Return the texts of the query and of the body, as they were sent."""
-    given: dict[str, str] = {}
+def _texts_of(call: Call) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the texts of the body and of the query, as they were sent."""
+    body: dict[str, str] = {}
+    query: dict[str, str] = {}
     try:
-        body = msgspec.json.decode(call.content or b"{}")
-        given = {name: text for name, text in body.items() if isinstance(text, str)}
-        given |= {name: texts[0] for name, texts in parse_query(call.query_text).items()}
+        fields = msgspec.json.decode(call.content or b"{}")
+        body = {name: text for name, text in fields.items() if isinstance(text, str)}
+        query = {name: texts[0] for name, texts in parse_query(call.query_text).items()}
     except (ValueError, AttributeError, RecursionError, ProblemError):
         pass  # the request was refused for it
-    return given
+    return body, query

@@ -174,3 +174,18 @@ async def test_pages_and_faults():
     assert page["source"] == "node"
     assert "ask every" not in page["detail"]
     assert faults == [400, 400, 400]
+
+
+async def test_the_record_of_a_forgotten_label_names_the_label(caplog):
+    async with guarded_api() as api:
+        with caplog.at_level("INFO"):
+            for query in ("label=v1.2&reason=bad%20tape", "label=v1.3", "reason=all"):
+                await api.ask("root", "DELETE", f"/api/v1/runs/backup?{query}")
+        found = await records(api, "kind=act")
+
+    assert [(one["target"], one["reason"]) for one in reversed(found)] == [
+        ("backup", "[label v1.2] bad tape"),
+        ("backup", "[label v1.3]"),
+        ("backup", "all"),
+    ]
+    assert "[label v1.2]" in caplog.text
