@@ -81,8 +81,8 @@ _FEWER_CHECKPOINTS: Final = (
 _REMEDIES: Final = {
     "checkpoints_max": _FEWER_CHECKPOINTS,
     "checkpoints_bytes_max": _FEWER_CHECKPOINTS,
-    "labelled_locks_max": " Use one lock with many labels, or make the cluster forget the labels "
-    "of locks that are no longer used (DELETE /api/v1/runs/NAME).",
+    "labelled_locks_max": " Retire the jobs that are no longer used: gorilla job retire --prefix "
+    "PREFIX, or DELETE /api/v1/jobs/NAME. gorilla doctor names the largest prefix.",
 }
 
 _CLASHES: Final = {

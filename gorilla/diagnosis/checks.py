@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 
@@ -11,6 +11,7 @@ from gorilla.diagnosis import troubles
 from gorilla.diagnosis.findings import Check, Diagnosis, Finding, bad, diagnosis, note, ok, warning
 from gorilla.diagnosis.troubles import Quorum, is_up, knows_little
 from gorilla.plurals import counted
+from gorilla.shell import command
 from gorilla.wire.cluster import AccessHealthBody, CertificateHealthBody, ClusterBody, MemberBody
 
 FREE_BYTES_MIN: Final = 256 * 1024 * 1024
@@ -23,6 +24,9 @@ SYNC_S_MAX: Final = 0.05
 
 FILES_PART_MAX: Final = 0.8
 """Share of its limit of open files that a process may use without a warning."""
+
+LIMIT_SHARE_WARNING: Final = 0.8
+LIMIT_SHARE_BAD: Final = 0.99
 
 CERTIFICATE_DAYS_BAD: Final = 7
 
@@ -40,6 +44,19 @@ UNTIL_STARTED: Final = (
 )
 
 
+class Usage(msgspec.Struct, frozen=True, kw_only=True):
+    """The use of a limit that all callers share."""
+
+    name: str
+    noun: Literal["job", "checkpoint"]
+    """The command that lists and removes what uses it."""
+    used: int
+    most: int
+    prefix: str | None
+    """The largest one; empty if the names have none, and None if the caller may not see it."""
+    prefix_share: float
+
+
 class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """What a node says of itself."""
 
@@ -52,6 +69,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """The reason why it is not ready."""
     figures: Mapping[str, float] = {}
     """Its metrics without labels, as far as they are known."""
+    near_limits: tuple[Usage, ...] = ()
+    """The limits of which at least ``LIMIT_SHARE_WARNING`` is used."""
 
 
 # -- a node
@@ -184,6 +203,23 @@ def check_view(view: ClusterBody) -> Iterator[Finding]:
     yield from _disks(view)
     if view.cluster_id:  # before that, nothing is stored
         yield from _database(view)
+
+
+def _near_limit(usage: Usage) -> Finding:
+    text = (
+        f"{usage.used:,} of at most {usage.most:,} are in use; at the limit, new ones are refused"
+    )
+    listing = ["gorilla", usage.noun, "list"]
+    if usage.prefix is None:
+        text += ". The largest prefix is one that you may not see"
+    elif usage.prefix:
+        share = f"about {usage.prefix_share:.0%} of them"
+        text += f". The largest prefix is {usage.prefix}, with {share}"
+        listing += ["--prefix", usage.prefix]
+    removal = "job retire" if usage.noun == "job" else "checkpoint delete"
+    remedy = f"See {command(*listing)}, and remove what is unused: gorilla {removal} --prefix."
+    grade = bad if usage.used >= LIMIT_SHARE_BAD * usage.most else warning
+    return grade(Check.LIMITS, usage.name, f"{text}.", remedy)
 
 
 def _is_cut_off(view: ClusterBody) -> bool:
@@ -408,6 +444,7 @@ def _findings(report: NodeReport) -> Iterator[Finding]:
     yield from check_ready(report)
     yield from check_lag(view, (report,))
     yield from check_machine(report)
+    yield from map(_near_limit, report.near_limits)
     if access := troubles.access_of(view):
         yield check_access(about, access, view.cluster_version)
     if view.certificate is not None:

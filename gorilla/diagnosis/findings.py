@@ -31,6 +31,8 @@ class Check(StrEnum):
     CLOCK = "clock"
     DISK = "disk"
     RESOURCES = "resources"
+    LIMITS = "limits"
+    JOBS = "jobs"
     BACKGROUND = "background"
     DATABASE = "database"
     BALANCER = "balancer"

@@ -11,9 +11,10 @@ from gorilla.api.calls import Call
 from gorilla.api.declaration import LOOK, OPERATE, Need, Routes, Scope, route
 from gorilla.api.dependencies import ApiDependencies, SnapshotOperations
 from gorilla.api.parameters import page_size
-from gorilla.diagnosis.checks import NodeReport, examine
+from gorilla.diagnosis.checks import LIMIT_SHARE_WARNING, NodeReport, Usage, examine
 from gorilla.domain.access import Right
 from gorilla.service.errors import ArchiveNotConfiguredError
+from gorilla.service.locks.prefixes import largest_prefix
 from gorilla.service.snapshots.archive import StoredSnapshot
 from gorilla.wire.cluster import AccessHealthBody, ClusterBody, SnapshotBody, SnapshotListBody
 from gorilla.wire.findings import FindingsBody
@@ -33,6 +34,8 @@ _FIGURES: Final = (
 )
 """The metrics that the checks need."""
 
+_BYTES: Final = "checkpoint bytes"
+
 
 class ClusterRoutes(Routes):
     tag = "cluster"
@@ -41,6 +44,7 @@ class ClusterRoutes(Routes):
         self._cluster = deps.cluster
         self._access = deps.access
         self._registry = deps.registry
+        self._replica = deps.commands.replica
         self._snapshots = deps.snapshots
 
     @route("GET", "/api/v1/cluster", "getCluster", LOOK, while_starting=True)
@@ -102,7 +106,7 @@ class ClusterRoutes(Routes):
             raise ProblemError(Code.OUTCOME_UNKNOWN, detail) from error
 
     @route("GET", "/api/v1/cluster/findings", "listFindings", LOOK, while_starting=True)
-    async def list_findings(self, _call: Call) -> FindingsBody:
+    async def list_findings(self, call: Call) -> FindingsBody:
         """Find out what is wrong.
 
         The findings of gorilla doctor, as far as the node that answers can have them: about itself,
@@ -120,6 +124,7 @@ class ClusterRoutes(Routes):
             ready=readiness.ready,
             unready=f"{'; '.join(failed)}.",
             figures=dict(self._figures()),
+            near_limits=tuple(self._near_limits(call.caller.seen)),
         )
         return msgspec.convert(examine(report), FindingsBody, from_attributes=True)
 
@@ -134,6 +139,31 @@ class ClusterRoutes(Routes):
     def _figures(self) -> Iterator[tuple[str, float]]:
         for metric in self._registry.restricted_registry(_FIGURES).collect():
             yield from ((one.name, one.value) for one in metric.samples if not one.labels)
+
+    def _near_limits(self, seen: tuple[str, ...] | None) -> Iterator[Usage]:
+        results, bounds = self._replica.table.results, self._replica.table.bounds
+        runs, saved = results.runs, results.checkpoints
+        for name, of, used, most in (
+            ("locks with labels", runs, len(runs.items), bounds.labelled_locks),
+            ("checkpoints", saved, len(saved.items), bounds.checkpoints),
+            (_BYTES, saved, results.checkpoint_bytes, bounds.checkpoints_bytes),
+        ):
+            if used < LIMIT_SHARE_WARNING * most:
+                continue
+            size_of = self._checkpoint_size if name == _BYTES else None
+            prefix, share = largest_prefix(of.names, size_of)
+            is_hidden = prefix and seen is not None and not prefix.startswith(seen)
+            yield Usage(
+                name=name,
+                noun="job" if of is runs else "checkpoint",
+                used=used,
+                most=most,
+                prefix=None if is_hidden else prefix,
+                prefix_share=share,
+            )
+
+    def _checkpoint_size(self, lock: str) -> int:
+        return len(self._replica.table.results.checkpoints.items[lock].value)
 
     def _archive(self) -> SnapshotOperations:
         if self._snapshots is None:

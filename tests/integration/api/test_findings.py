@@ -1,17 +1,23 @@
 """What a node finds wrong with itself and its cluster, over HTTP."""
 
+from urllib.parse import quote
+
 import pytest
 from msgspec import structs
 
 from gorilla.diagnosis.checks import FREE_BYTES_MIN, NodeReport, examine
 from gorilla.diagnosis.findings import Grade, Verdict
 from gorilla.domain.access import Right
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
 from gorilla.wire.cluster import AccessHealthBody
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.server import running_api
 from tests.support.cli.cluster_views import certificate, view
 from tests.support.client.faces import FACES, face_of
 from tests.support.daemon.parts import NodeParts
+from tests.support.domain.builders import raised
+from tests.support.service.node import Node
 
 
 def told(diagnosis):
@@ -112,3 +118,43 @@ async def test_whoever_may_look_at_some_locks_may_ask_for_the_findings():
         unknown = await api.ask("nobody", "GET", "/api/v1/cluster/findings")
 
     assert (allowed.status, unknown.status) == (200, 401)
+
+
+async def test_a_limit_that_is_nearly_used_up_is_reported_with_the_largest_prefix():
+    bounds = Bounds(labelled_locks=10, checkpoints=11, checkpoints_bytes=1_000)
+    async with guarded_api(node=Node(table=LockTable(raised().freeze(), bounds))) as api:
+        await api.allow("b", grant(Right.LOOK, prefixes=("b/",)))
+
+        async def run(lock, checkpoint=1):
+            path = quote(lock, safe="")
+            held = (await api.acquire("root", path, onceFor="night")).json
+            saving = f"/api/v1/locks/{path}/{held['token']}/checkpoint"
+            await api.ask("root", "PUT", saving, json={"checkpoint": checkpoint})
+
+        async def limits(who):
+            found = (await api.ask(who, "GET", "/api/v1/cluster/findings")).json["findings"]
+            return {one["about"]: one for one in found if one["check"] == "limits"}
+
+        for number in range(7):
+            await run(f"a/order-{number}")
+        assert await limits("root") == {}
+        await run("b/backup", "x" * 800)
+        whole, own = await limits("root"), await limits("b")
+        await run("a/order-7")
+        await run("c")
+        full = await limits("root")
+        refused = (await api.acquire("root", "d", onceFor="night")).json
+
+    assert {about: one["grade"] for about, one in whole.items()} == {
+        "locks with labels": "warning",
+        "checkpoint bytes": "warning",
+    }
+    assert whole["locks with labels"]["text"] == (
+        "8 of at most 10 are in use; at the limit, new ones are refused. The largest prefix is "
+        "a/order-, with about 88% of them."
+    )
+    assert "gorilla job list --prefix a/order-" in whole["locks with labels"]["remedy"]
+    assert "is b/, with about 99%" in own["checkpoint bytes"]["text"]
+    assert "a/" not in str(own["locks with labels"])
+    assert (full["locks with labels"]["grade"], full["checkpoints"]["grade"]) == ("bad", "warning")
+    assert "gorilla job retire --prefix" in refused["detail"]
