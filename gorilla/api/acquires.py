@@ -5,9 +5,13 @@ from msgspec.structs import replace
 
 from gorilla.api.calls import Call
 from gorilla.api.fingerprints import REPEATED_BODIES_MAX, REPEATED_BYTES_MAX
+from gorilla.api.parameters import PERIOD
+from gorilla.domain.commands import Due
+from gorilla.service.jobs.calendar import ScheduleError, Start
 from gorilla.service.replication.submission import Key
 from gorilla.wire.fields import Body
 from gorilla.wire.lock_requests import EXCLUSIVE, AcquireAnyBody, slots_of
+from gorilla.wire.schedules import period_s_of
 
 
 class Asked(msgspec.Struct):
@@ -28,6 +32,9 @@ class Asked(msgspec.Struct):
     reuse: bool | None
     outer: tuple[tuple[str, int, int], ...] = ()
     once_for: str = ""
+    period_s: int = 0
+    start: Start | None = None
+    due: Due | None = None
 
 
 class AcquireReader:
@@ -86,16 +93,40 @@ def _asked(call: Call, body: Body, locks: tuple[str, ...]) -> Asked:
         reuse=body.optional("reuse", rules["reuse"], None),
     )
     if not is_any:
-        _take_label(call, asked)
+        _take_label(call, body, asked)
     return asked
 
 
-def _take_label(call: Call, asked: Asked) -> None:
+def complete_label(call: Call, asked: Asked, wall_ms: int) -> None:
+    """Add what the body alone does not tell about a label: its period, or its due time."""
+    if asked.start is None:
+        asked.period_s = call.header(PERIOD.name, period_s_of, 0)
+        return
+    try:
+        asked.once_for, asked.due = asked.start.resolve(wall_ms)
+    except ScheduleError as error:
+        call.errors.add(error.field, str(error))
+
+
+def _take_label(call: Call, body: Body, asked: Asked) -> None:
+    if not body.has("schedule"):
+        for name in filter(body.has, ("timeZone", "grace", "startedAt")):
+            call.errors.add(name, f"requires schedule: give a cron expression, or leave {name} out")
+    elif body.has("onceFor"):
+        call.errors.add("schedule", "makes the label, so leave out onceFor")
     asked.once_for = call.field("onceFor", "")
-    if not asked.once_for:
+    start = Start(
+        call.field("schedule", ""),
+        call.field("timeZone", "UTC"),
+        call.field("grace", 0),
+        call.field("startedAt", None),
+    )
+    asked.start = start if start.expression else None
+    if not (asked.once_for or asked.start):
         return
     if asked.slots != 1:
-        call.errors.add("onceFor", "needs an exclusive lock: leave out mode and limit")
+        name = "onceFor" if asked.once_for else "schedule"
+        call.errors.add(name, "needs an exclusive lock: leave out mode and limit")
     if asked.reuse is None:
         # Machines with the same crontab line often have the same owner name, too.
         asked.reuse = False

@@ -5,7 +5,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from gorilla.wire import outer_holds
+from gorilla.wire import outer_holds, schedules
 from gorilla.wire.access import TokenName
 from gorilla.wire.bodies import NO_CONTROL_CHARACTERS, Resource
 from gorilla.wire.fields import (
@@ -140,6 +140,17 @@ def page_size(what: str) -> Parameter:
 
 
 PREFIX: Final = prefix_parameter("prefix", "Only locks whose names begin with this.")
+
+PERIOD: Final = Parameter(
+    schedules.PERIOD_HEADER,
+    "With onceFor: the length in seconds of the period that the label names. Runs for different "
+    "periods don't count for each other, although a day and a week may have the same label. It is "
+    "ignored below cluster version 4.",
+    schedules.period_s_of,
+    {"type": "integer", "minimum": 1, "maximum": schedules.PERIOD_S_MAX},
+    default=0,
+    place="header",
+)
 
 OUTER_HOLDS: Final = Parameter(
     outer_holds.HEADER,

@@ -17,6 +17,7 @@ from gorilla.domain.limits import NEVER_MS
 from gorilla.domain.outcomes import Lease, Run, Session
 from gorilla.domain.state.results import Checkpoint
 from gorilla.domain.state.waiters import EXCLUSIVE
+from gorilla.domain.table import TableReader
 from gorilla.service.locks.concerns import Concern, Queue
 from gorilla.service.locks.reads import LeaseView, LockView, WaiterView
 from gorilla.service.locks.sessions import ListedSession, SessionView
@@ -103,6 +104,20 @@ def with_checkpoint(body: LockBody, checkpoints: Mapping[str, Checkpoint]) -> Lo
         checkpoint_saved_by=owner_of(found.holder),
         checkpoint_saved_at=timestamp(found.wall_ms),
         checkpoint_saved_at_ms=found.wall_ms,
+        checkpoint_label=found.label or UNSET,
+    )
+
+
+def with_label(body: LockBody, table: TableReader) -> LockBody:
+    """Add the label and the due time of a hold, unless it has none or has ended."""
+    work, lease = table.results.work.get(body.resource), table.lease(body.resource)
+    if work is None or lease is None or lease.fencing_token != body.fencing_token:
+        return body
+    return replace(
+        body,
+        once_for=work.label or UNSET,
+        due_at=timestamp(work.due_wall_ms) if work.due_wall_ms else UNSET,
+        due_at_ms=work.due_wall_ms or UNSET,
     )
 
 
@@ -114,6 +129,7 @@ def checkpoint_body(checkpoint: Checkpoint) -> CheckpointBody:
         saved_at=timestamp(checkpoint.wall_ms),
         saved_at_ms=checkpoint.wall_ms,
         fencing_token=checkpoint.fencing_token,
+        label=checkpoint.label or UNSET,
     )
 
 

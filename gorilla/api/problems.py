@@ -106,6 +106,8 @@ _LOST: Final = {
     WaitEndReason.UNCLAIMED: "The request's turn came and passed while this node had no contact "
     "with the cluster; nothing was done: ask again.",
     WaitEndReason.HUNG_UP: "The caller has gone; nothing was done.",
+    WaitEndReason.ALREADY_DONE: "The label was done while the request waited, and has been "
+    "forgotten since; nothing was done.",
     WaitEndReason.REFUSED: "The request's turn came, but the cluster could not grant the lock; "
     "nothing was done: ask again.",
 }

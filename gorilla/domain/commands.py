@@ -105,6 +105,28 @@ class AcquireV3(Record, frozen=True, tag=50):
     """A label: the request is refused if that is done. Not with a choice, or with other holders."""
 
 
+class Due(Record, frozen=True):
+    """The due time that a start of a job counts for, as its node read it from the calendar."""
+
+    expression: str
+    """The cron expression, in its canonical form."""
+    zone: str
+    grace_ms: int
+    """0: the default."""
+    started_wall_ms: int
+    wall_ms: int
+    previous_wall_ms: int
+    """The due time before this one."""
+
+
+class AcquireV4(AcquireV3, frozen=True, tag=60, gc=False):
+    """A request for a label that a period or a schedule has made."""
+
+    period_s: int = 0
+    """The length of the period; 0: none, or not stated."""
+    due: Due | None = None
+
+
 AcquireCommand = Acquire | AcquireAll | AcquireV3
 
 
@@ -340,9 +362,13 @@ class ForgetRuns(Record, frozen=True, tag=44):
 
     lock: str
     label: str
-    """Empty: for all labels."""
+    """Empty: for all labels; the schedules of the lock are then forgotten too."""
     by: str = ""
     reason: str = ""
+
+
+class RetireSchedule(ForgetRuns, frozen=True, tag=61, gc=False):
+    """Forget the schedule whose expression is ``label``; its runs stay."""
 
 
 ResultCommand = Finish | SaveCheckpoint | DeleteCheckpoint | ForgetRuns
@@ -353,6 +379,7 @@ Plain = (
     | Renew
     | AcquireAll
     | AcquireV3
+    | AcquireV4
     | Claim
     | Leave
     | OpenSession
@@ -371,6 +398,7 @@ Plain = (
     | ForceOne
     | LiftGap
     | ResultCommand
+    | RetireSchedule
     | CreateAccessToken
     | RotateAccessToken
     | RevokeAccessToken

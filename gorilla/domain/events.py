@@ -45,7 +45,10 @@ class WaitEndReason(StrEnum):
     SESSION_ENDED = "session_ended"
     """The session that it waited in was ended, or ran out."""
     REFUSED = "refused"
-    """Its turn came, and a policy or a bound refused the grant; or its label was done."""
+    """Its turn came, and a policy or a bound refused the grant; below cluster version 4 also
+    ``ALREADY_DONE``."""
+    ALREADY_DONE = "already_done"
+    """Another holder has done its label."""
     GOT_ANOTHER = "got_another"
     """It waited for any one of several locks, and got another one."""
 

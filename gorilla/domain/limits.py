@@ -131,11 +131,18 @@ EXIT_CODE_MAX: Final = (1 << 32) - 1
 LABELS_PER_LOCK_MAX: Final = 100
 """The latest labels that a lock remembers as done."""
 
+UNDONE_RUNS_MAX: Final = 20
+"""The latest runs without success that a lock remembers."""
+
+SCHEDULES_PER_LOCK_MAX: Final = 16
+"""Schedules of one lock; a further one replaces the one that was started longest ago."""
+
 LABELLED_LOCKS_MAX: Final = 20_000
 """Locks that remember labels; a grant for a label of another lock is refused."""
 
 RUNS_KEPT_MS: Final = 90 * 24 * 3600 * 1000
-"""Cluster time for which a lock remembers its labels after one was last asked for, or held."""
+"""Cluster time for which a lock remembers its labels after one was last asked for, or held. A lock
+with a schedule remembers them until it is retired."""
 
 LOCK_DELAY_MS_MAX: Final = 3_600_000
 

@@ -22,6 +22,7 @@ from gorilla.domain.commands import (
     AcquireAll,
     AcquireCommand,
     AcquireV3,
+    AcquireV4,
     AskRelease,
     Batch,
     Claim,
@@ -225,6 +226,12 @@ def _outer_fault(command: AcquireV3) -> str | None:
 def _label_fault(command: AcquireV3) -> str | None:
     if command.once_for and (command.slots != 1 or (command.locks[1:] and not command.is_group)):
         return "a label needs an exclusive lock, or a group of them"
+    if isinstance(command, AcquireV4) and (due := command.due) is not None:
+        if not (due.expression and command.once_for.endswith(f"[{due.expression}]")):
+            return "the label must name the schedule"
+        if not 0 < min(due.wall_ms, due.started_wall_ms) <= due.wall_ms <= limits.WALL_MS_MAX:
+            return f"the due time must be between 1 and {limits.WALL_MS_MAX}"
+        return _texts(label=command.once_for) or _texts(label=due.zone)
     return _texts(label=command.once_for)
 
 

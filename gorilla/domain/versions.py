@@ -19,6 +19,7 @@ from gorilla.domain.access import (
 from gorilla.domain.codec import FormatError
 from gorilla.domain.commands import (
     AcquireV3,
+    AcquireV4,
     Batch,
     Command,
     DeleteCheckpoint,
@@ -28,6 +29,7 @@ from gorilla.domain.commands import (
     LiftGap,
     Once,
     ReleaseFailed,
+    RetireSchedule,
     SaveCheckpoint,
     SetPolicy,
     SetPolicyV3,
@@ -71,7 +73,11 @@ RESULTS_LEVEL: Final = 3
 CHOICE_LEVEL: Final = 3
 """A request may take any one of several locks, and name the holds around it."""
 
-FEATURE_LEVEL: Final = 3
+JOBS_LEVEL: Final = 4
+"""A label may have a period or a schedule, and belongs to the first lock of a group alone. Runs
+record their length, and checkpoints their label."""
+
+FEATURE_LEVEL: Final = 4
 """The highest level that this software supports."""
 
 COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {
@@ -88,6 +94,8 @@ COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {
     NoteAccessTokens: ACCESS_LEVEL,
     SetPolicyV3: REUSE_LEVEL,
     AcquireV3: CHOICE_LEVEL,
+    AcquireV4: JOBS_LEVEL,
+    RetireSchedule: JOBS_LEVEL,
 }
 """The level that introduced each command; commands that are not listed are of the first level."""
 

@@ -198,7 +198,7 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     once_for: (
         Annotated[
             Label,
-            Meta(description="In responses to an acquire: the label, given or made by schedule."),
+            Meta(description="The label of the hold; not in the response to an extension."),
         ]
         | UnsetType
     ) = UNSET

@@ -92,7 +92,10 @@ class RunsBody(WireBody, frozen=True, kw_only=True):
     ) = UNSET
     kept_until: Annotated[
         Timestamp,
-        Meta(description="When all of it is forgotten, unless a label is asked for until then."),
+        Meta(
+            description="When all of it is forgotten, unless a label is asked for until then. The "
+            "year 9999 for a job with a schedule, which is kept until it is retired."
+        ),
     ]
     kept_until_ms: Milliseconds
 

@@ -6,6 +6,8 @@ from functools import lru_cache
 from typing import Final
 
 _YEAR_10000_S: Final = 253_402_300_800
+LAST_WALL_MS: Final = (_YEAR_10000_S - 1) * 1_000
+"""The latest time that a timestamp can express, which stands for never."""
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 

@@ -28,6 +28,7 @@ from gorilla.domain.events import (
     QueuedEvent,
     ReleaseAsked,
     ReleasedEvent,
+    WaitEndReason,
 )
 from gorilla.domain.holders import owner_of
 from gorilla.wire.events import (
@@ -213,7 +214,7 @@ def _wait_body(event: QueuedEvent | LeftEvent) -> EventBody:
             **_common(event),
             ticket=event.ticket,
             waited=seconds(event.waited_ms),
-            why=event.why.value,
+            why="refused" if event.why is WaitEndReason.ALREADY_DONE else event.why.value,
         )
     return QueuedEventBody(
         **_common(event),

@@ -10,6 +10,7 @@ from gorilla.api.routes.cluster import ClusterRoutes
 from gorilla.api.routes.events import EventRoutes
 from gorilla.api.routes.groups import GroupRoutes
 from gorilla.api.routes.history import HistoryRoutes
+from gorilla.api.routes.jobs import JobRoutes
 from gorilla.api.routes.locks import LockRoutes
 from gorilla.api.routes.membership import MembershipRoutes
 from gorilla.api.routes.monitoring import MonitoringRoutes
@@ -33,6 +34,7 @@ def all_routes(
         OverviewRoutes(deps),
         GroupRoutes(deps),
         ResultRoutes(deps),
+        JobRoutes(deps),
         SessionRoutes(deps),
         PolicyRoutes(deps),
         None if feed is None else EventRoutes(feed),

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from gorilla.api.acquires import AcquireReader, Asked
+from gorilla.api.acquires import AcquireReader, Asked, complete_label
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
     LOOK,
@@ -29,7 +29,14 @@ from gorilla.api.declaration import (
 )
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.endings import ENDING, ending_of
-from gorilla.api.parameters import CONSISTENCY, OUTER_HOLDS, PREFIX, name_parameter, page_size
+from gorilla.api.parameters import (
+    CONSISTENCY,
+    OUTER_HOLDS,
+    PERIOD,
+    PREFIX,
+    name_parameter,
+    page_size,
+)
 from gorilla.api.presentation import (
     explanation_body,
     group_body,
@@ -37,6 +44,7 @@ from gorilla.api.presentation import (
     lock_body,
     lock_state_body,
     with_checkpoint,
+    with_label,
 )
 from gorilla.api.problems import refusal, token_refusal
 from gorilla.api.routes.groups import GROUP_LINKS
@@ -123,6 +131,8 @@ class LockRoutes(Routes):
         locks, owner, session = asked.locks, asked.holder, asked.session
         if asked.wait_ms:
             asked.outer = call.header(OUTER_HOLDS.name, outer_holds_of, ())
+        if asked.once_for or asked.start:
+            complete_label(call, asked, self._locks.replica.wall_ms())
         if asked.reuse is False or not self._locks.allows_reuse(locks):
             asked.holder = await self._locks.owner_instance(owner, asked.key)
             if asked.key is None:
@@ -144,7 +154,7 @@ class LockRoutes(Routes):
         _LOCK,
         "acquireLock",
         Need(Right.LOCK, Scope.LOCK, makes_holder=True),
-        headers=(OUTER_HOLDS,),
+        headers=(OUTER_HOLDS, PERIOD),
         body=AcquireBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={"owner": "worker-1", "timeout": 30, "reuse": False, "metadata": ["build", 7]},
@@ -170,6 +180,8 @@ class LockRoutes(Routes):
         granted = await self._grant(call, asked, Granted)
         lease, repeated = granted.lease, _repeated(granted, asked)
         body = lock_body(lease, granted.remaining_ms, may_be_over=call.replayed, repeated=repeated)
+        if asked.once_for:
+            body = with_label(body, self._locks.replica.table)
         checkpoints = self._locks.replica.table.results.checkpoints.items
         return with_checkpoint(body, checkpoints) if checkpoints else body
 
@@ -221,7 +233,7 @@ class LockRoutes(Routes):
         _LOCKS,
         "acquireLocks",
         Need(Right.LOCK, makes_holder=True),
-        headers=(OUTER_HOLDS,),
+        headers=(OUTER_HOLDS, PERIOD),
         body=AcquireAllBody,
         body_schema=ONE_OF_TIMEOUT_AND_SESSION,
         example={
@@ -251,8 +263,9 @@ class LockRoutes(Routes):
         body = group_body(
             leases, granted.remaining_ms, may_be_over=call.replayed, repeated=repeated
         )
-        checkpoints = self._locks.replica.table.results.checkpoints.items
-        locks = tuple(with_checkpoint(lock, checkpoints) for lock in body.locks)
+        table = self._locks.replica.table
+        checkpoints = table.results.checkpoints.items
+        locks = tuple(with_checkpoint(with_label(lock, table), checkpoints) for lock in body.locks)
         return msgspec.structs.replace(body, locks=locks)
 
     @route(
@@ -344,7 +357,8 @@ class LockRoutes(Routes):
         if not isinstance(found, LeaseView):
             raise token_refusal(found, token)
         body = lock_body(found.lease, found.remaining_ms, found.expires_wall_ms)
-        return with_checkpoint(body, self._locks.replica.table.results.checkpoints.items)
+        table = self._locks.replica.table
+        return with_checkpoint(with_label(body, table), table.results.checkpoints.items)
 
     @route(
         "GET",
@@ -443,6 +457,8 @@ class LockRoutes(Routes):
             reason=asked.reason,
             is_any=asked.is_any,
             once_for=asked.once_for,
+            period_s=asked.period_s,
+            due=asked.due,
             outer=asked.outer,
             key=asked.key,
             # Only waiting callers are watched.

@@ -11,6 +11,7 @@ from gorilla.api.declaration import LOOK, Routes, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.events.frames import event_body
 from gorilla.api.http.answers import Answer, encode_json
+from gorilla.api.job_bodies import job_body, summary_body
 from gorilla.api.parameters import (
     PREFIX,
     choice_parameter,
@@ -146,8 +147,9 @@ class OverviewRoutes(Routes):
         """Search the held locks.
 
         Held locks whose name, owner or reason contains a text, and those that somebody waits for
-        whose owner or reason contains it; upper and lower case are the same. The answer comes from
-        the node's own copy, so this also works without a quorum.
+        whose owner or reason contains it; upper and lower case are the same. Jobs are found by
+        their names, held or not. The answer comes from the node's own copy, so this also works
+        without a quorum.
 
         Returns:
             What was found.
@@ -156,7 +158,12 @@ class OverviewRoutes(Routes):
             trimmed(q) or q, limit=limit, seen=call.caller.seen, is_gone=call.request.is_gone
         )
         locks = tuple(map(held_lock_body, found.leases))
-        return SearchBody(locks=locks, is_complete=found.is_complete)
+        jobs = await self._overviews.jobs.search(trimmed(q) or q, limit, call.caller.seen)
+        return SearchBody(
+            locks=locks,
+            is_complete=found.is_complete and not (jobs and jobs.has_more),
+            jobs=UNSET if jobs is None else tuple(map(job_body, jobs.jobs)),
+        )
 
     async def _free_locks(self, prefix: str, limit: int, seen: tuple[str, ...] | None) -> bytes:
         found = await self._overviews.free_locks(prefix, limit=limit, seen=seen)
@@ -178,6 +185,7 @@ class OverviewRoutes(Routes):
     async def _overview(
         self, prefix: str, limit: int, seen: tuple[str, ...] | None, *, with_leaders: bool
     ) -> bytes:
+        jobs = await self._overviews.jobs.problems(prefix, limit, seen)
         found = await self._overviews.overview(
             prefix=prefix, limit=limit, seen=seen, with_leaders=with_leaders
         )
@@ -199,6 +207,7 @@ class OverviewRoutes(Routes):
             mishaps=cast("Mishaps", mishaps),
             mishaps_since=UNSET if since_ms is None else timestamp(since_ms),
             mishaps_since_ms=UNSET if since_ms is None else since_ms,
+            jobs=UNSET if jobs is None else summary_body(jobs),
         )
         return encode_json(body)
 

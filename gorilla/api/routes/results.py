@@ -45,7 +45,7 @@ from gorilla.wire.lock_requests import label_of
 from gorilla.wire.names import spellings
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
 from gorilla.wire.results import CheckpointListBody, RunsBody, RunsListBody, SaveCheckpointBody
-from gorilla.wire.times import timestamp
+from gorilla.wire.times import LAST_WALL_MS, timestamp
 
 _CHECKPOINTS: Final = "/api/v1/checkpoints"
 _RUNS: Final = "/api/v1/runs"
@@ -53,7 +53,7 @@ _RUNS: Final = "/api/v1/runs"
 _BREAK: Final = Need(Right.BREAK, Scope.LOCK)
 
 _CURSOR: Final = name_parameter("cursor", "The cursor of the previous page, unchanged.")
-_FOR_THE_RECORD: Final = (
+FOR_THE_RECORD: Final = (
     text_parameter("by", "Who does it, for the record."),
     text_parameter("reason", "The reason, for the record."),
 )
@@ -189,7 +189,7 @@ class ResultRoutes(Routes):
         f"{_CHECKPOINTS}/{{resource}}",
         "deleteCheckpoint",
         _BREAK,
-        query=_FOR_THE_RECORD,
+        query=FOR_THE_RECORD,
         problems=(Code.CHECKPOINT_NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE),
     )
     async def delete_checkpoint(
@@ -268,7 +268,7 @@ class ResultRoutes(Routes):
         f"{_RUNS}/{{resource}}",
         "forgetRuns",
         _BREAK,
-        query=(_LABEL, *_FOR_THE_RECORD),
+        query=(_LABEL, *FOR_THE_RECORD),
         problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE),
     )
     async def forget_runs(
@@ -277,7 +277,7 @@ class ResultRoutes(Routes):
         """Forget a label of a lock, or all.
 
         The lock can then be granted for the label again, and a failed run for it no longer shows.
-        An event records who did it and why.
+        Without a label, this retires the job. An event records who did it and why.
 
         Returns:
             It is forgotten.
@@ -298,7 +298,7 @@ class ResultRoutes(Routes):
 
     def _runs_body(self, runs: Runs) -> RunsBody:
         table = self._replica.table
-        until_ms = runs.until_ms + table.wall_offset_ms
+        until_ms = LAST_WALL_MS if runs.schedules else runs.until_ms + table.wall_offset_ms
         return RunsBody(
             resource=runs.lock,
             last=UNSET if runs.last is None else run_body(runs.last),

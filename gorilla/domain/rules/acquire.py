@@ -12,6 +12,7 @@ from gorilla.domain.commands import (
     AcquireAll,
     AcquireCommand,
     AcquireV3,
+    AcquireV4,
     Claim,
     Leave,
     is_for_group,
@@ -133,6 +134,8 @@ def _ask(
         asked = replace(asked, outer=_holds_around(state, command), once_for=command.once_for)
         if asked.is_any:
             asked = replace(asked, locks=_usable(state, asked))
+        if isinstance(command, AcquireV4):
+            asked = _start_job(state, command, asked)
     outcome = (
         policy_refusal(state, asked)
         or (asked.once_for and results.already_done(state, asked))
@@ -143,6 +146,15 @@ def _ask(
     if len(asked.locks) < len(locks) and isinstance(outcome, Held):
         return replace(outcome, lock=outcome.lock or asked.locks[0])
     return outcome
+
+
+def _start_job(state: WorkingState, command: AcquireV4, asked: Waiter) -> Waiter:
+    """Return the request with its period or due time, and record the start."""
+    due_wall_ms = 0 if command.due is None else command.due.wall_ms
+    asked = replace(asked, period_s=command.period_s, due_wall_ms=due_wall_ms)
+    if asked.once_for and not policy_refusal(state, asked):
+        results.note_start(state, asked, command.due)
+    return asked
 
 
 def _holds_around(state: WorkingState, command: AcquireV3) -> tuple[tuple[str, int], ...]:
@@ -212,7 +224,8 @@ def _differs(state: WorkingState, asked: Waiter, own: list[Lease]) -> Mismatch |
     for lease in own:
         if lease.slots != asked.slots:
             return Mismatch(lease.lock, _clash_of(lease.slots, asked.slots), lease.slots)
-        if asked.once_for and asked.once_for != state.results.label_of(lease.lock):
+        is_labelled = asked.once_for and lease.lock in results.labelled_locks(state, asked)
+        if is_labelled and asked.once_for != state.results.label_of(lease.lock):
             return Mismatch(lease.lock, Clash.LABEL, lease.slots)
     if len(own) < len(asked.locks):
         return Mismatch(own[0].lock, Clash.PARTLY_HELD, own[0].slots)
@@ -647,8 +660,8 @@ def _grant_one(state: WorkingState, asked: Waiter, lock: str, secret: str, group
     state.begin(lease)
     head = (*state.number(lock, asked.holder), token, ttl_ms)
     fields = (*head, asked.slots, asked.session, waited_ms, asked.reason, asked.ticket)
-    if asked.once_for:
-        results.begin(state, lock, asked.once_for)
+    if asked.once_for and lock in results.labelled_locks(state, asked):
+        results.begin(state, lock, asked)
         state.record(AcquiredOnce(*fields, asked.once_for))
     else:
         state.record(Acquired(*fields))

@@ -1,10 +1,20 @@
 """The rules for what holds leave behind: checkpoints, outcomes, and labels that are done."""
 
+from itertools import filterfalse
 from typing import Final
 
 from msgspec.structs import replace
 
-from gorilla.domain.commands import DeleteCheckpoint, Ending, Finish, ForgetRuns, SaveCheckpoint
+from gorilla.domain import limits
+from gorilla.domain.commands import (
+    DeleteCheckpoint,
+    Due,
+    Ending,
+    Finish,
+    ForgetRuns,
+    RetireSchedule,
+    SaveCheckpoint,
+)
 from gorilla.domain.events import (
     CheckpointDeleted,
     CheckpointSaved,
@@ -25,13 +35,15 @@ from gorilla.domain.outcomes import (
     Outdated,
     Released,
     ReleasedAll,
+    Run,
     RunEnd,
     Saved,
 )
 from gorilla.domain.rules import gaps
-from gorilla.domain.state.results import Checkpoint, Work
+from gorilla.domain.state.results import Checkpoint, Runs, Schedule, Work
 from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.state.working_state import Used, WorkingState
+from gorilla.domain.versions import JOBS_LEVEL
 
 UNUSED: Final = "no label was asked for in the time for which labels are kept"
 
@@ -47,9 +59,11 @@ def save(state: WorkingState, command: SaveCheckpoint) -> Fresh:
     if refusal is not None:
         return refusal
     lock, token = lease.lock, lease.fencing_token
+    work = state.results.work.get(lock, Work(lock))
     if command.sequence:
-        state.results.work[lock] = Work(lock, state.results.label_of(lock), command.sequence)
-    checkpoint = Checkpoint(lock, command.value, lease.holder, token, state.wall_ms)
+        state.results.work[lock] = replace(work, sequence=command.sequence)
+    label = work.label if state.cluster_version >= JOBS_LEVEL else ""
+    checkpoint = Checkpoint(lock, command.value, lease.holder, token, state.wall_ms, label)
     _set_checkpoint(state, lock, checkpoint if command.value else None)
     state.record(CheckpointSaved(*state.number(lock, lease.holder), token, len(command.value)))
     if command.releases:
@@ -123,51 +137,114 @@ def _release(state: WorkingState, lease: Lease, ending: Ending | None) -> None:
     if not ending.succeeded:
         gaps.excuse(state, lease)
     elif label:
-        for waiter in [x for x in state.waiters.queue(lease.lock).values() if x.once_for == label]:
-            state.leave(waiter, WaitEndReason.REFUSED)
+        _dismiss_standbys(state, lease.lock, label)
+
+
+def _dismiss_standbys(state: WorkingState, lock: str, label: str) -> None:
+    """End the waits for a label that has just been done."""
+    has_jobs = state.cluster_version >= JOBS_LEVEL
+    for waiter in [one for one in state.waiters.queue(lock).values() if one.once_for == label]:
+        is_done = state.results.done_for(lock, label, waiter.period_s) is not None
+        if is_done and lock in labelled_locks(state, waiter):
+            state.leave(waiter, WaitEndReason.ALREADY_DONE if has_jobs else WaitEndReason.REFUSED)
 
 
 # Labels
 
 
+def labelled_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
+    """Return the locks at which the label of a request is checked and recorded.
+
+    That is the first one: the others of a group may be shared with other jobs.
+    """
+    if not request.once_for:
+        return ()
+    return request.locks[:1] if state.cluster_version >= JOBS_LEVEL else request.locks
+
+
+def note_start(state: WorkingState, request: Waiter, due: Due | None) -> None:
+    """Record the period or the schedule of a request, whether or not it gets the lock."""
+    if not (request.period_s or due) or no_room(state, request):
+        return
+    runs = state.results.keep_runs(request.locks[0], state.now_ms)
+    if due is not None:
+        runs = replace(runs, schedules=_with_start(runs, due, request.holder))
+    state.results.set_runs(runs.lock, _with_period(runs, request.period_s))
+
+
+def _with_period(runs: Runs, period_s: int) -> Runs:
+    shortest_s = min(filter(None, (period_s, runs.shortest_period_s)), default=0)
+    return replace(runs, shortest_period_s=shortest_s)
+
+
+def _with_start(runs: Runs, due: Due, holder: str) -> tuple[Schedule, ...]:
+    """Return the schedules of a lock after a start, in the order of their last starts."""
+    start = (due.started_wall_ms, due.wall_ms)
+    first, others = start, []
+    for known in runs.schedules:
+        if known.expression != due.expression:
+            others.append(known)
+        elif due.started_wall_ms < known.last_start_wall_ms:
+            return runs.schedules  # the repeat of an earlier run changes no setting
+        # A schedule that returns after it was replaced is new, and replaces the other in turn.
+        elif known.last_due_wall_ms >= due.previous_wall_ms or not runs.successor_of(known):
+            first = (known.first_start_wall_ms, known.first_due_wall_ms)
+    others.sort(key=lambda one: one.last_start_wall_ms)
+    started = Schedule(due.expression, due.zone, due.grace_ms, holder, *first, *start)
+    return (*others, started)[-limits.SCHEDULES_PER_LOCK_MAX :]
+
+
 def already_done(state: WorkingState, asked: Waiter) -> AlreadyDone | None:
-    """Refuse a request whose label is done at one of its locks; asking keeps their labels."""
+    """Refuse a request whose label is done; asking keeps the labels of its lock."""
     results, found = state.results, None
-    for lock in asked.locks:
+    for lock in labelled_locks(state, asked):
         if lock in results.runs.items:
-            run = results.keep_runs(lock, state.now_ms).done_for(asked.once_for)
+            run = results.keep_runs(lock, state.now_ms).done_for(asked.once_for, asked.period_s)
             if found is None and run is not None:
-                found = AlreadyDone(lock, run)
+                found = AlreadyDone(lock, Run(*(getattr(run, x) for x in Run.__struct_fields__)))
     return found
 
 
 def no_room(state: WorkingState, asked: Waiter) -> Full | None:
     """Refuse a grant for a label that could not be recorded: a success must never be refused."""
     known = state.results.runs.items
-    new = sum(lock not in known for lock in asked.locks)
+    new = sum(lock not in known for lock in labelled_locks(state, asked))
     return Full("labelled_locks_max") if len(known) + new > state.bounds.labelled_locks else None
 
 
-def begin(state: WorkingState, lock: str, label: str) -> None:
-    """Note that the new hold of ``lock`` is for ``label``."""
-    state.results.work[lock] = Work(lock, label)
-    state.results.keep_runs(lock, state.now_ms)
+def begin(state: WorkingState, lock: str, request: Waiter) -> None:
+    """Note that the new hold of ``lock`` is for the label of ``request``."""
+    results = state.results
+    results.work[lock] = Work(lock, request.once_for, 0, request.period_s, request.due_wall_ms)
+    results.set_runs(lock, _with_period(results.keep_runs(lock, state.now_ms), request.period_s))
 
 
 def forget(state: WorkingState, command: ForgetRuns) -> Fresh:
-    """Forget the runs for one label, or for all; a present hold keeps its label."""
+    """Forget the runs for one label, one schedule, or all; a present hold keeps its label."""
     results, lock = state.results, command.lock
     runs = results.runs.items.get(lock)
     if runs is None:
         return NotFound()
-    known = runs.done if runs.last is None else (*runs.done, runs.last)
-    gone = [run for run in known if command.label in {"", run.label}]
+    is_schedule = isinstance(command, RetireSchedule)
+
+    def is_gone(one: Run | Schedule) -> bool:
+        if isinstance(one, Schedule):
+            return command.label == (one.expression if is_schedule else "")
+        return not is_schedule and command.label in {"", one.label}
+
+    known = (*runs.schedules, *runs.undone, *runs.done, runs.last)
+    gone = [one for one in known if one is not None and is_gone(one)]
     if not gone:
         return NotFound()
-    done = tuple(run for run in runs.done if command.label not in {"", run.label})
-    last = None if runs.last in gone else runs.last
-    is_needed = done or last is not None or results.label_of(lock)
-    results.set_runs(lock, replace(runs, done=done, last=last) if is_needed else None)
+    rest = replace(
+        runs,
+        done=tuple(filterfalse(is_gone, runs.done)),
+        last=None if runs.last in gone else runs.last,
+        undone=tuple(filterfalse(is_gone, runs.undone)),
+        schedules=tuple(filterfalse(is_gone, runs.schedules)),
+    )
+    is_needed = rest.done or rest.last or rest.undone or rest.schedules or results.label_of(lock)
+    results.set_runs(lock, rest if is_needed else None)
     fields = state.number(lock, gone[-1].holder)
     state.record(LabelForgotten(*fields, command.label, command.by, command.reason))
     return Done()
@@ -180,7 +257,8 @@ def forget_unused(state: WorkingState) -> None:
         lock = results.unused.pop_due(state.now_ms)
         if lock is None:
             return
-        if results.label_of(lock):
+        # A job that is no longer started must stay missed until somebody retires it.
+        if results.label_of(lock) or results.runs.items[lock].schedules:
             results.keep_runs(lock, state.now_ms)
         elif isinstance(forget(state, ForgetRuns(lock, "", "", UNUSED)), NotFound):
             results.set_runs(lock, None)

@@ -4,12 +4,13 @@ None of it is in leases or outcomes, so a lock without either costs nothing more
 memory once (docs/adr/0028-what-holds-leave-behind.md).
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
-from gorilla.domain.limits import Bounds
+from gorilla.domain.limits import UNDONE_RUNS_MAX, Bounds
 from gorilla.domain.outcomes import Run, RunEnd
 from gorilla.domain.state.leases import LockNames
 from gorilla.domain.state.timers import Timers
@@ -23,6 +24,45 @@ class Checkpoint(Record, frozen=True):
     holder: str
     fencing_token: int
     wall_ms: int
+    label: str = ""
+    """That of the hold which saved it, from cluster version 4 on."""
+
+
+def scheduled_label(due: str, expression: str) -> str:
+    """Return the label of a due time. It names the schedule, so no two schedules share a label."""
+    return f"{due} [{expression}]"
+
+
+def expression_in(label: str) -> str:
+    """Return the expression in a :func:`scheduled_label`."""
+    return label.partition(" [")[2][:-1]
+
+
+class JobRun(Run, frozen=True, gc=False):
+    """A run with the fields of cluster version 4, which would change the bytes of an outcome."""
+
+    held_ms: int | None = None
+    period_s: int = 0
+    due_wall_ms: int = 0
+
+    @property
+    def series(self) -> str | int:
+        """The schedule or the period that made its label; 0: neither."""
+        return expression_in(self.label) if self.due_wall_ms else self.period_s
+
+
+class Schedule(Record, frozen=True):
+    """A schedule that requests for a lock have stated; the settings are the latest start's."""
+
+    expression: str
+    zone: str
+    grace_ms: int
+    """0: the default."""
+    holder: str
+    first_start_wall_ms: int
+    first_due_wall_ms: int
+    last_start_wall_ms: int
+    last_due_wall_ms: int
 
 
 class Runs(Record, frozen=True):
@@ -31,12 +71,31 @@ class Runs(Record, frozen=True):
     lock: str
     until_ms: int
     """Cluster time at which it is forgotten, unless a label is asked for until then."""
-    done: tuple[Run, ...] = ()
+    done: tuple[JobRun, ...] = ()
     """The runs that succeeded, the latest last."""
-    last: Run | None = None
+    last: JobRun | None = None
+    # The fields from here on are of cluster version 4.
+    undone: tuple[JobRun, ...] = ()
+    """The other runs, the latest last."""
+    schedules: tuple[Schedule, ...] = ()
+    shortest_period_s: int = 0
+    """The shortest period that a request has stated; 0: none has."""
 
-    def done_for(self, label: str) -> Run | None:
-        return next((run for run in reversed(self.done) if run.label == label), None)
+    def done_for(self, label: str, period_s: int = 0) -> JobRun | None:
+        """Return the run that did ``label``; a day and a week may have the same label.
+
+        Clients of 0.3.0 state no period. Their runs count for the shortest one, as its job took
+        the shared label first.
+        """
+        for run in reversed(self.done):
+            if run.label == label and period_s in {0, run.period_s or self.shortest_period_s}:
+                return run
+        return None
+
+    def successor_of(self, schedule: Schedule) -> Schedule | None:
+        """Return the latest schedule that appeared after the last start of ``schedule``."""
+        latest = max(self.schedules, key=lambda one: one.first_start_wall_ms)
+        return latest if latest.first_start_wall_ms > schedule.last_start_wall_ms else None
 
 
 class Work(Record, frozen=True):
@@ -46,6 +105,11 @@ class Work(Record, frozen=True):
     label: str = ""
     sequence: int = 0
     """The largest with which it has saved a checkpoint."""
+    # The fields from here on are of cluster version 4.
+    period_s: int = 0
+    """The period that made its label; 0: none."""
+    due_wall_ms: int = 0
+    """The due time that made its label; 0: none."""
 
 
 Item = TypeVar("Item", Checkpoint, Runs)
@@ -143,10 +207,10 @@ class Results:
         work = self.work.get(lock)
         return "" if work is None else work.label
 
-    def done_for(self, lock: str, label: str) -> Run | None:
+    def done_for(self, lock: str, label: str, period_s: int = 0) -> JobRun | None:
         """Return the run that did ``label``, or None."""
         runs = self.runs.items.get(lock)
-        return None if runs is None else runs.done_for(label)
+        return None if runs is None else runs.done_for(label, period_s)
 
     def failed_run(self, lock: str) -> Run | None:
         """Return the last run of ``lock`` if it failed or was lost, or else None."""
@@ -166,13 +230,15 @@ class Results:
         self.set_runs(lock, runs)
         return runs
 
-    def add_run(self, lock: str, run: Run, now_ms: int) -> None:
+    def add_run(self, lock: str, run: JobRun, now_ms: int, *, keeps_undone: bool) -> None:
         """Record a run that has ended. One without an outcome does not hide a failure."""
         runs = self.keep_runs(lock, now_ms)
         if run.end is RunEnd.SUCCEEDED:
-            runs = replace(runs, done=(*runs.done, run)[-self._bounds.labels_per_lock :])
-        if run.end is not RunEnd.UNKNOWN or _failure(runs) is None:
-            self.set_runs(lock, replace(runs, last=run))
+            runs = replace(runs, done=_appended(runs.done, run, self._bounds.labels_per_lock))
+        elif keeps_undone:
+            runs = replace(runs, undone=_appended(runs.undone, run, UNDONE_RUNS_MAX))
+        hides_failure = run.end is RunEnd.UNKNOWN and _failure(runs) is not None
+        self.set_runs(lock, runs if hides_failure else replace(runs, last=run))
 
     def set_runs(self, lock: str, runs: Runs | None) -> None:
         """Set the runs of ``lock``, or remove them (None)."""
@@ -186,6 +252,23 @@ class Results:
         self.unused.set(lock, runs.until_ms)
         if _failure(runs) is not None:
             self.failed.add(lock)
+
+
+def _appended(runs: tuple[JobRun, ...], new: JobRun, most: int) -> tuple[JobRun, ...]:
+    """Append a run; at the limit, drop the oldest one of the series that has the most.
+
+    So a job that runs every minute does not make its lock forget a monthly one. The run for the
+    latest due time stays too, however many earlier ones are caught up after it.
+    """
+    runs = (*runs, new)
+    if len(runs) <= most:
+        return runs
+    series = [run.series for run in runs]
+    largest = Counter(series).most_common(1)[0][0]
+    oldest, *others = (place for place, one in enumerate(series) if one == largest)
+    if others and all(runs[place].due_wall_ms < runs[oldest].due_wall_ms for place in others):
+        oldest = others[0]
+    return runs[:oldest] + runs[oldest + 1 :]
 
 
 def _failure(runs: Runs | None) -> Run | None:

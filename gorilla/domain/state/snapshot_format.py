@@ -19,7 +19,8 @@ it. So data of later levels is written in shapes that every release of this form
 Access tokens have no such shape: a state that has any is written in the second version of the
 format, which releases without them refuse at once, and name the remedy. Likewise, every state of
 cluster version 3 is written in the third version, and only that has the sections and fields of
-level 3.
+level 3. The fourth version, for cluster version 4, adds fields to waiters, checkpoints, runs and
+work.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -39,17 +40,23 @@ from gorilla.domain.outcomes import Outcome, Session
 from gorilla.domain.state.idempotency_keys import KeyRecord
 from gorilla.domain.state.leases import LockRecord
 from gorilla.domain.state.origins import Origin
-from gorilla.domain.state.results import Checkpoint, Runs, Work
+from gorilla.domain.state.results import Checkpoint, JobRun, Runs, Work
 from gorilla.domain.state.timers import GapChange, GapEnds, LockDelay
 from gorilla.domain.state.waiters import Waiter
 from gorilla.domain.structs import Record
 
-SNAPSHOT_VERSION: Final = 3
+SNAPSHOT_VERSION: Final = 4
 """The latest version of the format; see :attr:`FrozenTable.format_version`."""
 
 _THIRD_FORMAT_LEVEL: Final = 3
-_WAITER_FIELDS: Final = 17
-"""Number of fields that a waiter has below that level."""
+_FIELDS_UP_TO: Final[dict[type, tuple[int, int]]] = {
+    Waiter: (17, 20),
+    Checkpoint: (5, 5),
+    Runs: (4, 4),
+    JobRun: (7, 7),
+    Work: (3, 3),
+}
+"""Number of fields of each struct below the third version, and in the third version."""
 _MAGIC: Final = "gorilla-table"
 _CHUNK_BYTES: Final = 256 * 1024
 _STEP_ITEMS: Final = 1_000
@@ -158,7 +165,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     def format_version(self) -> int:
         """The version of the format that this state is written in."""
         if self.marks.cluster_version >= _THIRD_FORMAT_LEVEL:
-            return 3
+            return min(self.marks.cluster_version, SNAPSHOT_VERSION)
         return 2 if self.access else 1
 
     def chunks(self) -> Iterator[bytes]:
@@ -205,7 +212,9 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
             3: (len(self.access), len(self.gap_changes), policies_v3, len(self.delays), *results),
         }
         version = self.format_version
-        return _encoder.encode((_MAGIC, version, self.marks, counts + added[version]))
+        return _encoder.encode(
+            (_MAGIC, version, self.marks, counts + added[min(version, _THIRD_FORMAT_LEVEL)])
+        )
 
     def _sections(self) -> Iterator[Iterator[bytes | None]]:
         yield _packed(self.records)
@@ -216,7 +225,7 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         )
         yield _packed(item for _, origin in self.origins for item in origin.outcomes.items())
         is_third = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
-        yield _packed(one if is_third else astuple(one)[:_WAITER_FIELDS] for one in self.waiters)
+        yield self._packed_in_format(self.waiters)
         yield _packed(self.sessions)
         yield _packed(self.keys)
         yield _packed(policy for policy in self.policies if not isinstance(policy, PolicyV3))
@@ -227,9 +236,24 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
         yield from (_packed_in_order(gaps) for _, gaps in self.gap_changes)
         yield _packed(policy for policy in self.policies if isinstance(policy, PolicyV3))
         yield _packed_in_order(self.delays)
-        yield _packed(self.checkpoints)
-        yield _packed(self.runs)
-        yield _packed(self.work)
+        yield self._packed_in_format(self.checkpoints)
+        yield self._packed_in_format(self.runs)
+        yield self._packed_in_format(self.work)
+
+    def _packed_in_format(self, items: Iterable[Record]) -> Iterator[bytes | None]:
+        """Do as :func:`_packed`, without the fields of later versions."""
+        if self.format_version == SNAPSHOT_VERSION:
+            return _packed(items)
+        is_third = self.marks.cluster_version >= _THIRD_FORMAT_LEVEL
+        return _packed(_earlier_fields(item, is_third=is_third) for item in items)
+
+
+def _earlier_fields(item: Record, *, is_third: bool) -> tuple[object, ...]:
+    fields = astuple(item)[: _FIELDS_UP_TO[type(item)][is_third]]
+    if not isinstance(item, Runs):
+        return fields
+    done = [_earlier_fields(run, is_third=is_third) for run in item.done]
+    return (*fields[:2], done, item.last and _earlier_fields(item.last, is_third=is_third))
 
 
 def read(chunks: Iterable[bytes]) -> FrozenTable:

@@ -102,6 +102,9 @@ class Waiter(Record, frozen=True):
     """Lock and fencing token of the holds around it, which can't end before it does."""
     once_for: str = ""
     """Its label; empty: none."""
+    # The fields from here on are of cluster version 4, and as in ``Work``.
+    period_s: int = 0
+    due_wall_ms: int = 0
 
     @property
     def is_any(self) -> bool:

@@ -19,19 +19,19 @@ from gorilla.domain.events import Event, Expired, Forced, LeftEvent, ReleasedEve
 from gorilla.domain.holders import SEPARATOR, identity_of, owner_of
 from gorilla.domain.lease_clock import remaining_ms
 from gorilla.domain.limits import Bounds
-from gorilla.domain.outcomes import Full, Lease, Recovering, Run, RunEnd, Session, TimedOut, Turn
+from gorilla.domain.outcomes import Full, Lease, Recovering, RunEnd, Session, TimedOut, Turn
 from gorilla.domain.state import timers
 from gorilla.domain.state.deadlocks import WaitGraph
 from gorilla.domain.state.idempotency_keys import KeyMemory
 from gorilla.domain.state.leases import ExpiryIndex, LockRecord, LockRecords
 from gorilla.domain.state.policies import Policies
-from gorilla.domain.state.results import Results
+from gorilla.domain.state.results import JobRun, Results
 from gorilla.domain.state.sessions import Sessions
 from gorilla.domain.state.snapshot_format import FrozenTable
 from gorilla.domain.state.timers import LockDelays, RunningGaps, Timers
 from gorilla.domain.state.wait_for import WaitForGraph
 from gorilla.domain.state.waiters import Party, Waiter, Waiters, first_in_line
-from gorilla.domain.versions import KEY_EXPIRY_LEVEL
+from gorilla.domain.versions import JOBS_LEVEL, KEY_EXPIRY_LEVEL
 
 
 class Used(StrEnum):
@@ -244,9 +244,11 @@ class WorkingState:
         work = self.results.work.pop(lease.lock, None)
         if work is None or not work.label:
             return ""
-        token = lease.fencing_token
-        run = Run(work.label, lease.holder, token, self.wall_ms, end, exit_code, signal)
-        self.results.add_run(lease.lock, run, self.now_ms)
+        has_jobs = self.cluster_version >= JOBS_LEVEL
+        fields = (work.label, lease.holder, lease.fencing_token, self.wall_ms, end)
+        held_ms = self.now_ms - lease.granted_ms if has_jobs else None
+        run = JobRun(*fields, exit_code, signal, held_ms, work.period_s, work.due_wall_ms)
+        self.results.add_run(lease.lock, run, self.now_ms, keeps_undone=has_jobs)
         return work.label
 
     def grouped(self, secret: str) -> list[Lease]:

@@ -34,6 +34,7 @@ from gorilla.domain.table import TableReader
 from gorilla.service.access.rights import within
 from gorilla.service.background import is_set_within
 from gorilla.service.errors import OverloadedError
+from gorilla.service.jobs.watch import JobWatch
 from gorilla.service.locks.concerns import SWEEP_PAUSE_S, Concern, ConcernWatch, Queue
 from gorilla.service.locks.mishaps import Mishap, Mishaps
 from gorilla.service.locks.prefixes import BEGINNING, beginning_of
@@ -494,6 +495,7 @@ class OverviewService:
         concerns: ConcernWatch,
     ) -> None:
         self.concerns = concerns
+        self.jobs = JobWatch(locks.replica, reads, loop, lambda: concerns.can_tell)
         self._mishaps = Mishaps(events)
         self._locks = locks
         self._reads = reads
@@ -508,7 +510,8 @@ class OverviewService:
         while not await is_set_within(stop, SWEEP_PAUSE_S):
             self._mishaps.follow()
             if self._loop.time() >= sweep_at_s:
-                sweep_at_s = self._loop.time() + await self.concerns.sweep()
+                pause_s = max(await self.concerns.sweep(), await self.jobs.sweep())
+                sweep_at_s = self._loop.time() + pause_s
 
     async def overview(
         self,

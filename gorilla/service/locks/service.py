@@ -17,6 +17,8 @@ from gorilla.domain.commands import (
     AcquireAll,
     AcquireCommand,
     AcquireV3,
+    AcquireV4,
+    Due,
     Ending,
     Finish,
     Release,
@@ -36,7 +38,13 @@ from gorilla.domain.outcomes import (
     SessionNotFound,
 )
 from gorilla.domain.restore import reuse_delay_ms
-from gorilla.domain.versions import CHOICE_LEVEL, REPAIR_LEVEL, RESULTS_LEVEL, REUSE_LEVEL
+from gorilla.domain.versions import (
+    CHOICE_LEVEL,
+    JOBS_LEVEL,
+    REPAIR_LEVEL,
+    RESULTS_LEVEL,
+    REUSE_LEVEL,
+)
 from gorilla.service.access.rights import holder_for
 from gorilla.service.errors import GorillaError, NotServedError, UpgradeUnfinishedError
 from gorilla.service.locks.names import (
@@ -161,6 +169,8 @@ class LockService(LockReader):
         reason: str = "",
         is_any: bool = False,
         once_for: str = "",
+        period_s: int = 0,
+        due: Due | None = None,
         outer: tuple[tuple[str, int, int], ...] = (),
         key: Key | None = None,
         hung_up: asyncio.Future[None] | None = None,
@@ -184,6 +194,9 @@ class LockService(LockReader):
             reason: Shown to others who wait for the lock.
             is_any: Whether any one of the named locks is granted (``Granted``), and not the group.
             once_for: A label; if it is done, or once it is, the answer is ``AlreadyDone``.
+            period_s: The period that made the label; ignored below the cluster version that knows
+                periods.
+            due: The due time that made the label.
             outer: The holds around the caller (see ``AcquireV3.outer``); they are ignored below
                 the cluster version that knows them.
             key: The idempotency key, if there is one.
@@ -211,13 +224,13 @@ class LockService(LockReader):
         if is_any:
             await self._require(CHOICE_LEVEL)
         if once_for:
-            await self._require(RESULTS_LEVEL)
+            await self._require(RESULTS_LEVEL if due is None else JOBS_LEVEL)
         command: AcquireCommand
         if is_any or once_for or (outer and self.replica.table.cluster_version >= CHOICE_LEVEL):
             locks = (lock,) if isinstance(lock, str) else lock
-            command = AcquireV3(
-                locks, *terms, not (is_any or isinstance(lock, str)), outer, once_for
-            )
+            fields = (locks, *terms, not (is_any or isinstance(lock, str)), outer, once_for)
+            is_job = due is not None or (period_s and await self._has(JOBS_LEVEL))
+            command = AcquireV4(*fields, period_s, due) if is_job else AcquireV3(*fields)
             names = "".join(locks)
         elif isinstance(lock, str):
             command, names = Acquire(lock, *terms), lock
@@ -287,6 +300,9 @@ class LockService(LockReader):
         ends_s = self._loop.time() + command.wait_ms / 1_000
         for names in others:
             passing = _renamed(command, names, PASSING + self._make_secret())
+            if isinstance(passing, AcquireV4):
+                # Under the other spelling, the schedule would be that of a job that never runs.
+                passing = replace(passing, due=None)
             outcome = await self._acquire(passing, keep_ms, None, hung_up, is_gone)
             release = release_of_passing(outcome)
             if release is None:

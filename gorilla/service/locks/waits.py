@@ -24,6 +24,7 @@ import msgspec
 from gorilla.domain.commands import (
     AcquireCommand,
     AcquireV3,
+    AcquireV4,
     Claim,
     Command,
     Leave,
@@ -36,6 +37,7 @@ from gorilla.domain.commands import (
 from gorilla.domain.events import WaitEndReason
 from gorilla.domain.outcomes import AlreadyDone, Gone, Granted, GrantedAll, Outcome, Queued, Turn
 from gorilla.domain.state.waiters import Waiter
+from gorilla.domain.versions import JOBS_LEVEL
 from gorilla.service.background import Recurring
 from gorilla.service.errors import DrainingError, GorillaError, NotServedError
 from gorilla.service.pacing import ThrottledQueue
@@ -50,6 +52,8 @@ HEARTBEAT_S: Final = 1.0
 CLAIM_AGAIN_S: Final = 0.1
 """Pause after a claim that could not be handed over. The turn is kept, as cluster time stands
 still."""
+
+_MAY_BE_DONE: Final = (WaitEndReason.ALREADY_DONE, WaitEndReason.REFUSED)
 
 
 class QueuePosition(msgspec.Struct, frozen=True):
@@ -324,7 +328,7 @@ class Waits:
                     self._kept.pop(turn.secret, None)
                 elif turn.secret not in self._kept:
                     self._propose_quietly(Leave(turn.ticket, turn.secret))
-            elif turn.left is WaitEndReason.REFUSED and (done := self._already_done(call)):
+            elif turn.left in _MAY_BE_DONE and (done := self._already_done(call)):
                 self._decide(call, done)
             elif turn.left is not None:
                 self._end(call, turn.left)
@@ -346,9 +350,12 @@ class Waits:
 
     def _already_done(self, call: WaitingCall) -> AlreadyDone | None:
         """Return the refusal of a call whose label is done, or None."""
-        command, results = call.command, self._replica.table.results
-        for lock in call.locks:
-            run = results.done_for(lock, command.once_for) if type(command) is AcquireV3 else None
+        command, table = call.command, self._replica.table
+        if not isinstance(command, AcquireV3):
+            return None
+        period_s = command.period_s if isinstance(command, AcquireV4) else 0
+        for lock in call.locks[:1] if table.cluster_version >= JOBS_LEVEL else call.locks:
+            run = table.results.done_for(lock, command.once_for, period_s)
             if run is not None:
                 return AlreadyDone(lock, run)
         return None

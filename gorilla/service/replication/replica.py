@@ -375,6 +375,10 @@ class LockReplica:
             return self._cluster_clock.now_ms()
         return self.table.now_ms + int((self._clock.monotonic() - self._applied_s) * 1_000)
 
+    def wall_ms(self) -> int:
+        """Return this node's time of day. Due times go by it; no lease does."""
+        return self._clock.wall_ms()
+
     def stamped_ago_ms(self) -> int:
         """Return the time since the last applied entry was stamped, by the wall clocks, at least 0.
 

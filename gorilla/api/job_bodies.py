@@ -1,0 +1,94 @@
+"""Jobs as the responses show them."""
+
+from functools import partial
+
+from msgspec import UNSET
+
+from gorilla.api.presentation import run_body
+from gorilla.domain.holders import owner_of
+from gorilla.domain.state.results import JobRun, expression_in
+from gorilla.service.jobs.states import ActiveRun, Entry, JobState, ScheduleStatus
+from gorilla.service.jobs.watch import JobCounts, JobPage, JobView
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, JobSummaryBody, ScheduleBody
+from gorilla.wire.times import seconds, timestamp
+
+
+def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
+    status, now_ms = view.status, view.now_wall_ms
+    schedules = (one for one in status.schedules if with_replaced or one.replaced_by is None)
+    return JobBody(
+        resource=status.runs.lock,
+        state=status.state.value,
+        overrun=status.is_overrun,
+        schedules=tuple(_schedule_body(one, now_ms) for one in schedules),
+        runs=tuple(_entry_body(entry, now_ms) for entry in view.runs),
+        last_success=UNSET if status.last_success is None else run_body(status.last_success),
+        waiting=view.waiting,
+    )
+
+
+def counts_body(counts: JobCounts) -> JobCountsBody:
+    return JobCountsBody(
+        **{state.value: counts.states[state] for state in JobState},
+        overrun=counts.overrun,
+        scheduled=counts.scheduled,
+        on_time=counts.on_time,
+    )
+
+
+def summary_body(problems: JobPage) -> JobSummaryBody:
+    jobs = tuple(map(job_body, problems.jobs))
+    return JobSummaryBody(counts=counts_body(problems.counts), problems=jobs)
+
+
+def _schedule_body(status: ScheduleStatus, now_ms: int) -> ScheduleBody:
+    schedule, calendar = status.schedule, status.calendar
+    next_ms = calendar.after(now_ms)
+    return ScheduleBody(
+        schedule=schedule.expression,
+        description=calendar.description,
+        time_zone=schedule.zone,
+        grace=seconds(calendar.grace_ms(status.due_wall_ms, schedule.grace_ms)),
+        state=status.state.value,
+        overrun=status.is_overrun,
+        due_at=timestamp(status.due_wall_ms),
+        due_at_ms=status.due_wall_ms,
+        next_due_at=timestamp(next_ms),
+        next_due_at_ms=next_ms,
+        started_by=owner_of(schedule.holder),
+        replaced_by=UNSET if status.replaced_by is None else status.replaced_by.expression,
+    )
+
+
+def _entry_body(entry: Entry, now_ms: int) -> JobRunBody:
+    run = entry.work if isinstance(entry, ActiveRun) else entry
+    due_ms = run.due_wall_ms
+    body = partial(
+        JobRunBody,
+        label=run.label,
+        schedule=expression_in(run.label) if due_ms else UNSET,
+        due_at=timestamp(due_ms) if due_ms else UNSET,
+        due_at_ms=due_ms or UNSET,
+    )
+    if isinstance(entry, ActiveRun):
+        lease = entry.lease
+        return body(
+            outcome="running",
+            owner=owner_of(lease.holder),
+            fencing_token=lease.fencing_token,
+            at=timestamp(lease.created_wall_ms),
+            at_ms=lease.created_wall_ms,
+            duration=seconds(max(0, now_ms - lease.created_wall_ms)),
+        )
+    if isinstance(entry, JobRun):
+        return body(
+            outcome=entry.end.value,
+            owner=owner_of(entry.holder),
+            fencing_token=entry.fencing_token,
+            at=timestamp(entry.wall_ms),
+            at_ms=entry.wall_ms,
+            duration=UNSET if entry.held_ms is None else seconds(entry.held_ms),
+            exit_code=UNSET if entry.exit_code is None else entry.exit_code,
+            signal=entry.signal or UNSET,
+        )
+    return body(outcome="missed", at=timestamp(due_ms), at_ms=due_ms)

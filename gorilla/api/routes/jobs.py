@@ -1,0 +1,163 @@
+"""Calls on jobs: locks that were requested with a schedule or a label."""
+
+import re
+from typing import Final
+
+from msgspec.structs import replace
+
+from gorilla.api.calls import Call
+from gorilla.api.declaration import LOOK, LOOK_AT_LOCK, READ, WRITE, Need, Routes, Scope, route
+from gorilla.api.dependencies import ApiDependencies
+from gorilla.api.job_bodies import counts_body, job_body
+from gorilla.api.parameters import (
+    CONSISTENCY,
+    PREFIX,
+    Parameter,
+    choice_parameter,
+    page_size,
+    text_parameter,
+)
+from gorilla.api.routes.results import FOR_THE_RECORD
+from gorilla.domain.access import Right
+from gorilla.domain.commands import ForgetRuns, RetireSchedule
+from gorilla.domain.outcomes import Done, NotFound
+from gorilla.service.jobs.calendar import canonical
+from gorilla.service.jobs.states import JobState, JobStatus
+from gorilla.service.jobs.watch import Place
+from gorilla.service.locks.names import stored_name
+from gorilla.service.replication.submission import Key
+from gorilla.wire.fields import FieldRuleError, name_of
+from gorilla.wire.jobs import JobBody, JobListBody
+from gorilla.wire.problems import ProblemCode as Code, ProblemError
+from gorilla.wire.schedules import expression_of
+from gorilla.wire.times import timestamp
+
+_JOBS: Final = "/api/v1/jobs"
+_JOB: Final = f"{_JOBS}/{{resource}}"
+_PROBLEM: Final = "problem"
+_CURSOR_PATTERN: Final = r"^([0-9]{1,2}):([^\u0000-\u001f\u007f-\u009f]{1,255})$"
+
+
+def _place_of(cursor: str) -> Place:
+    found = re.fullmatch(_CURSOR_PATTERN, cursor)
+    if found is None:
+        raise FieldRuleError("must be the cursor of the previous page")
+    return int(found[1]), found[2]
+
+
+_CURSOR: Final = Parameter(
+    "cursor",
+    "The cursor of the previous page, unchanged. A job whose state changes between two pages may "
+    "be in both, or in neither.",
+    _place_of,
+    {"type": "string", "pattern": _CURSOR_PATTERN},
+    default=(0, ""),
+)
+_SCHEDULE: Final = replace(
+    text_parameter("schedule", "Retire only this schedule, and keep the runs."),
+    rule=lambda text: canonical(expression_of(name_of(text))),
+)
+
+
+class JobRoutes(Routes):
+    tag = "locks"
+
+    def __init__(self, deps: ApiDependencies) -> None:
+        self._commands = deps.commands
+        self._jobs = deps.overviews.jobs
+        self._replica = deps.commands.replica
+
+    @route(
+        "GET",
+        _JOBS,
+        "listJobs",
+        LOOK,
+        query=(
+            PREFIX,
+            choice_parameter(
+                "state",
+                "Only jobs in this state; problem: those that are missed, failed or overrun.",
+                (*map(str, JobState), _PROBLEM),
+            ),
+            page_size("jobs"),
+            _CURSOR,
+            CONSISTENCY,
+        ),
+        problems=READ,
+    )
+    async def list_jobs(
+        self, call: Call, prefix: str, state: str | None, limit: int, cursor: Place, stale: bool
+    ) -> JobListBody:
+        """List jobs, the worst first.
+
+        Locks that were requested with schedule or onceFor, each with its state, its latest runs and
+        its next due time.
+
+        Returns:
+            A page of jobs, and the numbers of all.
+        """
+
+        def is_wanted(status: JobStatus) -> bool:
+            return status.is_problem if state == _PROBLEM else state in {None, status.state}
+
+        now_ms, age_ms = await self._jobs.read_time(stale=stale)
+        call.report_age(age_ms, stale=stale)
+        seen = call.caller.seen
+        page = await self._jobs.page(
+            now_ms, prefix=prefix, limit=limit, seen=seen, is_wanted=is_wanted, after=cursor
+        )
+        last = page.jobs[-1].status if page.has_more else None
+        return JobListBody(
+            jobs=tuple(map(job_body, page.jobs)),
+            counts=counts_body(page.counts),
+            as_of=timestamp(now_ms),
+            as_of_ms=now_ms,
+            cursor=None if last is None else f"{last.rank}:{last.runs.lock}",
+        )
+
+    @route(
+        "GET", _JOB, "showJob", LOOK_AT_LOCK, query=(CONSISTENCY,), problems=(Code.NOT_FOUND, *READ)
+    )
+    async def show_job(self, call: Call, resource: str, stale: bool) -> JobBody:
+        """Look at a job.
+
+        Says whether it is on time, how its latest runs ended, and when it is due next.
+
+        Returns:
+            The job.
+        """
+        now_ms, age_ms = await self._jobs.read_time(stale=stale)
+        call.report_age(age_ms, stale=stale)
+        view = self._jobs.show(stored_name(self._replica.table, resource), now_ms)
+        if view is None:
+            raise ProblemError(Code.NOT_FOUND, f"{resource!r} has no schedule and no label.")
+        return job_body(view, with_replaced=True)
+
+    @route(
+        "DELETE",
+        _JOB,
+        "retireJob",
+        Need(Right.BREAK, Scope.LOCK),
+        query=(_SCHEDULE, *FOR_THE_RECORD),
+        problems=(Code.NOT_FOUND, Code.UPGRADE_UNFINISHED, *WRITE),
+    )
+    async def retire_job(
+        self, call: Call, resource: str, schedule: str, by: str, reason: str, key: Key | None
+    ) -> None:
+        """Retire a job.
+
+        Forgets its schedules, runs and labels, so it is no longer reported as missed. Its
+        checkpoint stays. The next start registers the job again, and runs even if its due time was
+        done. An event records who did it and why.
+
+        Returns:
+            The job is retired.
+        """
+        kind = RetireSchedule if schedule else ForgetRuns
+        lock = stored_name(self._replica.table, resource)
+        command = kind(lock, schedule, call.caller.signed(by), reason)
+        outcome = call.unwrap(await self._commands.submit_if_supported(command, key))
+        if isinstance(outcome, NotFound):
+            what = f"schedule {schedule!r}" if schedule else "schedule and no run that has ended"
+            raise ProblemError(Code.NOT_FOUND, f"{resource!r} has no {what}.")
+        call.expect(outcome, Done)

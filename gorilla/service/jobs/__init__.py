@@ -1,0 +1,1 @@
+"""Scheduled jobs: their calendar, their states, and the watch over all of them."""

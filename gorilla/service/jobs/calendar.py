@@ -1,0 +1,203 @@
+"""The calendar: the due times of a cron expression, and the one that a start counts for.
+
+It is read on the node, before a command is proposed, so the lock table depends on no calendar and
+no database of time zones (docs/adr/0030-scheduled-jobs.md).
+"""
+
+import re
+from datetime import UTC, datetime, timedelta
+from functools import cached_property, lru_cache
+from typing import Final
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import msgspec
+from cronsim import CronSim, CronSimError
+
+from gorilla.domain.commands import Due
+from gorilla.domain.state.results import scheduled_label
+from gorilla.durations import duration
+from gorilla.wire.schedules import EXPRESSION_CHARS_MAX
+from gorilla.wire.times import LAST_WALL_MS, milliseconds_of, timestamp
+
+EARLY_MS: Final = 30_000
+EARLY_SHARE: Final = 0.1
+"""How early a start may be for the coming due time, and the largest share of the interval."""
+
+AHEAD_MS_MAX: Final = 3_600_000
+"""Largest lead of a start over the node's clock. A later start would use up a future run."""
+
+GRACE_MS: Final = 3_600_000
+GRACE_SHARE: Final = 0.5
+"""The default grace, and its largest share of the interval: so each missed due time shows."""
+
+_CALENDARS_KEPT: Final = 4_096
+_DUE_TIMES_KEPT: Final = 32_768
+
+_NAMED: Final = {
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+    "@monthly": "0 0 1 * *",
+    "@weekly": "0 0 * * 0",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@hourly": "0 * * * *",
+}
+_MONTHS: Final = "jan feb mar apr may jun jul aug sep oct nov dec"
+_WEEKDAYS: Final = "sun mon tue wed thu fri sat"
+_FIELDS: Final = 5
+_EVERY_HOUR: Final = frozenset({"*", "*/1", "0-23"})
+_ZONE_NAME: Final = re.compile(r"[A-Z][\w+-]*(/[\w+-]+)*", re.ASCII)
+"""Unlike ``localtime``, such a name means the same on every node."""
+
+_FORM: Final = (
+    "must be a cron expression of minute, hour, day, month and weekday, like '0 22 * * 1-5', or "
+    "@hourly, @daily, @weekly, @monthly or @yearly"
+)
+
+
+class ScheduleError(ValueError):
+    """A field of a schedule is invalid; the message says why."""
+
+    def __init__(self, field: str, message: str) -> None:
+        super().__init__(message)
+        self.field = field
+
+
+def canonical(expression: str) -> str:
+    """Return the one spelling of an expression that all machines agree on, valid or not."""
+    text = expression.strip().lower()
+    fields = re.sub(r"\b0+(?=[0-9])", "", _NAMED.get(text, text)).split()
+    if len(fields) >= _FIELDS:
+        fields[-2] = _numbered(fields[-2], _MONTHS, 1)
+        weekdays = _numbered(re.sub(r"(?<!sun)-sun\b", "-7", fields[-1]), _WEEKDAYS, 0)
+        fields[-1] = ",".join("0" if day == "7" else day for day in weekdays.split(","))
+    return " ".join(fields).upper()
+
+
+def _numbered(field: str, names: str, first: int) -> str:
+    for number, name in enumerate(names.split(), first):
+        field = re.sub(rf"\b{name}\b", str(number), field)
+    return field
+
+
+class Calendar:
+    """The due times of an expression in a time zone, in milliseconds since 1970."""
+
+    def __init__(self, expression: str, zone: str) -> None:
+        """Raise :class:`ScheduleError` if the expression or the zone is invalid."""
+        self.expression = canonical(expression)
+        self.zone = _zone_of(zone)
+        try:
+            self._parsed = CronSim(self.expression, datetime.fromtimestamp(0, UTC))
+        except CronSimError as error:
+            raise ScheduleError("schedule", f"{_FORM} ({str(error).lower()})") from error
+        if len(self.expression) > EXPRESSION_CHARS_MAX:  # upper case can be longer
+            raise ScheduleError("schedule", _FORM)
+
+    @cached_property
+    def description(self) -> str:
+        """The schedule in English."""
+        return self._parsed.explain()
+
+    def after(self, wall_ms: int) -> int:
+        """Return the first due time after ``wall_ms``; ``LAST_WALL_MS`` if there is none."""
+        return _first_after(self, wall_ms // 1_000)
+
+    def at_or_before(self, wall_ms: int) -> int:
+        """Return the latest due time up to ``wall_ms``; 0 if there is none since 1970."""
+        return _last_up_to(self, wall_ms // 1_000)
+
+    def label(self, due_ms: int) -> str:
+        """Return the label of a due time.
+
+        It is the time on the wall clock, so machines with the same crontab share a night's run even
+        in different zones. A job that runs in every hour is due at the same moments everywhere, so
+        it goes by UTC.
+        """
+        fields = self.expression.split()
+        is_utc = fields[-4] in _EVERY_HOUR
+        local = datetime.fromtimestamp(due_ms // 1_000, UTC if is_utc else self.zone)
+        wall = local.replace(tzinfo=None)
+        if local.utcoffset() != (local - timedelta(seconds=1)).utcoffset():
+            # Cron starts a job now whose time summer time has skipped; other zones have that time.
+            wall = next(CronSim(self.expression, wall + timedelta(seconds=1), reverse=True), wall)
+        text = wall.isoformat(timespec="minutes" if len(fields) == _FIELDS else "seconds")
+        suffix = "Z" if is_utc else local.strftime("%z") if local.fold else ""
+        return scheduled_label(text + suffix, self.expression)
+
+    def grace_ms(self, due_ms: int, stated_ms: int) -> int:
+        """Return the grace of a due time: the stated one, or else the default."""
+        return stated_ms or min(GRACE_MS, int(GRACE_SHARE * (self.after(due_ms) - due_ms)))
+
+
+def _zone_of(name: str) -> ZoneInfo:
+    try:
+        return ZoneInfo(name if _ZONE_NAME.fullmatch(name) else "")
+    except (ZoneInfoNotFoundError, ValueError, OSError) as error:
+        message = (
+            "must be the IANA name of a time zone, with its capitals, like Europe/Berlin or UTC"
+        )
+        raise ScheduleError("timeZone", message) from error
+
+
+@lru_cache(maxsize=_CALENDARS_KEPT)
+def calendar_of(expression: str, zone: str) -> Calendar:
+    """Return a :class:`Calendar`, which all jobs with this schedule share."""
+    return Calendar(expression, zone)
+
+
+@lru_cache(maxsize=_DUE_TIMES_KEPT)
+def _first_after(calendar: Calendar, second: int) -> int:
+    if second * 1_000 >= LAST_WALL_MS:
+        return LAST_WALL_MS
+    times = CronSim(calendar.expression, datetime.fromtimestamp(second, calendar.zone))
+    # In the hour that is repeated, the library may begin with a time of its first pass.
+    later = (due_ms for due_ms in map(milliseconds_of, times) if due_ms > second * 1_000)
+    return next(later, LAST_WALL_MS)
+
+
+@lru_cache(maxsize=_DUE_TIMES_KEPT)
+def _last_up_to(calendar: Calendar, second: int) -> int:
+    moment = datetime.fromtimestamp(second + 1, calendar.zone)
+    times = map(milliseconds_of, CronSim(calendar.expression, moment, reverse=True))
+    due_ms = next((due_ms for due_ms in times if due_ms <= second * 1_000), 0)
+    # Going backwards through the hour that is repeated, the library leaves out its first pass.
+    while due_ms > 0 and (next_ms := calendar.after(due_ms)) <= second * 1_000:
+        due_ms = next_ms
+    return max(0, due_ms)
+
+
+class Start(msgspec.Struct, frozen=True):
+    """A start of a scheduled job, as its request states it."""
+
+    expression: str
+    zone: str = "UTC"
+    grace_ms: int = 0
+    wall_ms: int | None = None
+    """None: now."""
+
+    def resolve(self, now_wall_ms: int) -> tuple[str, Due]:
+        """Return the label and the due time that the start counts for.
+
+        Raises:
+            ScheduleError: The schedule is invalid, or the start is too far ahead.
+
+        """
+        calendar = calendar_of(self.expression, self.zone)
+        started_ms = now_wall_ms if self.wall_ms is None else self.wall_ms
+        if (ahead_ms := started_ms - now_wall_ms) > AHEAD_MS_MAX:
+            raise ScheduleError(
+                "startedAt",
+                f"is {duration(ahead_ms // 1_000)} ahead of the cluster's clock "
+                f"({timestamp(now_wall_ms)} UTC), so it would use up a future run: correct the "
+                "clock of the machine that is wrong",
+            )
+        due_ms = calendar.at_or_before(started_ms)
+        if not due_ms:
+            raise ScheduleError("schedule", f"has no due time up to {timestamp(started_ms)} UTC")
+        next_ms = calendar.after(due_ms)
+        if next_ms - started_ms <= min(EARLY_MS, EARLY_SHARE * (next_ms - due_ms)):
+            due_ms = next_ms
+        previous_ms = calendar.at_or_before(due_ms - 1)
+        due = Due(calendar.expression, self.zone, self.grace_ms, started_ms, due_ms, previous_ms)
+        return calendar.label(due_ms), due

@@ -1,0 +1,225 @@
+"""The state of a job: the one rule for the API, the page, the command line and the metrics.
+
+The table records only starts and runs. Whether a due time was missed follows from those, the
+calendar and the time of day, so nothing has to be written when nothing happens.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from enum import StrEnum
+from heapq import merge
+from itertools import islice
+from typing import Final
+
+import msgspec
+
+from gorilla.domain.outcomes import Lease, RunEnd
+from gorilla.domain.state.results import JobRun, Runs, Schedule, Work, expression_in
+from gorilla.domain.table import TableReader
+from gorilla.service.jobs.calendar import Calendar, ScheduleError, calendar_of
+from gorilla.wire.times import LAST_WALL_MS
+
+
+class JobState(StrEnum):
+    """The states, the worst first; ``gorilla.wire.jobs`` describes them."""
+
+    MISSED = "missed"
+    FAILED = "failed"
+    RUNNING = "running"
+    PENDING = "pending"
+    OK = "ok"
+    UNSCHEDULED = "unscheduled"
+
+
+_RANKS: Final = {state: 2 * place for place, state in enumerate(JobState)}
+_FAILURES: Final = (RunEnd.FAILED, RunEnd.LOST)
+
+
+class ActiveRun(msgspec.Struct, frozen=True):
+    """The run in progress."""
+
+    work: Work
+    lease: Lease
+
+
+class MissedRun(msgspec.Struct, frozen=True):
+    """A due time without a run."""
+
+    label: str
+    due_wall_ms: int
+
+
+class ScheduleStatus(msgspec.Struct, frozen=True, kw_only=True):
+    schedule: Schedule
+    calendar: Calendar
+    state: JobState
+    is_overrun: bool
+    due_wall_ms: int
+    """The due time that the state is about."""
+    until_wall_ms: int
+    """The time until which the state holds if nothing happens."""
+    replaced_by: Schedule | None
+
+
+class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of a job, for as long as its ``runs`` are those of the table."""
+
+    runs: Runs
+    active: ActiveRun | None
+    state: JobState
+    is_overrun: bool
+    schedules: tuple[ScheduleStatus, ...]
+    """The worst first, and replaced ones last."""
+    since_wall_ms: int
+    until_wall_ms: int
+    """The times between which the state holds."""
+
+    @property
+    def rank(self) -> int:
+        """The place among other jobs, the worst first."""
+        return _rank(self)
+
+    @property
+    def is_problem(self) -> bool:
+        return self.is_overrun or self.state in {JobState.MISSED, JobState.FAILED}
+
+    @property
+    def last_success(self) -> JobRun | None:
+        return self.runs.done[-1] if self.runs.done else None
+
+
+def _rank(status: JobStatus | ScheduleStatus) -> int:
+    return _RANKS[status.state] + (not (status.is_overrun and status.state is JobState.RUNNING))
+
+
+def status_of(table: TableReader, runs: Runs, now_ms: int) -> JobStatus:
+    """Return the state of the job with these ``runs`` at a time of day."""
+    work, lease = table.results.work.get(runs.lock), table.lease(runs.lock)
+    active = ActiveRun(work, lease) if work is not None and work.label and lease else None
+    schedules = []
+    for schedule in reversed(runs.schedules):
+        # A node that lacks the time zone can't tell; it shows the job as one without a schedule.
+        with suppress(ScheduleError):
+            schedules.append(_schedule_status(runs, schedule, active, now_ms))
+    schedules.sort(key=lambda one: (one.replaced_by is not None, _rank(one)))
+    states = [one.state for one in schedules if one.replaced_by is None]
+    # The schedules speak for their own runs; others count only by the latest one.
+    if active is not None and not (states and active.work.due_wall_ms):
+        states.append(JobState.RUNNING)
+    elif runs.last and runs.last.end in _FAILURES and not (states and runs.last.due_wall_ms):
+        states.append(JobState.FAILED)
+    return JobStatus(
+        runs=runs,
+        active=active,
+        state=min(states, key=_RANKS.__getitem__, default=JobState.UNSCHEDULED),
+        is_overrun=any(one.is_overrun for one in schedules),
+        schedules=tuple(schedules),
+        since_wall_ms=now_ms if schedules else 0,
+        until_wall_ms=min((one.until_wall_ms for one in schedules), default=LAST_WALL_MS),
+    )
+
+
+def _schedule_status(
+    runs: Runs, schedule: Schedule, active: ActiveRun | None, now_ms: int
+) -> ScheduleStatus:
+    calendar = calendar_of(schedule.expression, schedule.zone)
+    done = {run.label for run in runs.done}
+    if active is not None and not _is_of(schedule, active.work):
+        active = None
+    latest = _latest_run(runs, schedule, active)
+    settled = done if latest is None else done | {latest.label}
+    # The first due time that no run is for, and the time from which it is missed.
+    after_ms = max(schedule.first_due_wall_ms - 1, latest.due_wall_ms if latest else 0)
+    open_ms = _next_open(calendar, after_ms, settled)
+    missed_ms = open_ms + calendar.grace_ms(open_ms, schedule.grace_ms)
+    overrun_ms = LAST_WALL_MS
+    if active is not None:
+        began_ms = max(active.work.due_wall_ms, active.lease.created_wall_ms)
+        overrun_ms = _next_open(calendar, began_ms, {active.work.label})
+    if now_ms >= missed_ms:
+        state, due_ms = JobState.MISSED, open_ms
+    elif isinstance(latest, JobRun) and latest.label not in done:
+        state, due_ms = JobState.FAILED, latest.due_wall_ms
+    elif active is not None:
+        state, due_ms = JobState.RUNNING, active.work.due_wall_ms
+    elif latest is not None:
+        state, due_ms = JobState.OK, latest.due_wall_ms
+    else:
+        state, due_ms = JobState.PENDING, open_ms
+    return ScheduleStatus(
+        schedule=schedule,
+        calendar=calendar,
+        state=state,
+        is_overrun=now_ms >= overrun_ms,
+        due_wall_ms=due_ms,
+        until_wall_ms=min(at for at in (missed_ms, overrun_ms, LAST_WALL_MS) if at > now_ms),
+        replaced_by=runs.successor_of(schedule) if state is JobState.MISSED else None,
+    )
+
+
+def _is_of(schedule: Schedule, run: JobRun | Work) -> bool:
+    return bool(run.due_wall_ms) and run.label.endswith(f"[{schedule.expression}]")
+
+
+def _latest_run(runs: Runs, schedule: Schedule, active: ActiveRun | None) -> JobRun | Work | None:
+    """Return the run for the latest due time. One without an outcome shows nothing."""
+    failures = (run for run in runs.undone if run.end in _FAILURES)
+    ended = (run for run in (*runs.done, *failures) if _is_of(schedule, run))
+    latest = max(ended, key=lambda run: run.due_wall_ms, default=None)
+    if active is None:
+        return latest
+    # A machine in another zone has the same label for another moment.
+    is_later = latest and latest.due_wall_ms > active.work.due_wall_ms
+    return latest if latest and is_later and latest.label != active.work.label else active.work
+
+
+def _next_open(calendar: Calendar, after_ms: int, settled: set[str]) -> int:
+    """Return the first due time after ``after_ms`` whose label is not among ``settled``."""
+    due_ms = calendar.after(after_ms)
+    while due_ms < LAST_WALL_MS and calendar.label(due_ms) in settled:
+        due_ms = calendar.after(due_ms)
+    return due_ms
+
+
+Entry = JobRun | ActiveRun | MissedRun
+
+
+def recent_runs(status: JobStatus, now_ms: int, most: int, labels_kept: int) -> list[Entry]:
+    """Return the latest runs and missed due times, the latest first."""
+    runs, active = status.runs, status.active
+    ended = {run.fencing_token: run for run in (*runs.done, *runs.undone, runs.last) if run}
+    labels = {run.label for run in ended.values()} | {active.work.label if active else ""}
+    live = (one for one in status.schedules if one.replaced_by is None)
+    is_full = len(runs.done) >= labels_kept
+    sources: list[Iterator[Entry] | list[Entry]] = [
+        sorted(ended.values(), key=_order, reverse=True),
+        *(_due_times(one, _known_from_ms(one, runs, is_full=is_full), now_ms) for one in live),
+    ]
+    entries = merge(*sources, key=_order, reverse=True)
+    shown = (one for one in entries if not (isinstance(one, MissedRun) and one.label in labels))
+    return [*([active] if active else []), *islice(shown, most - bool(active))]
+
+
+def _order(entry: Entry) -> tuple[int, int]:
+    if isinstance(entry, JobRun):
+        return entry.due_wall_ms or entry.wall_ms, entry.fencing_token
+    assert isinstance(entry, MissedRun)
+    return entry.due_wall_ms, 0
+
+
+def _known_from_ms(status: ScheduleStatus, runs: Runs, *, is_full: bool) -> int:
+    """Return the time from which a due time without a remembered success had none."""
+    schedule = status.schedule
+    own = (run for run in runs.done if expression_in(run.label) == schedule.expression)
+    oldest_ms = next((run.wall_ms for run in own), 0) if is_full else 0
+    return max(schedule.first_due_wall_ms, oldest_ms)
+
+
+def _due_times(status: ScheduleStatus, from_ms: int, now_ms: int) -> Iterator[MissedRun]:
+    """Yield the due times from ``from_ms`` on whose grace has passed, the latest first."""
+    calendar, stated_ms = status.calendar, status.schedule.grace_ms
+    due_ms = calendar.at_or_before(now_ms - stated_ms)
+    while due_ms >= from_ms:
+        if due_ms + calendar.grace_ms(due_ms, stated_ms) <= now_ms:
+            yield MissedRun(calendar.label(due_ms), due_ms)
+        due_ms = calendar.at_or_before(due_ms - 1)

@@ -1,0 +1,203 @@
+"""The states of all jobs, for lists, overviews and metrics.
+
+A state is computed again only when its job has changed or one of its times has come. Every pass
+over the jobs is made in short steps, so it delays no request.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from itertools import accumulate, islice
+from typing import Final
+
+import msgspec
+
+from gorilla.service.access.rights import within
+from gorilla.service.jobs.states import Entry, JobState, JobStatus, recent_runs, status_of
+from gorilla.service.pacing import STEP_LEASES, LongReads
+from gorilla.service.replication.read_points import ReadPoints
+from gorilla.service.replication.replica import LockReplica
+from gorilla.service.time import EventLoop
+from gorilla.wire.names import composed, spellings
+
+RUNS_LISTED: Final = 10
+RUNS_SHOWN: Final = 50
+
+STEP_PAUSE_S: Final = 0.2
+"""Pause after a sweep for each of its steps: a hundredth of a processor."""
+
+SWEEP_PAUSE_S_MAX: Final = 10.0
+
+_STATUS_WORK: Final = 50
+_VIEW_WORK: Final = 250
+"""The work for the state of one schedule, and for the runs of a job, as a number of leases."""
+
+Place = tuple[int, str]
+"""The rank and the name of a job, by which lists are ordered."""
+
+
+class JobView(msgspec.Struct, frozen=True):
+    """A job as a response shows it."""
+
+    status: JobStatus
+    runs: list[Entry]
+    waiting: int
+    now_wall_ms: int
+
+
+class JobCounts(msgspec.Struct):
+    states: Counter[JobState] = msgspec.field(default_factory=Counter)
+    overrun: int = 0
+    scheduled: int = 0
+    on_time: int = 0
+
+    def add(self, status: JobStatus) -> None:
+        self.states[status.state] += 1
+        if status.schedules:
+            is_running = status.state is JobState.RUNNING
+            self.scheduled += 1
+            self.overrun += is_running and status.is_overrun
+            self.on_time += not status.is_overrun and (is_running or status.state is JobState.OK)
+
+
+class JobPage(msgspec.Struct, frozen=True):
+    jobs: list[JobView]
+    has_more: bool
+    counts: JobCounts
+    """Of all jobs that were examined, listed or not."""
+    now_wall_ms: int
+
+
+class JobWatch:
+    """Judges the jobs by this node's state and its time of day."""
+
+    def __init__(
+        self, replica: LockReplica, reads: ReadPoints, loop: EventLoop, can_tell: Callable[[], bool]
+    ) -> None:
+        """``can_tell`` says whether the node's state is current."""
+        self._replica = replica
+        self._reads = reads
+        self._can_tell = can_tell
+        self._steps = LongReads(loop)
+        self._known: dict[str, JobStatus] = {}
+        self._swept: dict[str, JobStatus] | None = None
+
+    def statuses(self) -> Mapping[str, JobStatus] | None:
+        """Return the states of the latest sweep by lock; None if this node can't tell."""
+        return self._swept if self._can_tell() else None
+
+    async def sweep(self) -> float:
+        """Judge every job; return the pause until the next time."""
+        if not self._can_tell():
+            self._swept = None
+            return 0.0
+        found: dict[str, JobStatus] = {}
+
+        def note(status: JobStatus) -> None:
+            found[status.runs.lock] = status
+
+        steps = await self._in_steps(self._judge(("",), self._replica.wall_ms(), note))
+        self._swept, self._known = found, found.copy()
+        return min(SWEEP_PAUSE_S_MAX, steps * STEP_PAUSE_S)
+
+    async def read_time(self, *, stale: bool) -> tuple[int, int | None]:
+        """Return the time of day up to which the state is known, and the age of a stale state."""
+        _, age_ms = await self._reads.read_time(stale=stale)
+        return self._replica.wall_ms() - (age_ms or 0), age_ms
+
+    def show(self, lock: str, now_ms: int) -> JobView | None:
+        """Return a job; None if ``lock`` has none."""
+        runs = self._replica.table.results.runs.items.get(lock)
+        if runs is None:
+            return None
+        return self._view(status_of(self._replica.table, runs, now_ms), now_ms, RUNS_SHOWN)
+
+    async def problems(
+        self, prefix: str, limit: int, seen: tuple[str, ...] | None
+    ) -> JobPage | None:
+        """Return the jobs that are missed, failed or overrun; None if this node can't tell."""
+        return await self._unconfirmed(prefix, limit, seen, lambda status: status.is_problem)
+
+    async def search(self, text: str, limit: int, seen: tuple[str, ...] | None) -> JobPage | None:
+        """Return the jobs whose names contain ``text``; None if this node can't tell."""
+        folded = composed(text).casefold()
+        return await self._unconfirmed("", limit, seen, lambda x: folded in x.runs.lock.casefold())
+
+    async def _unconfirmed(
+        self,
+        prefix: str,
+        limit: int,
+        seen: tuple[str, ...] | None,
+        is_wanted: Callable[[JobStatus], bool],
+    ) -> JobPage | None:
+        if not self._can_tell():
+            return None
+        now_ms = self._replica.wall_ms()
+        return await self.page(now_ms, prefix=prefix, limit=limit, seen=seen, is_wanted=is_wanted)
+
+    async def page(
+        self,
+        now_ms: int,
+        *,
+        prefix: str,
+        limit: int,
+        seen: tuple[str, ...] | None,
+        is_wanted: Callable[[JobStatus], bool],
+        after: Place = (0, ""),
+    ) -> JobPage:
+        """Return the wanted jobs behind a place, the worst first; ``seen`` is as for locks."""
+        counts = JobCounts()
+        ranked: dict[int, list[JobStatus]] = {}
+
+        def note(status: JobStatus) -> None:
+            counts.add(status)
+            if is_wanted(status) and (status.rank, status.runs.lock) > after:
+                ranked.setdefault(status.rank, []).append(status)
+
+        scope = tuple(within(sorted(spellings(prefix)), seen))
+        await self._in_steps(self._judge(scope, now_ms, note))
+        found = list(islice((one for rank in sorted(ranked) for one in ranked[rank]), limit + 1))
+        views: list[JobView] = []
+
+        def describe() -> Iterator[int]:
+            for status in found[:limit]:
+                views.append(self._view(status, now_ms, RUNS_LISTED))
+                yield _VIEW_WORK
+
+        await self._in_steps(describe())
+        return JobPage(views, len(found) > limit, counts, now_ms)
+
+    def _judge(
+        self, scope: tuple[str, ...], now_ms: int, note: Callable[[JobStatus], None]
+    ) -> Iterator[int]:
+        """Call ``note`` with each job's state, in the order of names; yield amounts of work."""
+        names = self._replica.table.results.runs.names
+        for lock in [lock for prefix in scope for lock in names.starting_with(prefix, "")]:
+            table, status, work = self._replica.table, self._known.get(lock), 1
+            runs = table.results.runs.items.get(lock)
+            if runs is None:
+                continue
+            is_current = status is not None and status.runs is runs
+            if not (
+                status and is_current and status.since_wall_ms <= now_ms < status.until_wall_ms
+            ):
+                status = self._known[lock] = status_of(table, runs, now_ms)
+                work += 1 + _STATUS_WORK * len(runs.schedules)
+            note(status)
+            yield work
+
+    def _view(self, status: JobStatus, now_ms: int, most: int) -> JobView:
+        table = self._replica.table
+        runs = recent_runs(status, now_ms, most, table.bounds.labels_per_lock)
+        return JobView(status, runs, len(table.waiters.queue(status.runs.lock)), now_ms)
+
+    async def _in_steps(self, work: Iterator[int]) -> int:
+        """Exhaust ``work``, which yields its amounts; return the number of steps."""
+        steps = 0
+
+        def step() -> bool:
+            nonlocal steps
+            steps += 1
+            return all(done < STEP_LEASES for done in accumulate(work))
+
+        await self._steps.finish(step)
+        return steps

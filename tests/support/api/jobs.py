@@ -1,0 +1,73 @@
+"""Scheduled jobs at the API of one node whose time of day a test sets."""
+
+from datetime import datetime
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from gorilla.api.app import Api
+from gorilla.wire.times import milliseconds_of
+from tests.support.api.direct import request_of
+from tests.support.api.server import Answered, dependencies
+from tests.support.service.node import Node
+
+
+def wall_ms(text: str) -> int:
+    """Read a time like ``2027-03-01 22:00``; it is UTC unless it has an offset."""
+    moment = datetime.fromisoformat(text)
+    return milliseconds_of(moment if moment.tzinfo else datetime.fromisoformat(f"{text}Z"))
+
+
+class JobApi:
+    def __init__(self, node: Node | None = None) -> None:
+        self.node = node or Node()
+        self._api = Api(dependencies(self.node))
+
+    def set_time(self, text: str) -> None:
+        """Set the time of day. Leases don't age by that."""
+        self.node.clock.wall_step_ms += wall_ms(text) - self.node.clock.wall_ms()
+
+    async def send(self, method: str, path: str, body: Any = None, **headers: str) -> Any:
+        request = request_of(method, f"/api/v1/{path}", body)
+        request.headers.update({name.replace("_", "-"): text for name, text in headers.items()})
+        response = await self._api.handle(request)
+        return Answered(response.status, {}, response.content).json if response.content else None
+
+    async def start(self, locks: str | list[str] = "job", period: int = 0, **fields: Any) -> Any:
+        """Request a lock or a group, and return the grant or the problem."""
+        body = {"owner": "cron", "timeout": 600, **fields}
+        headers = {"Gorilla_Period": str(period)} if period else {}
+        if isinstance(locks, str):
+            return await self.send("POST", f"locks/{quote(locks, safe='')}", body, **headers)
+        return await self.send("POST", "locks", body | {"resources": locks}, **headers)
+
+    async def finish(self, grant: Any, query: str = "exitCode=0") -> None:
+        if "group" in grant:
+            path = f"groups/{grant['group']}"
+        else:
+            path = f"locks/{quote(grant['resource'], safe='')}/{grant['token']}"
+        assert await self.send("DELETE", f"{path}?{query}") is None
+
+    async def run(self, at: str, locks: str | list[str] = "job", code: int = 0, **fields) -> str:
+        """Start a job at a time; return ``ran``, or the code of the refusal."""
+        self.set_time(at)
+        response = await self.start(locks, **fields)
+        if "code" in response:
+            return response["code"]
+        await self.finish(response, f"exitCode={code}")
+        return "ran"
+
+    async def show(self, at: str = "", lock: str = "job") -> Any:
+        """Return a job, and check that the list agrees, whose states are remembered."""
+        if at:
+            self.set_time(at)
+        job = await self.send("GET", f"jobs/{quote(lock, safe='')}")
+        listed = {one["resource"]: one for one in (await self.list(prefix=lock))["jobs"]}
+        assert listed.get(lock, {}).get("state") == job.get("state")
+        return job
+
+    async def state(self, at: str = "", lock: str = "job") -> str:
+        job = await self.show(at, lock)
+        return job["state"] + (", overrun" if job["overrun"] else "")
+
+    async def list(self, **query: Any) -> Any:
+        return await self.send("GET", f"jobs?{urlencode(query)}")
