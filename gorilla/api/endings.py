@@ -1,10 +1,16 @@
 """The parameters with which a release says how the work under the lock ended."""
 
-from typing import Final
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
 
 from gorilla.api.calls import Call
 from gorilla.api.parameters import Parameter, choice_parameter, flag_parameter
+from gorilla.api.router import parse_query
 from gorilla.domain.commands import Ending
+from gorilla.wire.fields import Query
+from gorilla.wire.problems import ProblemError
 from gorilla.wire.results import (
     EXIT_CODE_MAX,
     FAILED,
@@ -42,12 +48,47 @@ ENDING: Final = (
     FAILED_FLAG,
 )
 
+_NAMES: Final = {one.name.lower(): one.name for one in ENDING}
+_EXACT: Final = frozenset(_NAMES.values())
+
 
 async def ending_of(call: Call) -> Ending | None:
-    """Read how the work ended; None if the request does not say."""
-    if not call.query_text:
+    """Read how the work ended from a query that refuses unknown names; None if it does not say."""
+    return _ending(*(call.parameter(one.name) for one in ENDING)) if call.query_text else None
+
+
+async def ending_of_release(call: Call) -> Ending | None:
+    """Read how the work ended, also from the body or a name like ``exit_code``; None if not said.
+
+    A release accepts unknown parameters and any body. Ignoring an outcome among them would leave
+    the label undone, and refusing the release would leave the lock held.
+    """
+    if not call.query_text and call.arrived == b"":
         return None
-    outcome, exit_code, signal, failed = (call.parameter(one.name) for one in ENDING)
+    given = parse_query(call.query_text)
+    if call.arrived != b"" or not given.keys() <= _EXACT:
+        for name, values in [*given.items(), *(await _fields_of_body(call)).items()]:
+            if exact := _NAMES.get(name.lower().replace("_", "").replace("-", "")):
+                given.setdefault(exact, values)
+    query = Query(given, call.errors)
+    return _ending(*[query.optional(one.name, one.rule, one.default) for one in ENDING])
+
+
+async def _fields_of_body(call: Call) -> dict[str, list[str]]:
+    """Return the fields of a JSON object or a form like those of a query; none of another body."""
+    with suppress(ProblemError, ValueError, RecursionError):
+        body = await call.request.read(is_any_type=True) if call.arrived is None else call.arrived
+        if not body.lstrip().startswith(b"{"):
+            return parse_query(body.decode())
+        return {
+            name: [value if isinstance(value, str) else msgspec.json.encode(value).decode()]
+            for name, value in msgspec.json.decode(body, type=dict[str, Any]).items()
+            if value is not None
+        }
+    return {}
+
+
+def _ending(outcome: Any, exit_code: Any, signal: Any, failed: Any) -> Ending | None:  # noqa: ANN401  whatever their rules return
     if failed or outcome is not None:
         return Ending(not failed and outcome == SUCCEEDED, exit_code, signal)
     if signal or exit_code is not None:

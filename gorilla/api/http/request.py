@@ -35,8 +35,8 @@ class Request(msgspec.Struct):
     _channel: Channel
     _shedding: Shedding
 
-    async def read(self) -> bytes:
-        """Return the body; without one it is empty.
+    async def read(self, *, is_any_type: bool = False) -> bytes:
+        """Return the body; without one it is empty. ``is_any_type`` accepts every media type.
 
         Raises:
             ProblemError: It is too large, too slow, broken, or of another media type than JSON.
@@ -44,7 +44,7 @@ class Request(msgspec.Struct):
         """
         if self.body is None:
             assert self._reader is not None
-            self.body = await self._reader.read()
+            self.body = await self._reader.read(is_any_type=is_any_type)
         return self.body
 
     def admit(self, *, waits: bool) -> None:
@@ -107,12 +107,13 @@ class BodyReader:
         """Return whether the buffer now begins with the next request."""
         return not (self._left or self._next_line or self._is_broken)
 
-    async def read(self) -> bytes:
+    async def read(self, *, is_any_type: bool = False) -> bytes:
         """See :meth:`Request.read`."""
         head, channel = self._head, self._channel
         if (head.body_size or 0) > BODY_BYTES_MAX:
             raise BrokenRequestError(code=ProblemCode.BODY_TOO_LARGE)
-        _check_media_type(head.headers)
+        if not is_any_type:
+            _check_media_type(head.headers)
         body = bytearray(self._take())
         if not self._is_complete():
             if head.headers.get("Expect", "").lower() == "100-continue" and not head.is_http_1_0:

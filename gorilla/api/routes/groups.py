@@ -5,7 +5,7 @@ from typing import Annotated, Final
 from gorilla.api.calls import Call
 from gorilla.api.declaration import WRITE, Links, Need, Reader, Routes, route
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.endings import ENDING, ending_of
+from gorilla.api.endings import ENDING, ending_of_release
 from gorilla.api.presentation import group_body
 from gorilla.domain.access import Right
 from gorilla.domain.commands import Ending
@@ -70,7 +70,7 @@ class GroupRoutes(Routes):
         call: Call,
         group: str,
         key: Key | None,
-        ending: Annotated[Ending | None, Reader(ending_of)],
+        ending: Annotated[Ending | None, Reader(ending_of_release)],
     ) -> None:
         """Release several locks at once.
 

@@ -28,7 +28,7 @@ from gorilla.api.declaration import (
     route,
 )
 from gorilla.api.dependencies import ApiDependencies
-from gorilla.api.endings import ENDING, ending_of
+from gorilla.api.endings import ENDING, ending_of_release
 from gorilla.api.parameters import (
     CONSISTENCY,
     OUTER_HOLDS,
@@ -320,7 +320,7 @@ class LockRoutes(Routes):
         resource: str,
         token: str,
         key: Key | None,
-        ending: Annotated[Ending | None, Reader(ending_of)],
+        ending: Annotated[Ending | None, Reader(ending_of_release)],
     ) -> None:
         """Release a lock.
 

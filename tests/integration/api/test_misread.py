@@ -78,6 +78,20 @@ async def test_null_in_the_body_of_a_forced_release_is_as_good_as_none() -> None
     assert (forced.status, without.status) == (200, 404)
 
 
+async def test_a_release_accepts_any_body_and_finds_an_outcome_in_it() -> None:
+    form = {"Content-Type": "application/x-www-form-urlencoded"}  # as curl -d sends it
+    bodies = [b'{"outcome": "succeeded"}', b"exitCode=0", b"{\xff", b"[1]", b"x" * 70_000]
+    seen = []
+    async with changeable_api() as api:
+        for number, body in enumerate(bodies):
+            path, labelled = f"/api/v1/locks/{number}", {**A_LOCK, "onceFor": "monday"}
+            token = (await api.ask("POST", path, json=labelled)).json["token"]
+            released = await api.ask("DELETE", f"{path}/{token}", data=body, headers=form)
+            seen.append((released.status, outcome(await api.ask("POST", path, json=labelled))[1]))
+
+    assert seen == [(204, "already_done")] * 2 + [(204, None)] * 3
+
+
 async def test_null_for_a_field_that_must_be_there_or_that_is_none_is_refused() -> None:
     async with changeable_api() as api:
         nothing = {"owner": None, "timeout": None, "color": None}

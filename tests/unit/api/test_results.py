@@ -215,6 +215,10 @@ async def test_look_reads_a_checkpoint_lock_saves_it_and_break_deletes_it():
         ("exitCode=0&signal=SIGTERM", {"outcome": "failed", "exitCode": 0, "signal": "SIGTERM"}),
         ("exitCode=24&outcome=succeeded", {"outcome": "succeeded", "exitCode": 24}),
         ("outcome=succeeded&failed=true", {"outcome": "failed"}),
+        ("exit_code=0", {"outcome": "succeeded", "exitCode": 0}),
+        ("exitcode=3&trace=1&trace=2", {"outcome": "failed", "exitCode": 3}),
+        ("exit-code=0&exitCode=3", {"outcome": "failed", "exitCode": 3}),
+        ("trace=1", {}),
     ],
 )
 @on_virtual_time
@@ -227,6 +231,22 @@ async def test_a_release_says_how_the_work_ended(query, said):
         event = api.last_event()
         assert {key: event[key] for key in event.keys() & {"outcome", "exitCode", "signal"}} == said
     assert api.node.replica.table.held == 0
+
+
+@pytest.mark.parametrize("body", [{"outcome": "succeeded"}, {"exit_code": 0, "signal": None}])
+@on_virtual_time
+async def test_an_outcome_in_the_body_of_a_release_makes_the_label_done(body):
+    api = Api()
+    one, batched = [await api.acquire(lock, onceFor="monday") for lock in ("a", "b")]
+    group = await api.ask("POST", "locks", resources=["c"], owner="x", timeout=9, onceFor="monday")
+    operation = {"method": "DELETE", "path": f"/api/v1/locks/b/{batched['token']}", "body": body}
+
+    await api.ask("DELETE", f"locks/a/{one['token']}", **body)
+    await api.ask("POST", "batch", operations=[operation])
+    await api.ask("DELETE", f"groups/{group['group']}", **body)
+
+    for lock in "abc":
+        assert (await api.acquire(lock, onceFor="monday"))["code"] == "already_done"
 
 
 @on_virtual_time
