@@ -1,6 +1,7 @@
 """``gorilla checkpoint``: a small value that stays with a lock, so that a job can resume."""
 
 import os
+import re
 import sys
 import time
 from collections.abc import Sequence
@@ -28,6 +29,7 @@ from gorilla.cli.options import (
     read_secret,
 )
 from gorilla.cli.run import saving
+from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.tables import Cell, Column, Facts
 from gorilla.cli.terminal.times import shown
 from gorilla.client.errors import Conflict
@@ -176,11 +178,27 @@ def _json_of(typed: str) -> msgspec.Raw:
         raise CommandError("VALUE is empty. To remove the checkpoint, save null.")
     value = json_or_text(text)
     if isinstance(value, str) and text.lstrip().startswith(("{", "[")):
-        raise CommandError(
-            "VALUE begins like JSON, but is not valid. Put it between single quotes, or the shell "
-            "removes its double quotes."
+        raise CommandError(_why_not_json(text, is_piped=typed == "-"))
+    if text == typed and text.startswith("@") and os.path.isfile(text[1:]):  # noqa: PTH113 - any text
+        Output().warn(
+            f"{text!r} is saved as that text. To save the file: gorilla checkpoint save - < FILE"
         )
     return msgspec.Raw(msgspec.json.encode(value))
+
+
+def _why_not_json(text: str, *, is_piped: bool) -> str:
+    cause = ""
+    try:
+        msgspec.json.decode(text)
+    except msgspec.DecodeError as error:
+        cause = str(error).removeprefix("JSON is malformed: ")
+    has_lost_quotes = not is_piped and '"' not in text and re.match(r"\s*(\{|\[[^]]*]\s*$)", text)
+    remedy = (
+        "Put it between single quotes, or the shell removes its double quotes"
+        if has_lost_quotes and not re.search(r"NaN|Infinity|,\s*[]}]", text)
+        else "Correct it, or make it a JSON string to save it as text"
+    )
+    return f"VALUE begins like JSON, but is not valid: {cause}. {remedy}."
 
 
 def _piped() -> str:

@@ -4,6 +4,7 @@ Only this module knows the exit codes. :func:`explained` turns any exception int
 what to do.
 """
 
+import re
 from enum import IntEnum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -77,6 +78,11 @@ ONE_NODE: Final = "If the cluster has other nodes, name them too: GORILLA_ENDPOI
 PACKAGES: Final = frozenset({"click", "rich", "tomlkit", "yaml"})
 """The packages of the ``cli`` extra, by the names under which they are imported."""
 
+_OF_ARGUMENT: Final = r"([a-z][a-z_]*): "
+"""How the client begins its errors about an argument; most have an option of the same name."""
+
+_ARGUMENTS: Final = {"resource": "RESOURCE", "resources": "RESOURCE", "name": "NAME"}
+
 
 class CommandError(Exception):
     """A command can't continue; the message says why and what to do."""
@@ -112,9 +118,13 @@ def explained(error: BaseException) -> Failure:
         return Failure(f"{error.name} is not installed: {install_command('cli')}", Exit.USAGE)
     if isinstance(error, OSError):
         return Failure(_of_system(error), Exit.IO)
-    if isinstance(error, UnicodeEncodeError) and not error.object.isprintable():
-        # Arguments may be any bytes, but requests to a cluster are text.
-        return Failure(f"{error.object!a} can't be sent: it is not UTF-8.", Exit.USAGE)
+    for one in (error, error.__context__):
+        if isinstance(one, UnicodeEncodeError) and not one.object.isprintable():
+            # Arguments may be any bytes, but requests to a cluster are text.
+            return Failure(f"{one.object!a} can't be sent: it is not UTF-8.", Exit.USAGE)
+    if isinstance(error, ValueError | TypeError) and (found := re.match(_OF_ARGUMENT, str(error))):
+        name = _ARGUMENTS.get(found[1], f"--{found[1].replace('_', '-')}")
+        return Failure(f"{name}: {str(error)[found.end() :].rstrip('.')}.", Exit.USAGE)
     return _of_client(error) or Failure(
         f"This is a bug: {type(error).__name__}: {error}. Set GORILLA_DEBUG=1 to see where.",
         Exit.SOFTWARE,

@@ -3,11 +3,34 @@
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+import click
+
 from gorilla.cli.failures import CommandError
-from gorilla.cli.options import TIMEOUT, option
+from gorilla.cli.options import option
+from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_now
+from gorilla.durations import MINUTE_S
+from gorilla.values.labels import label_slip
+from gorilla.values.lengths import seconds_of
 
 _F = TypeVar("_F", bound=Callable[..., Any])
+
+
+def _period_s(ctx: click.Context, _option: click.Parameter, text: str | None) -> float | None:
+    if text is None or ctx.resilient_parsing:
+        return None
+    try:
+        seconds = seconds_of(text)
+    except ValueError:
+        raise click.BadParameter(
+            f"{text!r} is not a period; use 15m, 1h, 1d or 7d, or else --schedule"
+        ) from None
+    if text.strip().isdigit() and 0 < seconds < MINUTE_S:
+        Output().warn(
+            f"--once-per {seconds:g} is {seconds:g} s, so machines that start a little apart each "
+            f"do the work. Add the unit: {seconds:g}s, {seconds:g}h or {seconds:g}d."
+        )
+    return seconds
 
 
 def once_options(command: _F) -> _F:
@@ -20,7 +43,7 @@ def once_options(command: _F) -> _F:
         option(
             "--once-per PERIOD",
             "Like --once-for, with a label for the current period: 1d is today, 1h is this hour.",
-            TIMEOUT,
+            callback=_period_s,
         ),
         option("--once-for LABEL", "Only if no holder has succeeded for this label yet."),
     ):
@@ -53,6 +76,9 @@ def take_label(given: dict[str, Any], *, is_exclusive: bool, is_any: bool) -> st
         return _label_of_now(period_s, zone)
     if not label.strip():
         raise CommandError("--once-for: the label is empty. Is its variable set?")
+    if slip := label_slip(label):
+        options = " (--schedule, --once-per)" if "schedule" in slip else ""
+        Output().warn(f"{slip}{options}.")
     return label
 
 

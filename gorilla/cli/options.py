@@ -17,6 +17,7 @@ from gorilla.cli.settings import FORMATS, GlobalOptions, config_path, read_confi
 from gorilla.cli.terminal.output import Output, terminal_width
 from gorilla.text import trimmed
 from gorilla.values.files import file_of, path_of
+from gorilla.values.labels import is_pattern, lock_name_slip
 from gorilla.values.lengths import seconds_of
 from gorilla.values.lists import items_of
 from gorilla.values.numbers import whole_of
@@ -42,6 +43,9 @@ COMPLETION_S_MAX: Final = 1.0
 """The longest time for a node's answer at TAB (seconds)."""
 
 COMPLETIONS_MAX: Final = 100
+
+_WHOLE_MAX: Final = sys.maxsize - 1
+"""Python counts no further, and lists read one item more than their limit."""
 
 _GLOBAL: Final = "given_"
 """Prefix of the names of global options, because a command may have an argument ``token`` too."""
@@ -111,6 +115,8 @@ class Whole(click.IntRange):
             number = whole_of(str(value))
         except ValueError as error:
             self.fail(f"{error}. {self._hint}".rstrip(), param, ctx)
+        if number > _WHOLE_MAX and self.max is None:
+            self.fail(f"must be at most {_WHOLE_MAX}", param, ctx)
         return super().convert(number, param, ctx)
 
 
@@ -332,6 +338,17 @@ STALE: Final = flag(
 YES: Final = flag("-y, --yes", "Do not ask for confirmation.")
 
 
+def check_lock_names(out: Output, names: Sequence[str], *, added: Sequence[str]) -> None:
+    """Warn of names that hardly mean one lock; refuse a pattern among those that options added."""
+    for name in names:
+        # A single name may be any words, such as "nightly backup".
+        slip = lock_name_slip(name) if len(names) > 1 or is_pattern(name) else None
+        if slip and name in added and is_pattern(name):
+            raise CommandError(f"{slip}, each with its own --and or --or.")
+        if slip:
+            out.warn(f"{slip}.")
+
+
 def mode_of(*, shared: bool, limit: int | None) -> str:
     """Return the mode of a lock request; refuse options that contradict each other."""
     if shared and limit is not None and limit > 1:
@@ -427,6 +444,22 @@ def _write_options(
             formatter.write_dl(shown)
 
 
+def _check_values(
+    args: Sequence[str], parameters: Sequence[click.Parameter], ctx: click.Context
+) -> None:
+    """Refuse an option in the place of another's value, which an unset variable leaves."""
+    options = [one for one in parameters if isinstance(one, click.Option)]
+    known = {name for one in options for name in (*one.opts, *one.secondary_opts)}
+    with_value = {name for one in options if not one.is_flag for name in one.opts}
+    words = iter(args)
+    for name in words:
+        if name in with_value and (value := next(words, "")).partition("=")[0] in known:
+            remedy = f"Is a variable empty? If {value} is the value, write {name}={value}"
+            if name != "--reason":
+                raise click.UsageError(f"{name} needs a value before {value}. {remedy}", ctx)
+            Output().warn(f"{value} is taken as the reason, not as an option. {remedy}")
+
+
 class Verb(_WithGlobals):
     """A command that does something. Its help shows examples."""
 
@@ -436,8 +469,9 @@ class Verb(_WithGlobals):
 
     @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Refuse an option with a long dash, as chats make it, and a name that contains -h."""
+        """Refuse a missing value, a long dash as chats make it, and a name that contains -h."""
         own = list(itertools.takewhile("--".__ne__, () if ctx.resilient_parsing else args))
+        _check_values(own, self.get_params(ctx), ctx)
         for before, arg in zip(["", *own], own, strict=False):
             if arg.startswith(LONG_DASHES) and before != "--reason":
                 name = arg.lstrip("-" + "".join(LONG_DASHES)).partition("=")[0]

@@ -30,6 +30,7 @@ from gorilla.cli.options import (
     Noun,
     SecretVerb,
     Whole,
+    check_lock_names,
     flag,
     json_or_text,
     limit_option,
@@ -198,6 +199,7 @@ def acquire(
         options["metadata"] = json_or_text(options["metadata"])
     if is_any and len(resources) > 1:
         raise CommandError("Name either several locks to get all, or one with --or to get any.")
+    check_lock_names(cli.out, resources + alternatives, added=alternatives)
     is_exclusive = options["mode"] == EXCLUSIVE and options["limit"] in {None, 1}
     if label := take_label(options, is_exclusive=is_exclusive, is_any=is_any):
         options["once_for"] = label

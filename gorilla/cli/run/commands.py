@@ -16,6 +16,7 @@ from gorilla.cli.options import (
     TIMEOUT,
     WAIT,
     Whole,
+    check_lock_names,
     flag,
     lock_names,
     mode_of,
@@ -158,14 +159,14 @@ def run(
         given["wait"] = 0
     if also and alternatives:
         raise CommandError("Use either --and or --or, not both. One run can be inside another.")
+    others = also or alternatives
+    check_lock_names(cli.out, (given["resource"], *others), added=others)
     mode, is_any = mode_of(shared=shared, limit=given["limit"]), bool(alternatives)
     label = take_label(
         given, is_exclusive=not shared and given["limit"] in {None, 1}, is_any=is_any
     )
     given["outlives_outages"] = label is not None if given["wait"] is None else given["wait"] > 0
-    options = _job_options(
-        cli, others=also or alternatives, is_any=is_any, once_for=label, mode=mode, **given
-    )
+    options = _job_options(cli, others=others, is_any=is_any, once_for=label, mode=mode, **given)
     with Job(cli, command, options) as job:
         try:
             lock = job.acquire()

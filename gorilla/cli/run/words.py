@@ -121,12 +121,18 @@ class CommandVerb(Verb):
         if dashed := [word for word in before if word.startswith(LONG_DASHES)]:
             meant = END + dashed[0].lstrip("".join(LONG_DASHES) + "-")
             return f"{dashed[0]} has a long dash; write: {meant}"
-        names = [typed[word.at] for word in _read(typed, options) if not word.name]
+        own = list(_read(typed, options))
+        names = [typed[word.at] for word in own if not word.name]
         if not names:
             return f"If the name before {END} is missing, write: {_with_name(ctx, typed)}"
         if len(names) > 1 and END in words and "--and" in options:
-            joined = " --and ".join(command(name) for name in names)
-            return f"To hold several locks, write: {ctx.command_path} {joined} {END} COMMAND"
+            names = [
+                word.value or typed[word.at] for word in own if word.name in {"", "--and", "--or"}
+            ]
+            is_any = any(word.name == "--or" for word in own)
+            joiner, what = (" --or ", "any of several") if is_any else (" --and ", "several")
+            joined = joiner.join(map(command, names))
+            return f"To hold {what} locks, write: {ctx.command_path} {joined} {END} COMMAND"
         return ""
 
     @override

@@ -128,6 +128,22 @@ def test_a_command_that_is_told_to_end_saves_only_if_the_lock_is_still_held(
 # -- labels
 
 
+@pytest.mark.parametrize(
+    ("options", "told"),
+    [
+        (["--once-for", "v1.2\r"], "--once-for: must not contain control characters"),
+        (["--once-for", "caf\udce9"], "not UTF-8"),
+        ([f"--or=gpu/{number}" for number in range(64)], "must be 1 to 64 names"),
+    ],
+    ids=["control", "Latin-1", "65 locks"],
+)
+def test_a_value_that_the_client_refuses_is_a_mistake_and_no_bug(options, told, gorilla):
+    ran = gorilla("run", "refused", *options, "--", "true")
+
+    assert ran.returncode == 2
+    assert told in ran.stderr
+
+
 def test_the_same_line_on_several_machines_succeeds_once(gorilla, url, ask):
     job = (
         'echo "$GORILLA_ONCE_FOR $GORILLA_LOCK_OWNER" >> ran; case $(wc -l < ran) in '

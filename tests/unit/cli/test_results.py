@@ -29,6 +29,22 @@ from tests.support.cli.invoking import DEAD, gorilla
         ("run a --once-per 7h true", 2, "--once-per: must divide a day"),
         ("run a --once-per 1d --time-zone Mars true", 2, "--time-zone: 'Mars' is no time zone"),
         ("run a --time-zone UTC true", 2, "goes with --once-per"),
+        ("run a --once-per daily true", 2, "use 15m, 1h, 1d or 7d"),
+        ("run a --once-for --quiet -- true", 2, "--once-for needs a value before --quiet"),
+        ("run a --or --wait=5 true", 2, "--or needs a value before --wait=5"),
+        ("lock acquire a --owner --no-reuse --timeout 5", 2, "write --owner=--no-reuse"),
+        ("lock list --prefix --all", 2, "--prefix needs a value before --all"),
+        ("run a --or 'g/*' true", 2, "not a pattern"),
+        ("run a --and g/{1..3} true", 2, "not a pattern"),
+        ("lock acquire a --or 'g/*' --timeout 5", 2, "not a pattern"),
+        ("run a --or b no-c -- true", 127, "gorilla run a --or b --or no-c -- COMMAND"),
+        ("run a --and b no-c -- true", 127, "gorilla run a --and b --and no-c -- COMMAND"),
+        ("lock list --limit 99999999999999999999", 2, "must be at most"),
+        ("checkpoint save '{\"a\": 1,}' --lock a", 2, "trailing comma"),
+        ("checkpoint save '[2026-12-26] done' --lock a", 2, "make it a JSON string"),
+        ("checkpoint save [NaN] --lock a", 2, "Correct it"),
+        (f"checkpoint save {'[' * 20_000} --lock a", 2, "nested too deeply"),
+        (f"checkpoint save @{__file__} --lock a", 2, "checkpoint save - < FILE"),
         ("lock acquire a b --or c --timeout 5", 2, "either several locks"),
         ("lock acquire a --timeout 5 --while-pid 1", 2, "goes with --keep-alive"),
         ("lock acquire a --session s --keep-alive 1h", 2, "can't be combined"),
@@ -58,6 +74,29 @@ def test_a_mistake_is_told_with_its_remedy(line, code, told):
 
     assert ran.code == code
     assert told in ran.err
+
+
+@pytest.mark.parametrize(
+    ("options", "warning"),
+    [
+        ("--once-for 1d", "--once-per"),
+        ("--once-for '$(date +%F)'", "nothing has expanded"),
+        ("--once-for 'v1 '", "white space"),
+        ("--once-per 24", "Add the unit"),
+        ("--and b,c", "not a list"),
+        ("--or 'b c'", "not a list"),
+        ("--reason --no-wait", "taken as the reason"),
+        ("--once-for=--quiet --reason=--quiet --and b", None),
+        ("--once-per 24s", None),
+        ("--once-per 86400", None),
+    ],
+)
+def test_a_slip_that_may_be_meant_gets_a_warning_also_with_quiet(options, warning):
+    # The lease is too short, so that no request is sent.
+    ran = gorilla("run", "a", "--quiet", "--timeout", "0.1", *shlex.split(options), "--", "true")
+
+    assert "too short to extend the lock" in ran.err
+    assert (warning in ran.err) if warning else ("warning" not in ran.err)
 
 
 def test_the_days_of_a_period_are_those_of_its_time_zone():
