@@ -43,8 +43,6 @@ LIMIT_DEFAULT: Final = 100
 TYPED_BYTES_MAX: Final = 64 * 1024
 """Largest value that is read. JSON may have white space that does not count towards its limit."""
 
-_RESOURCE_VARIABLE: Final = "GORILLA_LOCK_RESOURCE"
-
 _NAMES: Final = names_among(lambda client, start: client.checkpoints.list(start or None))
 
 _COLUMNS: Final = (
@@ -74,7 +72,7 @@ class _SaveVerb(Verb):
                 wants_help |= word in ctx.help_option_names
             elif not (word.startswith("--") and word.partition("=")[0] in with_value):
                 values.append(at)
-        is_job = len(args) > 1 or _RESOURCE_VARIABLE in os.environ
+        is_job = len(args) > 1 or saving.default_lock() is not None
         if wants_help and is_job and not ctx.resilient_parsing:
             # The word may be a job's value, so the exit code must not say that it was saved.
             click.echo(ctx.get_help())
@@ -108,7 +106,7 @@ def checkpoint() -> None:
 @click.argument("value")
 @option(
     "--lock RESOURCE",
-    "The lock to save it with. [that of the innermost gorilla run]",
+    "The lock to save it with. [the one that GORILLA_CHECKPOINT is from]",
     to="resource",
     shell_complete=lock_names,
 )
@@ -163,7 +161,7 @@ def save(
 
 
 def _lock_of(given: str | None, how: str) -> str:
-    name = os.environ.get(_RESOURCE_VARIABLE) if given is None else given
+    name = saving.default_lock() if given is None else given
     if not name:
         raise CommandError(f"This is not under gorilla run, so name the lock: {how}.")
     return name

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from gorilla.client.errors import (
+        AlreadyDone,
         Deadlock,
         GorillaError,
         InvalidRequest,
@@ -169,7 +170,7 @@ def _of_client(error: BaseException) -> Failure | None:
         (errors.OutcomeUnknown, Exit.UNKNOWN, _unknown),
         (outer_holds.HeldOutside, Exit.USAGE, _plain),
         (errors.AlreadyHeld, Exit.CONFLICT, _plain),
-        (errors.AlreadyDone, Exit.CONFLICT, _plain),
+        (errors.AlreadyDone, Exit.CONFLICT, _done),
         (errors.InvalidRequest, Exit.USAGE, _invalid),
         (errors.Unauthenticated, Exit.DENIED, _unauthenticated),
         (errors.Forbidden, Exit.DENIED, _refused),
@@ -191,6 +192,20 @@ def _of_client(error: BaseException) -> Failure | None:
 
 def _plain(error: "GorillaError") -> str:
     return _sentence(str(error))
+
+
+def work_of(label: str) -> str:
+    """Return a label for a message; one that a schedule has made, in words."""
+    found = re.fullmatch(r"([0-9-]{10})T([0-9:+-]+)(Z?) \[.+]", label)
+    return f"the run due {found[1]} {found[2]}{found[3] and ' UTC'}" if found else repr(label)
+
+
+def _done(error: "AlreadyDone") -> str:
+    done = error.done
+    if done is None or work_of(done.label) == repr(done.label):
+        return _plain(error)
+    ended = done.at.replace("T", " ")
+    return f"{done.owner!r} has done {work_of(done.label)}; it ended at {ended} UTC."
 
 
 def _refused(error: "RequestRefused") -> str:

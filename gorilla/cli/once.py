@@ -1,12 +1,14 @@
-"""The options that make work happen once for a label, for ``run`` and ``lock acquire``."""
+"""The options of ``run`` and ``lock acquire`` that do work once for a due time or a label."""
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from contextlib import suppress
+from datetime import UTC, datetime, tzinfo
+from typing import Any, Final, TypeVar
 
 import click
 
 from gorilla.cli.failures import CommandError
-from gorilla.cli.options import option
+from gorilla.cli.options import TIMEOUT, option
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_now
 from gorilla.durations import MINUTE_S
@@ -14,6 +16,25 @@ from gorilla.values.labels import label_slip
 from gorilla.values.lengths import seconds_of
 
 _F = TypeVar("_F", bound=Callable[..., Any])
+
+_KINDS: Final = ("schedule", "once_for", "once_per")
+
+_NEEDS: Final = {
+    "time_zone": ("schedule", "once_per"),
+    "grace": ("schedule",),
+    "started_at": ("schedule",),
+}
+"""The other options, each with the kinds that it goes with."""
+
+
+def _expression(ctx: click.Context, _option: click.Parameter, text: str | None) -> str | None:
+    """Refuse a single word: a shell has split the rest off, and put file names for each *."""
+    if text is None or ctx.resilient_parsing or len(text.split()) > 1 or "@" in text:
+        return text
+    raise click.BadParameter(
+        f"{text!r} is not a cron expression. Put all five fields between quotes, like "
+        "--schedule '0 22 * * *', or use a name like @daily"
+    )
 
 
 def _period_s(ctx: click.Context, _option: click.Parameter, text: str | None) -> float | None:
@@ -34,63 +55,99 @@ def _period_s(ctx: click.Context, _option: click.Parameter, text: str | None) ->
 
 
 def once_options(command: _F) -> _F:
-    """Declare the options that :func:`take_label` reads."""
+    """Declare the options that :func:`take_once` reads."""
     for declare in (
-        option(
-            "--time-zone ZONE",
-            "Time zone in which the days of --once-per begin, like Europe/Berlin. [this machine's]",
-        ),
         option(
             "--once-per PERIOD",
             "Like --once-for, with a label for the current period: 1d is today, 1h is this hour.",
             callback=_period_s,
         ),
         option("--once-for LABEL", "Only if no holder has succeeded for this label yet."),
+        option(
+            "--started-at TIME",
+            "Count as a start at this time, like '2025-05-04 22:00', to repeat an earlier run of "
+            "--schedule. [now]",
+        ),
+        option(
+            "--grace SECONDS",
+            "Time after a due time from which a job without a run is missed. [1h, at most half "
+            "the interval]",
+            TIMEOUT,
+        ),
+        option(
+            "--time-zone ZONE",
+            "Time zone of --schedule or --once-per, like Europe/Berlin. [this machine's]",
+        ),
+        option(
+            "--schedule CRON",
+            "The job's schedule, like '0 22 * * *' or @daily. Only if no holder has succeeded for "
+            "its latest due time yet.",
+            callback=_expression,
+        ),
     ):
         command = declare(command)
     return command
 
 
-def take_label(given: dict[str, Any], *, is_exclusive: bool, is_any: bool) -> str | None:
-    """Remove these options from ``given``, and return their label; None if there is none.
+def take_once(
+    given: dict[str, Any], *, is_exclusive: bool, is_any: bool, is_keyed: bool = False
+) -> dict[str, Any]:
+    """Remove these options from ``given``, and return the client's; none without a label.
 
-    Call it before any wait: a job that waits past midnight is still that of the day before.
+    Call it before any wait: a job that waits past midnight is still that of the day before. With
+    ``is_keyed``, a repeated command must send the same request, so the node takes the time.
 
     Raises:
-        CommandError: The options contradict each other, or are invalid.
+        CommandError: The options contradict each other.
+        ValueError: A value is invalid; the message begins with its name.
 
     """
-    label: str | None = given.pop("once_for")
-    period_s, zone = given.pop("once_per"), given.pop("time_zone")
-    if zone is not None and period_s is None:
-        raise CommandError("--time-zone goes with --once-per.")
-    if label is None and period_s is None:
-        return None
-    if label is not None and period_s is not None:
-        raise CommandError("Use either --once-for or --once-per, not both.")
+    once = {name: value for name in (*_KINDS, *_NEEDS) if (value := given.pop(name)) is not None}
+    kinds = [name for name in _KINDS if name in once]
+    for name, needed in _NEEDS.items():
+        if name in once and once.keys().isdisjoint(needed):
+            raise CommandError(f"{_spelled(name)} goes with {' or '.join(map(_spelled, needed))}.")
+    if not kinds:
+        return once
+    if len(kinds) > 1:
+        raise CommandError(f"Use either {_spelled(kinds[0])} or {_spelled(kinds[1])}, not both.")
     if is_any or not is_exclusive:
         raise CommandError(
-            "A label needs a lock that excludes other runs: leave out --or, --shared and --limit."
+            f"{_spelled(kinds[0])} needs a lock that excludes other runs: leave out --or, --shared "
+            f"and --limit. To have both, nest two runs: gorilla run JOB {_spelled(kinds[0])} ... "
+            f"-- gorilla run A {'--or B' if is_any else '--limit N'} -- COMMAND"
         )
-    if label is None:
-        return _label_of_now(period_s, zone)
+    if "once_for" in once:
+        _check_label(once["once_for"])
+        return once
+    now = wall_now()
+    from gorilla.client.recurrence import take_recurrence  # noqa: PLC0415 - most runs have none
+
+    zone = take_recurrence(once | {"started_at": now}).zone
+    if "started_at" in once:
+        return once | {"started_at": _moment_of(once["started_at"], zone)}
+    return once if is_keyed else once | {"started_at": now}
+
+
+def _spelled(name: str) -> str:
+    return f"--{name.replace('_', '-')}"
+
+
+def _check_label(label: str) -> None:
     if not label.strip():
         raise CommandError("--once-for: the label is empty. Is its variable set?")
     if slip := label_slip(label):
         options = " (--schedule, --once-per)" if "schedule" in slip else ""
         Output().warn(f"{slip}{options}.")
-    return label
 
 
-def _label_of_now(period_s: float, zone: str | None) -> str:
-    now = wall_now()
-    from gorilla.client import periods  # noqa: PLC0415 - most runs have no period
-
-    try:
-        found = None if zone is None else periods.zone_of(zone)
-    except ValueError as error:
-        raise CommandError(f"--time-zone: {str(error).removeprefix('time_zone: ')}.") from error
-    try:
-        return periods.label_of(period_s, now, found)
-    except ValueError as error:
-        raise CommandError(f"--once-per: {str(error).removeprefix('once_per: ')}.") from error
+def _moment_of(text: str, zone: tzinfo | None) -> datetime:
+    """Read a date and a time; without an offset, they are in the job's time zone."""
+    # A date alone would mean midnight, and so the due time of the day before.
+    with suppress(ValueError, OverflowError):
+        moment = datetime.fromisoformat(text.strip() if ":" in text else "")
+        return moment.replace(tzinfo=moment.tzinfo or zone).astimezone(UTC)
+    raise CommandError(
+        f"--started-at: {text!r} is not a date with a time; use '2025-05-04 22:00' in the job's "
+        "time zone, or 2025-05-04T20:00Z."
+    )

@@ -16,7 +16,7 @@ from gorilla.cli.lock import views
 from gorilla.cli.lock.keeper import kept_sessions
 from gorilla.cli.lock.top import top
 from gorilla.cli.lock.watch import watch
-from gorilla.cli.once import once_options, take_label
+from gorilla.cli.once import once_options, take_once
 from gorilla.cli.options import (
     HOLDERS,
     PREFIX,
@@ -184,8 +184,8 @@ def acquire(
     With --keep-alive, a process in the background extends the lock, and the token stays the same.
     If that process or its machine dies, the lock ends within --timeout.
 
-    A label is done when you release the lock with --outcome succeeded. If it is done already, the
-    exit code is 1.
+    A due time or a label is done when you release the lock with --outcome succeeded. If it is done
+    already, the exit code is 1.
     """
     timeout_s, is_any = options["timeout"], bool(alternatives)
     if timeout_s is None and options["session"] is None:
@@ -201,8 +201,11 @@ def acquire(
         raise CommandError("Name either several locks to get all, or one with --or to get any.")
     check_lock_names(cli.out, resources + alternatives, added=alternatives)
     is_exclusive = options["mode"] == EXCLUSIVE and options["limit"] in {None, 1}
-    if label := take_label(options, is_exclusive=is_exclusive, is_any=is_any):
-        options["once_for"] = label
+    is_keyed = options["idempotency_key"] is not None
+    once = take_once(options, is_exclusive=is_exclusive, is_any=is_any, is_keyed=is_keyed)
+    options |= once
+    if once and options["reuse"] is None:
+        options["reuse"] = False  # as the cluster has it: two runs of one owner must not both work
     until_s = now_s() + options["wait"]
     acquire_with = partial(
         _acquire_and_show, cli, resources + alternatives, until_s, is_any=is_any, quiet=quiet
@@ -276,8 +279,6 @@ def _acquire_and_show(
     is_kept: bool = False,
 ) -> LockBody | GroupBody:
     owner, session, reuse = options["owner"], options["session"], options["reuse"]
-    if reuse is None and "once_for" in options:
-        reuse = False  # as the cluster has it: two runs of one owner must not both do the work
     is_new_owner = owner is None and session is None
     if is_new_owner:
         owner = cli.owner()

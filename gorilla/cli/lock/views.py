@@ -69,6 +69,7 @@ def owned(lock: LockBody, *, with_token: bool = True) -> Facts:
             ("mode", _mode(lock)),
             ("session", or_none(lock.session)),
             ("waited", _length(or_none(lock.waited))),
+            ("label", or_none(lock.once_for)),
             ("reason", or_none(lock.reason)),
             ("metadata", metadata_text(lock.metadata)),
             ("asked to let go", _release_request(lock)),

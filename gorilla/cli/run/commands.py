@@ -8,7 +8,7 @@ import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.invocation import PROGRAM, Cli
-from gorilla.cli.once import once_options, take_label
+from gorilla.cli.once import once_options, take_once
 from gorilla.cli.options import (
     HOLDERS,
     REASON,
@@ -61,7 +61,7 @@ _kill_after: Final = partial(
     examples=[
         "gorilla run nightly-backup --no-wait -- ./backup.sh",
         "gorilla run deploy/shop --wait 10m --reason 'release 4.2' -- ./deploy.sh shop",
-        "gorilla run cron/backup --once-per 1d -- ./backup.sh",
+        "gorilla run cron/backup --schedule '0 22 * * *' --wait 6h -- ./backup.sh",
         "gorilla run gpu/0 --or gpu/1 --or gpu/2 -- ./train.sh",
         "gorilla run accounts/7 --and accounts/8 -- ./transfer.sh",
         "gorilla run partner-api --limit 4 -- ./export.sh",
@@ -87,8 +87,8 @@ _kill_after: Final = partial(
 @once_options
 @option(
     "--wait SECONDS",
-    "Longest time to wait for the lock, also through an outage. [no limit; without a label, an "
-    "outage at the start ends it]",
+    "Longest time to wait for the lock, also through an outage. [no limit; without a schedule or "
+    "a label, an outage at the start ends it]",
     WAIT,
 )
 @flag("--no-wait", "Don't wait for the lock.")
@@ -124,7 +124,7 @@ _kill_after: Final = partial(
     Whole(0, CODE_MAX),
     default=int(Exit.CONFLICT),
 )
-@flag("-q, --quiet", "Don't report who holds the lock while waiting, or who has done the label.")
+@flag("-q, --quiet", "Don't report who holds the lock while waiting, or who has done the work.")
 @click.pass_obj
 def run(
     cli: Cli,
@@ -146,9 +146,10 @@ def run(
     GORILLA_FENCING_TOKEN, GORILLA_LOCK_RESOURCE and GORILLA_LOCK_OWNER. The exit code is that of
     the command, or 79 if the lock was lost.
 
-    With --once-for or --once-per, the same line can run on many machines. One runs the command, and
-    exit code 0 makes the label done. The others wait, take over if it fails or dies, and otherwise
-    exit with 0.
+    With --schedule, --once-for or --once-per, the same line can run on many machines. One runs the
+    command, and exit code 0 makes the due time or the label done. The others wait, take over if it
+    fails or dies, and otherwise exit with 0. With --schedule, the command gets GORILLA_DUE_AT, and
+    gorilla job list shows a due time without a run as missed.
 
     The command can save its progress with gorilla checkpoint save. The next one finds it in
     GORILLA_CHECKPOINT.
@@ -162,11 +163,10 @@ def run(
     others = also or alternatives
     check_lock_names(cli.out, (given["resource"], *others), added=others)
     mode, is_any = mode_of(shared=shared, limit=given["limit"]), bool(alternatives)
-    label = take_label(
-        given, is_exclusive=not shared and given["limit"] in {None, 1}, is_any=is_any
-    )
-    given["outlives_outages"] = label is not None if given["wait"] is None else given["wait"] > 0
-    options = _job_options(cli, others=others, is_any=is_any, once_for=label, mode=mode, **given)
+    is_exclusive = not shared and given["limit"] in {None, 1}
+    once = take_once(given, is_exclusive=is_exclusive, is_any=is_any)
+    given["outlives_outages"] = bool(once) if given["wait"] is None else given["wait"] > 0
+    options = _job_options(cli, others=others, is_any=is_any, once=once, mode=mode, **given)
     with Job(cli, command, options) as job:
         try:
             lock = job.acquire()

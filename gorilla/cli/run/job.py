@@ -7,7 +7,7 @@ from typing import Final, Self
 
 import msgspec
 
-from gorilla.cli.failures import CommandError, Exit, explained
+from gorilla.cli.failures import CommandError, Exit, explained, work_of
 from gorilla.cli.invocation import PROGRAM, Cli
 from gorilla.cli.run.guard import start_guard
 from gorilla.cli.run.lock import OPTIONAL_VARIABLES, AcquiredLock, Acquirer, JobOptions, Result
@@ -174,7 +174,7 @@ class Job:
 
     def _release(self, lock: AcquiredLock, result: Result) -> LockLost | None:
         """Release the lock; return the error if it was lost before."""
-        label = self._options.once_for
+        label = lock.held.label
         try:
             lock.release(result)
         except LockLost as lost:
@@ -187,9 +187,9 @@ class Job:
                     f"held for {duration(left_s)}: {explained(trouble).sentence.rstrip('.')}"
                 )
             if label is not None and result.get("exit_code") == Exit.OK:
-                self.say(f"{label!r} may not be recorded as done, so it may run again")
+                self.say(f"{work_of(label)} may not be recorded as done, so it may run again")
         if label is not None and not result:
-            self.say(f"the command was told to end, so {label!r} does not count as done")
+            self.say(f"the command was told to end, so {work_of(label)} does not count as done")
         return None
 
     def _outcome(

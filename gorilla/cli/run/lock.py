@@ -1,15 +1,17 @@
 """Acquires and releases the lock of ``gorilla run``, with or without a session of its own."""
 
 import contextlib
+import os
 import threading
 from collections.abc import Callable
 from math import inf
-from typing import Final, TypedDict
+from typing import Any, Final, TypedDict, cast
 
 import msgspec
 
 from gorilla.cli.failures import CommandError, Exit, explained
 from gorilla.cli.run.plan import Timing, timing_of
+from gorilla.cli.run.saving import CHECKPOINT_LOCK_VARIABLE, default_lock
 from gorilla.cli.terminal.notices import WaitLog, is_lowered, refuse_endless_wait, rule_of
 from gorilla.cli.terminal.output import Output
 from gorilla.client import Client, HeldGroup, HeldLock, HeldSession, LockOptions
@@ -30,10 +32,17 @@ from gorilla.client.outer_holds import TOKEN_VARIABLE, VARIABLE, OuterHold, oute
 from gorilla.durations import duration
 from gorilla.wire.lock_requests import EXCLUSIVE
 
-OPTIONAL_VARIABLES: Final = (
+DUE_VARIABLE: Final = "GORILLA_DUE_AT"
+CHECKPOINT_VARIABLES: Final = (
     "GORILLA_CHECKPOINT",
+    "GORILLA_CHECKPOINT_IS_CURRENT",
     "GORILLA_CHECKPOINT_SAVED_AT",
     "GORILLA_CHECKPOINT_SAVED_BY",
+)
+OPTIONAL_VARIABLES: Final = (
+    *CHECKPOINT_VARIABLES,
+    CHECKPOINT_LOCK_VARIABLE,
+    DUE_VARIABLE,
     "GORILLA_FENCING_TOKENS",
     TOKEN_VARIABLE,
     "GORILLA_ONCE_FOR",
@@ -57,7 +66,8 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The locks of ``--and`` or ``--or``."""
     is_any: bool = False
     """Whether one of the locks is enough."""
-    once_for: str | None = None
+    once: dict[str, Any] = {}
+    """The client's options for a schedule or a label, with the time of the start."""
     owner: str
     timeout: float
     wait: float | None = None
@@ -140,18 +150,26 @@ class AcquiredLock(msgspec.Struct, frozen=True):
         """Return the variables about the lock for the command. Raises LockLost."""
         held, holds = self.held, self.holds
         numbers = {one.resource: one.fencing_token for one in holds}
-        variables = {
+        variables: dict[str, str | None] = {
             "GORILLA_LOCK_RESOURCE": holds[0].resource,
             "GORILLA_LOCK_OWNER": held.owner,
             "GORILLA_FENCING_TOKEN": str(holds[0].fencing_token),
             "GORILLA_FENCING_TOKENS": _json(numbers) if options.is_group else None,
             "GORILLA_CHECKPOINT": held.checkpoint_json,
+            "GORILLA_CHECKPOINT_IS_CURRENT": "1" if held.checkpoint_is_current else None,
             "GORILLA_CHECKPOINT_SAVED_BY": held.checkpoint_saved_by,
             "GORILLA_CHECKPOINT_SAVED_AT": held.checkpoint_saved_at,
-            "GORILLA_ONCE_FOR": options.once_for,
+            "GORILLA_ONCE_FOR": held.label,
+            DUE_VARIABLE: None if held.due_at is None else held.due_at.isoformat(),
             "GORILLA_SESSION": None if self.session is None else self.session.id,
             VARIABLE: with_inner([*outer_holds(), *holds[:-1]], holds[-1]),
         }
+        if not options.once and DUE_VARIABLE in os.environ:
+            variables[DUE_VARIABLE] = os.environ[DUE_VARIABLE]
+            if options.is_any:
+                # Other jobs share these locks, and the job's next attempt may get another one.
+                variables |= {name: os.environ.get(name) for name in CHECKPOINT_VARIABLES}
+                variables[CHECKPOINT_LOCK_VARIABLE] = default_lock()
         if options.pass_token:
             first = held.locks[0] if isinstance(held, HeldGroup) else held
             variables[TOKEN_VARIABLE] = first.token
@@ -362,9 +380,8 @@ class Acquirer:
             limit=options.limit,
             owner=options.owner,
             reason=options.reason,
-            once_for=options.once_for,
             on_lost=self._on_lost,
-        )
+        ) | cast("LockOptions", options.once)
 
 
 def _timing_of_grant(timeout_s: float, kill_after_s: float | None) -> Timing:

@@ -23,6 +23,9 @@ from gorilla.client.outer_holds import HOLDS_MAX
 VARIABLE: Final = "GORILLA_RUN_SOCKETS"
 """The address for each lock that is held around a command, as a JSON object."""
 
+CHECKPOINT_LOCK_VARIABLE: Final = "GORILLA_CHECKPOINT_LOCK"
+"""The lock of the command's checkpoint, if that is not the lock of the innermost run."""
+
 MESSAGE_BYTES_MAX: Final = 256 * 1024
 REQUEST_S_MAX: Final = 5.0
 """Time for a request to arrive (seconds); others wait meanwhile."""
@@ -50,6 +53,11 @@ def sockets(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
         return msgspec.json.decode(environment.get(VARIABLE, "{}"), type=dict[str, str])
     except msgspec.MsgspecError:
         return {}  # the value is not one that gorilla run has set
+
+
+def default_lock() -> str | None:
+    """Return the lock whose checkpoint is this program's; None outside ``gorilla run``."""
+    return os.environ.get(CHECKPOINT_LOCK_VARIABLE) or os.environ.get("GORILLA_LOCK_RESOURCE")
 
 
 # -- the command's side

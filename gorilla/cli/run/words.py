@@ -20,7 +20,7 @@ OURS_ALONE: Final = frozenset({"--no-wait", "--pass-token", "--wait-all"})
 """Options that only ``gorilla`` has. If a command gets one of these and no option unknown to us,
 the options are meant for us."""
 
-PROTECTING: Final = frozenset({"--max-runtime", "--once-for", "--once-per"})
+PROTECTING: Final = frozenset({"--max-runtime", "--once-for", "--once-per", "--schedule"})
 """Options that only ``gorilla`` has, and whose absence nobody notices until the harm is done."""
 
 _FREE_TEXT: Final = frozenset({"--reason", "--owner"})

@@ -144,6 +144,57 @@ def test_a_value_that_the_client_refuses_is_a_mistake_and_no_bug(options, told, 
     assert told in ran.stderr
 
 
+def nightly(name, started_at):
+    schedule = ("--schedule", "0 22 * * *", "--time-zone", "Europe/Berlin")
+    return ("run", name, *schedule, "--started-at", started_at)
+
+
+def test_a_repeat_next_morning_resumes_the_evenings_run_and_leaves_the_next_one_due(gorilla):
+    said = 'echo "$GORILLA_DUE_AT $GORILLA_CHECKPOINT_IS_CURRENT"'
+    starts = {
+        "2025-05-04 22:00": f"{said}; gorilla checkpoint save 7; exit 3",
+        "2025-05-05 09:10": said,
+        "2025-05-05 09:20": said,
+        "2025-05-05 22:00": said,
+    }
+
+    ran = [gorilla(*nightly("evening", at), "sh", "-c", job) for at, job in starts.items()]
+
+    assert [(one.returncode, one.stdout.strip()) for one in ran] == [
+        (3, "2025-05-04T22:00:00+02:00"),
+        (0, "2025-05-04T22:00:00+02:00 1"),
+        (0, ""),
+        (0, "2025-05-05T22:00:00+02:00"),
+    ]
+    assert [bool(one.stderr) for one in ran] == [False, False, True, False]
+    assert "has done the run due 2025-05-04 22:00;" in ran[2].stderr
+
+
+def test_a_scheduled_job_keeps_its_due_time_and_checkpoint_in_a_run_for_any_lock(gorilla, ask):
+    token = ask("lock", "acquire", "dev/0", "--timeout", "60", "--quiet").out.strip()
+    ask("checkpoint", "save", "1", "--lock", "dev/0", f"--lock-token={token}", "--release")
+    said = 'echo "$GORILLA_DUE_AT|$GORILLA_CHECKPOINT"'
+    line = (*nightly("train", "2025-01-04 22:00"), "--", "gorilla", "run", "dev/0")
+
+    first = gorilla(*line, "--or", "dev/1", "sh", "-c", f"{said}; gorilla checkpoint save 7; false")
+    second = gorilla(*line, "--or", "dev/1", "sh", "-c", f"{said}; false")
+    labelled = gorilla(*line, "--once-for", "v1", "sh", "-c", said)
+
+    due = "2025-01-04T22:00:00+01:00"
+    assert (first.stdout, second.stdout, labelled.stdout) == (f"{due}|\n", f"{due}|7\n", "|1\n")
+
+
+def test_jobs_that_share_a_lock_or_have_two_periods_do_not_count_for_each_other(gorilla, ask):
+    daily = ("--schedule", "@daily", "--started-at", "2025-05-04 01:00", "--timeout", "5", "-q")
+    for name in ("first", "second"):
+        group = ask("lock", "acquire", name, "db", *daily).out.strip()
+        assert ask("lock", "release", f"--group={group}", "--exit-code", "0").code == 0
+    periods = [gorilla("run", "two", "--once-per", one, "echo", one) for one in ("1d", "7d", "2d")]
+
+    assert ask("lock", "acquire", "first", "db", *daily).code == 1
+    assert [one.stdout for one in periods] == ["1d\n", "7d\n", "2d\n"]
+
+
 def test_the_same_line_on_several_machines_succeeds_once(gorilla, url, ask):
     job = (
         'echo "$GORILLA_ONCE_FOR $GORILLA_LOCK_OWNER" >> ran; case $(wc -l < ran) in '

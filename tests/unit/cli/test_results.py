@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from gorilla.cli.failures import CommandError
-from gorilla.cli.once import take_label
+from gorilla.cli.once import take_once
 from gorilla.cli.run import saving
 from gorilla.client import LockLost, LossReason
 from tests.support.cli.invoking import DEAD, gorilla
@@ -28,7 +28,15 @@ from tests.support.cli.invoking import DEAD, gorilla
         ("run a --once-for x --or b true", 2, "excludes other runs"),
         ("run a --once-per 7h true", 2, "--once-per: must divide a day"),
         ("run a --once-per 1d --time-zone Mars true", 2, "--time-zone: 'Mars' is no time zone"),
-        ("run a --time-zone UTC true", 2, "goes with --once-per"),
+        ("run a --time-zone UTC true", 2, "goes with --schedule or --once-per"),
+        ("run a --once-per 1d --grace 1h true", 2, "--grace goes with --schedule"),
+        ("run a --schedule @daily --once-per 1d true", 2, "either --schedule or --once-per"),
+        ("run a --schedule @daily --or b true", 2, "-- gorilla run A --or B -- COMMAND"),
+        ("run a --schedule --wait 6h true", 2, "--schedule needs a value before --wait"),
+        ("run a --schedule 0 22 bin bin bin -- true", 2, "between quotes"),
+        ("lock acquire a --schedule 0 22 b c d --timeout 5", 2, "between quotes"),
+        ("run a --schedule @daily --started-at 2025-05-04 true", 2, "not a date with a time"),
+        ("run a --schedule @daily --started-at 0001-01-01T00:00+01 true", 2, "not a date with"),
         ("run a --once-per daily true", 2, "use 15m, 1h, 1d or 7d"),
         ("run a --once-for --quiet -- true", 2, "--once-for needs a value before --quiet"),
         ("run a --or --wait=5 true", 2, "--or needs a value before --wait=5"),
@@ -99,15 +107,28 @@ def test_a_slip_that_may_be_meant_gets_a_warning_also_with_quiet(options, warnin
     assert (warning in ran.err) if warning else ("warning" not in ran.err)
 
 
-def test_the_days_of_a_period_are_those_of_its_time_zone():
-    def today(zone):
-        given = {"once_for": None, "once_per": 86_400, "time_zone": zone}
-        return datetime.fromisoformat(take_label(given, is_exclusive=True, is_any=False))
+def taken(*, is_keyed=False, **given):
+    names = ("schedule", "once_for", "once_per", "time_zone", "grace", "started_at")
+    return take_once(
+        dict.fromkeys(names) | given, is_exclusive=True, is_any=False, is_keyed=is_keyed
+    )
 
-    behind, ahead = today("Etc/GMT+12"), today("Etc/GMT-14")
 
-    assert behind < ahead
-    assert abs((behind.replace(tzinfo=UTC) - datetime.now(UTC)).days) <= 2
+@pytest.mark.parametrize(
+    "typed", ["2025-05-04 22:00", "2025-05-04T22:00:00", "2025-05-04T20:00Z", "2025-05-04T21:00+01"]
+)
+def test_a_start_time_without_an_offset_is_in_the_zone_of_the_job(typed):
+    once = taken(schedule="@daily", time_zone="Europe/Berlin", started_at=typed)
+
+    assert once["started_at"] == datetime(2025, 5, 4, 20, tzinfo=UTC)
+
+
+@pytest.mark.parametrize("kind", [{"schedule": "@daily"}, {"once_per": 86_400}])
+def test_the_start_time_is_fixed_before_any_wait_unless_a_key_repeats_the_request(kind):
+    before, once, after = datetime.now(UTC), taken(**kind), datetime.now(UTC)
+
+    assert before <= once["started_at"] <= after
+    assert taken(**kind, is_keyed=True) == kind
 
 
 def test_a_save_gets_the_wrappers_answer_and_fails_once_the_run_is_over():
