@@ -74,8 +74,19 @@ export interface LockOptions {
   reason?: string;
 }
 
-export interface OnceOptions extends LockOptions {
-  /** Refused with `already_done` if work for this label has succeeded. */
+export interface ScheduleOptions extends LockOptions {
+  /** A cron expression. Refused with `already_done` if work for the latest due time has succeeded. */
+  schedule: string;
+  /** The IANA name of the schedule's time zone (this machine's). */
+  timeZone?: string;
+  /** How long after a due time a job without a run is missed (seconds; an hour, or half the interval). */
+  grace?: number;
+  /** The call is for the latest due time at or before this moment (that of the call). */
+  startedAt?: Date;
+}
+
+export interface OnceOptions extends Partial<ScheduleOptions> {
+  /** Refused with `already_done` if work for this label has succeeded. Not with `schedule`. */
   onceFor?: string;
 }
 
@@ -130,6 +141,13 @@ export class Gorilla {
     work: Work<T, Checkpoint>,
   ): Promise<OnceResult<T>>;
 
+  /** As `withLock`, unless work for the due time has succeeded. It waits for whoever is at work now. */
+  runOnce<T, Checkpoint = unknown>(
+    resource: Resource,
+    options: ScheduleOptions,
+    work: Work<T, Checkpoint>,
+  ): Promise<OnceResult<T>>;
+
   /** Acquire a lock; release it in a `finally`. */
   acquire<Checkpoint = unknown>(resource: Resource, options?: OnceOptions): Promise<Lock<Checkpoint>>;
 
@@ -151,9 +169,16 @@ export class Lock<Checkpoint = unknown> {
   readonly fencingToken: number;
   /** The fencing token of each lock, by its name. */
   readonly fencingTokens: Readonly<Record<string, number>>;
+  /** The same as `label`. */
   readonly onceFor: string | undefined;
+  /** What a success makes done: the option `onceFor`, or the label that the cluster has made of the due time. */
+  readonly label: string | undefined;
+  /** The due time that this hold is for, if it has a schedule. */
+  readonly dueAt: Date | undefined;
   /** What a holder of the lock saved last. An integer that a Number would round is a BigInt. */
   readonly checkpoint: Checkpoint | undefined;
+  /** Whether the checkpoint was saved for this due time or label, so that the work can resume from it. */
+  readonly checkpointIsCurrent: boolean;
   readonly checkpointSavedBy: string | undefined;
   readonly checkpointSavedAt: string | undefined;
   /** Aborted, with `LockLost` as its reason, when the lock is lost. */

@@ -23,6 +23,7 @@ const ABANDONED_MAX = 256; // abandoned acquires that a client remembers
 const UNDOS_MAX = 8; // of those, how many one refusal looks into
 const NAME_CHARS_MAX = 255;
 const RESOURCES_MAX = 64;
+const LABEL_WARNINGS_MAX = 100; // in one process
 const UNITS_MS = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 };
 
 const UNREACHABLE = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT|ConnectionRefused)$/;
@@ -103,6 +104,14 @@ const refusalIn = (error) => [error, error?.cause].find((one) => one instanceof 
 const isTableRefusal = ({ code, problem }) => TABLE_REFUSALS.has(code) || (code === "forbidden" && !!problem.policy);
 
 const rejectsField = (refusal, name) => refusal?.problem.errors?.some(({ field }) => field === name) ?? false;
+
+/** Nodes before 0.4 reject `schedule` like a misspelt field: name the cause, as a node in an upgrade does. */
+function explainUnknownSchedule(refusal) {
+  const isUnknown = ({ field, message }) => field === "schedule" && message === "is not a known field";
+  if (!refusal.problem.errors?.some(isUnknown)) return refusal;
+  const detail = "This node does not support schedules. Upgrade all nodes to 0.4 or later, and finalise the upgrade.";
+  return new Refused(409, { status: 409, code: "upgrade_unfinished", detail });
+}
 
 const unknownOutcome = (cause) =>
   new OutcomeUnknown(`an earlier attempt got no response, and may have taken effect; then: ${cause.message}`, {
@@ -189,6 +198,7 @@ function parseExactly(text) {
 
 const isString = (value) => typeof value === "string";
 const isFunction = (value) => typeof value === "function";
+const isDate = (value) => Object.prototype.toString.call(value) === "[object Date]" && !Number.isNaN(value.getTime());
 const isName = (value) => isString(value) && /^\P{Cc}+$/u.test(value) && [...value].length <= NAME_CHARS_MAX;
 const isSameName = (one, other) => isString(one) && one.normalize() === other.normalize();
 
@@ -207,11 +217,12 @@ const STRING_OR_FUNCTION = [
   (value) => isString(value) || isFunction(value),
   "a string, or a function that returns one",
 ];
+const FINITE_LENGTH = [(value) => numberOf(value) > 0 && numberOf(value) < Infinity, "more than 0 seconds, and finite"];
 const ANYTHING = [() => true];
 
 const CLIENT_OPTIONS = { name: STRING, slice: LENGTH, token: STRING_OR_FUNCTION, tokenFile: STRING };
 const ANY_LOCK_OPTIONS = {
-  timeout: [(value) => numberOf(value) > 0 && numberOf(value) < Infinity, "more than 0 seconds, and finite"],
+  timeout: FINITE_LENGTH,
   wait: SECONDS,
   signal: SIGNAL,
   owner: NAME,
@@ -223,7 +234,13 @@ const ANY_LOCK_OPTIONS = {
   session: NAME,
   keepPlace: SECONDS,
 };
-const LOCK_OPTIONS = { ...ANY_LOCK_OPTIONS, onceFor: NAME };
+const SCHEDULE_OPTIONS = {
+  schedule: [isName, 'a cron expression, such as "0 22 * * *"'],
+  timeZone: [isName, 'the name of a time zone, such as "Europe/Berlin"'],
+  grace: FINITE_LENGTH,
+  startedAt: [isDate, "a valid Date"],
+};
+const LOCK_OPTIONS = { ...ANY_LOCK_OPTIONS, onceFor: NAME, ...SCHEDULE_OPTIONS };
 const ASK_OPTIONS = {
   body: [isFunction, "a function that returns the body"],
   key: STRING_OR_FUNCTION,
@@ -277,6 +294,64 @@ function resourcesOf(values) {
     throw new TypeError("resources: must name each lock once");
   }
   return names;
+}
+
+// Schedules and labels
+
+/** The fields that state a schedule. They are made once, so that a wait keeps its due time. */
+function scheduleFields(options) {
+  const { schedule, timeZone, grace, startedAt = new Date() } = options;
+  if (schedule === undefined) {
+    const stray = Object.keys(SCHEDULE_OPTIONS).find((name) => name in options);
+    if (stray) throw new TypeError(`${stray}: needs the option schedule`);
+    return {};
+  }
+  if ("onceFor" in options) throw new TypeError("schedule: can't be combined with a label; the due time is the label");
+  return {
+    schedule,
+    timeZone: timeZone ?? machineTimeZone(),
+    grace: grace === undefined ? undefined : Number(grace),
+    startedAt: startedAt.toISOString(),
+  };
+}
+
+/** For a TZ that is no IANA name, Intl reports nothing, Etc/Unknown, or an offset such as GMT+03:00. */
+function machineTimeZone() {
+  const name = globalThis.Intl?.DateTimeFormat().resolvedOptions().timeZone;
+  if (name && name !== "Etc/Unknown" && !name.includes(":")) return name;
+  throw new TypeError(
+    "timeZone: this machine's time zone is unknown; pass the scheduler's zone, such as \"Europe/Berlin\", or set TZ",
+  );
+}
+
+const SAME_EVERY_TIME = "so the work runs only once, ever";
+
+/** Labels that are valid, but hardly what was meant. */
+const LABEL_MISTAKES = [
+  [
+    // Few digits, so that the commit 123456d is no length of time.
+    /^([1-9]\d{0,2} ?([smhdw]|(sec|second|min|minute|hour|day|week|month)s?))+$/i,
+    `is a length of time, but a label is only text, ${SAME_EVERY_TIME}; use the option schedule`,
+  ],
+  [
+    /^@?(hour|dai|night|week|month|year)ly$|^(?=.*\*)([\d*][\d*,/-]* +){2}\S+( +\S+){2,3}$/i,
+    `looks like a schedule, but a label is only text, ${SAME_EVERY_TIME}; pass { schedule } in its place`,
+  ],
+  [/\$[({]|\{\{/, `has a placeholder that was not expanded, ${SAME_EVERY_TIME}; pass its value`],
+  [
+    // Persian and emoji need the joiners.
+    /^ | $|(?! |\u200c|\u200d)[\p{Z}\p{Cf}]/u,
+    "has an invisible character, or white space at an end, so it differs from the label that it looks like",
+  ],
+];
+const warnedLabels = new Set();
+
+function warnOfLabelMistake(label) {
+  const mistake = LABEL_MISTAKES.find(([pattern]) => pattern.test(label));
+  if (!mistake || warnedLabels.has(label) || warnedLabels.size >= LABEL_WARNINGS_MAX) return;
+  warnedLabels.add(label);
+  const shown = label.replace(/[^ -~]/gu, (character) => `\\u{${character.codePointAt(0).toString(16)}}`);
+  warn(`the label "${shown}" ${mistake[1]}`);
 }
 
 // The environment
@@ -481,7 +556,7 @@ class Acquisition {
   /** @param {"one" | "group" | "any"} kind */
   constructor(kind, names, options, clientName) {
     const { timeout = 30, wait = 0, owner, signal, reuse, ...fields } = options;
-    const hasLabel = fields.onceFor !== undefined;
+    const hasLabel = fields.onceFor !== undefined || fields.schedule !== undefined;
     Object.assign(this, { kind, names, signal, timeout: Number(timeout), wait: Number(wait) });
     this.path = { one: pathOf(names[0]), group: "/api/v1/locks", any: "/api/v1/any-lock" }[kind];
     this.owner = owner ?? `${[...clientName].slice(0, NAME_CHARS_MAX - 25).join("")}/${newId()}`;
@@ -503,6 +578,8 @@ class Acquisition {
   newKey = () => `instance=${this.instance};${newId()}`;
 
   isGrant = (body) => {
+    // Without its label, a hold for a due time would be released without an outcome.
+    if ("schedule" in this.body && !isString((body.locks?.[0] ?? body).onceFor)) return false;
     if (this.kind !== "group") return this.names.some((name) => isLease(body, name, this.owner));
     return isGroup(body) && this.names.every((name, at) => isLease(body.locks[at], name, this.owner));
   };
@@ -556,13 +633,18 @@ export class Gorilla {
     return runBlock(await this.acquireAny(resources, options), work);
   }
 
-  /** As `withLock`, unless work for `label` has succeeded; waits for whoever is at it now. */
-  async runOnce(resource, label, ...rest) {
-    check("label", label, [isName, "a string, such as a date"]);
+  /**
+   * As `withLock`, unless work for `label` has succeeded; waits for whoever is at it now.
+   * Options with a `schedule` can take the place of the label, which is then the due time.
+   */
+  async runOnce(resource, ...rest) {
+    const isScheduled = isObject(rest[0]) && (rest[0].schedule ?? undefined) !== undefined;
+    const expected = "a string, such as a date, or options with a schedule";
+    const label = isScheduled ? {} : { onceFor: check("label", rest.shift(), [isName, expected]) };
     const [options, work] = optionsAndWork(rest);
     let lock;
     try {
-      lock = await this.acquire(resource, { wait: Infinity, ...optionsOf(options, LOCK_OPTIONS), onceFor: label });
+      lock = await this.acquire(resource, { wait: Infinity, ...optionsOf(options, LOCK_OPTIONS), ...label });
     } catch (error) {
       if (error?.code !== "already_done") throw error;
       return { ran: false, done: error.problem.done };
@@ -584,6 +666,8 @@ export class Gorilla {
   async #acquire(kind, names, options) {
     if ("metadata" in options) options.metadata = jsonCopy("metadata", options.metadata);
     if ("session" in options && !("owner" in options)) throw new TypeError("session: needs the session's owner");
+    Object.assign(options, scheduleFields(options));
+    if ("onceFor" in options) warnOfLabelMistake(options.onceFor);
     this.#name ??= await processName();
     const acquisition = new Acquisition(kind, names, options, this.#name);
     this.#adoptInstance(acquisition);
@@ -648,7 +732,7 @@ export class Gorilla {
         } else {
           const goesOn = code === "wait_timeout" && (isKept || left() > 0.1); // a kept place must be given up
           const isOwnCopy = code === "wait_replaced" && acquisition.isUncertain && ++replaced <= REPLACED_MAX;
-          if (!goesOn && !isOwnCopy) throw refusal;
+          if (!goesOn && !isOwnCopy) throw explainUnknownSchedule(refusal);
         }
       }
     }
@@ -992,8 +1076,11 @@ export class Lock {
     this.owner = first.owner;
     this.fencingToken = first.fencingToken;
     this.fencingTokens = Object.freeze(Object.fromEntries(leases.map((one) => [one.resource, one.fencingToken])));
-    this.onceFor = acquisition.body.onceFor;
+    this.onceFor = acquisition.body.onceFor ?? first.onceFor;
+    this.label = first.onceFor ?? this.onceFor; // nodes before 0.4 don't repeat the label
+    this.dueAt = first.dueAtMs === undefined ? undefined : new Date(first.dueAtMs);
     this.checkpoint = checkpoint;
+    this.checkpointIsCurrent = this.label !== undefined && first.checkpointLabel === this.label;
     this.checkpointSavedBy = first.checkpointSavedBy;
     this.checkpointSavedAt = first.checkpointSavedAt;
     /** Rejects with LockLost when the lock is lost; never resolves. */
@@ -1187,6 +1274,7 @@ export class Lock {
     const isRemoved = body.checkpoint === null;
     this.#savedSequence = body.sequence;
     this.checkpoint = isRemoved ? undefined : body.checkpoint;
+    this.checkpointIsCurrent = !isRemoved && this.label !== undefined;
     this.checkpointSavedBy = isRemoved ? undefined : saved.savedBy;
     this.checkpointSavedAt = isRemoved ? undefined : saved.savedAt;
   }

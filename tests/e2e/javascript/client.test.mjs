@@ -9,7 +9,7 @@ import { hostname } from "node:os";
 import test from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Gorilla, GorillaError, LockLost, OutcomeUnknown, Refused, Unavailable } from "gorilla-lock";
-import { proxyOf } from "./faulty.mjs";
+import { proxyOf, refusingNode } from "./faulty.mjs";
 
 const [node] = process.env.NODES.split(",");
 const gorilla = new Gorilla(node);
@@ -73,6 +73,21 @@ test("wrong arguments throw a TypeError before any request", async (t) => {
       .concat([["metadata", { ids: new Set() }]])
       .map(([name, value]) => [new RegExp(`^${name}:`), () => client.acquire("a", { [name]: value })]),
     [/^onceFor:/, () => client.acquireAny(["a"], { onceFor: "today" })],
+    [/^schedule:/, () => client.acquireAny(["a"], { schedule: "@daily" })],
+    [/^schedule:/, () => client.runOnce("a", "today", { schedule: "@daily" }, work)],
+    [/^schedule:/, () => client.runOnce("a", { schedule: "@daily", onceFor: "today" }, work)],
+    [/^label:/, () => client.runOnce("a", { schedule: undefined }, work)],
+    [/^work:/, () => client.runOnce("a", { schedule: "@daily" })],
+    ...Object.entries({ schedule: "", timeZone: 2, grace: "1h", startedAt: new Date(NaN) })
+      .concat([["startedAt", Date.now()]])
+      .map(([name, value]) => [
+        new RegExp(`^${name}: must`),
+        () => client.acquire("a", { schedule: "@daily", [name]: value }),
+      ]),
+    ...Object.entries({ timeZone: "UTC", grace: 60, startedAt: new Date() }).map(([name, value]) => [
+      new RegExp(`^${name}: needs the option schedule`),
+      () => client.runOnce("a", "today", { [name]: value }, work),
+    ]),
     [/^body:/, () => client.ask("POST", "/api/v1/sessions", { body: { ttl: 5 } })],
     [/^path:/, () => client.ask("GET", "api/v1/locks")],
   ];
@@ -88,6 +103,60 @@ test("options may be left out, and numbers may be names or come as strings", asy
   assert.equal((await gorilla.runOnce(resource, "today", () => 8)).ran, false);
   const options = { timeout: "20", wait: "1", owner: undefined };
   assert.equal(await gorilla.withLock(4711, options, (lock) => lock.resource), "4711");
+});
+
+test("a schedule is in the machine's time zone, and needs a timeZone if that is unknown", async (t) => {
+  const options = { schedule: "0 22 * * *", startedAt: new Date("2025-05-04T22:30:00Z") };
+  const dueAt = (more) => gorilla.withLock(fresh("zone"), { ...options, ...more }, (lock) => lock.dueAt.toISOString());
+  // Intl reports the second zone by its former name, Asia/Calcutta.
+  for (const [TZ, time] of Object.entries({ "Europe/Berlin": "20:00", "Asia/Kolkata": "16:30" })) {
+    setVariables(t, { TZ });
+    assert.equal(await dueAt(), `2025-05-04T${time}:00.000Z`);
+  }
+  for (const TZ of ["Nowhere/Land", "JST-9", "GMT+3"]) {
+    setVariables(t, { TZ });
+    await assert.rejects(dueAt(), { name: "TypeError", message: /^timeZone: .* unknown; pass/ });
+    assert.equal(await dueAt({ timeZone: "UTC" }), "2025-05-04T22:00:00.000Z");
+  }
+});
+
+test("a schedule that the node refuses, or is too old for, is an error that names the cause", async (t) => {
+  const old = await refusingNode("schedule");
+  t.after(old.close);
+  const run = (client, options) => client.runOnce(fresh("refused"), options, () => assert.fail("the work ran"));
+  await assert.rejects(run(new Gorilla(old.url), { schedule: "@daily" }), {
+    code: "upgrade_unfinished",
+    message: /Upgrade all nodes to 0\.4/,
+  });
+  await assert.rejects(run(gorilla, { schedule: "0 25 * * *" }), { code: "invalid_request", message: /schedule/ });
+  await assert.rejects(run(gorilla, { schedule: "@daily", timeZone: "Berlin" }), { message: /timeZone/ });
+});
+
+test("a label that looks like a mistake gets one warning, and still works", async (t) => {
+  const warnings = t.mock.method(console, "warn", () => {}).mock;
+  const warningsOf = async (label) => {
+    const resource = fresh("label");
+    warnings.resetCalls();
+    for (const ran of [true, false]) assert.equal((await gorilla.runOnce(resource, label, () => 0)).ran, ran);
+    return warnings.calls.map((call) => call.arguments[0]).filter((text) => text.includes("the label"));
+  };
+  const mistakes = [
+    [/length of time/, ["1d", "1h30m"]],
+    [/like a schedule/, ["0 22 * * *", "*/5 * * * mon-fri", "@daily"]],
+    [/not expanded/, [`day-\${DAY}`, "$(date +%F)", "{{ ds }}"]],
+    [/"v1\\u\{(200b|a0)\}" has an invisible/, ["v1\u200b", "v1\u00a0"]],
+    [/white space/, [" v1", "v1 "]],
+  ];
+  for (const [message, labels] of mistakes) {
+    for (const label of labels) {
+      const found = await warningsOf(label);
+      assert.equal(found.length, 1, label);
+      assert.match(found[0], message);
+    }
+  }
+  for (const label of ["2025-05-04", "20250504", "4 May 2025", "123456d", "März", "2025-05-04T22:00 [0 22 * * *]"]) {
+    assert.deepEqual(await warningsOf(label), []);
+  }
 });
 
 test("an array is a group, with a fencing token for each lock", async () => {

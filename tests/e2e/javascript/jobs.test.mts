@@ -40,12 +40,15 @@ test("the types name what is there", async () => {
   };
   const ofLock: Record<keyof Lock, 0> = {
     checkpoint: 0,
+    checkpointIsCurrent: 0,
     checkpointSavedAt: 0,
     checkpointSavedBy: 0,
+    dueAt: 0,
     fencingToken: 0,
     fencingTokens: 0,
     finish: 0,
     isReleased: 0,
+    label: 0,
     lost: 0,
     onceFor: 0,
     owner: 0,
@@ -154,6 +157,31 @@ test("work for a label is repeated until it has succeeded, and then no more", as
 
   assert.deepEqual(ends.sort(), ["LockLost", "RangeError", `by ${owners[2]}`, `by ${owners[2]}`, "made"]);
   assert.equal((await gorilla.runOnce(resource, "2025-05-05", {}, work)).ran, true);
+});
+
+test("a lock knows its due time or label, and whether the checkpoint was saved for that", async () => {
+  const resource = fresh("scheduled");
+  const options = { schedule: "0 22 * * *", timeZone: "Asia/Tokyo", startedAt: new Date("2025-05-04T14:00:00Z") };
+  const lock = await gorilla.acquire<Progress>([resource, fresh("db")], { ...options, grace: 60 });
+  assert.deepEqual([lock.dueAt, lock.label], [new Date("2025-05-04T13:00:00Z"), "2025-05-04T22:00 [0 22 * * *]"]);
+  const path = `/api/v1/jobs/${encodeURIComponent(resource)}`;
+  assert.equal((await gorilla.ask<{ schedules: { grace: number }[] }>("GET", path)).body.schedules[0].grace, 60);
+  const seen = [lock.checkpointIsCurrent];
+  for (const checkpoint of [{ last: 1 }, null, { last: 2 }]) {
+    await lock.saveCheckpoint(checkpoint);
+    seen.push(lock.checkpointIsCurrent);
+  }
+  assert.deepEqual(seen, [false, true, false, true]);
+  await lock.release();
+
+  const describe = (one: Lock) => [one.label, one.dueAt, one.checkpointIsCurrent];
+  const resumed = await gorilla.runOnce(resource, options, describe);
+  assert.deepEqual(resumed, { ran: true, value: [lock.label, lock.dueAt, true] });
+  await assert.rejects(gorilla.withLock(resource, options, describe), { code: "already_done" });
+  assert.deepEqual(await gorilla.withLock(resource, { onceFor: "v42" }, describe), ["v42", undefined, false]);
+  assert.deepEqual(await gorilla.withLock(resource, describe), [undefined, undefined, false]);
+  // @ts-expect-error: options in the place of the label must have a schedule
+  await assert.rejects(gorilla.runOnce(resource, { wait: 1 }, describe), /label: must be/);
 });
 
 test("of several locks, each goes to one at a time, and all are used", async () => {

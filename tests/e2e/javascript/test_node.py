@@ -79,7 +79,7 @@ def test_typescript(project, environment):
 
     printed = run(needs.program("node"), project / "jobs.test.mjs", env=environment)
 
-    assert re.search(r"^\S* ?pass 7$", printed, re.MULTILINE), printed
+    assert re.search(r"^\S* ?pass 8$", printed, re.MULTILINE), printed
 
 
 def test_arguments_values_and_environment(project, environment, tmp_path):
