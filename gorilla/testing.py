@@ -104,7 +104,7 @@ class ThrowawayNode:
                     found._note_ended(self.url, ended)  # noqa: SLF001  not for programs
 
     def reset(self) -> None:
-        """Remove all locks, waiters, policies, delays, checkpoints and labels.
+        """Remove all locks, waiters, policies, delays, checkpoints, labels and jobs.
 
         A waiter gets its lock and loses it at once. Fencing tokens keep rising. Idempotency keys,
         events, incidents and sessions without locks stay: the API can't remove them.
@@ -130,8 +130,8 @@ class ThrowawayNode:
                 )
         for checkpoint in list(client.checkpoints.list()):
             client.checkpoints.delete(checkpoint.resource)
-        for runs in list(client.runs.list()):
-            client.runs.forget(runs.resource, None)
+        for job in list(client.jobs.list()):
+            client.jobs.retire(job.resource)
 
     def _contended_locks(self) -> set[str]:
         """Return the locks that may have a delay or waiters; no list shows the free ones."""

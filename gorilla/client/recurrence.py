@@ -8,6 +8,8 @@ from msgspec import Struct
 
 from gorilla.client.errors import wrong_type
 from gorilla.client.periods import label_of, period_of, seconds_in, zone_name, zone_of
+from gorilla.client.slips import warn_once
+from gorilla.durations import MINUTE_S
 from gorilla.wire.schedules import expression_of
 
 _LENGTH: Final = ((str, int, float, timedelta), "a length of time, like '1d'")
@@ -79,11 +81,21 @@ def take_recurrence(options: dict[str, Any]) -> Recurrence:
         except ValueError as error:
             raise ValueError(f"time_zone: {error}") from None
     return Recurrence(
-        period_s=take("once_per", *_LENGTH, period_of),
+        period_s=take("once_per", *_LENGTH, _period_s),
         zone=zone,
         schedule_fields={name: value for name, value in fields.items() if value is not None},
         started_at=take("started_at", (datetime,), "a datetime", _aware),
     )
+
+
+def _period_s(value: str | float | timedelta) -> int:
+    period_s = period_of(value)
+    # Hours or days were probably meant, and machines that start a little apart would each run.
+    if period_s < MINUTE_S and (isinstance(value, int) or str(value).isdecimal()):
+        warn_once(
+            f"once_per={value!r} means seconds. Write the unit, like '{period_s}s' or '{period_s}h'"
+        )
+    return period_s
 
 
 def _grace_s(value: str | float | timedelta) -> float:

@@ -195,6 +195,8 @@ def _fault_in(url: str) -> str:
     from urllib.parse import urlsplit
 
     if re.match(r"(?i)https?://[^/@]*[,;][^@]*\Z", url):
+        if len(endpoints_of(url)) > 1:
+            return " is several URLs: give each as a string of its own"
         return ": begin each URL of a list with http:// or https://"
     try:
         parts = urlsplit(url)

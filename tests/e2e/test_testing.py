@@ -18,10 +18,14 @@ def test_a_reset_leaves_nothing_of_a_test(gorilla_node, gorilla_client):
     with client.lock("nightly", timeout=30, once_for="today") as held:
         held.save_checkpoint(7)
     client.acquire("left", owner="careless", timeout=600)
+    client.acquire("running", owner="careless", timeout=600, schedule="@daily")
+    with client.lock("scheduled", timeout=30, schedule="@daily"):
+        pass
 
     gorilla_node.reset()
 
     assert client.policies.list().policies == ()
+    assert list(client.jobs.list()) == []
     with pytest.raises(NotFound):
         client.runs.show("nightly")
     with client.locks(["nightly", "left"], timeout=30, once_for="today") as again:

@@ -6,6 +6,7 @@ from math import isfinite
 from typing import TYPE_CHECKING, Any, Final, Literal, Required, TypedDict, cast
 
 from gorilla.client.errors import wrong_type
+from gorilla.client.slips import warn_of_label, warn_of_name
 from gorilla.wire.fields import NAME_CHARS_MAX
 
 if TYPE_CHECKING:
@@ -76,6 +77,7 @@ def recurrence_in(options: dict[str, Any]) -> "Recurrence | None":
 def request_of(options: AcquireOptions, key: str | None) -> tuple[dict[str, Any], int | None]:
     """Return the fields of a request's body, and the period of ``once_per`` (seconds)."""
     given: dict[str, Any] = {**options}
+    warn_of_label(options.get("once_for"))
     if (recurrence := recurrence_in(given)) is not None:
         given |= recurrence.start(is_keyed=key is not None)
     return fields_of(cast("AcquireOptions", given)), recurrence.period_s if recurrence else None
@@ -134,6 +136,7 @@ def names_of(resources: Iterable[str]) -> tuple[str, ...]:
     for name in names:
         if not isinstance(name, str):
             raise wrong_type("resources", "strings", name)
+        warn_of_name(name)
     return names
 
 

@@ -20,6 +20,7 @@ from typing_extensions import override
 from gorilla import keep_old_names
 from gorilla.client.calls.options import SUCCEEDED, ReleaseOptions, outcome_of
 from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work
+from gorilla.client.core.exits import exit_code_of
 from gorilla.client.core.extension import RELEASE_S, Extension, Group, Kind
 from gorilla.client.core.keeper import Keeper, KeptHold
 from gorilla.client.core.lease import Hold, LeaseState
@@ -624,7 +625,7 @@ class HoldBase(HeldView):
         """End the block that it was held for; ``error`` is the exception that ended it, if any.
 
         Raises:
-            LockLost: The lock was lost meanwhile, and ``error`` is None.
+            LockLost: The lock was lost meanwhile, and ``error`` is None or an exit with code 0.
 
         """
         if os.getpid() != self._pid:
@@ -632,6 +633,8 @@ class HoldBase(HeldView):
             if error is None:
                 raise ForkedError
             return
+        if error is not None:
+            error = self._note_failure(error)
         if error is None and self._label is not None:
             if not self._is_over:
                 self._conclude({"outcome": SUCCEEDED})
@@ -643,7 +646,7 @@ class HoldBase(HeldView):
                     self._label,
                 )
         try:
-            await self._let_go(failed=error is not None)
+            await self._let_go()
         except LockLost as found:
             if error is None:
                 raise
@@ -658,6 +661,15 @@ class HoldBase(HeldView):
                 "the time of its session" if self._is_kept_by_session else duration(left_s),
                 f", and {self._label!r} may run again" if self._extension.has_succeeded else "",
             )
+
+    def _note_failure(self, error: BaseException) -> BaseException | None:
+        """Note how ``error`` has ended the work, and return it; None if it is an exit with 0."""
+        code = exit_code_of(error)
+        if code == 0:
+            return None
+        if not self._is_over:
+            self._conclude({"failed": True, "exit_code": code})
+        return error
 
     def _interrupted(self, error: BaseException) -> None:
         """Release it after ``error`` interrupted its end, unless that is an error of the client."""

@@ -24,6 +24,7 @@ from gorilla.client.core.runtime import Runtimes
 from gorilla.client.core.session import SessionBase
 from gorilla.client.errors import AlreadyHeld, ForkedError, wrong_type
 from gorilla.client.log import log
+from gorilla.client.slips import warn_of_label
 from gorilla.wire.lock_requests import EXCLUSIVE, SHARED, AcquireBody
 from gorilla.wire.names import ELECTIONS, composed
 
@@ -174,6 +175,8 @@ def parse_options(
     recurrence = recurrence_in(given)
     if recurrence is not None:
         given |= recurrence.start()
+    elif "once_for" in given:
+        warn_of_label(given["once_for"])
     is_once = recurrence is not None or given.get("once_for") is not None
     callbacks = Callbacks(
         given.pop("on_lost", None),

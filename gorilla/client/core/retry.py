@@ -104,6 +104,7 @@ LASTING_BOUNDS: Final = frozenset({
     "checkpoints_max",
     "checkpoints_bytes_max",
     "access.max_checkpoints",
+    "labelled_locks_max",
 })  # fmt: skip
 """Limits under which only an operator makes room, so a call does not wait for that."""
 

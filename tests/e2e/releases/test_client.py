@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from gorilla.client import AlreadyDone, Client
+from gorilla.client import AlreadyDone, Client, Conflict
 from tests.support.client.older import refuses_what_is_new
 from tests.support.cluster.nodes import Nodes
 from tests.support.releases.builds import RELEASES, released_build
@@ -35,10 +35,21 @@ def uses_version_3(url: str) -> None:
             assert (held.resource, held.checkpoint) == ("job", {"page": 2})
         with client.locks(["job", "other"], timeout=60) as held:
             held.extend(120)
+        with client.lock("daily", timeout=60, once_per="1d") as held:
+            assert held.label
+        for use in (
+            client.lock("job", timeout=60, schedule="@daily", grace=60).acquire,
+            client.locks(["job", "other"], timeout=60, schedule="@daily").acquire,
+            client.jobs.page,
+            lambda: client.jobs.show("job"),
+            lambda: client.jobs.retire("job"),
+        ):
+            with pytest.raises(Conflict, match=r"does not know .* Upgrade all nodes"):
+                use()
         assert list(client.list_locks()) == []
 
 
-@pytest.mark.parametrize("version", [one for one in RELEASES if RELEASES[one].level >= 3])
+@pytest.mark.parametrize("version", [one for one in RELEASES if RELEASES[one].level == 3])
 async def test_labels_checkpoints_and_groups_work_at_a_release(version, tmp_path, tmp_path_factory):
     nodes = Nodes(tmp_path, 1)
     try:

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from datetime import UTC, datetime
 
 import pytest
 
@@ -113,3 +114,55 @@ async def test_a_node_without_the_call_is_named_as_too_old(kind):
     async with stub(refusal) as node, face_of(kind, node.url) as face:
         with pytest.raises(Conflict, match=f"{node.url} does not know checkpoints"):
             await face(lambda c: c.checkpoints.save("a", "token", 1))
+
+
+async def test_jobs_are_listed_shown_and_retired(kind):
+    long_ago = datetime(2020, 5, 4, 23, tzinfo=UTC)
+    options = {"owner": "o", "timeout": 9, "time_zone": "Asia/Tokyo", "grace": "15m"}
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        for name in ("a/1", "a/2", "b"):
+            group = await face(
+                lambda c, n=name: c.acquire_all(
+                    [n, "db"], schedule="0 22 * * *", started_at=long_ago, **options
+                )
+            )
+            assert group.locks[0].due_at == "2020-05-04T13:00:00"
+            await face(lambda c, g=group: c.release_group(g.group, exit_code=0))
+
+        listed = await face.each(lambda c: c.jobs.list("a/", state="problem", page=1))
+        assert [(job.resource, job.state) for job in listed] == [
+            ("a/1", "missed"),
+            ("a/2", "missed"),
+        ]
+        assert (await face(lambda c: c.jobs.page(limit=1))).counts.missed == 3
+        [schedule] = (await face(lambda c: c.jobs.show("b"))).schedules
+        assert (schedule.time_zone, schedule.grace) == ("Asia/Tokyo", 900)
+
+        await face(lambda c: c.jobs.retire("b", by="eve", reason="not\nneeded"))
+        for call in (lambda c: c.jobs.show("b"), lambda c: c.jobs.retire("b")):
+            with pytest.raises(NotFound):
+                await face(call)
+
+
+async def test_runs_with_other_periods_do_not_count_for_each_other(kind):
+    monday = {"owner": "o", "timeout": 9, "started_at": datetime(2020, 5, 4, 12, tzinfo=UTC)}
+
+    def run_both(client: Client) -> None:
+        for period in ("1d", "7d"):
+            with client.lock("held", once_per=period, time_zone="UTC", **monday) as held:
+                assert held.label == "2020-05-04"
+
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        for period in ("1d", "7d"):
+            lock = await face(lambda c, p=period: c.acquire("plain", once_per=p, **monday))
+            await face(lambda c, t=lock.token: c.release("plain", t, exit_code=0))
+        with Client(api.base_url) as client:
+            await asyncio.to_thread(run_both, client)
+
+
+async def test_a_scheduled_acquire_can_be_repeated_under_the_key_of_the_caller(kind):
+    options = {"owner": "o", "timeout": 9, "schedule": "0 0 29 2 *", "idempotency_key": "k" * 24}
+    async with running_api() as api, face_of(kind, api.base_url) as face:
+        first, again = [await face(lambda c: c.acquire("a", **options)) for _ in range(2)]
+
+    assert first.token == again.token

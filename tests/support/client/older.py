@@ -1,5 +1,7 @@
 """What the present client must do at a cluster that lacks version 3."""
 
+from datetime import UTC, datetime
+
 import pytest
 
 from gorilla.client import Client, Conflict
@@ -7,6 +9,7 @@ from gorilla.client import Client, Conflict
 
 def refuses_what_is_new(url: str, words: str) -> None:
     """Check that each new feature is refused with ``words``, and that locks work all the same."""
+    daily = {"schedule": "@daily", "started_at": datetime(2020, 5, 4, tzinfo=UTC)}
     with Client(url) as client:
         with client.lock("a", timeout=60, reason="two\nlines") as held:
             for use in (
@@ -14,6 +17,9 @@ def refuses_what_is_new(url: str, words: str) -> None:
                 client.lock("b", timeout=60, once_per="1d").acquire,
                 client.locks(["b", "c"], timeout=60, once_for="night").acquire,
                 client.lock_any(["b", "c"], timeout=60, wait=None).acquire,
+                client.lock("b", timeout=60, **daily).acquire,
+                client.locks(["b", "c"], timeout=60, **daily, grace=5).acquire,
+                lambda: client.jobs.retire("a"),
                 lambda: client.checkpoints.delete("a"),
                 lambda: client.runs.forget("a", None),
                 lambda: held.check() or held.release(checkpoint=1, outcome="succeeded"),

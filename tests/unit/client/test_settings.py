@@ -154,3 +154,8 @@ def test_secrets_are_not_shown():
     assert "hush" not in shown
     assert "token=***" in shown
     assert "name='n'" in shown
+
+
+def test_several_urls_in_one_argument_are_refused_as_such():
+    with pytest.raises(ValueError, match="is several URLs: give each as a string of its own"):
+        ClientSettings(endpoints=("http://a:1,http://b:2",))

@@ -2,14 +2,20 @@
 
 import asyncio
 import contextlib
+import signal
+import sys
 from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
+import click
 import pytest
 
-from gorilla.client import AlreadyDone, LockLost, Unavailable, recurrence
+from gorilla.client import AlreadyDone, LockLost, QuotaExceeded, Unavailable, recurrence, slips
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
 from tests.support.client.memory import Fate, MemoryClient, client, force, holders
-from tests.support.service.node import on_virtual_time
+from tests.support.domain.builders import raised
+from tests.support.service.node import Node, on_virtual_time
 
 
 async def is_done(one: MemoryClient, label: str = "night") -> bool:
@@ -51,11 +57,80 @@ async def test_only_a_block_that_ends_well_with_its_lock_records_the_label(end):
     with contextlib.suppress(SystemExit, asyncio.CancelledError, LockLost):
         async with lock as held:
             if end in {"exit", "cancel"}:
-                raise SystemExit(0) if end == "exit" else asyncio.CancelledError
+                raise SystemExit(1) if end == "exit" else asyncio.CancelledError
             steps = {"release": held.release, "close": one.close, "force": lambda: force(one)}
             await steps.get(end, lambda: asyncio.sleep(60.01))()
 
     assert not await is_done(MemoryClient(one.io.node))
+
+
+@pytest.mark.parametrize(
+    ("error", "query"),
+    [
+        (SystemExit(0), "outcome=succeeded"),
+        (SystemExit(), "outcome=succeeded"),
+        (click.exceptions.Exit(0), "outcome=succeeded"),
+        (SystemExit(3), "failed=true&outcome=failed&exitCode=3"),
+        (click.exceptions.Exit(3), "failed=true&outcome=failed&exitCode=3"),
+        (SystemExit(-1), "failed=true&outcome=failed&exitCode=255"),
+        (SystemExit(256), "failed=true&outcome=failed&exitCode=1"),
+        (SystemExit(""), "failed=true&outcome=failed&exitCode=1"),
+        (click.Abort(), "failed=true"),
+    ],
+    ids=repr,
+)
+@on_virtual_time
+async def test_an_exit_from_a_block_is_recorded_by_its_code_and_goes_on(error, query):
+    one = client()
+
+    with pytest.raises(type(error)):
+        async with one.session(30) as session, session.locks(["db", "b"], once_for="night"):
+            raise error
+
+    assert urlsplit(one.io.sent[-2].path).query == query
+    assert await is_done(one) == ("succeeded" in query)
+
+
+def exit_and_uninstall(number, _frame):
+    signal.signal(number, signal.SIG_IGN)
+    sys.exit(0)
+
+
+def exit_without_arguments(number, frame):
+    del number, frame
+    sys.exit(0)
+
+
+@pytest.mark.parametrize(
+    "handler", [lambda *_: sys.exit(0), exit_and_uninstall, exit_without_arguments]
+)
+@on_virtual_time
+async def test_an_exit_with_0_from_a_signal_handler_is_no_success(handler):
+    one, before = client(), signal.signal(signal.SIGUSR1, handler)
+    try:
+        with pytest.raises(SystemExit):
+            async with one.lock("db", timeout=30, once_for="night"):
+                signal.raise_signal(signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+
+    assert not await is_done(one)
+
+
+@on_virtual_time
+async def test_an_exit_with_0_does_not_hide_that_the_lock_was_lost():
+    one = client()
+
+    @one.lock("db", timeout=30, once_for="night").unless_done
+    async def job() -> None:
+        await force(one)
+        sys.exit(0)
+
+    with pytest.raises((LockLost, SystemExit)) as ended:
+        await job()
+
+    assert ended.type is LockLost
+    assert not await is_done(one)
 
 
 @on_virtual_time
@@ -183,3 +258,55 @@ async def test_a_job_that_asks_for_no_wait_gets_none():
 
     with pytest.raises(Unavailable):
         await one.lock("db", timeout=30, once_per="1h", wait=0).acquire()
+
+
+@on_virtual_time
+async def test_at_the_bound_of_labelled_locks_a_new_job_is_refused_at_once():
+    one = MemoryClient(Node(table=LockTable(raised().freeze(), bounds=Bounds(labelled_locks=1))))
+    async with one.lock("first", timeout=30, once_for="night"):
+        began_s = one.io.now_s()
+
+    with pytest.raises(QuotaExceeded, match="labelled_locks_max"):
+        await one.lock("db", timeout=30, once_for="night", wait=60).acquire()
+
+    assert one.io.now_s() - began_s < 1
+
+
+@pytest.mark.parametrize(
+    ("names", "options", "warning"),
+    [
+        (["db"], {"once_for": "1d"}, "looks like a period"),
+        (["db"], {"once_for": "{{ ds }}"}, "nothing has expanded"),
+        (["db"], {"once_for": "v1.2\u200b"}, "invisible"),
+        (["db"], {"once_per": 24}, "once_per=24 means seconds"),
+        (["db"], {"once_per": "1"}, "means seconds"),
+        (["a,b"], {}, "not a list"),
+        (["gpu/*"], {}, "not a pattern"),
+        (["db"], {"once_for": "2026-12-26"}, None),
+        (["db"], {"once_per": "24s"}, None),
+        (["db"], {"once_per": 3600}, None),
+    ],
+    ids=str,
+)
+@on_virtual_time
+async def test_a_slip_gets_one_warning_and_still_works(
+    names, options, warning, caplog, monkeypatch
+):
+    monkeypatch.setattr(slips, "_warned", set())
+    one = client()
+
+    for _ in range(2):
+        await (await one.locks(names, timeout=30, **options).acquire()).release()
+
+    assert [warning in message for message in caplog.messages] == ([True] if warning else [])
+
+
+@on_virtual_time
+async def test_names_that_all_look_like_slips_do_not_flood_the_log(caplog, monkeypatch):
+    monkeypatch.setattr(slips, "_warned", set())
+    one = client()
+
+    for number in range(2 * slips.WARNINGS_MAX):
+        one.locks(["db", f"Smith, {number}"], timeout=30)
+
+    assert len(caplog.messages) == slips.WARNINGS_MAX

@@ -1,12 +1,16 @@
 """The label of a period: the same on all machines for one scheduled time, another for the next."""
 
+import subprocess
+import sys
 import time
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone
+from importlib.resources import files
 from zoneinfo import ZoneInfo
 
 import pytest
+from dateutil import tz
 
-from gorilla.client.periods import label_of, period_of, zone_of
+from gorilla.client.periods import label_of, machine_zone_name, period_of, zone_name, zone_of
 
 ZONES = ["Europe/Berlin", "Europe/London", "America/Santiago", "Australia/Lord_Howe"]
 """Santiago changes its clocks at midnight, and Lord Howe by half an hour."""
@@ -81,3 +85,95 @@ def test_a_period_that_does_not_fit_the_days_is_refused(period):
 def test_an_unknown_time_zone_is_refused_with_an_example(name):
     with pytest.raises(ValueError, match="Europe/Berlin"):
         zone_of(name)
+
+
+@pytest.mark.parametrize(
+    ("read", "text", "remedy"),
+    [
+        (zone_of, "europe/berlin", "write Europe/Berlin$"),
+        (zone_of, "New York", "write America/New_York$"),
+        (period_of, "daily", "write 1d, not daily"),
+        (period_of, "@hourly", "write 1h, not @hourly"),
+    ],
+)
+def test_a_near_miss_is_refused_with_what_was_meant(read, text, remedy):
+    with pytest.raises(ValueError, match=remedy):
+        read(text)
+
+
+@pytest.fixture
+def set_machine_zone(monkeypatch):
+    def set_zone(variable: str) -> None:
+        monkeypatch.setenv("TZ", variable)
+        time.tzset()
+
+    yield set_zone
+    monkeypatch.undo()
+    time.tzset()
+
+
+def zone_file(name: str):
+    return files("tzdata").joinpath("zoneinfo", name)
+
+
+@pytest.mark.parametrize(
+    ("variable", "name"),
+    [
+        ("Europe/Berlin", "Europe/Berlin"),
+        (":Asia/Tokyo", "Asia/Tokyo"),
+        (f":{zone_file('America/Santiago')}", "America/Santiago"),
+        ("", "UTC"),
+        ("Nowhere/Land", "UTC"),  # as the C library takes it
+        ("AAA+12", "Etc/GMT+12"),
+        ("JST-9", "Etc/GMT-9"),
+    ],
+)
+def test_the_zone_of_the_machine_is_named(variable, name, set_machine_zone):
+    set_machine_zone(variable)
+
+    assert machine_zone_name() == name
+
+
+def test_a_zone_that_is_mounted_over_another_is_named_by_its_offsets(tmp_path, set_machine_zone):
+    """Helsinki has the same offsets as Cairo on most days, and changes them on other days."""
+    mounted = tmp_path / "zoneinfo" / "Europe" / "Helsinki"
+    mounted.parent.mkdir(parents=True)
+    mounted.write_bytes(zone_file("Africa/Cairo").read_bytes())
+    set_machine_zone(str(mounted))
+
+    assert machine_zone_name() == "Africa/Cairo"
+
+
+@pytest.mark.parametrize("variable", ["AAA+1:07", "CET-1CEST,M3.5.0/2:10,M10.5.0/3"])
+def test_a_zone_of_the_machine_that_has_no_name_is_refused(variable, set_machine_zone):
+    set_machine_zone(variable)
+
+    with pytest.raises(ValueError, match="give one, like Europe/Berlin"):
+        machine_zone_name()
+
+
+def test_whole_hours_need_no_database_of_zones():
+    program = """
+import sys
+sys.modules["tzdata"] = None
+from gorilla.client.periods import machine_zone_name
+print(machine_zone_name())
+"""
+    variables = {"TZ": "AAA-3", "PYTHONTZPATH": ""}
+
+    assert subprocess.check_output([sys.executable, "-c", program], env=variables) == b"Etc/GMT-3\n"
+
+
+@pytest.mark.parametrize(
+    ("zone", "names"),
+    [
+        (UTC, ["UTC"]),
+        (ZoneInfo("Australia/Lord_Howe"), ["Australia/Lord_Howe"]),
+        (timezone(timedelta(hours=-5)), ["Etc/GMT+5"]),
+        (timezone(timedelta(hours=5, minutes=45)), ["Asia/Kathmandu", "Asia/Katmandu"]),
+        (tz.gettz("Asia/Tokyo"), ["Asia/Tokyo"]),
+    ],
+    ids=str,
+)
+def test_any_tzinfo_is_named(zone, names):
+    assert zone_name(zone) in names

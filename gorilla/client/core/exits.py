@@ -1,0 +1,42 @@
+"""Reads the exit code of a program that exits from inside a block."""
+
+from types import FrameType
+from typing import Final
+
+_STATUSES: Final = 256
+"""A process keeps only the lowest byte of its exit code."""
+
+
+def exit_code_of(error: BaseException) -> int | None:
+    """Return the exit code that ``error`` ends the program with; None: it is no deliberate exit.
+
+    An exit with 0 from a signal handler is none: the signal has interrupted the work.
+    """
+    is_of_click = any(
+        kind.__name__ == "Exit" and kind.__module__.partition(".")[0] in {"click", "typer"}
+        for kind in type(error).__mro__
+    )
+    if not (is_of_click or isinstance(error, SystemExit)):
+        return None
+    code = getattr(error, "exit_code" if is_of_click else "code", 1)
+    if not isinstance(code, int | None):
+        return 1  # Python prints it as a message
+    if code:
+        return code % _STATUSES or 1
+    trace = error.__traceback__
+    while trace is not None and trace.tb_next is not None:
+        if _is_signal_handler(trace.tb_frame, trace.tb_next.tb_frame):
+            return None
+        trace = trace.tb_next
+    return 0
+
+
+def _is_signal_handler(caller: FrameType, frame: FrameType) -> bool:
+    """Recognise a handler that is still installed, or still has the interrupted frame."""
+    import signal  # noqa: PLC0415  not for a plain lock
+
+    handlers = map(signal.getsignal, signal.valid_signals())
+    return any(getattr(one, "__code__", None) is frame.f_code for one in handlers) or any(
+        value is caller or (type(value) is tuple and any(one is caller for one in value))
+        for value in frame.f_locals.values()
+    )

@@ -1,0 +1,30 @@
+"""Warns of labels and lock names that were hardly meant, as the command line does."""
+
+from typing import Final
+
+from gorilla.client.log import log
+
+WARNINGS_MAX: Final = 64
+"""A program that makes such names on purpose must not flood its log."""
+
+_warned: set[str] = set()
+
+
+def warn_once(warning: str | None) -> None:
+    if warning is not None and warning not in _warned and len(_warned) < WARNINGS_MAX:
+        _warned.add(warning)
+        log.warning("%s", warning)
+
+
+def warn_of_label(label: object) -> None:
+    if isinstance(label, str):
+        from gorilla.values.labels import label_slip  # noqa: PLC0415  not for a plain lock
+
+        warn_once(label_slip(label))
+
+
+def warn_of_name(name: str) -> None:
+    """Warn if the name of one of several locks looks like a list or a pattern."""
+    from gorilla.values.labels import lock_name_slip  # noqa: PLC0415  not for a plain lock
+
+    warn_once(lock_name_slip(name))
