@@ -114,13 +114,35 @@ groups:
           summary: "{{ $labels.job }} fails to serve {{ $value | humanizePercentage }} of its requests."
           runbook_url: docs/operations/alerts.md#gorillarequestsfail
 
+      # A lock's last run may have succeeded although another of its schedules has failed.
       - alert: GorillaLocksNeedALook
-        expr: max by (job, kind) (gorilla_lock_concerns) > 0
+        expr: |
+          max by (job, kind) (
+            gorilla_lock_concerns
+            or label_replace(gorilla_jobs{state="failed"}, "kind", "failed", "", "")
+          ) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Locks of {{ $labels.job }} need a look: {{ $value }} {{ $labels.kind }}."
           runbook_url: docs/operations/alerts.md#gorillalocksneedalook
+
+      # A node that can't tell reports NaN, which max ignores.
+      - alert: GorillaJobsMissed
+        expr: max by (job) (gorilla_jobs_missed) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Scheduled jobs of {{ $labels.job }} that did not run: {{ $value }}."
+          runbook_url: docs/operations/alerts.md#gorillajobsmissed
+
+      - alert: GorillaJobsOverrun
+        expr: max by (job) (gorilla_jobs_overrun) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Jobs of {{ $labels.job }} that are still running after their next due time: {{ $value }}."
+          runbook_url: docs/operations/alerts.md#gorillajobsoverrun
 
       - alert: GorillaWaitsGrow
         expr: |

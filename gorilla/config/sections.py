@@ -314,6 +314,15 @@ class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
             "API allows it in any case, to callers with the right.",
         ),
     ] = True
+    metrics_named_jobs: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=2_000,
+            description="How many jobs, the worst first, get metrics with their names. /metrics "
+            "needs no token, so whoever can reach the node sees these names.",
+        ),
+    ] = 0
 
 
 class AccessSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

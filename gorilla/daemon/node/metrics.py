@@ -11,6 +11,7 @@ import os
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Mapping
+from heapq import nsmallest
 from itertools import accumulate
 from typing import Any, Final, NamedTuple, TypeAlias
 
@@ -26,6 +27,7 @@ from gorilla.domain.table import LockTable
 from gorilla.service.background import WORK
 from gorilla.service.cluster import CertificateHealth
 from gorilla.service.history.writer import HistoryHealth
+from gorilla.service.jobs.states import JobState, JobStatus
 from gorilla.service.ports import Clock, Consensus, ConsensusView, Role
 from gorilla.service.snapshots.writer import SnapshotHealth
 from gorilla.wire.access import is_expiring
@@ -111,6 +113,7 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     connections: Callable[[], int]
     journal_bytes: Callable[[], int]
     free_bytes: Callable[[], int]
+    named_jobs_max: int = 0
 
     @property
     def view(self) -> ConsensusView:
@@ -138,7 +141,7 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
         return TlsCounts() if self.services.tls is None else self.services.tls.counts
 
 
-Value: TypeAlias = float | Mapping[tuple[str, ...], float] | Histogram | None
+Value: TypeAlias = float | Mapping[tuple[str, ...], float | None] | Histogram | None
 """One number, a number for each combination of labels, a histogram, or None for NaN."""
 
 
@@ -168,6 +171,22 @@ def _expiring_tokens(node: Sources) -> int:
 
 def _by_outcome(counts: Counter[tuple[str, bool]], yes: str, no: str) -> Value:
     return {(operation, yes if flag else no): count for (operation, flag), count in counts.items()}
+
+
+def _count_jobs(node: Sources, is_counted: Callable[[JobStatus], bool]) -> int | None:
+    statuses = node.services.overviews.jobs.statuses()
+    return None if statuses is None else sum(map(is_counted, statuses.values()))
+
+
+def _jobs_by_state(node: Sources) -> Value:
+    statuses = node.services.overviews.jobs.statuses()
+    counts = Counter(status.state for status in (statuses or {}).values())
+    return {(state.value,): None if statuses is None else counts[state] for state in JobState}
+
+
+def _named_jobs(node: Sources) -> list[JobStatus]:
+    statuses = node.services.overviews.jobs.statuses() if node.named_jobs_max else None
+    return nsmallest(node.named_jobs_max, (statuses or {}).values(), key=lambda job: job.rank)
 
 
 METRICS: Final = (
@@ -363,6 +382,50 @@ METRICS: Final = (
         "failed_runs",
         "Locks whose last run for a label failed or was lost.",
         lambda node: node.table.results.failed.count(""),
+    ),
+    Declaration(
+        "gauge",
+        "jobs",
+        "Jobs by state: missed, failed, running, pending, ok or unscheduled. NaN while this node "
+        "can't tell, because it has no leader or is behind.",
+        _jobs_by_state,
+        labels=("state",),
+    ),
+    Declaration(
+        "gauge",
+        "jobs_missed",
+        "Jobs without a run by a due time and its grace (the alarm); NaN while this node can't "
+        "tell.",
+        lambda node: _count_jobs(node, lambda job: job.state is JobState.MISSED),
+    ),
+    Declaration(
+        "gauge",
+        "jobs_overrun",
+        "Jobs with a run that is still going after the next due time (the alarm); NaN while this "
+        "node can't tell.",
+        lambda node: _count_jobs(node, lambda job: job.is_overrun),
+    ),
+    Declaration(
+        "gauge",
+        "job_state",
+        "Always 1; the labels are a job and its state. Only for the worst http.metrics_named_jobs "
+        "jobs, by default none.",
+        lambda node: {
+            (job.runs.lock, job.state.value, str(job.is_overrun).lower()): 1
+            for job in _named_jobs(node)
+        },
+        labels=("resource", "state", "overrun"),
+    ),
+    Declaration(
+        "gauge",
+        "job_last_success_seconds",
+        "End of the last successful run, in seconds since 1970, or 0 if none is remembered. For "
+        "the same jobs as gorilla_job_state.",
+        lambda node: {
+            (job.runs.lock,): job.last_success.wall_ms / 1_000 if job.last_success else 0
+            for job in _named_jobs(node)
+        },
+        labels=("resource",),
     ),
     Declaration(
         "gauge",

@@ -184,6 +184,7 @@ class NodeProcess:
             connections=lambda: server.connections,
             journal_bytes=lambda: 0 if journal is None else journal.bytes_on_disk,
             free_bytes=disk.free_bytes,
+            named_jobs_max=self._config.http.metrics_named_jobs,
         )
         register_metrics(self._registry, sources)
         start_log = log_progress(services.cluster.starting)

@@ -3,6 +3,7 @@
 import threading
 import time
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -189,6 +190,16 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
         shown('gorilla_lock_concerns{kind="silent"}', "1", "follower"),
         set(),
     ),
+    ("GorillaLocksNeedALook", shown('gorilla_jobs{state="failed"}', "1"), set()),
+    (
+        "GorillaJobsMissed",  # another node can't tell
+        [
+            Change("gorilla_jobs_missed", "NaN", "leader"),
+            Change("gorilla_jobs_missed", "1", "follower"),
+        ],
+        set(),
+    ),
+    ("GorillaJobsOverrun", shown("gorilla_jobs_overrun", "1"), set()),
     ("GorillaWaitsGrow", shown("gorilla_waiters", "1000+10"), set()),
     ("GorillaLimitNear", shown("gorilla_locks_held", f"{LOCKS_MAX * 0.85}"), set()),
     ("GorillaLimitNear", shown("gorilla_running_gaps", f"{GAPS_MAX * 0.85}"), set()),
@@ -376,6 +387,20 @@ def test_a_database_that_is_down_fires_the_alerts_of_snapshots_and_history(tmp_p
         server.start()
 
     check(tmp_path, lasting(seen), 60, {"GorillaSnapshotsFail", "GorillaHistoryFails"})
+
+
+@pytest.mark.long
+def test_a_job_that_stopped_running_fires_an_alert_until_it_is_retired(tmp_path, nodes):
+    with Client(*map(nodes.url, nodes.names)) as client:
+        long_ago = datetime(2020, 1, 1, tzinfo=UTC)
+        with client.lock("backup", timeout=30, schedule="@daily", started_at=long_ago):
+            pass
+        until(lambda: is_shown(look(nodes), "gorilla_jobs_missed"), "a node reports the job")
+        check(tmp_path, lasting(settled(nodes)), 60, {"GorillaJobsMissed"})
+
+        client.jobs.retire("backup")
+        until(lambda: not is_shown(look(nodes), "gorilla_jobs_missed"), "no node reports it")
+        check(tmp_path, lasting(settled(nodes)), 60, set())
 
 
 def is_shown(seen: Look, name: str) -> bool:

@@ -40,6 +40,7 @@ class NodeParts:
             connections=lambda: 0,
             journal_bytes=lambda: 0,
             free_bytes=free_bytes,
+            named_jobs_max=config.http.metrics_named_jobs,
         )
         register_metrics(self.registry, sources)
 

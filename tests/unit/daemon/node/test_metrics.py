@@ -7,12 +7,15 @@ import re
 import shutil
 from types import SimpleNamespace
 
+import pytest
+
 from gorilla.api.http.metrics import RequestMetrics
 from gorilla.consensus.disk import DirectoryDisk
 from gorilla.domain.access import AccessToken
 from gorilla.service.access.rights import UnauthenticatedError
 from gorilla.service.audit.trail import DONE
 from gorilla.service.time import SystemClock
+from tests.support.api.jobs import JobApi, wall_ms
 from tests.support.daemon.parts import NodeParts
 from tools.docs.metrics import page
 
@@ -145,3 +148,38 @@ async def test_tokens_that_expire_soon_are_counted():
         return node.metric("access_tokens_expiring")
 
     assert await shown(lambda: 0, prepare, read) == 1
+
+
+async def test_a_node_that_can_not_tell_reports_no_number_of_jobs():
+    async with NodeParts(GORILLA_HTTP_METRICS_NAMED_JOBS="5") as node:
+        assert math.isnan(node.metric("jobs_missed"))
+        assert math.isnan(node.metric("jobs_overrun"))
+        assert math.isnan(node.metric("jobs", state="failed"))
+
+
+@pytest.mark.parametrize(
+    ("named", "states"), [(0, {}), (2, {"stopped": "missed", "report": "failed"})]
+)
+async def test_jobs_are_counted_and_only_the_worst_are_named_if_the_operator_wants(named, states):
+    api, nightly = JobApi(), {"schedule": "0 22 * * *"}
+    await api.run("2027-03-01 22:00", "stopped", **nightly)
+    await api.run("2027-03-02 22:00", "backup", **nightly)
+    await api.run("2027-03-02 22:00", "report", code=3, **nightly)
+    await api.run("2027-03-02 22:01", "report", schedule="1 22 * * *")
+    api.set_time("2027-03-03 07:00")
+    await api.start("slow", schedule="@hourly")
+    api.set_time("2027-03-03 08:10")
+    async with NodeParts(GORILLA_HTTP_METRICS_NAMED_JOBS=str(named)) as node:
+        node.services.overviews.jobs = api.node.overviews.jobs
+        await api.node.overviews.jobs.sweep()
+        text = node.scrape()
+
+        assert (node.metric("jobs_missed"), node.metric("jobs_overrun")) == (1, 1)
+        assert [node.metric("jobs", state=one) for one in ("failed", "ok", "pending")] == [1, 1, 0]
+        success_s = node.metric("job_last_success_seconds", resource="stopped")
+
+    assert dict(re.findall(r'resource="(\w+)",state="(\w+)"', text)) == states
+    assert success_s == (
+        pytest.approx(wall_ms("2027-03-01 22:00") / 1e3, abs=30) if named else None
+    )
+    assert "backup" not in text
