@@ -44,6 +44,7 @@ NOUNS: Final[dict[str, _Noun]] = {
     "session": _Noun("session", "Keep many locks alive with one session."),
     "history": _Noun("history", "Who held what, when, and why it ended."),
     "checkpoint": _Noun("checkpoint", "Save progress with a lock, so that a job can resume."),
+    "job": _Noun("job", "Whether scheduled jobs ran, and when they are due next."),
     "label": _Noun("label", "What was done with --once-for and --once-per."),
     "election": _Noun("election", "Who leads, and who is waiting to lead."),
     "completion": _Noun("completion", "Completion for bash, zsh and fish."),

@@ -5,6 +5,7 @@ import re
 import sys
 import time
 from collections.abc import Sequence
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -12,6 +13,7 @@ import click
 import msgspec
 from typing_extensions import override
 
+from gorilla.cli.bulk import remove_all, require_name_or_prefix
 from gorilla.cli.failures import CommandError, Exit
 from gorilla.cli.invocation import Cli, person
 from gorilla.cli.options import (
@@ -34,6 +36,7 @@ from gorilla.cli.terminal.tables import Cell, Column, Facts
 from gorilla.cli.terminal.times import shown
 from gorilla.client.errors import Conflict
 from gorilla.client.outer_holds import TOKEN_VARIABLE
+from gorilla.plurals import counted
 from gorilla.text import TextError, decoded, visible_lines
 from gorilla.wire.bodies import CheckpointBody
 from gorilla.wire.names import composed
@@ -248,24 +251,43 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, everything: bool) -> N
 
 
 @checkpoint.command("delete", examples=["gorilla checkpoint delete reindex --reason 'start over'"])
-@click.argument("resource", shell_complete=_NAMES)
+@click.argument("resource", required=False, shell_complete=_NAMES)
+@PREFIX
 @option("--reason TEXT", "Why you do this; kept in the events.")
 @option("--by NAME", "Who does this. [you]")
 @YES
 @click.pass_obj
-def delete(cli: Cli, /, resource: str, reason: str | None, by: str | None, *, yes: bool) -> None:
+def delete(
+    cli: Cli,
+    /,
+    resource: str | None,
+    prefix: str | None,
+    reason: str | None,
+    by: str | None,
+    *,
+    yes: bool,
+) -> None:
     """Delete the checkpoint of a lock, so that its next holder starts over.
 
     A holder that is at work can save another one. To remove its own, it saves null.
     """
+    require_name_or_prefix(resource, prefix)
     checkpoints = cli.client().checkpoints
+    remove = partial(checkpoints.delete, by=by or person(), reason=reason)
+    if resource is None:
+        names = [one.resource for one in checkpoints.list(prefix)]
+        if not names:
+            raise CommandError(f"No lock below {prefix} has a checkpoint.", Exit.NOT_FOUND)
+        cli.confirm(f"Delete {counted(len(names), 'checkpoint')} below {prefix}?", yes=yes)
+        remove_all(cli.out, names, remove, "Deleted", "checkpoint")
+        return
 
     def question() -> str:
         body = checkpoints.get(resource)
         return f"Delete {_text(body)}, saved by {body.saved_by} at {shown(body.saved_at)} UTC?"
 
     cli.confirm(question, yes=yes)
-    checkpoints.delete(resource, by=by or person(), reason=reason)
+    remove(resource)
     cli.out.say(f"Deleted the checkpoint of {resource}.")
 
 

@@ -1,6 +1,7 @@
 """``gorilla label``: what was done with ``--once-for`` and ``--once-per``."""
 
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import Final
 
@@ -8,17 +9,19 @@ import click
 
 from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli, person
-from gorilla.cli.lock.views import or_none, run_ending, run_text
-from gorilla.cli.options import PREFIX, YES, Noun, flag, limit_option, names_among, option
+from gorilla.cli.job import JOB_NAMES
+from gorilla.cli.lock.views import job_summary, or_none, run_ending, run_text
+from gorilla.cli.options import PREFIX, YES, Noun, flag, limit_option, option
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Table, View
 from gorilla.cli.terminal.times import shown
+from gorilla.client.errors import RequestRefused
+from gorilla.shell import command
 from gorilla.wire.results import RunsBody
+from gorilla.wire.times import LAST_WALL_MS
 
 LIMIT_DEFAULT: Final = 100
 
-_RESOURCE: Final = click.argument(
-    "resource", shell_complete=names_among(lambda client, start: client.runs.list(start or None))
-)
+_RESOURCE: Final = click.argument("resource", shell_complete=JOB_NAMES)
 
 _LOCK_COLUMNS: Final = (
     Column("RESOURCE", flexible=True),
@@ -60,6 +63,17 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everythi
         cli.out.remark("No last run has failed." if failed else "No such lock has labels.")
     if next(found, None) is not None:
         cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
+    if failed:
+        _point_to_jobs(cli, prefix, count)
+
+
+def _point_to_jobs(cli: Cli, prefix: str | None, listed: int) -> None:
+    """Warn of jobs that are missed, or failed although their lock's last run succeeded."""
+    with suppress(RequestRefused):  # a node of 0.3.0 knows no schedules
+        counts = cli.client().jobs.page(prefix, limit=1).counts
+        if counts.missed or (counts.scheduled and counts.failed > listed):
+            listing = command("gorilla", "job", "list", *(["--prefix", prefix] if prefix else []))
+            cli.out.warn(f"{job_summary(counts)}. This list has only last runs; see {listing}")
 
 
 @label.command("show", examples=["gorilla label show cron/backup"])
@@ -108,12 +122,16 @@ def _row(body: RunsBody) -> Sequence[Cell]:
 
 
 def _views(body: RunsBody) -> list[View]:
+    is_scheduled = body.kept_until_ms == LAST_WALL_MS
     facts = Facts(
         [
             ("resource", body.resource),
             ("running", or_none(body.running)),
             ("last run", run_text(or_none(body.last))),
-            ("remembered until", f"{shown(body.kept_until)} UTC"),
+            (
+                "remembered until",
+                "it is retired" if is_scheduled else f"{shown(body.kept_until)} UTC",
+            ),
         ]
     )
     rows: list[list[Cell]] = [

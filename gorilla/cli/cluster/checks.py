@@ -7,10 +7,13 @@ from datetime import datetime, timedelta
 from math import inf
 from typing import Final, NamedTuple
 
+import msgspec
 from msgspec import UNSET
 
 from gorilla.cli.cluster.evidence import Address, Certificate, Evidence, RoundTrips, Sample
-from gorilla.cli.failures import OTHER_NODES
+from gorilla.cli.failures import OTHER_NODES, code_of
+from gorilla.cli.lock.views import job_problem, job_summary
+from gorilla.client.errors import GorillaError
 from gorilla.diagnosis.checks import (
     UNTIL_STARTED,
     check_access as check_node_access,
@@ -29,12 +32,22 @@ from gorilla.durations import duration
 from gorilla.shell import command, quoted
 from gorilla.wire.access import NOTICE_S, is_expiring
 from gorilla.wire.cluster import ClusterBody
+from gorilla.wire.problems import ProblemCode
 
 
 def check_all(evidence: Evidence) -> Diagnosis:
-    checks = (check_endpoints, check_cluster, check_machines, check_access, check_tokens)
+    checks = (
+        check_endpoints,
+        check_cluster,
+        check_machines,
+        check_access,
+        check_tokens,
+        check_jobs,
+    )
     is_reached = any(one.samples or one.is_denied or one.starting for one in evidence.addresses)
-    return diagnosis([one for check in checks for one in check(evidence)], reached=is_reached)
+    found = [one for check in checks for one in check(evidence)]
+    found += (msgspec.convert(one, Finding, from_attributes=True) for one in evidence.limits)
+    return diagnosis(found, reached=is_reached)
 
 
 # -- the way to the cluster: client settings, load balancer, TLS
@@ -516,3 +529,26 @@ def check_tokens(evidence: Evidence) -> Iterator[Finding]:
         grade = note if ":" in (own.identity or "") else warning
         text = f"The token of this client expires in {duration(own.expires_in)}."
         yield grade(Check.ACCESS, own.identity or "token", text, "Replace it before then.")
+
+
+# -- jobs
+
+
+def check_jobs(evidence: Evidence) -> Iterator[Finding]:
+    """Yield the first jobs with a problem, and a summary of all that this client may see."""
+    page = evidence.jobs
+    if isinstance(page, GorillaError):
+        text = "Can't tell whether scheduled jobs ran"
+        if code_of(page) == ProblemCode.UPGRADE_UNFINISHED:
+            remedy = "Upgrade all nodes: docs/operations/upgrading.md."
+            yield note(Check.JOBS, "jobs", f"{text}: a node's release knows no schedules.", remedy)
+        else:
+            text = f"{text}: {str(page).rstrip('.')}."
+            yield warning(Check.JOBS, "jobs", text, "Try again: gorilla job list.")
+    elif page is not None and page.jobs:
+        yield warning(Check.JOBS, "jobs", f"{job_summary(page.counts)}.", "gorilla job list")
+        for job in page.jobs:
+            problem, remedy = job_problem(job), command("gorilla", "job", "show", job.resource)
+            yield warning(Check.JOBS, job.resource, f"{problem[0].upper()}{problem[1:]}.", remedy)
+    elif page is not None and page.counts.scheduled:
+        yield ok(Check.JOBS, "jobs", f"{job_summary(page.counts)}.")

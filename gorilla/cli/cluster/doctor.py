@@ -42,20 +42,23 @@ from gorilla.cli.settings import is_readable_by_others
 from gorilla.cli.terminal.tables import Cell, Column, Styled, Table, View, joined
 from gorilla.client import Client
 from gorilla.client.calls import Call, access, locks
-from gorilla.client.calls.cluster import metrics, ready
+from gorilla.client.calls.cluster import findings, metrics, ready
 from gorilla.client.core.ports import AttemptFailed, HttpAnswer
 from gorilla.client.core.refusals import raised, refusal_of
-from gorilla.client.errors import GorillaError, RequestRefused
+from gorilla.client.errors import GorillaError, RequestRefused, Unavailable
 from gorilla.client.settings import ClientSettings, own_name
-from gorilla.diagnosis.findings import Diagnosis, Finding, Grade, Verdict
+from gorilla.diagnosis.findings import Check, Diagnosis, Finding, Grade, Verdict
 from gorilla.plurals import counted
 from gorilla.wire.access import CallerBody, TokenBody
+from gorilla.wire.findings import FindingBody
+from gorilla.wire.jobs import JobListBody
 from gorilla.wire.lock_requests import AcquireBody
 from gorilla.wire.problems import ProblemCode
 
 WATCHED_S: Final = 3
 """Default time for comparing the nodes' clocks (seconds)."""
 
+JOBS_NAMED_MAX: Final = 10
 
 _STYLES: Final = {"ok": "good", "note": "warn", "warning": "warn", "bad": "bad"}
 
@@ -93,8 +96,9 @@ def doctor(
 
     The doctor asks every endpoint, and every member that the endpoints report. It checks whether
     they are up, agree, run the same version, are ready and keep up with the leader; their clocks,
-    disks and database; the load balancer, TLS, tokens that end soon, and how long a lock takes. It
-    changes nothing except a temporary lock.
+    disks and database; the load balancer, TLS, tokens that end soon, and how long a lock takes;
+    jobs that are missed, failed or overrun, and the limits on labels and checkpoints. It changes
+    nothing except a temporary lock.
 
     Exit codes: 0 healthy, maybe with warnings; 3 something is bad (with --strict, also for a
     warning); 69 no node answered; 77 every node that answered refused your token.
@@ -135,13 +139,31 @@ def _collected(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evi
         now=datetime.fromtimestamp(wall_s(), UTC),
         caller=caller,
         tokens=tokens,
+        jobs=_jobs(cli, answered),
+        limits=examination.limits(answered),
     )
+
+
+def _jobs(cli: Cli, answered: Sequence[Address]) -> JobListBody | GorillaError | None:
+    if not answered:
+        return None
+    if all(one.view is None or one.view.leader is None for one in answered):
+        return Unavailable("no node knows a leader")
+    try:
+        client = cli.client(endpoints=_endpoints(cli, answered), deadline_s=TRIP_ANSWER_S_MAX)
+        return client.jobs.page(state="problem", limit=JOBS_NAMED_MAX)
+    except GorillaError as error:
+        return error
+
+
+def _endpoints(cli: Cli, answered: Sequence[Address]) -> tuple[str, ...]:
+    # The addresses of members don't say whether they have TLS.
+    return tuple(one.url for one in answered if one.given) or cli.client().settings.endpoints
 
 
 def _trips(cli: Cli, answered: Sequence[Address]) -> RoundTrips:
     """Take locks through the endpoints that answered; the others have findings of their own."""
-    # The addresses of members don't say whether they have TLS.
-    through = tuple(one.url for one in answered if one.given) or cli.client().settings.endpoints
+    through = _endpoints(cli, answered)
     if all(one.view is None or one.view.leader is None for one in answered):
         return single_round_trip(cli.client().settings, through[0])
     return round_trips(cli.client(endpoints=through))
@@ -184,10 +206,10 @@ def _views(found: Diagnosis) -> list[View]:
     return [Table(columns, rows)] if rows else []
 
 
-def _merged(findings: Iterable[Finding]) -> Iterator[tuple[Finding, str]]:
+def _merged(found: Iterable[Finding]) -> Iterator[tuple[Finding, str]]:
     """Merge findings with the same words, and yield each with the names of all that it is about."""
     alike: dict[tuple[str, str, str], list[Finding]] = {}
-    for one in findings:
+    for one in found:
         alike.setdefault((one.check.value, one.text, one.remedy), []).append(one)
     for same in alike.values():
         yield same[0], ", ".join(dict.fromkeys(one.about for one in same))
@@ -278,6 +300,12 @@ class Examination:
         settings = self._probe.settings
         has_token = (settings.token, settings.token_file) != (None, None)
         return caller if has_token else None, () if listed is None else listed.tokens
+
+    def limits(self, answered: Sequence[Address]) -> tuple[FindingBody, ...]:
+        """Return the findings on limits of the first node that has any findings."""
+        bodies = (self._read(one.url, findings()) for one in answered if one.ready)
+        found = next((body.findings for body in bodies if body is not None), ())
+        return tuple(one for one in found if one.check == Check.LIMITS)
 
     def _read(self, url: str, call: Call[T]) -> T | None:
         try:

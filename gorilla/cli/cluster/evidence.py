@@ -16,6 +16,8 @@ from gorilla.client.errors import (
 from gorilla.diagnosis.checks import NodeReport
 from gorilla.wire.access import CallerBody, TokenBody
 from gorilla.wire.cluster import ClusterBody, MemberBody
+from gorilla.wire.findings import FindingBody
+from gorilla.wire.jobs import JobListBody
 from gorilla.wire.problems import ProblemCode
 
 
@@ -215,3 +217,7 @@ class Evidence(Survey, frozen=True, kw_only=True):
     """What a node says of this client's token; None if it has none, or nothing was said."""
     tokens: tuple[TokenBody, ...] = ()
     """The access tokens that this client may list."""
+    jobs: JobListBody | GorillaError | None = None
+    """The first jobs with a problem, or why they are unknown; None if no node was asked."""
+    limits: tuple[FindingBody, ...] = ()
+    """A node's findings on the limits that all callers share."""

@@ -50,6 +50,7 @@ from gorilla.client.errors import (
     LockHeld,
     LockNotFound,
     OutcomeUnknown,
+    RequestRefused,
     SessionNotFound,
     Unavailable,
     WaitTimeout,
@@ -527,7 +528,11 @@ def page_size(limit: int | None) -> int:
 def show(cli: Cli, /, resource: str, *, stale: bool) -> None:
     """Show who holds a lock, and who waits for it, in order."""
     body = cli.client().show(resource, stale=stale)
-    cli.out.show(body, *views.state(body))
+    job = None
+    if body.last_run and not stale and cli.out.form == "table":
+        with suppress(RequestRefused):  # a node of 0.3.0, or retired just now
+            job = cli.client().jobs.show(resource)
+    cli.out.show(body, *views.state(body, job))
 
 
 @lock.command(

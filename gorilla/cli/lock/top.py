@@ -3,16 +3,24 @@
 import itertools
 import shutil
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
 import click
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from gorilla.cli.failures import Exit, explained
 from gorilla.cli.invocation import Cli
-from gorilla.cli.lock.views import concern_text, held_s, or_none, time_left
+from gorilla.cli.lock.views import (
+    concern_text,
+    held_s,
+    job_problem,
+    job_summary,
+    or_none,
+    time_left,
+)
 from gorilla.cli.options import (
     PREFIX,
     Seconds,
@@ -46,6 +54,8 @@ from gorilla.wire.events import (
     StreamBody,
 )
 from gorilla.wire.history import HoldEntryBody, WaitEntryBody
+from gorilla.wire.jobs import JobSummaryBody
+from gorilla.wire.overviews import OverviewBody
 
 # -- the figures
 
@@ -62,6 +72,8 @@ class ContendedLock(WireBody, frozen=True, kw_only=True):
     longest_wait: float
     held: float
     left: float
+    any_of: tuple[str, ...] | UnsetType = UNSET
+    """The locks of which each of the waiters takes any one."""
 
 
 class WaitEntry(WireBody, frozen=True, kw_only=True):
@@ -70,6 +82,7 @@ class WaitEntry(WireBody, frozen=True, kw_only=True):
     position: int
     waited: float
     reason: str | None
+    any_of: tuple[str, ...] | UnsetType = UNSET
 
 
 class HoldEntry(WireBody, frozen=True, kw_only=True):
@@ -101,6 +114,8 @@ class TopContent(WireBody, frozen=True, kw_only=True):
     holds: tuple[HoldEntry, ...]
     lengths: tuple[Lengths, ...]
     concerns: tuple[ConcernBody, ...] = ()
+    jobs: JobSummaryBody | UnsetType = UNSET
+    """Absent if the node can't tell."""
 
 
 class Samples:
@@ -190,6 +205,7 @@ def top_content(
         now: The current time, for locks without a holder; otherwise it follows from the hold.
 
     """
+    states = list(_without_repeated_waits(states))
     waits = [one for state in states for one in _waits_of(state, now)]
     return TopContent(
         cluster=cluster,
@@ -200,6 +216,15 @@ def top_content(
         ),
         lengths=samples.lengths(),
     )
+
+
+def _without_repeated_waits(states: Iterable[LockStateBody]) -> Iterator[LockStateBody]:
+    """Keep a wait for any one of several locks only in the first of their queues."""
+    listed: set[object] = set()
+    for state in states:
+        waiters = [one for one in state.waiters if (one.owner, one.since, one.any_of) not in listed]
+        listed.update((one.owner, one.since, one.any_of) for one in waiters if one.any_of)
+        yield msgspec.structs.replace(state, waiters=tuple(waiters))
 
 
 def _hold_entry(lock: HeldLockBody) -> HoldEntry:
@@ -214,7 +239,9 @@ def _hold_entry(lock: HeldLockBody) -> HoldEntry:
 
 def _contended(state: LockStateBody, now: datetime) -> ContendedLock:
     ends_first = min(state.holders, key=lambda one: one.timeout, default=None)
+    choices = {one.any_of for one in state.waiters}
     return ContendedLock(
+        any_of=choices.pop() if len(choices) == 1 else UNSET,
         resource=state.resource,
         holder=None if ends_first is None else ends_first.owner,
         holders=len(state.holders),
@@ -234,6 +261,7 @@ def _waits_of(state: LockStateBody, now: datetime) -> list[WaitEntry]:
             position=one.position,
             waited=max(round((moment - read_stamp(one.since)).total_seconds(), 3), 0.0),
             reason=one.reason,
+            any_of=one.any_of,
         )
         for one in state.waiters
     ]
@@ -276,14 +304,19 @@ _NAMES: Final = (Column("RESOURCE", flexible=True), Column("OWNER", flexible=Tru
 def page(content: TopContent, width: int | None, *, rows: int, color: bool) -> list[str]:
     """Return the lines of a page, whose parts have ``rows`` rows together at most."""
     lines = _head(content, width)
+    concerns = _concerns_table(content)
     parts = [
-        ("Need a look", _concerns_table(content), ""),
+        ("Need a look", concerns, ""),
         ("Most contended", _contended_table(content), "Nobody waits for a lock."),
         ("Longest waits", _waits_table(content), ""),
         ("Longest held", _holds_table(content), "No lock is held."),
         ("Recent holds and waits", _lengths_table(content), "No lock was released recently."),
     ]
-    rows -= _PART_LINES if content.concerns else 0
+    rows -= _PART_LINES if concerns.rows else 0
+    if content.jobs and content.jobs.counts.scheduled:
+        summary = laid_out(job_summary(content.jobs.counts), width)
+        lines += summary
+        rows -= len(summary)
     shares = fair_shares([len(table.rows) for _, table, _ in parts], rows)
     for (title, table, nothing), share in zip(parts, shares, strict=True):
         if table.rows:
@@ -308,9 +341,15 @@ def _head(content: TopContent, width: int | None) -> list[str]:
 
 
 def _concerns_table(content: TopContent) -> Table:
-    rows: list[list[Cell]] = [
-        [one.resource, Styled(concern_text(one), "warn")] for one in content.concerns
-    ]
+    jobs = content.jobs.problems if content.jobs else ()
+    # A job whose last run failed is among both; the concern says more about that run.
+    failed = {one.resource for one in content.concerns if one.kind == "failed"}
+    jobs = tuple(one for one in jobs if one.state != "failed" or one.resource not in failed)
+    shown = {(one.resource, "failed") for one in jobs}
+    concerns = (one for one in content.concerns if (one.resource, one.kind) not in shown)
+    whys = [(one.resource, job_problem(one)) for one in jobs]
+    whys += ((one.resource, concern_text(one)) for one in concerns)
+    rows: list[list[Cell]] = [[resource, Styled(why, "warn")] for resource, why in whys]
     return Table((Column("RESOURCE", flexible=True), Column("WHY", flexible=True)), rows, cuts=True)
 
 
@@ -325,7 +364,7 @@ def _contended_table(content: TopContent) -> Table:
     )
     rows: list[list[Cell]] = [
         [
-            one.resource,
+            _wanted(one),
             _holder(one.holder, one.holders),
             one.waiting,
             duration(one.longest_wait),
@@ -337,6 +376,10 @@ def _contended_table(content: TopContent) -> Table:
     return Table(columns, rows, cuts=True)
 
 
+def _wanted(one: ContendedLock | WaitEntry) -> str:
+    return f"{one.resource} or {len(one.any_of) - 1} more" if one.any_of else one.resource
+
+
 def _holder(name: str | None, count: int) -> Cell:
     if name is None:
         return Styled("nobody", "dim")
@@ -346,7 +389,7 @@ def _holder(name: str | None, count: int) -> Cell:
 def _waits_table(content: TopContent) -> Table:
     columns = (*_NAMES, Column("#", right=True), Column("WAITED", right=True), _REASON)
     rows: list[list[Cell]] = [
-        [one.resource, one.owner, one.position, duration(one.waited), one.reason or ""]
+        [_wanted(one), one.owner, one.position, duration(one.waited), one.reason or ""]
         for one in content.waits
     ]
     return Table(columns, rows, cuts=True)
@@ -450,17 +493,20 @@ class Collector:
 
     def collect(self) -> TopContent:
         cluster = self._client.cluster.status()
-        waited_for, holds, concerns = self._top_locks()
+        waited_for, holds, overview = self._top_locks()
         names = most_contended(waited_for, STATES_MAX)
         states = [self._client.show(name, stale=True) for name in names]
         with self._guard:
             content = top_content(cluster, holds, states, self._samples, wall_now())
-        return msgspec.structs.replace(content, concerns=concerns)
+        if overview is None:
+            return content
+        concerns = or_none(overview.concerns) or ()
+        return msgspec.structs.replace(content, concerns=concerns, jobs=overview.jobs)
 
     def _top_locks(
         self,
-    ) -> tuple[Sequence[HeldLockBody], Sequence[HeldLockBody], tuple[ConcernBody, ...]]:
-        """Return the locks that are waited for most, are held longest, and need a look."""
+    ) -> tuple[Sequence[HeldLockBody], Sequence[HeldLockBody], OverviewBody | None]:
+        """Return the locks that are waited for most and held longest, and the overview."""
         try:
             found = self._client.overview(self._prefix, limit=HOLDS_MAX)
         except (NotFound, Unavailable):
@@ -468,8 +514,11 @@ class Collector:
             # in time. Its first locks have to do.
             listed = self._client.list_locks(prefix=self._prefix, page=1_000, stale=True)
             locks = list(itertools.islice(listed, LOCKS_MAX))
-            return locks, locks, ()
-        return found.most_waited, found.held_longest, or_none(found.concerns) or ()
+            return locks, locks, None
+        # A pool has one queue, so its other locks crowd out no further queues.
+        queued = {one.resource for one in or_none(found.queues) or found.most_waited}
+        waited_for = [one for one in found.most_waited if one.resource in queued]
+        return waited_for, found.held_longest, found
 
 
 @click.command(
@@ -482,7 +531,7 @@ class Collector:
 @option("--interval SECONDS", "Time between two updates.", Seconds(least=0.2), default=REFRESH_S)
 @click.pass_obj
 def top(cli: Cli, /, prefix: str | None, *, once: bool, interval: float) -> int:
-    """Show the locks that need a look, and the longest waits and holds.
+    """Show the locks and jobs that need a look, and the longest waits and holds.
 
     On a terminal, the page is updated until you press Ctrl-C; elsewhere, one page follows the
     other. The times of past holds and waits come from the history of the last 15 minutes, and from

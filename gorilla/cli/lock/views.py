@@ -9,6 +9,7 @@ from msgspec import UnsetType
 from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View, joined
 from gorilla.cli.terminal.times import between, shown
 from gorilla.durations import duration
+from gorilla.plurals import counted
 from gorilla.wire.bodies import (
     ConcernBody,
     HeldLockBody,
@@ -19,6 +20,7 @@ from gorilla.wire.bodies import (
 )
 from gorilla.wire.events import ReleasedEventBody
 from gorilla.wire.history import HoldEntryBody
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.lock_requests import SHARED, GroupBody
 from gorilla.wire.lock_views import ExplainedHolderBody, ExplanationBody, LinkBody
 
@@ -28,6 +30,7 @@ _SOON_S: Final = 10
 """Remaining time below which a hold is highlighted (seconds)."""
 
 _OUTCOMES: Final = {"lost": "lost its lock", "unknown": "ended without an outcome"}
+_JOB_STYLES: Final = {"missed": "bad", "failed": "bad", "ok": "good", "unscheduled": "dim"}
 
 LIST_COLUMNS: Final = (
     Column("RESOURCE", flexible=True),
@@ -127,7 +130,7 @@ def time_left(seconds: float) -> Cell:
     return Styled(text, "warn") if seconds < _SOON_S else text
 
 
-def ending(one: RunBody | HoldEntryBody | ReleasedEventBody) -> str:
+def ending(one: RunBody | JobRunBody | HoldEntryBody | ReleasedEventBody) -> str:
     """Return how the work under a lock ended: ``failed with exit code 3``; empty if unknown."""
     outcome, code, signal = or_none(one.outcome), or_none(one.exit_code), or_none(one.signal)
     how = f" by {signal}" if signal else f" with exit code {code}" if code else ""
@@ -146,13 +149,53 @@ def run_text(run: RunBody | None) -> Cell:
     return Styled(f"{run.label}: {text} ({run.owner}, {shown(run.at)} UTC)", style)
 
 
+def job_state(job: JobBody | ScheduleBody) -> Styled:
+    style = _JOB_STYLES.get(job.state, "warn" if job.overrun else "")
+    return Styled(f"{job.state}, overrun" if job.overrun else job.state, style)
+
+
+def job_problem(job: JobBody) -> str:
+    """Return why a job is missed, failed or overrun."""
+    parts = [
+        f"missed the run due at {shown(one.due_at)} UTC ({one.schedule})"
+        for one in job.schedules
+        if one.state == "missed" and not one.replaced_by
+    ]
+    failed = next((run for run in job.runs if run.outcome in {"failed", "lost"}), None)
+    if job.state == "failed":
+        parts.append(f"the run for {failed.label} {ending(failed)}" if failed else "a run failed")
+    if job.overrun:
+        parts.append("a run is still going after the next due time")
+    return "; ".join(parts)
+
+
+def job_summary(counts: JobCountsBody) -> str:
+    """Return a sentence without a full stop, such as ``11 of 12 jobs are on time: 1 missed``."""
+    total = counts.missed + counts.failed + counts.running + counts.pending + counts.ok
+    unscheduled = total + counts.unscheduled - counts.scheduled
+    verb = "is" if 1 in {counts.on_time, counts.scheduled} else "are"
+    on_time = f"{counts.on_time} of {counted(counts.scheduled, 'job')} {verb} on time"
+    others = {
+        "missed": counts.missed,
+        "failed": counts.failed,
+        "overrun": counts.overrun,
+        "pending": counts.pending,
+    }
+    parts = [
+        on_time if counts.scheduled else "",
+        ", ".join(f"{count} {state}" for state, count in others.items() if count),
+        f"{counted(unscheduled, 'job')} without a schedule" if unscheduled else "",
+    ]
+    return "; ".join(filter(None, parts)) or "No job is known"
+
+
 def _checkpoint(value: msgspec.Raw | UnsetType, by: str | UnsetType, at: str | UnsetType) -> Cell:
     if isinstance(value, UnsetType):
         return None
     return f"{bytes(value).decode()} (saved by {by}, {shown(str(at))} UTC)"
 
 
-def state(body: LockStateBody) -> tuple[View, ...]:
+def state(body: LockStateBody, job: JobBody | None = None) -> tuple[View, ...]:
     saved = or_none(body.checkpoint)
     views: list[View] = [
         Facts(
@@ -163,6 +206,7 @@ def state(body: LockStateBody) -> tuple[View, ...]:
                     "needs a look",
                     Styled(concern_text(body.concern), "warn") if body.concern else None,
                 ),
+                ("job", None if job is None else _job_text(job)),
                 ("largest fencing token", body.fencing_token or "none is remembered"),
                 ("last run", run_text(or_none(body.last_run))),
                 (
@@ -181,6 +225,11 @@ def state(body: LockStateBody) -> tuple[View, ...]:
     if more := or_none(body.more_waiters):
         views.append(f"{more} more wait behind these.")
     return tuple(views)
+
+
+def _job_text(job: JobBody) -> Styled:
+    text, style = job_state(job)
+    return Styled(job_problem(job) or text, style)
 
 
 def concern_text(concern: ConcernBody) -> str:

@@ -92,3 +92,27 @@ async def test_the_page_and_the_state_of_a_lock_say_why_it_needs_a_look():
     assert re.fullmatch(r"quiet +no sign of life from anna for \S+; 1 waiting", lines[6])
     assert re.fullmatch(r"cron +the run for night failed \(exit code 3\) at .* on carla", lines[7])
     assert "no sign of life from anna" in "".join(laid_out(views.state(state)[0], 200))
+
+
+async def test_a_wait_for_any_of_four_locks_is_shown_once():
+    pool = [f"gpu/{number}" for number in range(4)]
+    async with running_api() as api, face_of("blocking", api.base_url) as face:
+        for lock in pool:
+            await face(lambda c, lock=lock: c.acquire(lock, owner="anna", timeout=60))
+        wait = {"timeout": 60, "wait": 30}
+        requests = [
+            ("/api/v1/any-lock", {"owner": "ben", "resources": pool}),
+            ("/api/v1/any-lock", {"owner": "carla", "resources": pool}),
+            ("/api/v1/locks/gpu%2F2", {"owner": "dora"}),
+        ]
+        waits = []
+        for path, body in requests:
+            waits.append(asyncio.create_task(api.ask("POST", path, json=body | wait)))
+            await until(lambda: len(api.node.replica.table.waiters) == len(waits))
+        content = await face(lambda c: top.Collector(c, None).collect())
+        for task in waits:
+            task.cancel()
+
+    assert sorted(one.owner for one in content.waits) == ["ben", "carla", "dora"]
+    assert [(one.resource, one.waiting) for one in content.contended] == [("gpu/2", 3)]
+    assert "\n".join(top.page(content, 200, rows=40, color=False)).count("gpu/2 or 3 more") == 2

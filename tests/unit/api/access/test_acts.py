@@ -189,3 +189,14 @@ async def test_the_record_of_a_forgotten_label_names_the_label(caplog):
         ("backup", "all"),
     ]
     assert "[label v1.2]" in caplog.text
+
+
+async def test_the_record_of_a_retired_schedule_names_the_schedule():
+    async with guarded_api() as api:
+        await api.acquire("root", "backup", schedule="0 22 * * *")
+        await api.ask(
+            "root", "DELETE", "/api/v1/jobs/backup?schedule=0%2022%20*%20*%20*&reason=old"
+        )
+        [found] = await records(api, "kind=act")
+
+    assert (found["reason"], found["outcome"]) == ("[schedule 0 22 * * *] old", "done")

@@ -1,0 +1,42 @@
+"""Removes something from many locks."""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from gorilla.cli.failures import CommandError
+from gorilla.cli.terminal.output import Output
+from gorilla.client.errors import NotFound
+from gorilla.plurals import counted
+
+REQUESTS_AT_ONCE: Final = 32
+"""They share entries of the log. A batch can't carry a request that needs the right ``break``."""
+
+
+def require_name_or_prefix(resource: str | None, prefix: str | None) -> None:
+    """Refuse both, neither, and an empty one: an unset variable must not select every lock."""
+    if (resource is None) == (prefix is None) or not (resource or prefix):
+        raise CommandError("Give either RESOURCE or a --prefix that is not empty.")
+
+
+def remove_all(
+    out: Output, names: Sequence[str], remove: Callable[[str], None], verb: str, noun: str
+) -> None:
+    """Call ``remove`` for each name until one fails; report how many succeeded in either case."""
+    from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - not for checkpoint save
+
+    done = 0
+    rest = ". The others may remain: repeat the command to continue"
+    try:
+        with ThreadPoolExecutor(REQUESTS_AT_ONCE) as pool:
+            for start in range(0, len(names), REQUESTS_AT_ONCE):
+                out.progress(f"{verb} {done} of {len(names)}…")
+                sent = [pool.submit(remove, one) for one in names[start : start + REQUESTS_AT_ONCE]]
+                errors = [future.exception() for future in sent]
+                done += errors.count(None)
+                for error in errors:
+                    if error is not None and not isinstance(error, NotFound):
+                        raise error
+        rest = "" if done == len(names) else "; the others had nothing to remove"
+    finally:
+        out.progress("")
+        out.say(f"{verb} {done} of {counted(len(names), noun)}{rest}.")

@@ -1,0 +1,248 @@
+"""``gorilla job``: whether scheduled jobs ran, and how to repeat or retire them."""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import islice
+from typing import Final
+
+import click
+
+from gorilla.cli.bulk import remove_all, require_name_or_prefix
+from gorilla.cli.failures import CommandError, Exit
+from gorilla.cli.invocation import Cli, person
+from gorilla.cli.lock.views import ending, job_state, job_summary, or_none, run_text
+from gorilla.cli.options import PREFIX, YES, Noun, flag, limit_option, names_among, option
+from gorilla.cli.terminal.tables import Cell, Column, Facts, Styled, Table, View
+from gorilla.cli.terminal.times import between, exact_duration, shown
+from gorilla.durations import HOUR_S, duration
+from gorilla.plurals import counted
+from gorilla.shell import command
+from gorilla.wire.jobs import JobBody, JobListBody, JobRunBody, ScheduleBody
+
+LIMIT_DEFAULT: Final = 100
+PAGE_MAX: Final = 1_000
+
+_STATES: Final = ("problem", "missed", "failed", "running", "pending", "ok", "unscheduled")
+_OUTCOME_STYLES: Final = {"succeeded": "good", "running": "", "unknown": "warn"}
+
+JOB_NAMES: Final = names_among(lambda client, start: client.runs.list(start or None))
+
+_JOB_COLUMNS: Final = (
+    Column("STATE"),
+    Column("JOB", flexible=True),
+    Column("SCHEDULE", flexible=True),
+    Column("LAST SUCCESS", right=True),
+    Column("NEXT DUE (UTC)"),
+)
+_RUN_COLUMNS: Final = (
+    Column("RUN FOR", flexible=True),
+    Column("OUTCOME", flexible=True),
+    Column("ENDED (UTC)"),
+    Column("TOOK", right=True),
+    Column("OWNER", flexible=True),
+)
+
+
+@click.group(cls=Noun)
+def job() -> None:
+    """Whether scheduled jobs ran, and when they are due next.
+
+    A job is a lock that was requested with --schedule, --once-for or --once-per. Only with
+    --schedule can the cluster tell that a run is missing. This needs no database.
+    """
+
+
+@job.command("list", examples=["gorilla job list", "gorilla job list --prefix cron/ --check"])
+@PREFIX
+@option(
+    "--state STATE",
+    f"Only jobs in this state: {', '.join(_STATES[1:])}; or problem for missed, failed or overrun.",
+    click.Choice(_STATES),
+)
+@flag("--check", "Exit with code 1 if a job is missed or failed.")
+@limit_option(LIMIT_DEFAULT)
+@flag("--all", "List all jobs, however many there are.", to="everything")
+@click.pass_obj
+def list_(
+    cli: Cli, /, prefix: str | None, state: str | None, limit: int, *, check: bool, everything: bool
+) -> int:
+    """List jobs, the worst first.
+
+    The summary and --check cover every job below the prefix that you may see, listed or not.
+
+    Exit codes with --check: 0 no job is missed or failed; 1 one is; 4 there is no job with a
+    schedule, so nothing shows that all is well; 3, 69 or 77 the cluster can't tell.
+    """
+    size = PAGE_MAX if everything else min(limit + 1, PAGE_MAX)
+    request = partial(cli.client().jobs.page, prefix, state=state, limit=size)
+    first = request()
+
+    def all_jobs(page: JobListBody) -> Iterator[JobBody]:
+        yield from page.jobs
+        while page.cursor is not None:
+            page = request(cursor=page.cursor)
+            yield from page.jobs
+
+    found = all_jobs(first)
+    listed = islice(found, None if everything else limit)
+    count = cli.out.show_all(listed, _JOB_COLUMNS, partial(_job_row, first.as_of))
+    if next(found, None) is not None:
+        cli.out.say(f"These are the first {count}; --limit N or --all shows more.")
+    cli.out.say(f"{job_summary(first.counts)}.")
+    if check and (first.counts.missed or first.counts.failed):
+        return Exit.CONFLICT
+    if check and not first.counts.scheduled:
+        raise CommandError(
+            "No job with a schedule was found, so nothing was checked. Check the prefix and your "
+            "rights; a job is known from its first gorilla run --schedule.",
+            Exit.NOT_FOUND,
+        )
+    return Exit.OK
+
+
+@job.command("show", examples=["gorilla job show cron/backup"])
+@click.argument("resource", shell_complete=JOB_NAMES)
+@click.pass_obj
+def show(cli: Cli, /, resource: str) -> None:
+    """Show a job's schedules and recent runs, and how to repeat a run."""
+    body = cli.client().jobs.show(resource)
+    facts: list[tuple[str, Cell]] = [
+        ("job", body.resource),
+        ("state", job_state(body)),
+        ("last success", run_text(or_none(body.last_success)) or "none is remembered"),
+        ("waiting", body.waiting or None),
+        ("schedule", None if body.schedules else "none, so a run that is missing is not reported"),
+    ]
+    views: list[View] = [Facts(facts), *map(_schedule_facts, body.schedules)]
+    if body.runs:
+        views.append(Table(_RUN_COLUMNS, [*map(_run_row, body.runs)]))
+    cli.out.show(body, *views, *_remedies(body))
+
+
+@job.command(
+    "retire",
+    examples=[
+        "gorilla job retire cron/backup --reason 'moved to the new storage'",
+        "gorilla job retire cron/backup --schedule '0 3 * * 0' --reason 'only daily now'",
+        "gorilla job retire --prefix orders/2025- --reason 'archived' --yes",
+    ],
+)
+@click.argument("resource", required=False, shell_complete=JOB_NAMES)
+@PREFIX
+@option("--schedule CRON", "Retire only this schedule of the job, and keep its runs.")
+@option("--reason TEXT", "Why you do this; kept in the events and the audit trail.", required=True)
+@option("--by NAME", "Who does this. [you]")
+@YES
+@click.pass_obj
+def retire(
+    cli: Cli,
+    /,
+    *,
+    resource: str | None,
+    prefix: str | None,
+    schedule: str | None,
+    reason: str,
+    by: str | None,
+    yes: bool,
+) -> None:
+    """Forget a job that is no longer meant to run.
+
+    Its schedules, runs and labels are forgotten; its checkpoint stays. Remove the job from its
+    scheduler first: the next start registers it again, and runs even if its due time was done.
+    """
+    require_name_or_prefix(resource, prefix)
+    if schedule is not None and not (resource and schedule):
+        raise CommandError("--schedule needs a cron expression, and RESOURCE instead of --prefix.")
+    client, by = cli.client(), by or person()
+    if resource:
+        what = f"the schedule {schedule!r} of {resource}" if schedule else f"the job {resource}"
+        cli.confirm(f"Retire {what}?", yes=yes)
+        client.jobs.retire(resource, schedule=schedule, by=by, reason=reason)
+        cli.out.say(f"Retired {what}.")
+        return
+    scheduled = client.jobs.page(prefix, limit=1).counts.scheduled
+    names = [one.resource for one in client.runs.list(prefix, page=PAGE_MAX)]
+    if not names:
+        raise CommandError(f"No job's name begins with {prefix!r}.", Exit.NOT_FOUND)
+    question = f"Retire {counted(len(names), 'job')} below {prefix} ({scheduled} with a schedule)?"
+    cli.confirm(question, yes=yes)
+    remove_all(cli.out, names, partial(client.jobs.retire, by=by, reason=reason), "Retired", "job")
+
+
+def _job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
+    success = or_none(body.last_success)
+    return (
+        job_state(body),
+        body.resource,
+        "; ".join(map(_in_words, body.schedules)) or Styled("none", "dim"),
+        "none" if success is None else f"{duration(between(success.at, as_of))} ago",
+        shown(min((one.next_due_at for one in body.schedules), default="")),
+    )
+
+
+def _in_words(schedule: ScheduleBody) -> str:
+    return f"{schedule.description} ({schedule.time_zone})"
+
+
+def _schedule_facts(schedule: ScheduleBody) -> Facts:
+    facts: list[tuple[str, Cell]] = [("schedule", f"{schedule.schedule}: {_in_words(schedule)}")]
+    if successor := or_none(schedule.replaced_by):
+        return Facts([*facts, ("replaced by", f"{successor}, and not started since")])
+    text, style = job_state(schedule)
+    return Facts(
+        [
+            *facts,
+            ("state", Styled(f"{text} (due {shown(schedule.due_at)} UTC)", style)),
+            ("grace", duration(schedule.grace)),
+            ("next due", f"{shown(schedule.next_due_at)} UTC"),
+            ("started by", schedule.started_by),
+        ]
+    )
+
+
+def _run_row(run: JobRunBody) -> Sequence[Cell]:
+    took_s = or_none(run.duration)
+    return (
+        run.label,
+        Styled(ending(run), _OUTCOME_STYLES.get(run.outcome, "bad")),
+        "" if run.outcome in {"running", "missed"} else shown(run.at),
+        "" if took_s is None else duration(took_s),
+        or_none(run.owner) or "",
+    )
+
+
+def _remedies(body: JobBody) -> Iterator[str]:
+    """Yield the commands that repeat failed runs, and catch up or retire missed schedules."""
+    live = [one for one in body.schedules if not one.replaced_by]
+    repeats = [_repeat_options(body, one) for one in live if one.state in {"missed", "failed"}]
+    if body.state == "failed" and not repeats:
+        failed = (
+            run for run in body.runs if run.outcome in {"failed", "lost"} and not run.schedule
+        )
+        repeats = [[f"--once-for={run.label}"] for run in islice(failed, 1)]
+    if body.overrun:
+        lock_show = command("gorilla", "lock", "show", body.resource)
+        yield f"A run is still going after the next due time. See its holder: {lock_show}"
+    if repeats:
+        yield (
+            "To make up for the run, add these options to the job's own line. The cluster knows "
+            "neither its command nor its other locks."
+        )
+    for options in repeats:
+        yield command("gorilla", "run", body.resource, *options, "--", "COMMAND")
+    for missed in (one for one in live if one.state == "missed"):
+        only = ["--schedule", missed.schedule] if len(live) > 1 else []
+        retiring = command("gorilla", "job", "retire", body.resource, *only, "--reason", "WHY")
+        yield f"If it is no longer meant to run: {retiring}"
+
+
+def _repeat_options(body: JobBody, schedule: ScheduleBody) -> list[str]:
+    # Of several missed due times, only a run for the latest puts the job back on time.
+    missed = (run for run in body.runs if run.outcome == "missed")
+    due_at = max(
+        [schedule.due_at, *(run.at for run in missed if run.schedule == schedule.schedule)]
+    )
+    options = ["--schedule", schedule.schedule, "--time-zone", schedule.time_zone]
+    if schedule.grace != HOUR_S:
+        options += ["--grace", exact_duration(schedule.grace)]
+    return [*options, "--started-at", f"{due_at}Z"]

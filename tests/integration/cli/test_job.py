@@ -1,0 +1,264 @@
+"""``gorilla job``, and jobs in the other commands, on the real API."""
+
+import asyncio
+import json
+import re
+import shlex
+from urllib.parse import quote
+
+import pytest
+
+from gorilla.api.routes.jobs import JobRoutes
+from gorilla.cli import bulk, job
+from gorilla.cli.failures import Exit
+from gorilla.domain.access import Right
+from tests.support.api.access import grant, guarded_api
+from tests.support.api.jobs import JobApi
+from tests.support.cli.invoking import DEAD, Terminal, gorilla
+from tests.support.cli.shell import Shell
+
+NIGHTLY = {"schedule": "0 22 * * *", "timeZone": "Europe/Berlin"}
+WEEKLY = {"schedule": "0 3 * * 0"}
+
+
+class Jobs:
+    """Runs jobs at chosen times on the node that the shell uses. 1 March 2027 is a Monday."""
+
+    def __init__(self, served):
+        self._served = served
+
+        async def connect():
+            return JobApi(served.past.api.node)
+
+        self._api = served.run(connect)
+
+    def run(self, at, lock, code=0, **fields):
+        assert self._served.run(lambda: self._api.run(at, lock, code, **fields)) == "ran"
+
+    def start(self, at, lock, **fields):
+        self.set_time(at)
+        self._served.run(lambda: self._api.start(lock, **fields))
+
+    def set_time(self, at):
+        self._api.set_time(at)
+        self._served.run(self._api.node.concerns.sweep)
+
+
+@pytest.fixture
+def jobs(served):
+    return Jobs(served)
+
+
+@pytest.fixture
+def night(jobs):
+    """The morning after a night with one job in each state."""
+    jobs.run("2027-03-01 21:00", "cron/stopped", **NIGHTLY)
+    jobs.run("2027-03-02 08:00", "migration", onceFor="v1")
+    jobs.run("2027-03-03 21:00", "cron/backup", **NIGHTLY)
+    jobs.run("2027-03-03 21:00", "cron/report", 3, **NIGHTLY)
+    jobs.start("2027-03-04 07:00", "cron/slow", schedule="@hourly")
+    jobs.set_time("2027-03-04 08:10")
+    return jobs
+
+
+def rows(text):
+    return [re.split(r"  +", line) for line in text.splitlines()]
+
+
+@pytest.mark.usefixtures("night")
+def test_the_list_has_the_worst_first_and_sums_up_all(shell, monkeypatch):
+    monkeypatch.setattr(job, "PAGE_MAX", 2)
+    listed = shell("job", "list")
+    cut = shell("job", "list", "--limit", "1", "--state", "problem")
+
+    assert [(*row[:2], row[3]) for row in rows(listed.out)[1:]] == [
+        ("missed", "cron/stopped", "2d 11h ago"),
+        ("failed", "cron/report", "none"),
+        ("running, overrun", "cron/slow", "none"),
+        ("ok", "cron/backup", "11h 10m ago"),
+        ("unscheduled", "migration", "2d 00h ago"),
+    ]
+    assert "(Europe/Berlin)" in rows(listed.out)[1][2]
+    assert rows(listed.out)[1][4] == "2027-03-04 21:00:00"
+    summary = "1 of 4 jobs is on time; 1 missed, 1 failed, 1 overrun; 1 job without a schedule.\n"
+    assert (listed.code, listed.err) == (Exit.OK, summary)
+    assert cut.err == f"These are the first 1; --limit N or --all shows more.\n{summary}"
+    assert [one["state"] for one in shell.json("job", "list", "--state", "ok")] == ["ok"]
+
+
+@pytest.mark.usefixtures("night")
+def test_the_check_succeeds_only_with_evidence_and_judges_unlisted_jobs_too(shell):
+    def check(*options):
+        return shell("job", "list", "--check", *options).code
+
+    assert check("--state", "ok", "--limit", "1") == Exit.CONFLICT
+    assert check("--prefix", "cron/stopped") == check("--prefix", "cron/report") == Exit.CONFLICT
+    assert check("--prefix", "cron/backup") == Exit.OK
+    assert check("--prefix", "crno/") == check("--prefix", "migration") == Exit.NOT_FOUND
+    dead = gorilla("job", "list", "--check", GORILLA_ENDPOINTS=DEAD, GORILLA_DEADLINE="0.2")
+    assert dead.code == Exit.UNAVAILABLE
+
+
+@pytest.fixture
+def _without_jobs(monkeypatch):
+    """Have nodes respond as those of 0.3.0, which lack these routes."""
+    monkeypatch.setattr(JobRoutes, "bound", lambda _self: ())
+
+
+@pytest.mark.usefixtures("_without_jobs")
+def test_a_node_of_an_earlier_release_gives_no_all_clear(shell, jobs):
+    jobs.run("2027-03-01 21:00", "old", 3, onceFor="v1")
+
+    checked = shell("job", "list", "--check")
+    retired = shell("job", "retire", "--prefix", "o", "--reason", "unused", "--yes")
+    failed = shell("label", "list", "--failed")
+
+    assert (checked.code, retired.code) == (Exit.REFUSED, Exit.REFUSED)
+    assert "Upgrade all nodes" in checked.err
+    assert (failed.code, failed.err, rows(failed.out)[1][0]) == (Exit.OK, "", "old")
+    assert [grade for grade, _, _ in doctor_on_jobs(shell)] == ["note"]
+
+
+def repeat(shell, jobs, lock, at):
+    """Do what the command that ``job show`` prints would request, and return its options."""
+    [line] = re.findall(r"(?m)^gorilla run .*", shell.done("job", "show", lock))
+    _, _, name, *options, _, _ = shlex.split(line)
+    fields = {"--time-zone": "timeZone", "--started-at": "startedAt", "--schedule": "schedule"}
+    given = dict(zip(options[::2], options[1::2], strict=True))
+    jobs.run(at, name, **{fields[key]: text for key, text in given.items() if key in fields})
+    return given
+
+
+def test_the_command_that_is_shown_puts_a_missed_or_failed_job_back_on_time(shell, night):
+    night.run("2027-03-03 21:00", "it's *", 1, grace=7200, **NIGHTLY)
+    night.set_time("2027-03-04 08:10")
+
+    for lock in ("cron/stopped", "cron/report", "it's *"):
+        given = repeat(shell, night, lock, "2027-03-04 08:10")
+
+        assert given["--started-at"] == "2027-03-03T21:00:00Z"
+        assert shell.json("job", "show", lock)["state"] == "ok"
+        assert "gorilla run" not in shell.done("job", "show", lock)
+    assert given["--grace"] == "2h"
+
+
+def test_a_job_without_a_schedule_is_repeated_by_its_label(shell, jobs):
+    jobs.run("2027-03-01 21:00", "migration", 3, onceFor="-v 1")
+
+    shown = shell.done("job", "show", "migration")
+
+    assert "a run that is missing is not reported" in shown
+    assert "failed with exit code 3" in shown
+    assert "\ngorilla run migration '--once-for=-v 1' -- COMMAND\n" in shown
+    assert shell("job", "list", "--check").code == Exit.CONFLICT
+
+
+def test_a_missed_schedule_beside_a_live_one_is_retired_alone(shell, jobs):
+    jobs.run("2027-03-06 21:00", "backup", **NIGHTLY)
+    jobs.run("2027-03-07 03:00", "backup", **WEEKLY)
+    jobs.run("2027-03-07 21:00", "backup", **NIGHTLY)
+    jobs.run("2027-03-14 03:00", "backup", **WEEKLY)
+    jobs.set_time("2027-03-14 08:00")
+
+    [line] = re.findall(r"gorilla (job retire .*)", shell.done("job", "show", "backup"))
+    retired = shell(*shlex.split(line), "--yes")
+
+    assert retired.err == "Retired the schedule '0 22 * * *' of backup.\n"
+    assert shell.json("job", "show", "backup")["state"] == "ok"
+    assert re.search("remembered until +it is retired", shell.done("label", "show", "backup"))
+
+
+def test_a_replaced_schedule_is_shown_as_such(shell, jobs):
+    jobs.run("2027-03-01 21:00", "backup", **NIGHTLY)
+    jobs.run("2027-03-07 03:00", "backup", **WEEKLY)
+
+    shown = shell.done("job", "show", "backup")
+
+    assert re.search(r"replaced by +0 3 \* \* 0", shown)
+    assert "gorilla run" not in shown
+
+
+@pytest.mark.usefixtures("night")
+def test_jobs_are_retired_by_prefix_after_a_confirmation(shell, monkeypatch):
+    monkeypatch.setattr(bulk, "REQUESTS_AT_ONCE", 3)
+    line = ("job", "retire", "--prefix", "cron/", "--reason", "moved")
+    terminal = Terminal(*line, **shell.environment)
+    terminal.wait_for(re.escape("Retire 4 jobs below cron/ (4 with a schedule)?"))
+    terminal.type("n\n")
+    assert terminal.end() == Exit.CONFLICT
+    assert len(shell.json("job", "list")) == 5
+
+    assert shell(*line, "--yes").err == "Retired 4 of 4 jobs.\n"
+    assert "missed" not in shell.done("job", "list")
+    assert "migration" in shell.done("job", "list")
+    assert shell("job", "retire", "--prefix", "x", "--reason", "r", "-y").code == Exit.NOT_FOUND
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["", "a --prefix a", "--prefix ''", "''", "a --schedule ''", "--prefix a --schedule @daily"],
+)
+def test_an_unclear_choice_of_jobs_retires_nothing(words):
+    line = shlex.split(f"job retire {words} --reason unused --yes")
+
+    assert gorilla(*line, GORILLA_ENDPOINTS=DEAD).code == Exit.USAGE
+
+
+async def test_a_removal_by_prefix_that_is_refused_halfway_says_how_far_it_came():
+    async with guarded_api() as api:
+        rights = grant(Right.LOOK), grant(Right.BREAK, prefixes=("a/own",))
+        token = await api.allow("team", *rights)
+        for lock in ("a/own-1", "a/own-2", "a/shared", "b"):
+            path = quote(lock, safe="")
+            held = (await api.acquire("root", path, onceFor="v1")).json
+            saving = f"/api/v1/locks/{path}/{held['token']}/checkpoint?outcome=succeeded"
+            await api.ask("root", "PUT", saving, json={"checkpoint": 1, "release": True})
+        shell = Shell(api.api.base_url)
+        options = ("--prefix", "a/", "--reason", "unused", "--yes", "--token", token)
+        retired = await asyncio.to_thread(shell, "job", "retire", *options)
+        deleted = await asyncio.to_thread(shell, "checkpoint", "delete", *options)
+        results = api.node.replica.table.results
+
+    assert (retired.code, deleted.code) == (Exit.DENIED, Exit.DENIED)
+    assert "Retired 2 of 3 jobs. The others may remain" in retired.err
+    assert "Deleted 2 of 3 checkpoints. The others may remain" in deleted.err
+    assert list(results.runs.items) == list(results.checkpoints.items) == ["a/shared", "b"]
+
+
+def doctor_on_jobs(shell):
+    found = json.loads(shell("doctor", "--seconds", "0.5", "--no-lock", "-o", "json").out)
+    on_jobs = (one for one in found["findings"] if one["check"] == "jobs")
+    return [(one["grade"], one["about"], one["text"]) for one in on_jobs]
+
+
+@pytest.mark.usefixtures("night")
+def test_the_other_commands_report_each_job_with_a_problem_once(shell):
+    missed = "missed the run due at 2027-03-02 21:00:00 UTC (0 22 * * *)"
+
+    top = shell.done("lock", "top", "--once")
+    found = doctor_on_jobs(shell)
+
+    assert "1 of 4 jobs is on time" in top
+    needing = rows(top.partition("Need a look\n")[2].partition("\n\n")[0])[1:]
+    assert [row[0] for row in needing] == ["cron/stopped", "cron/slow", "cron/report"]
+    assert needing[0][1] == missed
+    assert [one[:2] for one in found] == [
+        ("warning", about) for about in ("jobs", "cron/stopped", "cron/report", "cron/slow")
+    ]
+    assert found[2][2].endswith("failed with exit code 3.")
+    assert missed in shell.done("lock", "show", "cron/stopped")
+    assert "see gorilla job list\n" in shell("label", "list", "--failed").err
+    assert shell("label", "list", "--failed", "--prefix", "cron/report").err == ""
+
+
+def test_the_doctor_says_when_it_can_not_tell_whether_jobs_ran(shell, served, jobs):
+    jobs.run("2027-03-01 21:00", "backup", **NIGHTLY)
+    assert doctor_on_jobs(shell) == [("ok", "jobs", "1 of 1 job is on time.")]
+
+    async def lose_leader():
+        served.past.api.node.consensus.lose_leader()
+
+    served.run(lose_leader)
+    assert doctor_on_jobs(shell) == [
+        ("warning", "jobs", "Can't tell whether scheduled jobs ran: no node knows a leader.")
+    ]
