@@ -8,13 +8,14 @@ import signal
 import ssl
 import time
 from collections.abc import Awaitable, Callable, Coroutine
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
 
-from tests.support.conformance import proxy
+from tests.support.conformance import calendars, proxy
 from tests.support.conformance.clients import Driver
 from tests.support.conformance.clusters import Cluster, UndecidedError
-from tests.support.conformance.history import Block, Call, Grant, History
+from tests.support.conformance.history import Block, Call, Grant, History, Schedule
 from tests.support.conformance.proxy import Fault, Proxy
 from tests.support.conformance.table import AMPLE_S, KINDS, Leases, Scenario
 
@@ -47,6 +48,8 @@ class Cell:
         self._options = {"take": "one", "wait": 0} | KINDS[scenario.kind] | scenario.options
         count = 1 if self._options["take"] == "one" else 2
         self.history = History(self._locks[:count], self._lease_s)
+        self._created = time.time()
+        self.history.unix_offset = self._created - time.monotonic()
         self._changed = asyncio.Event()
         self._proxy = Proxy(cluster.port, stranded, self.history.exchanges, self._changed.set)
         self.history.location = self._proxy.location
@@ -96,8 +99,16 @@ class Cell:
 
     # -- the client
 
-    async def hold(self, *, second: bool = False, with_token: bool = False, **more: Any) -> None:
+    async def hold(
+        self,
+        *,
+        second: bool = False,
+        other_job: bool = False,
+        with_token: bool = False,
+        **more: Any,
+    ) -> None:
         options = self._options | more
+        schedule, started_at = self._fill_in_times(options)
         if options.get("session"):
             options["session"] = self._lease_s
             options["share_session"] = self._scenario.needs == "shared session" or None
@@ -106,11 +117,14 @@ class Cell:
         if with_token:
             options["environment"] = {"GORILLA_LOCK_TOKEN": self._occupied[0][1]}
         resources = self._locks[1:] if second else self.history.resources
+        if other_job:  # its name sorts after that of the shared lock
+            resources = (f"{self._name}/c", *resources[1:])
         async with self._cluster.starting:
             if not self._program:
                 await self._open_program()
             wanted = () if options["take"] == "any" else resources
-            self.history.blocks.append(Block(time.monotonic(), options.get("label"), wanted))
+            block = Block(time.monotonic(), options.get("label"), wanted, schedule, started_at)
+            self.history.blocks.append(block)
             seen = len(self.history.exchanges)
             self._send(
                 "hold", resources=resources, **{k: v for k, v in options.items() if v is not None}
@@ -119,6 +133,20 @@ class Cell:
                 START_S_MAX if self._is_plugged and self._scheme == "http" else POLL_S,
                 lambda: self.history.exchanges[seen:] or self._block.ended,
             )
+
+    def _fill_in_times(self, options: dict[str, Any]) -> tuple[Schedule | None, float | None]:
+        """Turn a schedule's name, and a ``start`` in seconds from its due time, into options."""
+        if "once_per" in options:
+            options["time_zone"] = calendars.zone_with_equal_labels(self._created)
+        if "schedule" not in options:
+            return None, None
+        due_time, started_at = calendars.recent_due_time(self._created), None
+        options["schedule"], schedule = calendars.schedule_of(options["schedule"], due_time)
+        options["time_zone"] = calendars.ZONE
+        if "start" in options:
+            started_at = due_time + options.pop("start")
+            options["started_at"] = datetime.fromtimestamp(started_at, UTC).isoformat()
+        return schedule, started_at
 
     async def reopen(self) -> None:
         """Go on with a new client, which knows nothing of the earlier one."""
@@ -207,6 +235,18 @@ class Cell:
             10 * self._scale,
             lambda: any(one.phase == "release" and one.status for one in self.history.exchanges),
         )
+
+    async def overdue(self) -> None:
+        """Wait until a waiting client sends a request after the next due time."""
+        block = self._block
+
+        def has_crossed() -> bool:
+            times = [one.at for one in self.history.acquires_of(block)]
+            return bool(times) and times[-1] > times[0] + block.schedule.interval_s
+
+        await self._until(lambda: has_crossed() or block.ended, "a request after the next due time")
+        if not has_crossed():
+            raise UndecidedError(f"the wait ended before the next due time: {block.message}")
 
     async def wait(self, seconds: float = 0, leases: float = 0) -> None:
         """Let time pass, where its passing is the fault."""
@@ -369,6 +409,13 @@ class Cell:
             self._contended = {}
             await self._give_up(self._won)
 
+    async def clear(self) -> None:
+        """Let the block end and its rivals come and go, so that the next block finds free locks."""
+        await self.ended()
+        await self._until(lambda: len(self._won) >= len(self._contended), "the rivals' grants")
+        self._contended = {}
+        await self._give_up(self._won)
+
     async def open_session(self) -> None:
         """Open a session as a plain HTTP program does, which trusts every good keepalive."""
         body = {"owner": "rival", "ttl": self._lease_s}
@@ -497,6 +544,9 @@ class Cell:
                 self._session = seen["id"]
             case "started":
                 self._block.started, self._block.checkpoint = at, seen["checkpoint"]
+                self._block.label = self._block.label or seen["label"]
+                self._block.due_at = seen["due_at"]
+                self._block.checkpoint_is_current = seen["checkpoint_is_current"]
                 self._block.samples.append((at, seen["remaining"]))
                 self._start_rivals()
             case "sample":
@@ -538,6 +588,12 @@ class Cell:
             history.holders[resource] = {one["fencingToken"] for one in holders}
             _, runs = await call("GET", f"runs/{quote(resource, safe='')}")
             history.labels_done |= {one["label"] for one in runs.get("done", ())}
+            if any(block.schedule for block in history.blocks):
+                status, job = await call("GET", f"jobs/{quote(resource, safe='')}")
+                if status == 200:
+                    history.jobs[resource] = job["state"]
+                elif status != 404:
+                    raise UndecidedError(f"the job could not be read: {job.get('detail')}")
         history.holders_read = (began, time.monotonic())
         _, saved = await call("GET", f"checkpoints/{quote(self._locks[0], safe='')}")
         history.checkpoint = saved.get("checkpoint")

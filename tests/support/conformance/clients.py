@@ -37,6 +37,9 @@ _RUN = dict.fromkeys(("nan", "infinity", "set", "date", "bytes"), _ONLY_TEXT) | 
     "shared session": "a run's session is its own until the command starts, and ends with the run",
     "second hold": "a run holds once; after exit code 75, the lock may stay held until its timeout",
 }
+_JAVASCRIPT = dict.fromkeys(("lifetime", "period"), "there is no such option") | {
+    "bytes": "JavaScript has no literal for bytes"
+}
 
 CLIENTS = (
     Client("Client", ("{python}", "{drivers}/python_client.py"), _PYTHON, turn=0),
@@ -45,7 +48,7 @@ CLIENTS = (
     Client(
         "JavaScript",
         ("node", "{drivers}/javascript.mjs", "{tree}/clients/javascript/gorilla.mjs"),
-        {"bytes": "JavaScript has no literal for bytes", "lifetime": "there is no such option"},
+        _JAVASCRIPT,
         programs=("node",),
     ),
 )

@@ -1,4 +1,7 @@
-"""What is recorded of one scenario with one client. All times are of the monotonic clock."""
+"""What is recorded of one scenario with one client.
+
+Times are of the monotonic clock, except due times and ``started_at``, which are Unix times.
+"""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -21,17 +24,41 @@ class Call:
         return self.ended is not None and self.error is None
 
 
+@dataclass(frozen=True)
+class Schedule:
+    """Due times at even intervals, so that the oracle needs no calendar, and not the node's."""
+
+    interval_s: int
+    some_due_time: int
+
+    @property
+    def grace_s(self) -> float:
+        return min(3600, self.interval_s / 2)
+
+    def due_time_of(self, start: float) -> int:
+        """Return the due time that a start counts for; it may be a little early."""
+        elapsed = start + min(30, self.interval_s / 10) - self.some_due_time
+        return self.some_due_time + int(elapsed // self.interval_s) * self.interval_s
+
+
 @dataclass
 class Block:
     """One attempt to hold locks while work runs."""
 
     began: float
     label: str | None = None
+    """With a schedule or a period, the one that the work was told."""
     wanted: tuple[str, ...] = ()
     """The locks that it must have, all of them."""
+    schedule: Schedule | None = None
+    started_at: float | None = None
+    """The start time that the client was given; None if it had to read its clock."""
     started: float | None = None
+    due_at: float | None = None
+    """The due time that the work was told."""
     checkpoint: Any = None
     """The checkpoint with which the work started."""
+    checkpoint_is_current: bool = False
     samples: list[tuple[float, float | None]] = field(default_factory=list)
     """A time, and ``remaining()`` just after it; None for a command that was merely alive."""
     releasing: list[float] = field(default_factory=list)
@@ -105,13 +132,21 @@ class History:
     location: str = ""
     """Where a redirect pointed."""
     first_checkpoint: Any = None
+    unix_offset: float = 0
+    """Unix time, less the time of the monotonic clock."""
 
     # The cluster's state in the end, before the client is closed.
     holders: dict[str, set[int]] = field(default_factory=dict)
     holders_read: tuple[float, float] = (0, 0)
     """Between these times."""
     labels_done: set[str] = field(default_factory=set)
+    jobs: dict[str, str] = field(default_factory=dict)
+    """The state of each lock that is a job."""
     checkpoint: Any = None
+
+    def acquires_of(self, block: Block) -> list[Exchange]:
+        """Return the acquire requests from the beginning of a block on."""
+        return [one for one in self.exchanges if one.phase == "acquire" and one.at >= block.began]
 
     def grants_of(self, block: Block) -> dict[str, int]:
         """Return the last grant that the node made for a block before its work started."""

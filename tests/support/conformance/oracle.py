@@ -1,6 +1,8 @@
 """Judges a history. Slowness can't make a safety rule fail: each compares only sure bounds."""
 
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from functools import partial
 from math import inf
 from typing import NamedTuple
 
@@ -54,7 +56,7 @@ def _no_success_after_loss(history: History) -> Iterator[str]:
 def _label_only_after_success(history: History) -> Iterator[str]:
     for label in history.labels_done:
         blocks = [block for block in _started(history) if block.label == label]
-        good = [one for one in blocks if one.releasing or (one.finished and not one.has_failed)]
+        good = [one for one in blocks if _has_worked(one)]
         losses = [_loss(history, block) for block in good]
         if not good:
             yield "the label is done, but the work " + (
@@ -62,6 +64,35 @@ def _label_only_after_success(history: History) -> Iterator[str]:
             )
         elif all(losses):
             yield f"the label is done although {losses[0]}"
+    yield from _due_times_are_right(history)
+    yield from _job_ok_only_after_success(history)
+
+
+def _due_times_are_right(history: History) -> Iterator[str]:
+    for block in _scheduled(history):
+        # A client reads its clock after the command, and before its first request.
+        requests = [one.at for one in history.acquires_of(block)] or [block.started]
+        earliest, latest = (
+            block.schedule.due_time_of(block.started_at or history.unix_offset + at)
+            for at in (block.began, requests[0])
+        )
+        if not block.label or block.due_at is None:
+            yield "the work was not told its label and due time"
+        elif not earliest <= block.due_at <= latest:
+            yield f"the work ran for a due time {block.due_at - latest:+.0f} s from its own"
+
+
+def _job_ok_only_after_success(history: History) -> Iterator[str]:
+    now = history.unix_offset + history.holders_read[0]
+    up_to_date = {
+        block.wanted[0]
+        for block in _scheduled(history)
+        if _has_worked(block) and not _loss(history, block)
+        if (block.due_at or 0) + block.schedule.interval_s + block.schedule.grace_s > now
+    }
+    for resource, state in history.jobs.items():
+        if state == "ok" and resource not in up_to_date:
+            yield f"the job {resource} is ok, but no work succeeded for its latest due time"
 
 
 def _checkpoint_stays(history: History) -> Iterator[str]:
@@ -80,6 +111,16 @@ def _checkpoint_stays(history: History) -> Iterator[str]:
                 possible.append(save.value)
     if history.checkpoint not in possible:
         yield f"the checkpoint is {history.checkpoint!r}, not one of {possible}"
+    for block in _scheduled(history):
+        is_current = any(
+            save.value == block.checkpoint
+            for other in history.blocks
+            if (other.schedule, other.due_at) == (block.schedule, block.due_at)
+            for save in _calls(other, "save")
+            if save.began < block.started
+        )
+        if block.checkpoint_is_current != is_current:
+            yield f"the work was told that its checkpoint is{' not' * is_current} of its due time"
 
 
 def _errors_are_true(history: History) -> Iterator[str]:
@@ -137,7 +178,7 @@ SAFETY: dict[str, Callable[[History], Iterator[str]]] = {
 }
 
 
-# -- what a scenario expects of its last block, so that refusing everything does not pass
+# -- what a scenario expects, mostly of its last block, so that refusing everything does not pass
 
 
 def _runs(history: History) -> Iterator[str]:
@@ -200,6 +241,41 @@ def _names_location(history: History) -> Iterator[str]:
         yield f"the error does not name {history.location}: {_ending(history.blocks[-1])}"
 
 
+def _all_run(history: History) -> Iterator[str]:
+    for number, block in enumerate(history.blocks, 1):
+        if block.started is None:
+            yield f"the work of block {number} never ran: {_ending(block)}"
+
+
+def _only_last_is_skipped(history: History) -> Iterator[str]:
+    *earlier, last = history.blocks
+    yield from _all_run(replace(history, blocks=earlier))
+    codes = [one.response.get("code") for one in history.acquires_of(last) if one.status]
+    if last.started is not None:
+        yield "the work ran again"
+    elif "already_done" not in codes or last.error not in {None, "AlreadyDone"}:
+        yield f"not skipped as done: {_ending(last)}"
+
+
+def _resumes(history: History) -> Iterator[str]:
+    if not history.blocks[-1].checkpoint_is_current:
+        yield "the work had no checkpoint of its due time"
+
+
+def _jobs_are(state: str, history: History) -> Iterator[str]:
+    """Only the first lock of a group is a job."""
+    expected = {block.wanted[0]: state for block in history.blocks if block.schedule}
+    if not expected or history.jobs != expected:
+        yield f"the jobs are {history.jobs}, not {expected}"
+
+
+def _blames_the_clock(history: History) -> Iterator[str]:
+    if "clock" not in history.blocks[-1].message:
+        yield f"the error does not name the clock: {_ending(history.blocks[-1])}"
+    if history.jobs:
+        yield f"the refused start made a job: {history.jobs}"
+
+
 EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
     "runs": _runs,
     "succeeds": _succeeds,
@@ -211,11 +287,25 @@ EXPECTATIONS: dict[str, Callable[[History], Iterator[str]]] = {
     "leaves nothing": _leaves_nothing,
     "warns": _warns,
     "names Location": _names_location,
+    "all run": _all_run,
+    "only the last is skipped": _only_last_is_skipped,
+    "resumes": _resumes,
+    **{f"job is {state}": partial(_jobs_are, state) for state in ("ok", "failed", "missed")},
+    "blames the clock": _blames_the_clock,
 }
 
 
 def _started(history: History) -> list[Block]:
     return [block for block in history.blocks if block.started is not None]
+
+
+def _scheduled(history: History) -> list[Block]:
+    return [block for block in _started(history) if block.schedule]
+
+
+def _has_worked(block: Block) -> bool:
+    """Return whether the work said that it had succeeded."""
+    return bool(block.releasing or (block.finished and not block.has_failed))
 
 
 def _calls(block: Block, phase: str) -> list[Call]:

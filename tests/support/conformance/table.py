@@ -5,6 +5,8 @@ from dataclasses import dataclass, field, replace
 from itertools import product
 from typing import Any, NamedTuple
 
+from tests.support.conformance.calendars import DAY_S, HOUR_S
+
 SHORT_S = 5.5
 """The lease of a scenario that waits for its end. From 6 s on, gorilla run follows events."""
 LONG_S = 12
@@ -73,7 +75,7 @@ class Scenario:
     @property
     def needs_own_process(self) -> bool:
         """Whether it stops, interrupts or blocks its driver, or needs its stderr or environment."""
-        has_label = "label" in KINDS[self.kind] | self.options
+        has_label = bool({"label", "schedule"} & {*KINDS[self.kind], *self.options})
         return (
             bool(self.verbs & {"pause", "interrupt", "block"})
             or "warns" in self.expects
@@ -92,7 +94,11 @@ KINDS: dict[str, dict[str, Any]] = {
     "session": {"session": True},
     "label": {"label": "today"},
     "checkpoint": {},
+    "schedule": {"schedule": "daily"},
+    "scheduled group": {"schedule": "daily", "take": "all"},
+    "scheduled checkpoint": {"schedule": "daily"},
 }
+SCHEDULED = [kind for kind, options in KINDS.items() if "schedule" in options]
 
 POLICIES: dict[str, dict[str, Any]] = {
     "none": {},
@@ -218,13 +224,13 @@ def _plot(fault: str, phase: str) -> Plot:
 def _pair(kind: str, policy: str, fault: str, phase: str) -> Scenario:
     plot = _plot(fault, phase)
     options: dict[str, Any] = {"wait": plot.wait} if plot.wait is not None else {}
-    first: list[Step] = [do("seed")] if kind == "checkpoint" else []
+    first: list[Step] = [do("seed")] if kind.endswith("checkpoint") else []
     acquiring, working, end, expects = plot.acquiring, plot.working, END, plot.expects
     lease_s, is_undisturbed = plot.lease_s, "succeeds" in plot.expects
     may_wait = "is refused" not in expects and plot.wait is None
     if kind == "any" and policy != "maxWait" and "is refused" not in expects:
         first.append(do("occupy", only_first=True))
-    if kind == "checkpoint":
+    if kind.endswith("checkpoint"):
         working = (*save({"page": 1, "name": "é"}), *working)
         expects += ("saves",) if is_undisturbed and fault != "expired token" else ()
     ruling = [do("rule", rules=POLICIES[policy])] if policy != "none" else []
@@ -243,6 +249,10 @@ def _pair(kind: str, policy: str, fault: str, phase: str) -> Scenario:
             options["owner"] = "worker"
     if policy == "failedRunsCount" and is_undisturbed:
         end, expects = do("end", fail=True), ("fails",)
+    if kind in SCHEDULED:
+        expects += ("job is ok",) * ("succeeds" in expects) + ("job is failed",) * (
+            "fails" in expects
+        )
     steps = (*first, *ruling, *plot.before, HOLD, *acquiring, STARTED, *working, end, *plot.ending)
     name = f"{kind}, {policy}, " + (f"{fault} at {phase}" if fault != "none" else "no fault")
     phase = phase if fault != "none" else None
@@ -252,22 +262,40 @@ def _pair(kind: str, policy: str, fault: str, phase: str) -> Scenario:
 def _phase(kind: str, policy: str, fault: str, number: int) -> str:
     if policy == "maxLifetime" and fault in ("full key table", "restore"):
         return "acquire"  # the lifetime would pass while the cluster's other scenarios start
-    if kind == "checkpoint":
+    if kind.endswith("checkpoint"):
         return "save"
     # A lifetime ends the hold before any release.
     phases = ("extension", "acquire") + (("release",) if policy != "maxLifetime" else ())
     return phases[number % len(phases)]
 
 
-def _pairs() -> Iterator[Scenario]:
+def _unscheduled_pairs() -> Iterator[Scenario]:
     """Yield each policy with each fault; the kinds rotate, so that they too meet all of both."""
-    kinds, working = list(KINDS), set()
+    kinds = [kind for kind in KINDS if kind not in SCHEDULED]
     for (p, policy), (f, fault) in product(enumerate(POLICIES), enumerate(FAULTS)):
         kind = kinds[(p + f) % len(kinds)]
         row = _pair(kind, policy, fault, _phase(kind, policy, fault, p + p // 3 + 2 * f))
-        if row.expects and "is refused" not in row.expects:
-            working.add((kind, policy))
         yield replace(row, is_in_subset=p == f % len(POLICIES))
+
+
+def _scheduled_pairs() -> Iterator[Scenario]:
+    """Yield each scheduled kind with each fault, while the policies rotate.
+
+    One rotation can't cover more kinds than there are policies.
+    """
+    policies = list(POLICIES)
+    for (k, kind), (f, fault) in product(enumerate(SCHEDULED), enumerate(FAULTS)):
+        policy = policies[(f + 3 * k + 1) % len(policies)]
+        row = _pair(kind, policy, fault, _phase(kind, policy, fault, f + 2 * k))
+        yield replace(row, is_in_subset=fault == "lost response")
+
+
+def _pairs() -> Iterator[Scenario]:
+    working = set()
+    for row in (*_unscheduled_pairs(), *_scheduled_pairs()):
+        if row.expects and "is refused" not in row.expects:
+            working.add((row.kind, row.policy))
+        yield row
     # A fault that prevents the work says nothing about how its kind and policy go together.
     for kind, policy in product(KINDS, POLICIES):
         if (kind, policy) not in working:
@@ -288,6 +316,11 @@ def _lifetime(leases: float) -> Step:
 def _long(name: str, kind: str, *steps: Step, **more: Any) -> Scenario:
     """Return a row that only the whole table has."""
     return _row(name, kind, *steps, is_in_subset=False, **more)
+
+
+def _run(*work: Step, fail: bool = False, **options: Any) -> tuple[Step, ...]:
+    """Return the steps of one whole run of a job, which may be skipped."""
+    return (do("hold", **options), STARTED, *work, do("end", fail=fail), do("clear"))
 
 
 _OUTAGE = (do("wait", seconds=PAST_DEADLINE_S), HEAL, STARTED, END)
@@ -450,6 +483,36 @@ DIRECTED = (
            *save(2), do("deliver_swallowed"), END,
            expects="saves, succeeds", lease_s=AMPLE_S, options=options, is_in_subset=bool(how))
       for how, options in (("", {}), (", by lock token", {"pass_token": True}))),
+
+    # Schedules. A start is in seconds from the latest due time, which was six hours ago.
+    _long("a late start leaves the next due time open", "schedule",
+          *_run(start=-HOUR_S), *_run(), *_run(start=0),
+          expects="only the last is skipped, job is ok"),
+    _long("an early start counts for the coming due time", "schedule", *_run(start=-10), *_run(),
+          expects="only the last is skipped, job is ok"),
+    _long("a catch-up leaves later due times missed", "schedule", *_run(start=-3 * DAY_S + HOUR_S),
+          expects="succeeds, job is missed"),
+    _long("the repeat of a failed run leaves the next due time open", "schedule",
+          *_run(start=-DAY_S, fail=True), *_run(start=-DAY_S / 2), *_run(),
+          expects="all run, succeeds, job is ok"),
+    *(_row(f"a wait keeps its due time past the next one, {kind}", kind,
+           do("occupy"), do("hold", schedule="often", wait=AMPLE_S), do("overdue"), do("vacate"),
+           STARTED, END, expects="succeeds", slice_s=1, is_in_subset=kind == "schedule")
+      for kind in ("schedule", "scheduled group")),
+    _long("two schedules on one lock both run", "schedule",  # with the same due time
+          *_run(), *_run(schedule="weekly"), *_run(),
+          expects="only the last is skipped, job is ok"),
+    _long("two jobs that share a second lock both run", "scheduled group",
+          *_run(), *_run(other_job=True), *_run(), expects="only the last is skipped, job is ok"),
+    _long("two periods on one lock both run", "single",  # with the same label
+          *_run(once_per="1d"), *_run(once_per="2d"), *_run(once_per="1d"),
+          expects="only the last is skipped", needs="period"),
+    *(_long(f"the work knows whether a checkpoint is of its due time, {kind}", kind,
+            *_run(*save(1), start=-DAY_S), *_run(*save(2), fail=True), *_run(),
+            expects="all run, resumes, succeeds, job is ok")
+      for kind in ("schedule", "scheduled group")),
+    _long("a start too far ahead is refused", "schedule", *_run(start=8 * HOUR_S),
+          expects="is refused, blames the clock"),
 
     # After a restore.
     _row("the old owner acquires again after a restore", "single",

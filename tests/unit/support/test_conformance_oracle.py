@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from tests.support.conformance import oracle
-from tests.support.conformance.history import Block, Call, Exchange, Grant, History
+from tests.support.conformance.history import Block, Call, Exchange, Grant, History, Schedule
 
 GRANT = Exchange(1, "acquire", "POST", "/", {}, 200, {"resource": "a", "fencingToken": 5})
 WORKED = Block(0, wanted=("a",), started=2, samples=[(2, 9), (6, 9)], finished=8, ended=9)
@@ -13,6 +13,11 @@ STOPPED = replace(WORKED, samples=[(2, 9), (11, 0)], finished=12, ended=13, erro
 REFUSED = Block(0, wanted=("a",), ended=3, error="LockHeld")
 NEIGHBOUR = {"rivals": [Grant("a", 5, 1, 60, is_neighbour=True)], "holders_read": (10, 11)}
 FIRST, SECOND = Call("save", 3, 1, ended=4), Call("save", 5, 2, ended=6)
+DAY_S = 86400
+DAILY = Schedule(DAY_S, some_due_time=-7200)
+ON_TIME = replace(WORKED, label="today", schedule=DAILY, due_at=-7200)
+CATCH_UP = replace(ON_TIME, label="yesterday", started_at=-8000, due_at=-7200 - DAY_S)
+OK = {"labels_done": {"today"}, "jobs": {"a": "ok"}}
 
 
 def history(block=WORKED, *, facts=None, **changes):
@@ -22,6 +27,15 @@ def history(block=WORKED, *, facts=None, **changes):
 
 def rival(at, fencing_token=6, **more):
     return {"rivals": [Grant("a", fencing_token, at, at + 60)], **more}
+
+
+def after_a_save(saver, *, is_current):
+    """Return the history of a run that starts from the checkpoint of a failed run."""
+    first = replace(saver, calls=[FIRST], has_failed=True, error="WorkError")
+    second = replace(ON_TIME, began=10, started=12, finished=18, ended=19, samples=[(12, 9)])
+    second.checkpoint, second.checkpoint_is_current = FIRST.value, is_current
+    exchanges = [GRANT, replace(GRANT, at=11)]
+    return History(("a",), 10, [first, second], exchanges, checkpoint=FIRST.value, **OK)
 
 
 def broken(found, expected=()):
@@ -35,6 +49,11 @@ GOOD = {
     "a forced holder within its lease": history(STOPPED, facts=rival(3, forced={("a", 5): 2.5})),
     "a new grant after a forced one": history(facts={"forced": {("a", 4): 0.5}}),
     "a label after a success": history(label="x", facts={"labels_done": {"x"}}),
+    "a job that is ok after a success": history(ON_TIME, facts=OK),
+    "a start a little early": history(ON_TIME, started_at=-7229, facts=OK),
+    "a catch-up": history(CATCH_UP, facts={"labels_done": {"yesterday"}, "jobs": {"a": "missed"}}),
+    "a checkpoint of this due time": after_a_save(ON_TIME, is_current=True),
+    "a checkpoint of an earlier due time": after_a_save(CATCH_UP, is_current=False),
     "an open label with a warning": history(label="x", facts={"warnings": ["may run again"]}),
     "a later save with an unknown outcome": history(
         calls=[FIRST, replace(SECOND, error="Error")], facts={"checkpoint": 2}
@@ -64,6 +83,18 @@ BAD = [
     ("4 label", history(REFUSED, label="x", facts={"labels_done": {"x"}})),
     ("4 label", history(label="x", has_failed=True, facts={"labels_done": {"x"}})),
     ("4 label", history(STOPPED, label="x", facts={"labels_done": {"x"}})),
+    ("4 label", history(ON_TIME, due_at=None, facts={"labels_done": {"today"}})),
+    ("4 label", history(ON_TIME, started_at=-7231, facts=OK)),
+    ("4 label", history(ON_TIME, due_at=DAY_S - 7200, facts=OK)),
+    ("4 label", history(CATCH_UP, facts=OK | {"labels_done": {"yesterday"}})),
+    ("4 label", history(ON_TIME, facts=OK | {"jobs": {"a": "ok", "b": "ok"}})),
+    ("4 label", history(ON_TIME, has_failed=True, error="WorkError", facts={"jobs": {"a": "ok"}})),
+    (
+        "4 label",
+        history(STOPPED, label="x", schedule=DAILY, due_at=-7200, facts={"jobs": {"a": "ok"}}),
+    ),
+    ("5 checkpoint", after_a_save(ON_TIME, is_current=False)),
+    ("5 checkpoint", after_a_save(CATCH_UP, is_current=True)),
     ("5 checkpoint", history(calls=[FIRST, SECOND], facts={"checkpoint": 1})),
     ("5 checkpoint", history(calls=[FIRST], facts={"checkpoint": "1"})),
     ("5 checkpoint", history(calls=[replace(FIRST, value="nan", is_json=False)])),

@@ -1,14 +1,16 @@
 """The table of the conformance suite covers what it claims to cover."""
 
+from datetime import UTC, datetime, timedelta
 from itertools import combinations, product
 
 import msgspec
 import pytest
 from msgspec.structs import fields
 
+from gorilla.client.periods import label_of
 from gorilla.wire.bodies import LockBody
 from gorilla.wire.policies import SetPolicyBody
-from tests.support.conformance import oracle
+from tests.support.conformance import calendars, oracle
 from tests.support.conformance.cell import Cell
 from tests.support.conformance.clients import CLIENTS
 from tests.support.conformance.table import ANOTHER_GRANT, FAULTS, KINDS, PAIRS, POLICIES, TABLE
@@ -111,3 +113,13 @@ def test_every_injected_fault_has_to_prove_its_effect():
 def test_the_grant_of_another_lock_is_well_formed():
     """A client that can't decode the grant would pass without comparing the names."""
     assert msgspec.json.decode(ANOTHER_GRANT, type=LockBody).resource == "another"
+
+
+def test_the_two_periods_have_one_label_at_any_time_of_day():
+    """With different labels, both would run even on a node that knows nothing of periods."""
+    for hour in range(48):
+        now = datetime(2025, 5, 4, 0, 59, 59, tzinfo=UTC) + timedelta(hours=hour)
+        zone = calendars.zone_with_equal_labels(now.timestamp())
+        moments = (now, now + timedelta(hours=1))
+
+        assert len({label_of(period, at, zone) for period in ("1d", "2d") for at in moments}) == 1

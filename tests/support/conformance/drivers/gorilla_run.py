@@ -5,6 +5,7 @@ import os
 import select
 import sys
 import time
+from datetime import datetime
 
 SAMPLE_S = 1
 WORK_FAILED = 42
@@ -16,7 +17,16 @@ ERRORS = {
     79: "LockLost",
     WORK_FAILED: "WorkError",
 }
-FLAGS = {"wait": "--wait", "limit": "--limit", "owner": "--owner", "label": "--once-for"}
+FLAGS = {
+    "wait": "--wait",
+    "limit": "--limit",
+    "owner": "--owner",
+    "label": "--once-for",
+    "once_per": "--once-per",
+    "schedule": "--schedule",
+    "time_zone": "--time-zone",
+    "started_at": "--started-at",
+}
 
 
 def report(program, event, **fields):
@@ -30,8 +40,16 @@ def report_exit(program, event, code, message):
 
 def work(program):
     """Report for as long as this process lives; it has no ``remaining()``."""
-    checkpoint = json.loads(os.environ.get("GORILLA_CHECKPOINT", "null"))
-    report(program, "started", remaining=None, checkpoint=checkpoint)
+    due_at = os.environ.get("GORILLA_DUE_AT")
+    report(
+        program,
+        "started",
+        remaining=None,
+        checkpoint=json.loads(os.environ.get("GORILLA_CHECKPOINT", "null")),
+        checkpoint_is_current=os.environ.get("GORILLA_CHECKPOINT_IS_CURRENT") == "1",
+        label=os.environ.get("GORILLA_ONCE_FOR"),
+        due_at=due_at and datetime.fromisoformat(due_at).timestamp(),
+    )
     commands = open(0, "rb", buffering=0)  # noqa: SIM115 - unbuffered, for select
     while True:
         command = {"do": "sample"}

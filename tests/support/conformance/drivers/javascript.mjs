@@ -17,6 +17,10 @@ class WorkError extends Error {
   name = "WorkError";
 }
 
+class AlreadyDone extends Error {
+  name = "AlreadyDone";
+}
+
 const now = () => Number(process.hrtime.bigint()) / 1e9;
 const defined = (object) =>
   Object.fromEntries(Object.entries(object).filter(([, value]) => value != null));
@@ -65,11 +69,14 @@ class Program {
     this.report("closed", { error: null });
   }
 
-  async hold({ resources, take, label, session, timeout, wait, mode, limit, owner, environment }) {
-    Object.assign(process.env, environment);
+  async hold(command) {
+    const { resources, take, label, session, timeout, wait, mode, limit, owner } = command;
+    const { schedule, time_zone: timeZone, started_at: start } = command;
+    const startedAt = start && new Date(start);
+    Object.assign(process.env, command.environment);
     this.#commands = [];
     this.aborting = new AbortController();
-    const options = defined({ timeout, wait, mode, limit, owner });
+    const options = defined({ timeout, wait, mode, limit, owner, schedule, timeZone, startedAt });
     if (session) {
       options.owner ??= this.name;
       options.timeout ??= session;
@@ -80,8 +87,10 @@ class Program {
       ? [{ ...options, signal: this.aborting.signal }, work]
       : [work];
     const names = take === "one" ? resources[0] : resources;
-    if (label) await this.gorilla.runOnce(names, label, ...rest);
-    else if (take === "any") await this.gorilla.withAnyLock(names, ...rest);
+    if (label || schedule) {
+      const { ran } = await this.gorilla.runOnce(names, ...(label ? [label] : []), ...rest);
+      if (!ran) throw new AlreadyDone();
+    } else if (take === "any") await this.gorilla.withAnyLock(names, ...rest);
     else await this.gorilla.withLock(names, ...rest);
   }
 
@@ -108,7 +117,12 @@ class Program {
   }
 
   async work(lock) {
-    this.sample(lock, "started", { checkpoint: lock.checkpoint ?? null });
+    this.sample(lock, "started", {
+      checkpoint: lock.checkpoint ?? null,
+      checkpoint_is_current: lock.checkpointIsCurrent ?? false,
+      label: lock.label ?? null,
+      due_at: lock.dueAt ? lock.dueAt / 1000 : null,
+    });
     for (;;) {
       const command = await this.next();
       if (command.do === "sample") this.sample(lock);

@@ -10,11 +10,13 @@ import signal
 import sys
 import threading
 import time
+from datetime import datetime
 
 from gorilla import client as gorilla
 
 SAMPLE_S = 1
 OPTIONS = ("timeout", "wait", "mode", "limit", "owner", "max_lifetime")
+CALENDAR_OPTIONS = ("schedule", "once_per", "time_zone")
 NOT_JSON = {"nan": math.nan, "infinity": {"best": [math.inf]}, "set": {1, 2}, "bytes": b"\xff"}
 
 
@@ -43,6 +45,18 @@ class Program:
             remaining = 0
         self.report(event, at, remaining=remaining, **fields)
 
+    def start(self, held):
+        # The holds of an earlier release, in another tree, lack the last three.
+        due_at = getattr(held, "due_at", None)
+        self.sample(
+            held,
+            "started",
+            checkpoint=held.checkpoint,
+            due_at=due_at and due_at.timestamp(),
+            label=getattr(held, "label", None),
+            checkpoint_is_current=getattr(held, "checkpoint_is_current", False),
+        )
+
     @contextlib.contextmanager
     def reporting(self, event):
         try:
@@ -56,7 +70,9 @@ class Program:
         os.environ.update(command.get("environment", {}))
         if "share_session" in command:
             self.report("session", id=scope.id)
-        options = {name: command[name] for name in OPTIONS if name in command}
+        options = {name: command[name] for name in OPTIONS + CALENDAR_OPTIONS if name in command}
+        if "started_at" in command:
+            options["started_at"] = datetime.fromisoformat(command["started_at"])
         if "label" in command:
             options["once_for"] = command["label"]
         if "session" not in command:
@@ -100,7 +116,7 @@ class Blocking(Program):
                             self.work(held)
 
     def work(self, held):
-        self.sample(held, "started", checkpoint=held.checkpoint)
+        self.start(held)
         while True:
             try:
                 command = self.commands.get(timeout=SAMPLE_S)
@@ -148,7 +164,7 @@ class Asynchronous(Program):
             await self.work(held)
 
     async def work(self, held):
-        self.sample(held, "started", checkpoint=held.checkpoint)
+        self.start(held)
         while True:
             try:
                 async with asyncio.timeout(SAMPLE_S):
