@@ -1,4 +1,4 @@
-"""The recipes, as they stand, with the real libraries. Only their schedules are made shorter."""
+"""The recipes, as they stand, with the real libraries. Only their schedules are changed."""
 
 import contextlib
 import os
@@ -7,7 +7,9 @@ import subprocess
 import sys
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -60,8 +62,26 @@ def running(*commands: list[str]):
             process.wait()
 
 
-def test_two_beats_make_one_report_though_the_first_attempt_fails(project, gorilla_client):
-    save("celery-beat", ("crontab(minute=0, hour=3)", "0.5"))
+def until_while_running(processes: list[subprocess.Popen], condition, what: str) -> None:
+    def is_met() -> object:
+        ended = [process.args for process in processes if process.poll() is not None]
+        assert not ended, f"ended before {what}: {ended}"
+        return condition()
+
+    until(is_met, what, WITHIN_S)
+
+
+def zone_at(hour: int) -> ZoneInfo:
+    """Return a time zone in which it is now that hour."""
+    offset = (hour - datetime.now(UTC).hour + 12) % 24 - 12
+    return ZoneInfo(f"Etc/GMT{-offset:+d}")
+
+
+def test_two_beats_that_catch_up_make_one_report_and_leave_the_next_due(project, gorilla_client):
+    """Both were down at yesterday's 03:00, and start soon after midnight. One attempt fails."""
+    zone = zone_at(0)
+    yesterday = datetime.now(zone).replace(hour=3, minute=0, second=0, microsecond=0) - timedelta(1)
+    save("celery-beat")
     Path("reports.py").write_text(f"""{NOTE}
 import os
 def make_report(day, fencing_token):
@@ -70,55 +90,88 @@ def make_report(day, fencing_token):
         raise OSError("the disk is full")
     note("made", day)
 """)
+    # Not filesystem://, whose readers see files that are not written yet.
     Path("machine.py").write_text(f"""{NOTE}
-from celery.signals import task_success
+from celery.signals import task_postrun
 from tasks import app
-options = dict(data_folder_in="broker", data_folder_out="broker", polling_interval=0.1)
-app.conf.update(broker_url="filesystem://", broker_transport_options=options)
-@task_success.connect
-def ended(sender, **_):
-    note("ended", sender.request.origin)
+app.conf.update(
+    broker_url="sqla+sqlite:///broker.db?timeout={WITHIN_S}",
+    worker_enable_remote_control=False,
+    timezone="{zone.key}",
+)
+@task_postrun.connect
+def ended(sender, state, **_):
+    note("ended", state)
 """)
-    Path("broker").mkdir()
-    machine = ["celery", "-A", "machine", "worker", "--beat", "-c", "1", "--without-mingle"]
+    # The workers would race to create the tables and the queue.
+    prepare = f"""
+from datetime import datetime
+from celery.beat import PersistentScheduler
+from machine import app
+with app.connection() as connection:
+    connection.default_channel.queue_declare("celery")
+for name in "ab":
+    scheduler = PersistentScheduler(app, schedule_filename=name)
+    scheduler.schedule["report"].last_run_at = datetime.fromisoformat("{yesterday - timedelta(1)}")
+    scheduler.close()
+"""
+    subprocess.run([sys.executable, "-c", prepare], check=True, timeout=WITHIN_S)
+    machine = ["celery", "-A", "machine", "worker", "--beat", "-c", "1"]
+    machine += ["--without-mingle", "--without-gossip", "--without-heartbeat"]
 
-    with running(*([*machine, "-n", name, "-s", f"{name}.schedule"] for name in "ab")):
-        until(lambda: len(set(lines_of("ended"))) == 2, "tasks of both beats", WITHIN_S)
+    with running(*([*machine, "-n", name, "-s", name] for name in "ab")) as machines:
+        until_while_running(machines, lambda: len(lines_of("ended")) == 2, "tasks of both beats")
 
-    made = lines_of("made")
-    assert lines_of("failed")
-    assert len(made) == len(set(made))
-    assert gorilla_client.runs.show("celery/report").done[-1].label == made[0]
+    assert sorted(lines_of("ended")) == ["FAILURE", "SUCCESS"]
+    assert lines_of("failed") == lines_of("made") == [str(yesterday.date())]
+    job = gorilla_client.jobs.show("celery/report")
+    assert job.state == "ok"
+    assert job.schedules[0].next_due_at_ms == (yesterday + timedelta(1)).timestamp() * 1_000
 
 
-def test_the_celery_task_can_be_called_without_a_broker(project):
+def test_the_celery_task_runs_once_without_a_broker_and_for_the_time_it_was_sent(project):
+    zone = zone_at(12)
     save("celery-beat")
     Path("reports.py").write_text(f"{NOTE}\ndef make_report(day, _): note('made', day)")
-    program = "from tasks import report; report.apply(throw=True)"
+    program = f"""
+from tasks import app, report
+app.conf.timezone = "{zone.key}"
+report.apply(throw=True)
+report.apply(throw=True)
+report.push_request(sent_at="{datetime(2020, 5, 5, 2, tzinfo=zone)}")
+report.run()
+"""
 
     subprocess.run([sys.executable, "-c", program], check=True, timeout=WITHIN_S)
 
-    assert len(lines_of("made")) == 1
+    assert lines_of("made") == [str(datetime.now(zone).date()), "2020-05-04"]
 
 
-def test_the_schedulers_of_three_workers_run_a_job_once(project, gorilla_client):
-    save("apscheduler", ('minute="*/15"', 'second="*", misfire_grace_time=60'))
+def test_the_late_calls_of_three_schedulers_run_a_job_once_for_its_due_time(
+    project, gorilla_client, monkeypatch
+):
+    zone = zone_at(9)
+    due = datetime.now(zone).replace(hour=22, minute=0, second=0, microsecond=0) - timedelta(1)
+    monkeypatch.setenv("TZ", zone.key)
+    save("apscheduler", ("*/15 * * * *", "0 22 * * *"))
     Path("sessions.py").write_text(f"{NOTE}\ndef delete_expired(): note('deleted', 1)")
-    Path("worker.py").write_text(f"""{NOTE}
-import os, threading
-from apscheduler.events import EVENT_JOB_EXECUTED
+    Path("worker.py").write_text(f"""
+import queue
+from apscheduler.events import EVENT_JOB_ERROR, EVENT_JOB_EXECUTED, EVENT_JOB_MISSED
 from jobs import scheduler
-called = threading.Event()
-scheduler.add_listener(lambda _: called.set(), EVENT_JOB_EXECUTED)
-called.wait()
+events = queue.Queue()
+scheduler.add_listener(events.put, EVENT_JOB_EXECUTED | EVENT_JOB_ERROR | EVENT_JOB_MISSED)
+scheduler.get_jobs()[0].modify(next_run_time="{due.isoformat()}")
+assert events.get().code == EVENT_JOB_EXECUTED
 scheduler.shutdown()
 """)
 
     with running(*[[sys.executable, "worker.py"]] * 3) as workers:
         assert [worker.wait(WITHIN_S) for worker in workers] == [0, 0, 0]
 
-    # Two, if a quarter of an hour began meanwhile.
-    assert len(lines_of("deleted")) == len(gorilla_client.runs.show("jobs/clean-up").done) < 3
+    assert lines_of("deleted") == ["1"]
+    [run] = gorilla_client.jobs.show("jobs/clean-up").runs
+    assert (run.outcome, run.due_at_ms) == ("succeeded", due.timestamp() * 1_000)
 
 
 def test_of_the_pods_that_start_together_one_migrates(project):
@@ -149,7 +202,7 @@ def upgrade():
 
     url = os.environ["GORILLA_ENDPOINTS"]
     with running(*[["sh", "-c", block.code]] * PODS) as started:
-        until(lambda: waiting() == PODS - 1, "that the others wait", WITHIN_S)
+        until_while_running(started, lambda: waiting() == PODS - 1, "that the others wait")
         Path("all-wait").touch()
         assert [pod.wait(WITHIN_S) for pod in started] == [0] * PODS
 
@@ -177,8 +230,9 @@ async def charge(order, fencing_token):
                 return int(answer.read())
         return None
 
-    with running(["uvicorn", "shop:app", "--port", str(port)]), ThreadPoolExecutor(60) as pool:
-        until(lambda: pay(1), "that it serves", WITHIN_S)
+    command = ["uvicorn", "shop:app", "--port", str(port)]
+    with running(command) as server, ThreadPoolExecutor(60) as pool:
+        until_while_running(server, lambda: pay(1), "that it serves")
         assert set(pool.map(pay, [7] * 60)) == set(range(2, 62))
 
 
