@@ -216,6 +216,25 @@ def retains_level_3(url: str) -> None:
     assert code_of(url, "printer") == "cooling_down"
 
 
+def scheduled(url: str) -> dict:
+    request = {"owner": "a", "timeout": 60, "schedule": "@daily", "startedAt": "2026-01-01T00:00Z"}
+    return call(url, "POST", f"{LOCKS}/scheduled", request).body
+
+
+def does_level_4(nodes: Nodes) -> None:
+    """Leave a job whose only run was long ago."""
+    first, _, third = map(nodes.url, nodes.names)
+    lease = f"{LOCKS}/scheduled/{scheduled(first)['token']}"
+    assert call(third, "DELETE", f"{lease}?exitCode=0").status == 204
+
+
+def retains_level_4(url: str) -> None:
+    assert scheduled(url)["code"] == "already_done"
+    jobs = call(url, "GET", "/api/v1/jobs").body["jobs"]
+    states = {job["resource"]: job["state"] for job in jobs}
+    assert states == {"scheduled": "missed", "nightly": "unscheduled"}
+
+
 def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
     """The first two nodes are of this build, the third of the release."""
     first, _, third = map(nodes.url, nodes.names)
@@ -223,6 +242,8 @@ def serves_mixed(nodes: Nodes, level: int, kept: dict) -> None:
         refuses_level_3(nodes)
     else:
         does_level_3(nodes)
+    assert scheduled(first)["code"] == "upgrade_unfinished"
+    assert "schedule" in {fault["field"] for fault in scheduled(third)["errors"]}
     ran(first, "by-new")
     ran(third, "by-old")
     assert call(third, "DELETE", f"{POLICIES}?prefix=dropped").status == 204
@@ -267,6 +288,7 @@ async def finalise(load: Load, old: Path, level: int) -> None:
         does_level_3(nodes)
     if level == 1:
         does_level_2(nodes)
+    does_level_4(nodes)
     for number in range(120):  # so that every node has a snapshot of the new version
         acquire(nodes.url("n1"), f"more-{number}")
     await until_equal(nodes)
@@ -310,10 +332,10 @@ async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
         assert verified(nodes, old, of_new).returncode == 0
         still_holds(nodes, kept)
 
-        if level < FEATURE_LEVEL:
-            await finalise(load, old, level)
-            still_holds(nodes, kept)
+        await finalise(load, old, level)
+        still_holds(nodes, kept)
         retains_level_3(nodes.url("n2"))
+        retains_level_4(nodes.url("n2"))
         assert acquire(nodes.url("n2"), "nightly")["checkpoint"] == 7
 
     assert load.check() == []

@@ -87,4 +87,4 @@ def test_a_table_of_the_latest_version_goes_on_alike_from_its_snapshot():
                 assert reloaded(anew).digest() == restored(table, 0, 0).digest()
                 assert all(anew.cooling_until_ms(x) == table.cooling_until_ms(x) for x in SLOTS)
 
-    assert {"aside", "former", "overdue", "SetPolicyV3"} <= set(+seen)
+    assert {"aside", "former", "overdue", "SetPolicyV3", "AcquireV4"} <= set(+seen)

@@ -2,7 +2,8 @@
 
 That is: entries that can't end all that is due, deadlines that tie, identities, access tokens,
 batches that come twice, a wall clock that jumps, and what cluster version 3 added: checkpoints,
-labels, outcomes, lock delays, any free lock and outer holds.
+labels, outcomes, lock delays, any free lock and outer holds; and the periods and schedules of
+cluster version 4.
 """
 
 import random
@@ -17,12 +18,14 @@ from gorilla.domain import access, commands as c
 from gorilla.domain.holders import holder_of, instance_of, owner_of
 from gorilla.domain.limits import Bounds
 from gorilla.domain.rules import expiry
+from gorilla.domain.state.results import scheduled_label
 from gorilla.domain.table import LockTable
 from tests.support.domain.queue_commands import ORIGINS, PREFIXES, SLOTS, Draw
 from tests.support.domain.queue_state import BOUNDS
 
 TEAMS = ["red", "blue", "green", "grey"]
 LABELS = ["mon", "tue", "wed"]
+SCHEDULES = ["0 22 * * *", "0 22 * * 0"]
 ENDINGS = [c.Ending(True), c.Ending(True, 0), c.Ending(False, 3), c.Ending(False, None, "SIGKILL")]
 STEP_MS = 500
 """In some logs all times are multiples of this, so that deadlines of all kinds tie."""
@@ -116,7 +119,17 @@ class _Draw(Draw):
     def labelled(self) -> c.Plain:
         locks = tuple(self.chance.sample(["a", "a/b", "b"], self.chance.choice([1, 1, 2])))
         fields = self.asked(locks[0]) | {"slots": 1, "once_for": self.chance.choice(LABELS)}
-        return c.AcquireV3(locks, **fields, is_group=len(locks) > 1)
+        fields["is_group"] = len(locks) > 1
+        if self.state.version < 4 or self.chance.random() < 1 / 3:
+            return c.AcquireV3(locks, **fields)
+        if self.chance.random() < 1 / 2:
+            return c.AcquireV4(locks, **fields, period_s=self.chance.choice([60, 3_600]))
+        expression, day = self.chance.choice(SCHEDULES), self.chance.randint(1, 4)
+        due = c.Due(
+            expression, "UTC", 0, 10 * day + self.chance.randint(-1, 9), 10 * day, 10 * day - 10
+        )
+        fields["once_for"] = scheduled_label(str(day), expression)
+        return c.AcquireV4(locks, **fields, due=due)
 
     def choice(self) -> c.Plain:
         """Return a request for any of several locks, perhaps from inside other holds."""
@@ -130,6 +143,8 @@ class _Draw(Draw):
         chance, lock = self.chance, self.chance.choice(list(SLOTS))
         if not self.state.holds or chance.random() < 1 / 5:
             forget = c.ForgetRuns(lock, chance.choice(["", *LABELS]), "eve", "why")
+            if self.state.version >= 4 and chance.random() < 1 / 3:
+                return c.RetireSchedule(lock, chance.choice(SCHEDULES), "eve", "why")
             return chance.choice([c.DeleteCheckpoint(lock, "eve", "why"), forget])
         hold, ending = chance.choice(self.state.holds), chance.choice(ENDINGS)
         if chance.random() < 1 / 3:

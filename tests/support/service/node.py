@@ -75,6 +75,8 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def __init__(self) -> None:
         self._virtual = _JumpingSelector()
         super().__init__(self._virtual)
+        # After 200 days, the real resolution is lost in rounding, and no timer would be due.
+        self._clock_resolution = 1e-8
 
     @override
     def time(self) -> float:

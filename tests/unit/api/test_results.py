@@ -332,8 +332,8 @@ async def test_machines_with_one_owner_name_do_not_share_a_hold_for_a_label():
 
 
 @on_virtual_time
-async def test_a_group_records_its_label_for_all_of_its_locks_and_one_is_enough_to_refuse_it():
-    api = Api()
+async def test_at_cluster_version_3_a_group_records_and_checks_its_label_at_all_of_its_locks():
+    api = Api(raised(3))
 
     async def group(*locks: str) -> Any:
         return await api.ask("POST", "locks", resources=locks, owner="a", timeout=9, onceFor="v1")

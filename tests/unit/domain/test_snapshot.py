@@ -215,8 +215,8 @@ def test_another_kind_of_file_is_refused():
 
 
 def test_a_later_version_says_so_whatever_its_shape():
-    with pytest.raises(UnknownVersionError, match="snapshot of format version 4"):
-        LockTable.load([frames(["gorilla-table", 4, "new", "shape"])])
+    with pytest.raises(UnknownVersionError, match="snapshot of format version 99"):
+        LockTable.load([frames(["gorilla-table", 99, "new", "shape"])])
 
 
 def test_a_section_longer_than_the_header_says_is_refused():

@@ -1,0 +1,115 @@
+"""In a year of jobs, each due time has one success or is reported, and no alarm is false."""
+
+import pytest
+from msgspec.structs import replace
+
+from gorilla.domain.rules import results
+from gorilla.domain.state.results import Runs
+from gorilla.domain.state.snapshot_format import FrozenTable
+from gorilla.service.jobs import calendar, states, watch
+from gorilla.service.jobs.calendar import Calendar, Start
+from gorilla.service.replication import replica
+from gorilla.wire.times import LAST_WALL_MS, timestamp
+from tests.support.scheduled_year import ViolationError, Year
+from tests.support.selection import long, sized
+from tests.support.service.node import on_virtual_time
+
+
+@pytest.fixture(autouse=True)
+def _few_time_marks(monkeypatch):
+    """A run that hangs for a day would cost 40,000 entries."""
+    monkeypatch.setattr(replica, "TIME_MARK_MS", 600_000)
+
+
+@pytest.mark.parametrize("seed", [1, *map(long, range(2, 21))])
+@on_virtual_time
+async def test_every_due_time_of_a_year_has_one_success_or_is_reported(seed):
+    days = sized(120, 365)
+    year = Year(seed, days)
+
+    await year.play()
+
+    print(dict(sorted(year.seen.items())))
+    assert year.seen["due times"] > year.seen["due times with one success"] > 3 * days
+    assert set(+year.seen) >= {
+        *(f"starts: {kind}" for kind in ("early", "late", "very late", "repeated", "catch-up")),
+        *(f"runs: {fate}" for fate in ("fails", "dies", "hangs")),
+        *(f"states: {state}" for state in ("ok", "failed", "missed", "running", "overrun")),
+        "outages",
+    }
+
+
+def label_from_the_day_of_the_start(patch):
+    resolve = Start.resolve
+
+    def by_day(start, now_ms):
+        _, due = resolve(start, now_ms)
+        return f"{timestamp(due.started_wall_ms)[:10]} [{due.expression}]", due
+
+    patch.setattr(Start, "resolve", by_day)
+
+
+def no_allowance_for_early_starts(patch):
+    patch.setattr(calendar, "EARLY_MS", 0)
+
+
+def zone_is_ignored(patch):
+    resolve = Start.resolve
+    patch.setattr(Start, "resolve", lambda start, now: resolve(replace(start, zone="UTC"), now))
+
+
+def label_is_the_moment_in_every_zone(patch):
+    patch.setattr(calendar, "_EVERY_HOUR", {"2"})
+
+
+def schedules_share_their_labels(patch):
+    def by_time(runs, label, _period_s=0):
+        return next((run for run in runs.done if run.label[:16] == label[:16]), None)
+
+    patch.setattr(Runs, "done_for", by_time)
+
+
+def shared_lock_has_the_label(patch):
+    patch.setattr(results, "labelled_locks", lambda _state, request: request.locks)
+
+
+def no_grace(patch):
+    patch.setattr(Calendar, "grace_ms", lambda *_: 1)
+
+
+def nothing_is_ever_missed(patch):
+    patch.setattr(Calendar, "grace_ms", lambda *_: LAST_WALL_MS)
+
+
+def remembered_states_never_expire(patch):
+    status_of = states.status_of
+    patch.setattr(
+        watch, "status_of", lambda *given: replace(status_of(*given), until_wall_ms=LAST_WALL_MS)
+    )
+
+
+def snapshots_lose_the_new_fields(patch):
+    patch.setattr(FrozenTable, "format_version", 3)
+
+
+@pytest.mark.parametrize(
+    ("plant", "broken"),
+    [
+        (label_from_the_day_of_the_start, "skipped|ran twice|false"),
+        (no_allowance_for_early_starts, "skipped|ran twice"),
+        (zone_is_ignored, "skipped|ran twice|no due time"),
+        (label_is_the_moment_in_every_zone, "ran twice"),
+        (schedules_share_their_labels, "skipped"),
+        (shared_lock_has_the_label, "skipped|refused"),
+        (no_grace, "false alarm"),
+        (nothing_is_ever_missed, "false all-clear"),
+        pytest.param(remembered_states_never_expire, "false all-clear", marks=pytest.mark.long),
+        (snapshots_lose_the_new_fields, "unlisted"),
+    ],
+)
+@on_virtual_time
+async def test_the_checker_finds_a_planted_bug(plant, broken, monkeypatch):
+    plant(monkeypatch)
+
+    with pytest.raises(ViolationError, match=f"^({broken})"):
+        await Year(1).play()

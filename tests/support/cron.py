@@ -1,0 +1,44 @@
+"""A cron daemon as Debian's manual describes it, without the library that the nodes use."""
+
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta
+from functools import cache
+from typing import NamedTuple
+from zoneinfo import ZoneInfo
+
+
+class Line(NamedTuple):
+    """A line of a crontab."""
+
+    expression: str
+    matches: Callable[[datetime], bool]
+
+    @property
+    def is_wildcard(self) -> bool:
+        """Whether it goes by the new time at once when the clock changes."""
+        return any(field.startswith("*") for field in self.expression.split()[:2])
+
+
+def starts(
+    line: Line, zone: str, since: datetime, until: datetime
+) -> Iterator[tuple[datetime, datetime]]:
+    """Yield when cron starts a job, and the time on the wall clock that the start is for."""
+    is_wildcard = line.is_wildcard
+    for moment, wall, passed in _ticks(zone, since, until):
+        # A job with a fixed time runs at once if its time was skipped, and not again if it repeats.
+        if due := list(filter(line.matches, [wall] if is_wildcard else passed)):
+            yield moment, due[-1]
+
+
+@cache
+def _ticks(zone: str, since: datetime, until: datetime) -> list[tuple[datetime, datetime, list]]:
+    """Return each half hour, with its time on the wall clock and those first passed by then."""
+    step, where, ticks = timedelta(minutes=30), ZoneInfo(zone), []
+    moment = since.astimezone(UTC)
+    latest = (moment - step).astimezone(where).replace(tzinfo=None)
+    while moment < until:
+        wall = moment.astimezone(where).replace(tzinfo=None)
+        passed = [latest + n * step for n in range(1, (wall - latest) // step + 1)]
+        ticks.append((moment, wall, passed))
+        moment, latest = moment + step, max(latest, wall)
+    return ticks
