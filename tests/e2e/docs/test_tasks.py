@@ -186,7 +186,7 @@ def crontab(machine: Machine) -> tuple[str, dict[str, str]]:
     [block] = blocks_of(CRON, "crontab")
     *settings, line = machine.adapted(block.code).strip().splitlines()
     *when, command = line.split(maxsplit=5)
-    assert len(when) == 5
+    assert f"--schedule '{' '.join(when)}'" in command
     return command, dict(setting.split("=", 1) for setting in settings)
 
 
@@ -234,6 +234,24 @@ def test_the_service_succeeds_when_it_ran_and_when_the_day_was_done(server):
     assert "OnCalendar" in timer
     assert [one.returncode for one in both] == [0, 0]
     assert server.ran == ["backup.sh "]
+
+
+def test_the_retry_of_a_kubernetes_job_runs_and_a_second_pod_does_not(server):
+    [block] = blocks_of(CRON, "yaml")
+    spec = yaml.safe_load(server.adapted(block.code))["spec"]
+    [container] = spec["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    words, variables = container["command"], {one["name"]: one["value"] for one in container["env"]}
+    stated = [words[words.index(option) + 1] for option in ("--schedule", "--time-zone")]
+    server.install("backup.sh", 'echo "$GORILLA_DUE_AT" >> ran\n[ "$(wc -l < ran)" -gt 1 ]')
+
+    pods = [
+        server.run(shlex.join([*words[:2], f"--started-at={at}", *words[2:]]), variables)
+        for at in ("2025-05-04T01:00:02Z", "2025-05-04T01:00:40Z", "2025-05-04T01:05:00Z")
+    ]
+
+    assert stated == [spec["schedule"], spec["timeZone"]]
+    assert [one.returncode for one in pods] == [1, 0, 0]
+    assert server.ran == ["2025-05-04T03:00:00+02:00"] * 2
 
 
 def step_of(system: str, job: dict[str, str]) -> tuple[str, dict[str, str]]:
