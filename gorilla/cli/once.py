@@ -11,6 +11,7 @@ from gorilla.cli.failures import CommandError
 from gorilla.cli.options import TIMEOUT, option
 from gorilla.cli.terminal.output import Output
 from gorilla.cli.terminal.times import wall_now
+from gorilla.client.slips import note_warned
 from gorilla.durations import MINUTE_S
 from gorilla.values.labels import label_slip
 from gorilla.values.lengths import seconds_of
@@ -139,6 +140,7 @@ def _check_label(label: str) -> None:
     if slip := label_slip(label):
         options = " (--schedule, --once-per)" if "schedule" in slip else ""
         Output().warn(f"{slip}{options}.")
+        note_warned(slip)
 
 
 def _moment_of(text: str, zone: tzinfo | None) -> datetime:

@@ -15,6 +15,7 @@ from gorilla.cli.failures import CommandError
 from gorilla.cli.invocation import Cli
 from gorilla.cli.settings import FORMATS, GlobalOptions, config_path, read_config
 from gorilla.cli.terminal.output import Output, terminal_width
+from gorilla.client.slips import note_warned
 from gorilla.text import trimmed
 from gorilla.values.files import file_of, path_of
 from gorilla.values.labels import is_pattern, lock_name_slip
@@ -347,6 +348,7 @@ def check_lock_names(out: Output, names: Sequence[str], *, added: Sequence[str])
             raise CommandError(f"{slip}, each with its own --and or --or.")
         if slip:
             out.warn(f"{slip}.")
+            note_warned(slip)
 
 
 def mode_of(*, shared: bool, limit: int | None) -> str:

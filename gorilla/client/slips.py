@@ -16,6 +16,11 @@ def warn_once(warning: str | None) -> None:
         log.warning("%s", warning)
 
 
+def note_warned(warning: str) -> None:
+    """Leave a warning out of the log: the command line has printed it."""
+    _warned.add(warning)
+
+
 def warn_of_label(label: object) -> None:
     if isinstance(label, str):
         from gorilla.values.labels import label_slip  # noqa: PLC0415  not for a plain lock

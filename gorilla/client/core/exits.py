@@ -38,5 +38,5 @@ def _is_signal_handler(caller: FrameType, frame: FrameType) -> bool:
     handlers = map(signal.getsignal, signal.valid_signals())
     return any(getattr(one, "__code__", None) is frame.f_code for one in handlers) or any(
         value is caller or (type(value) is tuple and any(one is caller for one in value))
-        for value in frame.f_locals.values()
+        for value in list(frame.f_locals.values())
     )

@@ -1,10 +1,12 @@
 """Labels, checkpoints and any free one through both faces, over a socket."""
 
 import asyncio
+import sys
 import threading
 from datetime import UTC, datetime
 
 import pytest
+from msgspec import UNSET
 
 from gorilla.client import Client, Conflict, Deadlock, NotFound, QuotaExceeded
 from gorilla.client.outer_holds import VARIABLE, OuterHold, with_inner
@@ -166,3 +168,20 @@ async def test_a_scheduled_acquire_can_be_repeated_under_the_key_of_the_caller(k
         first, again = [await face(lambda c: c.acquire("a", **options)) for _ in range(2)]
 
     assert first.token == again.token
+
+
+async def test_a_blocking_job_that_exits_with_0_is_done_and_with_another_code_is_not():
+    def work(client: Client) -> None:
+        started_at = datetime(2020, 5, 4, tzinfo=UTC)
+        lock = client.lock("job", timeout=60, schedule="@daily", started_at=started_at)
+        job = lock.unless_done(sys.exit)
+        for code, recorded in ((3, ("failed", 3)), (None, ("succeeded", UNSET))):
+            with pytest.raises(SystemExit):
+                job(code)
+            last = client.runs.show("job").last
+            assert (last.outcome, last.exit_code) == recorded
+        assert job(3) is None
+
+    async with running_api() as api:
+        with Client(api.base_url) as client:
+            await asyncio.to_thread(work, client)

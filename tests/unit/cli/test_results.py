@@ -107,6 +107,16 @@ def test_a_slip_that_may_be_meant_gets_a_warning_also_with_quiet(options, warnin
     assert (warning in ran.err) if warning else ("warning" not in ran.err)
 
 
+@pytest.mark.parametrize("slip", ["--once-for 17d", "x,y"])
+def test_the_client_does_not_repeat_the_warning_of_a_slip(slip, caplog):
+    words = ["lock", "acquire", "a", "--timeout", "5", *slip.split()]
+
+    ran = gorilla(*words, GORILLA_ENDPOINTS=DEAD, GORILLA_DEADLINE="0.01")
+
+    assert ran.err.count("warning") == 1
+    assert caplog.messages == []
+
+
 def taken(*, is_keyed=False, **given):
     names = ("schedule", "once_for", "once_per", "time_zone", "grace", "started_at")
     return take_once(
