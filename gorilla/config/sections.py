@@ -318,7 +318,7 @@ class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
         int,
         Meta(
             ge=0,
-            le=2_000,
+            le=500,
             description="How many jobs, the worst first, get metrics with their names. /metrics "
             "needs no token, so whoever can reach the node sees these names.",
         ),

@@ -140,7 +140,7 @@ def _collected(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool) -> Evi
         caller=caller,
         tokens=tokens,
         jobs=_jobs(cli, answered),
-        limits=examination.limits(answered),
+        limits=examination.limits(addresses),
     )
 
 
@@ -301,9 +301,9 @@ class Examination:
         has_token = (settings.token, settings.token_file) != (None, None)
         return caller if has_token else None, () if listed is None else listed.tokens
 
-    def limits(self, answered: Sequence[Address]) -> tuple[FindingBody, ...]:
-        """Return the findings on limits of the first node that has any findings."""
-        bodies = (self._read(one.url, findings()) for one in answered if one.ready)
+    def limits(self, addresses: Sequence[Address]) -> tuple[FindingBody, ...]:
+        """Return the findings on limits of the first ready node that reports its findings."""
+        bodies = (self._read(one.url, findings()) for one in addresses if one.ready)
         found = next((body.findings for body in bodies if body is not None), ())
         return tuple(one for one in found if one.check == Check.LIMITS)
 

@@ -12,10 +12,14 @@ from gorilla.api.routes.jobs import JobRoutes
 from gorilla.cli import bulk, job
 from gorilla.cli.failures import Exit
 from gorilla.domain.access import Right
+from gorilla.domain.limits import Bounds
+from gorilla.domain.table import LockTable
 from tests.support.api.access import grant, guarded_api
 from tests.support.api.jobs import JobApi
 from tests.support.cli.invoking import DEAD, Terminal, gorilla
 from tests.support.cli.shell import Shell
+from tests.support.domain.builders import raised
+from tests.support.service.node import Node
 
 NIGHTLY = {"schedule": "0 22 * * *", "timeZone": "Europe/Berlin"}
 WEEKLY = {"schedule": "0 3 * * 0"}
@@ -262,3 +266,14 @@ def test_the_doctor_says_when_it_can_not_tell_whether_jobs_ran(shell, served, jo
     assert doctor_on_jobs(shell) == [
         ("warning", "jobs", "Can't tell whether scheduled jobs ran: no node knows a leader.")
     ]
+
+
+async def test_the_doctor_names_the_prefix_that_fills_a_limit():
+    node = Node(table=LockTable(raised().freeze(), Bounds(labelled_locks=5)))
+    async with guarded_api(node=node) as api:
+        for number in range(4):
+            await api.acquire("root", f"orders%2F{number}", onceFor="v1")
+        options = ("--seconds", "0.5", "--no-lock", "--token", api.tokens["root"])
+        ran = await asyncio.to_thread(Shell(api.api.base_url), "doctor", *options)
+
+    assert re.search(r"warning +limits +locks with labels +4 of at most 5 .* is orders/", ran.out)
