@@ -5,8 +5,10 @@ no database of time zones (docs/adr/0030-scheduled-jobs.md).
 """
 
 import re
-from datetime import UTC, datetime, timedelta
+from bisect import bisect_left
+from datetime import UTC, datetime, timedelta, timezone
 from functools import cached_property, lru_cache
+from itertools import chain
 from typing import Final
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
@@ -29,6 +31,11 @@ AHEAD_MS_MAX: Final = 3_600_000
 GRACE_MS: Final = 3_600_000
 GRACE_SHARE: Final = 0.5
 """The default grace, and its largest share of the interval: so each missed due time shows."""
+
+_CLOCK_CHANGES_MAX: Final = 20
+"""Changes of a zone's offset across which a due time is sought: about ten years."""
+_PROBE_S: Final = 14 * 24 * 3600
+"""No zone changes its offset and changes it back within this time."""
 
 _CALENDARS_KEPT: Final = 4_096
 _DUE_TIMES_KEPT: Final = 32_768
@@ -93,6 +100,10 @@ class Calendar:
             raise ScheduleError("schedule", f"{_FORM} ({str(error).lower()})") from error
         if len(self.expression) > EXPRESSION_CHARS_MAX:  # upper case can be longer
             raise ScheduleError("schedule", _FORM)
+        minute, hour, *others = self.expression.split()
+        self.is_wildcard = len(others) > _FIELDS - 2 or "*" in {minute[0], hour[0]}
+        """Whether cron goes by the new time at once when the clock changes. Other jobs run once on
+        such a day, even if their time is skipped or repeated."""
 
     @cached_property
     def description(self) -> str:
@@ -150,6 +161,8 @@ def calendar_of(expression: str, zone: str) -> Calendar:
 def _first_after(calendar: Calendar, second: int) -> int:
     if second * 1_000 >= LAST_WALL_MS:
         return LAST_WALL_MS
+    if calendar.is_wildcard:
+        return _nearest_by_offsets(calendar, second + 1, 1) or LAST_WALL_MS
     times = CronSim(calendar.expression, datetime.fromtimestamp(second, calendar.zone))
     # In the hour that is repeated, the library may begin with a time of its first pass.
     later = (due_ms for due_ms in map(milliseconds_of, times) if due_ms > second * 1_000)
@@ -158,6 +171,8 @@ def _first_after(calendar: Calendar, second: int) -> int:
 
 @lru_cache(maxsize=_DUE_TIMES_KEPT)
 def _last_up_to(calendar: Calendar, second: int) -> int:
+    if calendar.is_wildcard:
+        return max(0, _nearest_by_offsets(calendar, second, -1))
     moment = datetime.fromtimestamp(second + 1, calendar.zone)
     times = map(milliseconds_of, CronSim(calendar.expression, moment, reverse=True))
     due_ms = next((due_ms for due_ms in times if due_ms <= second * 1_000), 0)
@@ -165,6 +180,35 @@ def _last_up_to(calendar: Calendar, second: int) -> int:
     while due_ms > 0 and (next_ms := calendar.after(due_ms)) <= second * 1_000:
         due_ms = next_ms
     return max(0, due_ms)
+
+
+def _nearest_by_offsets(calendar: Calendar, second: int, step: int) -> int:
+    """Return the nearest due time from ``second`` on, forwards (1) or backwards (-1); 0: none.
+
+    The library searches under one fixed offset at a time. Given the zone, it never returns from a
+    change of the clock that is not on the hour, as in Pacific/Chatham.
+    """
+
+    def offset_at(at: int) -> timedelta:
+        return datetime.fromtimestamp(at, calendar.zone).utcoffset() or timedelta()
+
+    def has_changed(at: int) -> bool:
+        return offset_at(at) != offset
+
+    for _ in range(_CLOCK_CHANGES_MAX):
+        offset = offset_at(second)
+        moment = datetime.fromtimestamp(second - step, timezone(offset))
+        due = next(CronSim(calendar.expression, moment, reverse=step < 0), None)
+        if due is None:
+            break
+        due_s = int(due.timestamp())
+        probes = chain(range(second, due_s, step * _PROBE_S), [due_s])
+        changed = next((probe for probe in probes if has_changed(probe)), None)
+        if changed is None:
+            return due_s * 1_000
+        span = range(second, changed + step, step)
+        second = span[bisect_left(span, 1, key=has_changed)]
+    return 0
 
 
 class Start(msgspec.Struct, frozen=True):

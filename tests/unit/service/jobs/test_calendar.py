@@ -47,6 +47,21 @@ def test_due_times_follow_cron_through_both_changes_of_summer_time(line, zone):
                 assert (calendar.at_or_before(now_ms), calendar.after(now_ms)) == (due_ms, next_ms)
 
 
+@pytest.mark.parametrize("expression", ["0 */2 * * *", "* 3 * * *", "*/30 23,0-2 * * *"])
+def test_a_clock_that_changes_at_a_quarter_to_three_has_due_times_too(expression):
+    calendar = Calendar(expression, "Pacific/Chatham")
+    change_ms = wall_ms("2025-04-05 14:00")
+
+    for now_ms in range(change_ms - 7_200_000, change_ms + 7_200_000, 600_000):
+        due_ms = calendar.at_or_before(now_ms)
+        assert due_ms <= now_ms < calendar.after(now_ms) == calendar.after(due_ms)
+
+
+def test_a_schedule_whose_times_summer_time_always_skips_is_refused():
+    with pytest.raises(ScheduleError, match="no due time"):
+        Start("* 2 25-31 3 */7", "Europe/Berlin").resolve(wall_ms("2027-06-01 00:00"))
+
+
 @pytest.mark.parametrize(
     ("expression", "started", "due"),
     [
