@@ -200,6 +200,10 @@ bench-failover: deps ## How long nothing is served when the leader fails: FAULT=
 bench-overviews: deps ## What an overview of many locks costs, and a search: LOCKS=1000000
 	@$(BIN)/python -m benchmarks.overviews --locks $(or $(LOCKS),1000000)
 
+.PHONY: bench-jobs
+bench-jobs: deps ## What 2,000 and 20,000 scheduled jobs cost a node: RUNS=10
+	@$(BIN)/python -m benchmarks.jobs --runs $(or $(RUNS),10)
+
 .PHONY: bench-pages
 bench-pages: deps ## What open web pages cost a node with many locks: LOCKS=1000000 PAGES=100
 	@$(BIN)/python -m benchmarks.pages --locks $(or $(LOCKS),1000000) --pages $(or $(PAGES),100)
