@@ -194,6 +194,16 @@ class LeftEventBody(_OfLock, frozen=True, kw_only=True, tag_field="type", tag="l
         "refused",
         "got_another",
     ]
+    already_done: (
+        Annotated[
+            bool,
+            Meta(
+                description="true: another holder has done the label or due time that it waited "
+                "for, so nothing went wrong; why is refused. From cluster version 4."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class ReleaseRequestedEventBody(

@@ -215,6 +215,7 @@ def _wait_body(event: QueuedEvent | LeftEvent) -> EventBody:
             ticket=event.ticket,
             waited=seconds(event.waited_ms),
             why="refused" if event.why is WaitEndReason.ALREADY_DONE else event.why.value,
+            already_done=event.why is WaitEndReason.ALREADY_DONE or UNSET,
         )
     return QueuedEventBody(
         **_common(event),

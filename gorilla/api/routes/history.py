@@ -196,7 +196,7 @@ def _wait_body(wait: EndedWait) -> WaitEntryBody:
         ended_at=timestamp(wait.ended_ms),
         ended_at_ms=wait.ended_ms,
         waited=seconds(wait.waited_ms),
-        why=wait.why.value,  # type: ignore[arg-type]  # got_another is recorded as a hold
+        why=wait.why.value,  # type: ignore[arg-type]  # the others are recorded as holds
     )
 
 

@@ -209,6 +209,8 @@ def _detail(event: EventBody) -> str:
                 behind,
                 or_none(event.reason),
             ]
+        case LeftEventBody(already_done=True):
+            parts = [f"after {duration(event.waited)}", "another holder did the run"]
         case LeftEventBody():
             parts = [f"after {duration(event.waited)}", WAIT_ENDINGS[event.why]]
         case ReleaseRequestedEventBody():

@@ -41,6 +41,9 @@ SESSION_ENDED: Final = "its session was ended"
 SESSION_RAN_OUT: Final = "its session ran out"
 GAP_LIFTED: Final = "lifted the gap of its policy"
 
+_RECORDED_AS_HOLD: Final = (WaitEndReason.GOT_ANOTHER, WaitEndReason.ALREADY_DONE)
+"""These waits were not in vain: a hold of another lock, or by another owner, did the work."""
+
 _End = ReleasedEvent | Expired | Forced
 
 
@@ -331,8 +334,7 @@ def fold(events: Sequence[Event]) -> HistoryChanges:
                     hold = _earlier_hold(holds, event, max(0, event.wall_ms - event.held_ms))
                 _end(hold, event)
             case LeftEvent():
-                # A wait that got another lock has its record in that hold.
-                if event.why is not WaitEndReason.GOT_ANOTHER:
+                if event.why not in _RECORDED_AS_HOLD:
                     waits.append(_wait_end(event))
             case GapLifted():
                 holds[event.fencing_token] = _lifted(event)

@@ -108,7 +108,7 @@ class Canon:
                 self.stories[event.fencing_token].end = event
             case GapLifted():
                 self.stories[event.fencing_token] = _lifted(event)
-            case LeftEvent():
+            case LeftEvent() if event.why != "already_done":
                 self.left[event.number] = event
 
 
