@@ -194,7 +194,7 @@ FAULTS: list[tuple[str, list[Change], set[str]]] = [
     (
         "GorillaJobsMissed",  # another node can't tell
         [
-            Change("gorilla_jobs_missed", "NaN", "leader"),
+            Change("gorilla_jobs_missed", "NaN+1", "leader"),
             Change("gorilla_jobs_missed", "1", "follower"),
         ],
         set(),
