@@ -216,13 +216,6 @@ class Results:
         """Return the last run of ``lock`` if it failed or was lost, or else None."""
         return _failure(self.runs.items.get(lock))
 
-    def failed_runs(self) -> Iterator[tuple[str, Run]]:
-        """Yield each lock that has a :meth:`failed_run` with it, in order."""
-        for lock in self.failed.starting_with("", ""):
-            run = self.failed_run(lock)
-            assert run is not None
-            yield lock, run
-
     def keep_runs(self, lock: str, now_ms: int) -> Runs:
         """Keep the runs of ``lock`` for the whole time from now on; they may be none yet."""
         until_ms, old = now_ms + self._bounds.runs_kept_ms, self.runs.items.get(lock)

@@ -69,7 +69,7 @@ def test_nothing_but_a_success_makes_a_label_done(ending: Command | None, end: R
 
     results = caller.table.results
     assert results.runs.items["db"].last.end is end
-    assert len(list(results.failed_runs())) == (end is not RunEnd.UNKNOWN)
+    assert results.failed.count("") == (end is not RunEnd.UNKNOWN)
     assert isinstance(caller.ask(2_000, once("monday", holder="bob")), Granted)
 
 
@@ -142,7 +142,7 @@ def test_a_snapshot_and_a_restore_bring_back_everything(again):
 
     assert changed_part(before.freeze(), table.freeze()) == ""
     assert (table.results.checkpoint_bytes, table.usage.of(Used.CHECKPOINTS, "ci")) == (2, 1)
-    assert [lock for lock, _ in table.results.failed_runs()] == ["failed"]
+    assert list(table.results.failed.starting_with("", "")) == ["failed"]
     assert caller.ask(1, SaveCheckpoint("db", "s1", b"1", sequence=1)) == Outdated()
     caller.ask(1, SUCCESS)
     assert not table.waiters
