@@ -113,6 +113,9 @@ def with_label(body: LockBody, table: TableReader) -> LockBody:
     work, lease = table.results.work.get(body.resource), table.lease(body.resource)
     if work is None or lease is None or lease.fencing_token != body.fencing_token:
         return body
+    failed = table.results.failed_run(body.resource) if work.period_s else None
+    if failed is not None and failed.label != work.label and failed.series == work.period_s:
+        body = replace(body, failed_run=run_body(failed))
     return replace(
         body,
         once_for=work.label or UNSET,

@@ -204,6 +204,16 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     ) = UNSET
     due_at: DueAt | UnsetType = UNSET
     due_at_ms: Milliseconds | UnsetType = UNSET
+    failed_run: (
+        Annotated[
+            RunBody,
+            Meta(
+                description="With Gorilla-Period: the last run, if it failed in an earlier period. "
+                "This hold does not repeat it."
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class HeldLockBody(WireBody, frozen=True, kw_only=True):

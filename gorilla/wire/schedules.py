@@ -75,6 +75,7 @@ TimeZone = Annotated[
 StartedAt = Annotated[
     str,
     Meta(
+        min_length=1,
         max_length=_TIME_CHARS_MAX,
         description="When the scheduler started the job (RFC 3339; UTC if it has no offset). Send "
         "the same time with every request of one wait. At most an hour ahead of the cluster's "

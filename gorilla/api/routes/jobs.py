@@ -26,10 +26,9 @@ from gorilla.service.jobs.states import JobState, JobStatus
 from gorilla.service.jobs.watch import Place
 from gorilla.service.locks.names import stored_name
 from gorilla.service.replication.submission import Key
-from gorilla.wire.fields import FieldRuleError, name_of
+from gorilla.wire.fields import NAME_CHARS_MAX, FieldRuleError, name_of
 from gorilla.wire.jobs import JobBody, JobListBody
 from gorilla.wire.problems import ProblemCode as Code, ProblemError
-from gorilla.wire.schedules import expression_of
 from gorilla.wire.times import timestamp
 
 _JOBS: Final = "/api/v1/jobs"
@@ -45,6 +44,11 @@ def _place_of(cursor: str) -> Place:
     return int(found[1]), found[2]
 
 
+def _expression_of(text: str) -> str:
+    # An empty expression would retire the whole job.
+    return canonical(name_of(text))[:NAME_CHARS_MAX] or text
+
+
 _CURSOR: Final = Parameter(
     "cursor",
     "The cursor of the previous page, unchanged. A job whose state changes between two pages may "
@@ -55,7 +59,7 @@ _CURSOR: Final = Parameter(
 )
 _SCHEDULE: Final = replace(
     text_parameter("schedule", "Retire only this schedule, and keep the runs."),
-    rule=lambda text: canonical(expression_of(name_of(text))),
+    rule=_expression_of,
 )
 
 

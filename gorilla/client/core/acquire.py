@@ -17,7 +17,7 @@ from gorilla import keep_old_names
 from gorilla.client.calls import Call, groups, locks
 from gorilla.client.core.cleanup import CLEANUP_S, LockKeys, Work, is_interruption, lock_keys, undo
 from gorilla.client.core.extension import RELEASE_S, Extension, Kind, kind_of
-from gorilla.client.core.grant_warnings import warn_if_repeated
+from gorilla.client.core.grant_warnings import warn_if_period_moved_on, warn_if_repeated
 from gorilla.client.core.hold import End, HoldBase, HoldRegistry
 from gorilla.client.core.lease import Hold
 from gorilla.client.core.retry import WAIT_S_MIN, Answered, Requester
@@ -406,6 +406,8 @@ class LockAcquirer:
         is_shared_owner = spec.body.owner or spec.session is not None
         if is_shared_owner and spec.body.reuse is UNSET and not self._accepts_reuse:
             warn_if_repeated(body)
+        if spec.recurrence is not None:
+            warn_if_period_moved_on(body)
         return True
 
     def _was_held(self, kind: Kind[Any]) -> bool:

@@ -62,6 +62,19 @@ def warn_if_repeated(given: LockBody | GroupBody) -> None:
         )
 
 
+def warn_if_period_moved_on(given: LockBody | GroupBody) -> None:
+    """Warn if a start that may be meant to repeat a failed run has taken the next period's."""
+    lock = given.locks[0] if isinstance(given, GroupBody) else given
+    if lock.failed_run:
+        log.warning(
+            "this run of %r is for %r, and a later start in that period is skipped; the run for %r "
+            "failed and stays undone. To repeat a run, give its label, or state a schedule",
+            lock.resource,
+            lock.once_for,
+            lock.failed_run.label,
+        )
+
+
 def _length_s(lock: LockBody) -> float:
     """Return for how long a lock was granted (seconds); older nodes say it to a second."""
     if lock.expire_at_ms and lock.updated_at_ms:

@@ -212,7 +212,7 @@ class Results:
         runs = self.runs.items.get(lock)
         return None if runs is None else runs.done_for(label, period_s)
 
-    def failed_run(self, lock: str) -> Run | None:
+    def failed_run(self, lock: str) -> JobRun | None:
         """Return the last run of ``lock`` if it failed or was lost, or else None."""
         return _failure(self.runs.items.get(lock))
 
@@ -264,6 +264,6 @@ def _appended(runs: tuple[JobRun, ...], new: JobRun, most: int) -> tuple[JobRun,
     return runs[:oldest] + runs[oldest + 1 :]
 
 
-def _failure(runs: Runs | None) -> Run | None:
+def _failure(runs: Runs | None) -> JobRun | None:
     last = None if runs is None else runs.last
     return last if last is not None and last.end in {RunEnd.FAILED, RunEnd.LOST} else None

@@ -12,7 +12,8 @@ order change places, which no schema can ask for. Nor can one make a save with a
 The schema of a name says what all names have in common. What is refused in those of new locks,
 because nobody could see it, is left out of good names here. So is what makes a new prefix or owner
 look like a pattern or a list. The form of outer holds is given in words and by an example, which
-stands for whatever text of a good length is made up.
+stands for whatever text of a good length is made up. So it is with schedules, zones and start
+times.
 
 Nodes take null for no field, which the schemas do not say (docs/reference/openapi.md): something
 that they refuse stands for it.
@@ -42,6 +43,11 @@ CHANGES = ("/api/v1/cluster/members", "/api/v1/cluster/leader")
 POLICIES = "/api/v1/policies"
 HISTORY = "/api/v1/history"
 NULLABLE = {"checkpoint", "metadata", "owner", "replaces", "to"}
+IN_WORDS = {
+    "schedule": (200, "0 22 * * *"),
+    "timeZone": (64, "Europe/Berlin"),
+    "startedAt": (40, "2023-05-04T22:00:01+02:00"),
+}
 NOBODY_ASKS_FOR = "\ufdd0"
 """A character of which no name that is made up begins (a noncharacter)."""
 
@@ -76,6 +82,9 @@ def patient(body: dict) -> dict:
     changed = {name: TIMEOUT_S_MIN for name in ("timeout", "ttl") if is_between(body.get(name), 0)}
     if is_between(body.get("wait"), WAIT_S_MAX, float("inf")):
         changed["wait"] = WAIT_S_MAX
+    for name, (chars_max, example) in IN_WORDS.items():
+        if isinstance(body.get(name), str) and 0 < len(body[name]) <= chars_max:
+            changed[name] = example
     names = body.get("resources")
     if isinstance(names, list) and len(set(map(str, names))) == len(names):
         changed["resources"] = list({str(one): one for one in map(readable, names)}.values())

@@ -99,6 +99,18 @@ async def test_jobs_in_a_session_that_share_a_second_lock_both_run():
     assert ran == [("vacuum", may(4, 0, 30)), ("backup", may(4, 0, 30))]
 
 
+@on_virtual_time
+async def test_a_repeat_that_takes_the_next_period_is_warned_of(caplog):
+    one, daily = client(), {"timeout": 30, "once_per": "1d", "time_zone": BERLIN}
+    for day, hour in ((4, 22), (4, 23), (5, 9)):
+        held = await one.lock("db", started_at=may(day, hour), **daily).acquire()
+        await held.release(failed=True)
+
+    (warning,) = caplog.messages
+    assert "is for '2020-05-05'" in warning
+    assert "the run for '2020-05-04' failed" in warning
+
+
 @pytest.mark.parametrize("options", [NIGHTLY, {"timeout": 30, "once_per": "1d"}], ids=str)
 @on_virtual_time
 async def test_a_job_can_tell_whether_the_checkpoint_is_from_its_due_time(options):
