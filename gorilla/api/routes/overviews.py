@@ -35,7 +35,7 @@ from gorilla.wire.overviews import (
 from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.times import timestamp
 
-FREE_PAUSE_S_MAX: Final = 2.0
+FREE_PAUSE_S_MAX: Final = 4.0
 """Longest pause between two counts of the same free locks; 100,000 names take 0.2 s."""
 
 
@@ -45,7 +45,7 @@ class OverviewRoutes(Routes):
     def __init__(self, deps: ApiDependencies) -> None:
         self._overviews = deps.overviews
         self._shared = SharedAnswers()
-        self._shared_free = SharedAnswers(pause=10, pause_s_max=FREE_PAUSE_S_MAX)
+        self._shared_free = SharedAnswers(pause=20, pause_s_max=FREE_PAUSE_S_MAX)
 
     @route(
         "GET",
