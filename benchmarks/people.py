@@ -32,14 +32,14 @@ from tests.support.cluster.filled import fill
 from tests.support.cluster.nodes import Nodes
 
 SETTLING_S: Final = 5.0
+REDRAW_S, CALM_S = 2.0, 5.0
 VIEW: Final = ("/api/v1/cluster", "/api/v1/overview?limit=16&leaders=apart")
-KEPT_S: Final = {"/api/v1/runs?limit=8&consistency=stale": 10.0, "/api/v1/incidents?limit=16": 60.0}
+KEPT_S: Final = {"/api/v1/free-locks?limit=100": REDRAW_S, "/api/v1/incidents?limit=16": 60.0}
 """The rest of that view, and for how long the page keeps each answer."""
 EVENTS: Final = (
     "/api/v1/events?types=acquired,released,expired,forced,queued,left,release_requested,"
     "gap_lifted,member"
 )
-REDRAW_S, CALM_S = 2.0, 5.0
 OVERLOADED: Final = 503
 BUSY_EVENTS, BUSY_S = 100, 60.0
 

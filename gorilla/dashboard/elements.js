@@ -61,10 +61,17 @@ function keyed(key, made) {
   return made;
 }
 
+/** No line ends within a date, or within the short cron expression of a label.
+ * @param {string} text */
+const withWholeDates = (text) =>
+  text
+    .split(/(\d{4}-\d\d-\d\d(?:T[\d:]{2,8}Z?)?|\[[\d*][ -~]{8,20}?\])/)
+    .map((piece, at) => (at % 2 ? element("span", "whole", piece) : piece));
+
 /** A name keeps its own direction and leaves that of the words around it alone.
  * @param {string} text */
 function named(text) {
-  const made = element("bdi", "", readable(text));
+  const made = element("bdi", "", withWholeDates(readable(text)));
   // What is written out is read from the left.
   if (made.textContent !== text) made.dir = "ltr";
   return made;
@@ -79,7 +86,7 @@ const breakable = (text) => text.split(/(?<=\/)/).map((step) => [step, element("
 function lockName(resource) {
   const made = named(resource);
   const [, prefix, last] = /^(.*\/(?=.))?(.*)$/s.exec(readable(resource)) ?? [];
-  made.replaceChildren(...nodesOf([prefix && element("span", "prefix", breakable(prefix)), last]));
+  made.replaceChildren(...nodesOf([prefix && element("span", "prefix", breakable(prefix)), withWholeDates(last)]));
   return made;
 }
 
@@ -100,7 +107,9 @@ const aroundAddresses = (text) =>
 function worded(text) {
   const made = named(text);
   const pieces = aroundAddresses(readable(text));
-  made.replaceChildren(...nodesOf(pieces.map((piece, at) => (at % 2 ? linkOut(piece, breakable(piece)) : piece))));
+  made.replaceChildren(
+    ...nodesOf(pieces.map((piece, at) => (at % 2 ? linkOut(piece, breakable(piece)) : withWholeDates(piece)))),
+  );
   return made;
 }
 

@@ -8,16 +8,16 @@ const SORTS = [
   ["", "By name"],
   ["held", "Longest held"],
   ["waiting", "Most waited for"],
-  ["jobs", "Scheduled jobs"],
 ];
 
 /** @param {{prefix?: string, sort?: string, after?: string, below?: string}} query `after` and `below` are cursors: of locks, and of prefixes. */
 const listAddress = (query) => withQuery("#/find", query);
 
-/** @param {PrefixCountBody} counted */
-function prefixTab({ prefix, locks }) {
+/** @param {PrefixUseBody} use */
+function prefixTab(use) {
+  const { prefix } = use;
   const last = /[^/:]*[/:]$/.exec(prefix)?.[0] ?? prefix;
-  return link(listAddress({ prefix }), named(last), " ", element("small", "", figure(locks)));
+  return link(listAddress({ prefix }), named(last), " ", element("small", "", useText(use)));
 }
 
 /** Each step of the prefix leads to all that begins so.
@@ -38,21 +38,25 @@ async function askList(prefix, sort, after) {
     const holds = sort === "held" ? found.heldLongest : found.mostWaited;
     const more = holds.length >= RANKED_MAX && `These are the first ${RANKED_MAX}. Choose a prefix to see others.`;
     return () => [
-      holds.length ? lockTable("Held locks", holds.slice(0, RANKED_MAX)) : remark("None."),
+      !holds.length && remark("None."),
+      holds.length > 0 &&
+        (sort === "held"
+          ? lockTable("Held locks", holds.slice(0, RANKED_MAX), found.queues)
+          : queueTable(queueRows(found).slice(0, RANKED_MAX))),
       more && remark(more),
       partRemark(found),
     ];
   }
   const query = { prefix, cursor: after, limit: SHOWN_MAX, consistency: "stale" };
-  /** @type {LockListBody | RunsListBody | Failure} */
-  const page = await orFailure(ask(withQuery(sort === "jobs" ? "api/v1/runs" : "api/v1/locks", query)));
+  /** @type {LockListBody | Failure} */
+  const page = await orFailure(ask(withQuery("api/v1/locks", query)));
   if (page instanceof Failure) return () => whyNot(page);
-  const rows = () =>
-    sort === "jobs"
-      ? jobTable(/** @type {RunsBody[]} */ (page.locks))
-      : lockTable("Held locks", /** @type {HeldLockBody[]} */ (page.locks));
+  const found = page.locks.some((hold) => hold.waiting) && (await askOverview({ prefix, limit: RANKED_MAX }));
+  const overview = found instanceof Failure || !found ? null : found;
+  const choices = () => (overview ? queueRows(overview).filter((row) => !row.resource) : []);
   return () => [
-    page.locks.length ? rows() : remark("None."),
+    choices().length > 0 && element("section", "", queueTable(choices())),
+    page.locks.length ? lockTable("Held locks", page.locks, overview?.queues) : remark("None is held."),
     page.cursor && fold(listAddress({ prefix, sort, after: page.cursor }), "Next page"),
     after && fold(listAddress({ prefix, sort }), "First page"),
   ];
@@ -61,9 +65,11 @@ async function askList(prefix, sort, after) {
 /** @type {(query: URLSearchParams) => Promise<Painter>} */
 async function listView(query) {
   const [prefix, sort, after, below] = ["prefix", "sort", "after", "below"].map((name) => query.get(name) ?? "");
+  // The address of the list of jobs in 0.3.0.
+  if (sort === "jobs") location.replace(jobsAddress({ prefix }));
   const rows = await askList(prefix, sort, after);
   return (cluster) => {
-    const sorts = SORTS.filter(([name]) => name !== "jobs" || hasResults(cluster)).map(([name, label]) =>
+    const sorts = SORTS.map(([name, label]) =>
       Object.assign(link(listAddress({ prefix, sort: name }), label), { ariaCurrent: name === sort ? "true" : null }),
     );
     /** @type {Recalled<PrefixListBody>} */
@@ -72,10 +78,13 @@ async function listView(query) {
       { everyMs: KEPT_MS_MAX },
     );
     const more = answer?.cursor && link(listAddress({ prefix, sort, below: answer.cursor }), "more");
-    const prefixes =
-      answer?.prefixes.length || more ? element("p", "tabs", answer.prefixes.map(prefixTab), more) : null;
+    const free = freeLocks(prefix, cluster);
+    // Prefixes without held locks follow the last page of the others.
+    const uses = prefixUses(answer?.prefixes ?? [], free).slice(0, more ? answer.prefixes.length : undefined);
+    const prefixes = uses.length || more ? element("p", "tabs", uses.map(prefixTab), more) : null;
     return [
       listTitle(prefix),
+      element("div", "", prefix && !after && free && freePart(free)),
       element("p", "tabs", sorts),
       element("div", "", answer || failure ? prefixes : loading()),
       rows(),
@@ -98,18 +107,23 @@ async function searchedHere(text) {
 
 /** Whoever looks for a job that is stuck finds what it waits for.
  * @type {(found: SearchBody, text: string) => Part} */
-function foundParts({ locks, isComplete }, text) {
-  const own = locks.filter((hold) => hasText(hold, text));
-  const others = locks.filter((hold) => !own.includes(hold));
+function foundParts({ locks, jobs, isComplete }, text) {
+  const jobNames = new Set(jobs?.map((job) => job.resource));
+  const own = locks.filter((hold) => hasText(hold, text) && !jobNames.has(hold.resource));
+  const others = locks.filter((hold) => !hasText(hold, text));
   return [
+    jobs && jobs.length > 0 && element("section", "", jobTable(jobs)),
     own.length > 0 && element("section", "", lockTable("Found", own)),
     others.length > 0 &&
       section(["Locks that “", named(text), "” is waiting for"], "", lockTable("Waited for", others)),
     !locks.length &&
+      !jobNames.size &&
       isComplete &&
       element("p", "", "Nothing that is held or waited for has this in its name, owner or reason."),
+    !jobs && remark("This node can't search for jobs now."),
     !isComplete && remark("There may be more: add to what you search for."),
     !locks.some((hold) => hold.resource === text) &&
+      !jobNames.has(text) &&
       remark("If it is the name of a lock: ", lockLink(text), " shows who had it before."),
   ];
 }
@@ -122,7 +136,7 @@ async function findView({ query }) {
     askOr(withQuery("api/v1/search", { q: text, limit: SHOWN_MAX }), () => searchedHere(text)),
   );
   return () => [
-    element("h1", "", "Held locks with “", named(text), "”"),
+    element("h1", "", "Jobs and held locks with “", named(text), "”"),
     found instanceof Failure ? whyNot(found) : foundParts(found, text),
   ];
 }

@@ -124,20 +124,29 @@ function chains({ holders, firstWaitsFor = [], resource }) {
   );
 }
 
-/** @type {(state: LockStateBody, why: ExplanationBody) => HTMLElement} */
-function verdict(state, why) {
+/** @type {(state: LockStateBody, why: ExplanationBody, job: JobBody | null) => HTMLElement} */
+function verdict(state, why, job) {
+  const jobProblem = job && jobHeadline(job);
+  const isIdle = !state.held && !state.concern && !why.cooling;
   const { holders, concern } = state;
   const hold =
     holders.find((one) => one.fencingToken === concern?.fencingToken) ?? (holders.length === 1 ? holders[0] : null);
   const work = hold && workLink(hold);
   const words = [
-    element("p", "lead", headline(state, why)),
-    sentence(signOfLife(state), queueSentence(state)),
+    element("p", "lead", jobProblem || (isIdle && job && idleHeadline(job)) || headline(state, why)),
+    jobProblem &&
+      (state.held || why.cooling) &&
+      sentence(headline({ ...state, concern: concern?.run ? undefined : concern }, why)),
+    sentence(
+      jobProblem && [lastSuccessText(job), ". "],
+      !(jobProblem && concern?.run) && signOfLife(state),
+      queueSentence(state),
+    ),
     chains(why),
   ];
   return element(
     "div",
-    concern ? "verdict concern" : "verdict",
+    concern || jobProblem ? "verdict concern" : "verdict",
     element("div", "", words),
     work && Object.assign(work, { className: "button main" }),
   );
@@ -353,8 +362,8 @@ function historyPart(state, cluster) {
   return Object.assign(section("Who had it", "the bars show for how long", holds), { id: "holds" });
 }
 
-/** @param {LockStateBody} state */
-function resultParts({ checkpoint, lastRun }) {
+/** @type {(state: LockStateBody, hasRunList: boolean) => Part} */
+function resultParts({ checkpoint, lastRun }, hasRunList) {
   const lines = checkpoint && JSON.stringify(checkpoint.checkpoint, null, 2).split("\n");
   const value = element(
     "pre",
@@ -367,6 +376,7 @@ function resultParts({ checkpoint, lastRun }) {
   );
   return [
     lastRun &&
+      !hasRunList &&
       section(
         "Last scheduled run",
         "",
@@ -398,29 +408,33 @@ async function lockView({ name }) {
   const path = `api/v1/locks/${encodeURIComponent(name)}`;
   /** @type {Promise<[LockStateBody, ExplanationBody]>} */
   const asked = Promise.all([
-    ask(`${path}?consistency=stale`, { reviver: withAllDigits }),
+    ask(`${path}?consistency=stale`, { parse: parseLockState }),
     ask(`${path}/explain?consistency=stale`),
   ]);
-  const found = await orFailure(asked);
+  const [found, job] = await Promise.all([orFailure(asked), askJob(name)]);
   return (cluster) => {
     if (found instanceof Failure) return [lockTop(name), whyNot(found)];
     const [state, why] = found;
     const isServed = isServing(cluster);
     const { holders } = state;
+    const knownJob = job instanceof Failure ? null : job;
     followAct(state, isServed);
     const main = [
       holders.length > 1 && holdersPart(state, isServed),
       queuePart(state, isServed && !state.concern ? why.estimate : null),
-      historyPart(state, cluster),
+      job && runsPart(job, cluster),
+      // The runs of a job already say who had the lock.
+      (cluster.history.configured || !knownJob) && historyPart(state, cluster),
     ];
     const side = [
       holders.length === 1 && section("This hold", "", holdFacts(holders[0], isServed)),
-      resultParts(state),
+      knownJob && schedulesPart(knownJob, cluster),
+      resultParts(state, Boolean(knownJob)),
       isServed && whyNoActs(state),
     ];
     return [
       lockTop(name, isServed && actsOn(state)),
-      isServed ? verdict(state, why) : pausedVerdict(state),
+      isServed ? verdict(state, why, isUpToDate(cluster) ? knownJob : null) : pausedVerdict(state),
       columns(main, side),
     ];
   };

@@ -74,34 +74,28 @@ function holderOf({ owner, reason, limit = 1, holders = 1 }) {
   return [seats.length > 0 && element("span", "seats", seats), `${figure(holders)} of ${figure(limit)} taken`];
 }
 
-/** @typedef {{heading: string, of: (hold: HeldLockBody) => Part}} LengthColumn */
+/** @param {string} length The heading of the column with a length of time. */
+const lockHeadings = (length) => [
+  ["Lock", "name"],
+  ["Holder", "who"],
+  [length, "num"],
+  ["Waiting", "num few"],
+];
 
-/** @type {LengthColumn} */
-const HELD_FOR = { heading: "Held for", of: (hold) => age(hold.createdAt) };
-
-/** @type {(title: string, holds: HeldLockBody[], length?: LengthColumn) => HTMLElement} */
-function lockTable(title, holds, length = HELD_FOR) {
-  const rows = firstHolds(holds).map((hold) => ({
+/** @type {(title: string, holds: HeldLockBody[], queues?: QueueBody[]) => HTMLElement} */
+function lockTable(title, holds, queues) {
+  const rows = withoutChoosers(firstHolds(holds), queues).map((hold) => ({
     key: hold.resource,
-    cells: [lockLink(hold.resource), holderOf(hold), length.of(hold), hold.waiting ? figure(hold.waiting) : ""],
+    cells: [lockLink(hold.resource), holderOf(hold), age(hold.createdAt), hold.waiting ? figure(hold.waiting) : ""],
   }));
-  return table(
-    title,
-    [
-      ["Lock", "name"],
-      ["Holder", "who"],
-      [length.heading, "num"],
-      ["Waiting", "num few"],
-    ],
-    rows,
-  );
+  return table(title, lockHeadings("Held for"), rows);
 }
 
 /** @param {ConcernBody} concern */
 const usualOf = ({ usualMin, usualMax }) =>
   usualMin !== undefined && usualMax !== undefined && range(usualMin, usualMax);
 
-/** @param {RunBody} run */
+/** @param {Pick<RunBody, "outcome" | "exitCode" | "signal">} run */
 const runEnd = (run) =>
   ({ succeeded: "succeeded", failed: `failed${howItEnded(run)}`, lost: "lost its lock", unknown: "ended" })[
     run.outcome
@@ -127,9 +121,22 @@ function concernCard(concern) {
   return keyed(resource, element("li", "", card));
 }
 
+/** The concerns that are not also problems of jobs, and their number including those that the node did not list.
+ * @param {Overview} found */
+function lockConcerns({ concerns = [], concernCount = 0, jobs }) {
+  if (!jobs) return { concerns, total: concernCount };
+  const isCut = jobs.problems.length < problemCount(jobs.counts);
+  const own = concerns.filter(
+    ({ resource, kind }) => !(isCut && kind === "failed") && !jobs.problems.some((job) => job.resource === resource),
+  );
+  // Failed runs come last among the concerns.
+  const unlisted = concerns.at(-1)?.kind === "failed" ? 0 : concernCount - concerns.length - jobs.counts.failed;
+  return { concerns: own, total: own.length + Math.max(0, unlisted) };
+}
+
 /** The rule is the node's. It gives no verdict without a leader, and none if it is of an earlier release.
  * @type {(found: Overview, cluster: ClusterBody) => Part} */
-function concernsPart({ concerns, concernCount = 0 }, cluster) {
+function concernsPart(found, cluster) {
   if (!isUpToDate(cluster)) {
     return element(
       "section",
@@ -138,21 +145,26 @@ function concernsPart({ concerns, concernCount = 0 }, cluster) {
       remark("Which of them need a look can't be told now."),
     );
   }
-  if (!concerns) return element("h1", "", "Locks");
+  const { concerns, total: lockCount } = lockConcerns(found);
+  const jobProblems = found.jobs ? problemCount(found.jobs.counts) : 0;
+  const concernCount = lockCount + jobProblems;
+  const isJudged = found.concerns && (found.jobs || !hasResults(cluster));
+  if (!concernCount && !isJudged) return element("h1", "", "Locks");
   if (!concernCount)
     return element(
       "section",
       "",
       element("h1", "", seenPrefixes() ? "None of your locks needs a look" : "No lock needs a look"),
     );
-  const cards = concerns.map(concernCard);
+  const cards = [...concerns.map(concernCard), ...(found.jobs?.problems ?? []).map(jobCard)];
+  const unlisted = concernCount - cards.length;
   const more = cards.splice(CONCERNS_SHOWN);
-  const unlisted = concernCount - concerns.length;
+  const subjects = [lockCount && count(lockCount, "lock", "locks"), jobProblems && count(jobProblems, "job", "jobs")];
   shown.note = `${count(concernCount, "needs", "need")} a look`;
   return element(
     "section",
     "",
-    element("h1", "", `${count(concernCount, "lock needs", "locks need")} a look`),
+    element("h1", "", `${subjects.filter(Boolean).join(" and ")} ${concernCount === 1 ? "needs" : "need"} a look`),
     element("ul", "look", cards),
     more.length > 0 &&
       element(
@@ -165,29 +177,24 @@ function concernsPart({ concerns, concernCount = 0 }, cluster) {
             `${figure(unlisted)} are not shown. `,
             element("code", "", "gorilla lock top --prefix"),
             " shows those of one prefix.",
+            jobProblems > 0 && [" ", link(jobsAddress({ state: "problem" }), "Jobs"), " lists all such jobs."],
           ),
       ),
   );
 }
 
 /** @param {Overview} found */
-function queuesPart({ mostWaited, queues = [], concerns = [] }) {
-  const others = mostWaited.filter(
-    (hold) => !concerns.slice(0, CONCERNS_SHOWN).some((one) => one.resource === hold.resource),
-  );
-  /** @param {HeldLockBody} hold */
-  function longestWait(hold) {
-    const queue = queues.find((one) => one.resource === hold.resource);
-    return queue && age(queue.since);
-  }
-  const more = others.splice(ROWS_SHOWN).length > 0;
+function queuesPart(found) {
+  const onCards = lockConcerns(found).concerns.slice(0, CONCERNS_SHOWN);
+  const rows = queueRows(found);
+  const others = rows.filter((row) => !onCards.some((one) => one.resource === row.resource));
   return (
     others.length > 0 &&
     section(
-      others.length + Number(more) < mostWaited.length && concerns.length ? "Other queues" : "Queues",
+      others.length < rows.length ? "Other queues" : "Queues",
       "most waited for first",
-      lockTable("Most waited for", others, { heading: "Longest wait", of: longestWait }),
-      more && fold(listAddress({ sort: "waiting" }), "Show more"),
+      queueTable(others.slice(0, ROWS_SHOWN)),
+      others.length > ROWS_SHOWN && fold(listAddress({ sort: "waiting" }), "Show more"),
     )
   );
 }
@@ -195,66 +202,26 @@ function queuesPart({ mostWaited, queues = [], concerns = [] }) {
 /** @type {(address: string, text: Part) => HTMLElement} */
 const fold = (address, text) => Object.assign(link(address, text), { className: "fold" });
 
-/** @param {Overview} found */
-function allLocksPart(found) {
-  const { locks, prefixes, heldLongest, leaders = [] } = found;
-  const more = prefixes.length > PREFIXES_SHOWN && link(listAddress({}), "more");
+/** @param {PrefixUseBody[]} uses */
+function firstPrefixes(uses) {
+  const more = uses.length > PREFIXES_SHOWN && link(listAddress({}), "more");
+  return uses.length > 0 && element("p", "tabs", uses.slice(0, PREFIXES_SHOWN).map(prefixTab), more);
+}
+
+/** @type {(found: Overview, uses: PrefixUseBody[]) => Part} */
+function allLocksPart(found, uses) {
+  const { locks, heldLongest, queues, leaders = [] } = found;
   const oldest = firstHolds(heldLongest).slice(0, ROWS_SHOWN);
   return section(
     locks === 1 ? "1 lock" : `All ${figure(locks)} locks`,
     "longest held first",
-    prefixes.length > 0 && element("p", "tabs", prefixes.slice(0, PREFIXES_SHOWN).map(prefixTab), more),
-    oldest.length > 0 && lockTable("Held longest", oldest),
+    firstPrefixes(uses),
+    oldest.length > 0 && lockTable("Held longest", oldest, queues),
     leaders.map(({ prefix, locks }) =>
       fold(listAddress({ prefix }), [count(locks, "elected leader", "elected leaders"), " in ", named(prefix)]),
     ),
     fold(listAddress({}), "Show all by name"),
     partRemark(found),
-  );
-}
-
-/** Jobs that run once for each scheduled time, and how their last run ended.
- * @type {(cluster: ClusterBody, found: Overview) => Part} */
-function jobsPart(cluster, { concerns = [] }) {
-  if (!hasResults(cluster)) return null;
-  const path = withQuery("api/v1/runs", { limit: ROWS_SHOWN, consistency: "stale" });
-  /** @type {Recalled<RunsListBody>} */
-  const { answer } = recalled(path, { everyMs: KEPT_MS_MAX, version: concerns.map((one) => one.resource).join() });
-  if (!answer?.locks.length) return null;
-  return section(
-    "Scheduled jobs",
-    "the last run of each",
-    jobTable(answer.locks),
-    answer.cursor && fold(listAddress({ sort: "jobs" }), "Show more"),
-  );
-}
-
-/** @param {RunsBody[]} jobs */
-function jobTable(jobs) {
-  /** @param {RunBody} run */
-  const told = (run) => [
-    element("span", ["failed", "lost"].includes(run.outcome) ? "warn" : "", runEnd(run)),
-    " · ",
-    named(run.label),
-    " · ",
-    named(run.owner),
-  ];
-  const rows = jobs.map(({ resource, last, running }) => ({
-    key: resource,
-    cells: [
-      lockLink(resource),
-      running ? ["running · ", named(running)] : last && told(last),
-      !running && last && clock(last.at),
-    ],
-  }));
-  return table(
-    "Scheduled jobs",
-    [
-      ["Lock", "name"],
-      ["Last run", "who"],
-      ["Ended", "num when"],
-    ],
-    rows,
   );
 }
 
@@ -286,15 +253,18 @@ async function nowView() {
   const found = await askOverview({ limit: LISTED, leaders: "apart" });
   return (cluster) => {
     if (found instanceof Failure) return [element("h1", "", "Locks"), whyNot(found)];
-    const jobs = jobsPart(cluster, found);
+    const summary = jobSummary(found, cluster);
+    const uses = prefixUses(found.prefixes, freeLocks("", cluster));
     const none = seenPrefixes() ? "None of your locks is held" : "No lock is held";
-    if (!found.locks && !found.concerns?.length && isUpToDate(cluster)) {
-      return [
-        element("h1", "", none),
-        columns(jobs ?? element("section", "", startParts()), latelyPart(found, cluster)),
+    if (!found.locks && !found.concerns?.length && !found.jobs?.problems.length && isUpToDate(cluster)) {
+      const hasJobs = found.jobs && jobCount(found.jobs.counts) > 0;
+      const main = [
+        uses.length > 0 && section("Recently used", "", firstPrefixes(uses)),
+        !hasJobs && keyed("start", element("section", "", startParts())),
       ];
+      return [summary, element("h1", "", none), columns(main, latelyPart(found, cluster))];
     }
-    const main = [queuesPart(found), found.locks ? allLocksPart(found) : section(none, ""), jobs];
-    return [concernsPart(found, cluster), columns(main, latelyPart(found, cluster))];
+    const main = [queuesPart(found), found.locks ? allLocksPart(found, uses) : section(none, "", firstPrefixes(uses))];
+    return [summary, concernsPart(found, cluster), columns(main, latelyPart(found, cluster))];
   };
 }

@@ -22,15 +22,23 @@ const failureOf = (message, fields) => Object.assign(new Failure(message), field
 
 /** @typedef {(key: string, value: unknown, context?: {source: string}) => unknown} Reviver */
 
-/** A number of JavaScript would round a long id that somebody has stored.
+/** A number of JavaScript would round a long id that somebody has stored, and show 4.10 as 4.1.
  * @type {Reviver} */
 const withAllDigits = (_key, value, context) =>
-  typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER && context
-    ? Reflect.get(JSON, "rawJSON")(context.source)
-    : value;
+  typeof value === "number" && context ? Reflect.get(JSON, "rawJSON")(context.source) : value;
 
-/** @type {<Answer>(path: string, how?: {patienceMs?: number, method?: string, body?: object, reviver?: Reviver}) => Promise<Answer>} */
-async function ask(path, { patienceMs = PATIENCE_MS, method = "GET", body, reviver } = {}) {
+/** Parses the state of a lock; what users have stored in it keeps its digits.
+ * @param {string} text */
+function parseLockState(text) {
+  /** @type {LockStateBody[]} */
+  const [state, exact] = [JSON.parse(text), JSON.parse(text, withAllDigits)];
+  if (state.checkpoint) state.checkpoint.checkpoint = exact.checkpoint?.checkpoint;
+  for (const [at, hold] of state.holders.entries()) hold.metadata = exact.holders[at].metadata;
+  return state;
+}
+
+/** @type {<Answer>(path: string, how?: {patienceMs?: number, method?: string, body?: object, parse?: (text: string) => unknown}) => Promise<Answer>} */
+async function ask(path, { patienceMs = PATIENCE_MS, method = "GET", body, parse = JSON.parse } = {}) {
   const token = caller.token;
   const headers = new Headers(Object.entries(authorization()));
   if (body) headers.set("Content-Type", "application/json");
@@ -40,7 +48,9 @@ async function ask(path, { patienceMs = PATIENCE_MS, method = "GET", body, reviv
   try {
     answer = await fetch(path, { method, headers, body: body && JSON.stringify(body), signal, cache: "no-store" });
     noteTime(answer);
-    told = answer.ok ? JSON.parse(await answer.text(), reviver) : await answer.json().catch(() => ({}));
+    told = answer.ok
+      ? parse(answer.status === 204 ? "null" : await answer.text())
+      : await answer.json().catch(() => ({}));
   } catch {
     // The browser's own error has words for programmers, and a code that is not the node's.
     throw failureOf(signal.aborted ? "This node does not answer." : "This node can't be reached.", {

@@ -11,6 +11,7 @@ const VIEWS = new Map([
   ["", { title: "", open: nowView }],
   ["find", { title: "", open: findView }],
   ["lock", { title: "", open: lockView }],
+  ["jobs", { title: "Jobs", open: jobsView }],
   ["past", { title: "What happened", open: pastView }],
   ["cluster", { title: "Cluster", open: clusterView }],
   ["start", { title: "Start here", open: startView }],

@@ -66,7 +66,7 @@ function clock(time, withSeconds = false) {
   const weekday = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"][new Date(day).getUTCDay()];
   const text = `${daysAgo > 0 && daysAgo < 7 ? weekday : daysAgo ? day : ""} ${hour.slice(0, withSeconds ? 8 : 5)}`;
   const title = utcStamp(ms).replace("T", " ").replace("Z", " UTC");
-  return Object.assign(element("time", "", text.trim()), { dateTime: utcStamp(ms), title });
+  return Object.assign(element("time", "", withWholeDates(text.trim())), { dateTime: utcStamp(ms), title });
 }
 
 /** A sentence of the node, with its times in the zone that is shown.

@@ -32,12 +32,15 @@ TURNS = itertools.cycle(LOOKS)
 """In ``make ci``, each view gets one of the looks."""
 
 VIEWS = {
-    "now": ("#/", "1 lock needs a look"),
+    "now": ("#/", "2 jobs need a look"),
     "found": ("#/find?q=anna", "reports"),
     "listed": ("#/find?prefix=", "reports"),
     "shared": ("#/lock/reports", "2 hold this lock"),
     "free": ("#/lock/nobody/has/it", "Nobody holds this lock"),
     "failed": ("#/lock/cron/backup", "Checkpoint"),
+    "jobs": ("#/jobs", "Missed since"),
+    "missed": ("#/lock/cron/vacuum", "Catch up"),
+    "pool": ("#/find?prefix=cron/", "2 free"),
     "past": ("#/past", "Lost: carla"),
     "cluster": ("#/cluster", "Findings"),
     "start": ("#/start", "Acquire a lock for a minute"),
@@ -76,6 +79,9 @@ async def test_every_view_is_for_everybody(tmp_path, database):
         held = f"locks/cron%2Fbackup/{run['token']}"
         await ask(url, "PUT", f"{held}/checkpoint", checkpoint={"lastId": 7})
         await ask(url, "DELETE", f"{held}?exitCode=2")
+        long_ago = {"schedule": "@daily", "startedAt": "2025-01-01T00:00:00Z"}
+        run = await ask(url, "POST", "locks/cron%2Fvacuum", owner="c", timeout=60, **long_ago)
+        await ask(url, "DELETE", f"locks/cron%2Fvacuum/{run['token']}?exitCode=0")
         for name, (address, text) in VIEWS.items():
             await page.evaluate(f"location.hash = '{address}'")
             await page.until(text, "#view")

@@ -238,11 +238,12 @@ async def test_a_lock_shows_its_runs_its_checkpoint_its_delay_and_who_would_take
     async with browser_page() as page:
         await page.open(f"{url}/")
         await page.until("The last run failed (SIGKILL) · cron-1", "#view .look")
-        await page.until("failed (SIGKILL) · <b>26</b>", "table[aria-label^=Scheduled]")
+        await page.until("Not done for <b>26</b>", "#view .look")
         await page.until("Failed: backup for <b>26</b>, run by cron-1 (SIGKILL).", ".timeline")
         await page.go("#/lock/backup")
         await page.until("The run for <b>26</b> failed (SIGKILL)", "#view .concern")
         await page.until(f'"<i>": {ID}', "#view pre")
+        await page.until("gorilla run backup --once-for '<b>26</b>' -- COMMAND", "#view .command")
         await page.go("#/lock/gpu0")
         await page.until("train lost it and may still be at work, so a policy keeps it", "#view")
         await page.until("takes this lock or gpu1, whichever is free first", "#view")

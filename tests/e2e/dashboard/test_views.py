@@ -28,7 +28,7 @@ async def test_now_shows_what_is_waited_for_and_finds_locks_by_owner_and_reason(
             assert row.split("\t")[3] == "2"
             longest = await page.texts("table[aria-label^=Held] td:first-child")
             assert longest[0] == "deploy/web"
-            assert await page.texts("#view .tabs a") == ["cron/ 3", "deploy/ 1"]
+            assert await page.texts("#view .tabs a") == ["cron/ 3 held", "deploy/ 1 held"]
             await look(page, tmp_path, "page-now")
 
             # Whoever looks for a job that is stuck finds what it waits for.

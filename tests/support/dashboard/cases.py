@@ -86,7 +86,8 @@ async def answer_with(page: Page, call: str, **fields: object) -> None:
 
 def faults(page: Page) -> list[str]:
     """What it complained of, except what a node of an earlier release does not serve."""
-    return [one for one in page.complaints if not re.search("v1/(overview|search|prefixes)", one)]
+    newer_calls = "v1/(overview|search|prefixes|free-locks|jobs[?])"
+    return [one for one in page.complaints if not re.search(newer_calls, one)]
 
 
 async def fits(page: Page, width: int, height: int) -> None:

@@ -1,0 +1,195 @@
+// @ts-check
+// The job in the view of its lock: schedules, runs, how to repeat a run, and retiring.
+
+/** Returns null if the lock has no job, or the node is of an earlier release.
+ * @type {(name: string) => Promise<JobBody | Failure | null>} */
+async function askJob(name) {
+  // The list comes first because most locks have no job, and a browser logs every 404 as an error.
+  /** @type {JobListBody | Failure} */
+  const list = await orFailure(ask(withQuery("api/v1/jobs", { prefix: name, limit: 1, consistency: "stale" })));
+  if (list instanceof Failure) return list.status === 404 ? null : list;
+  if (!list.jobs.length || (!list.cursor && list.jobs[0].resource.normalize() !== name)) return null;
+  /** @type {JobBody | Failure} */
+  const job = await orFailure(ask(`api/v1/jobs/${encodeURIComponent(name)}?consistency=stale`));
+  return job instanceof Failure && job.status === 404 ? null : job;
+}
+
+/** The headline of a scheduled job that needs a look.
+ * @type {(job: JobBody) => Part} */
+function jobHeadline(job) {
+  if (!job.schedules.length || !hasProblem(job)) return null;
+  const run = shownState(job) === "failed" && failedRun(job);
+  const where = run && [" at ", clock(run.atMs), run.owner && [", on ", named(run.owner)]];
+  return [element("em", "", stateText(job)), where, "."];
+}
+
+/** The headline of a scheduled job that is between two runs.
+ * @type {(job: JobBody) => Part} */
+function idleHeadline(job) {
+  const dueTimes = job.schedules.filter((schedule) => !schedule.replacedBy).map((schedule) => schedule.nextDueAtMs);
+  const next = dueTimes.length > 0 && counting("until", Math.min(...dueTimes));
+  return next && [bold(stateText(job), "."), " The next run is due in ", next, "."];
+}
+
+/** For each schedule that is behind, the command that runs its latest due time without a success.
+ * @param {JobBody} job */
+function repeatCommands(job) {
+  const options = job.schedules
+    .filter(({ state, replacedBy }) => !replacedBy && (state === "missed" || state === "failed"))
+    .map(({ schedule, timeZone, dueAtMs }) => {
+      const latest = job.runs.find(
+        (run) => run.schedule === schedule && ["missed", "failed", "lost"].includes(run.outcome),
+      );
+      const due = utcStamp(Math.max(latest?.dueAtMs ?? 0, dueAtMs));
+      return `--schedule ${quoted(schedule)} --time-zone ${quoted(timeZone)} --started-at ${due}`;
+    });
+  const failure = job.state === "failed" && failedRun(job);
+  if (failure && !failure.schedule) options.push(`--once-for ${quoted(failure.label)}`);
+  return options.map((text) => `gorilla run ${quoted(job.resource)} ${text} -- COMMAND`);
+}
+
+/** @type {(resource: string, schedule: string) => void} An empty `schedule` retires the whole job. */
+function openRetire(resource, schedule) {
+  const { identity } = caller.known;
+  const reason = recordField("reason", "");
+  const by = recordField("by", identity ? "" : stored(NAME_KEPT_AS));
+  const what = () => [schedule && ["the schedule ", named(schedule), " of "], named(resource)];
+  const title = element("h2", "", "Retire ", what(), ` in ${byId("home").textContent}`);
+  const effect = schedule
+    ? "Its due times are no longer expected. The job's runs and other schedules stay."
+    : "The cluster forgets this job's schedules and runs, and no longer reports it as missed. Its checkpoint stays.";
+  const caution = schedule
+    ? "The next start with this schedule registers it again."
+    : "The next start registers the job again, and runs even if its due time was already done.";
+  const error = Object.assign(element("p", "bad"), { role: "alert" });
+  const submit = element("button", "danger", "Retire");
+  const cancel = button("", "Cancel", () => dialog().close());
+  const form = element(
+    "form",
+    "",
+    title,
+    sentence(effect),
+    element("p", "note", "This does not stop the scheduler. ", caution),
+    element("label", "", "Reason, for the record", reason),
+    !identity && element("label", "", "Your name, for the record", by),
+    error,
+    element("div", "acts", submit, cancel),
+  );
+  const isOpen = () => form.isConnected && dialog().open;
+  form.addEventListener("submit", async (event) => {
+    event.preventDefault();
+    submit.disabled = true;
+    update(error, null);
+    if (!identity) stored(NAME_KEPT_AS, by.value);
+    const query = { schedule, reason: reason.value, by: by.value };
+    try {
+      const path = withQuery(`api/v1/jobs/${encodeURIComponent(resource)}`, query);
+      await ask(path, { method: "DELETE", patienceMs: acting.patienceMs });
+      if (isOpen()) dialog().close();
+      update(byId("done"), ["Retired ", what(), "."]);
+    } catch (failure) {
+      if (isOpen()) update(error, faultOf(failure));
+      else update(byId("done"), [title.textContent, ": ", faultOf(failure)]);
+      submit.disabled = false;
+    }
+    turn();
+  });
+  act = null;
+  dialog().ariaLabel = title.textContent;
+  dialog().replaceChildren(form);
+  dialog().showModal();
+  reason.focus();
+}
+
+/** @type {(resource: string, schedule: string) => HTMLElement} */
+const retireButton = (resource, schedule) =>
+  keyed(
+    `retire ${schedule}`,
+    button("plain", schedule ? "Retire this schedule…" : "Retire this job…", () => openRetire(resource, schedule)),
+  );
+
+/** @param {ScheduleBody} schedule */
+function scheduleState(schedule) {
+  if (schedule.replacedBy) return ["Replaced by ", element("code", "", schedule.replacedBy)];
+  const state = shownState(schedule);
+  const words = { missed: "Missed since ", ok: "Done for " };
+  const text = state === "missed" || state === "ok" ? words[state] : `${capitalised(STATE_NAMES[state])}, due `;
+  return [text, clock(schedule.dueAtMs)];
+}
+
+/** @type {(job: JobBody, cluster: ClusterBody) => Part} */
+function schedulesPart(job, cluster) {
+  const { resource, schedules } = job;
+  const isCurrent = isUpToDate(cluster);
+  const mayRetire = isCurrent && mayBreak(resource);
+  const plans = schedules.map((schedule) => {
+    const icon = stateIcon(schedule.replacedBy ? "unscheduled" : shownState(schedule));
+    const plan = element(
+      "div",
+      isCurrent ? "plan" : "plan outdated",
+      element("p", "", icon, element("span", "", scheduleText(schedule))),
+      facts([
+        ["State", scheduleState(schedule)],
+        ["Next due", !schedule.replacedBy && nextDue([schedule])],
+        ["Expression", element("code", "", schedule.schedule)],
+        ["Grace", duration(schedule.grace)],
+      ]),
+      mayRetire && schedules.length > 1 && retireButton(resource, schedule.schedule),
+    );
+    return keyed(schedule.schedule, plan);
+  });
+  return section(
+    schedules.length > 1 ? "Schedules" : "Schedule",
+    mayRetire && retireButton(resource, ""),
+    !isCurrent && element("p", "note", JOBS_UNKNOWN, " now."),
+    plans.length
+      ? plans
+      : remark("None is stated, so nothing shows whether this job is on time. ", lastSuccessText(job), "."),
+  );
+}
+
+/** @param {JobRunBody[]} runs */
+function runList(runs) {
+  const longest = Math.max(...runs.map((run) => run.duration ?? 0), 1);
+  const hasSeveralSchedules = new Set(runs.map((run) => run.schedule)).size > 1;
+  const rows = runs.map((run) => {
+    const bar = run.duration !== undefined && element("i");
+    if (bar) bar.style.width = `${Math.round((100 * (run.duration ?? 0)) / longest)}%`;
+    const tone = run.outcome === "missed" ? "bad" : ["failed", "lost"].includes(run.outcome) ? "warn" : "";
+    const details = [
+      run.schedule ? hasSeveralSchedules && [" · ", element("code", "", run.schedule)] : [" · for ", named(run.label)],
+      run.owner && [" · ", named(run.owner)],
+    ];
+    const length = run.outcome === "running" ? age(run.atMs) : run.duration !== undefined && runLength(run.duration);
+    return element(
+      "li",
+      "",
+      clock(run.dueAtMs ?? run.atMs),
+      element("div", "what", element("b", tone, capitalised(runOutcome(run))), element("span", "", details)),
+      element("span", "num", length),
+      bar,
+    );
+  });
+  const earlier = rows.splice(STRIP_RUNS);
+  const summary = element("summary", "fold", `${figure(earlier.length)} earlier`);
+  return [
+    element("ul", "runs by-due", rows),
+    earlier.length > 0 && element("details", "", summary, element("ul", "runs by-due", earlier)),
+  ];
+}
+
+/** @type {(job: JobBody | Failure, cluster: ClusterBody) => Part} */
+function runsPart(job, cluster) {
+  if (job instanceof Failure) return section("Job", "", whyNot(job, "The job"));
+  const commands = isUpToDate(cluster) ? repeatCommands(job) : [];
+  return [
+    commands.length > 0 &&
+      section(
+        job.state === "missed" ? "Catch up" : "Repeat the run",
+        "",
+        commands.map(command),
+        remark("Add the job's command and its other options. This does not use up the next due time."),
+      ),
+    job.runs.length > 0 && section("Runs", job.schedules.length ? "by due time" : "", runList(job.runs)),
+  ];
+}

@@ -1,0 +1,281 @@
+// @ts-check
+// Jobs: their view, their summary and cards on the first view, and the rows that a search finds.
+
+const JOBS_PER_PAGE = 100;
+const STRIP_RUNS = 10;
+const JOBS_UNKNOWN = "This node can't tell whether jobs are on time";
+
+/** @typedef {JobBody["state"] | "overrun"} ShownState */
+
+/** The name of each state, the worst first. @type {Record<ShownState, string>} */
+const STATE_NAMES = {
+  missed: "missed",
+  failed: "failed",
+  overrun: "overrun",
+  running: "running",
+  pending: "no run yet",
+  ok: "OK",
+  unscheduled: "without a schedule",
+};
+
+/** @param {{prefix?: string, state?: string, after?: string}} query `after` is a cursor. */
+const jobsAddress = (query) => withQuery("#/jobs", query);
+
+/** @type {(job: JobBody | ScheduleBody) => ShownState} */
+const shownState = ({ state, overrun }) => (overrun && state === "running" ? "overrun" : state);
+
+/** Each state has its own shape, and words always accompany the icon.
+ * @param {ShownState} state */
+const stateIcon = (state) => element("i", `icon ${state}`);
+
+/** @param {JobCountsBody} counts */
+const problemCount = ({ missed, failed, overrun }) => missed + failed + overrun;
+
+/** @param {JobCountsBody} counts */
+const jobCount = ({ missed, failed, running, pending, ok, unscheduled }) =>
+  missed + failed + running + pending + ok + unscheduled;
+
+/** @param {JobBody} job */
+const hasProblem = (job) => ["missed", "failed", "overrun"].includes(shownState(job));
+
+/** @param {JobBody} job */
+const activeRun = (job) => job.runs.find((run) => run.outcome === "running");
+
+/** The run that makes a job failed; undefined if later runs have pushed it off the list.
+ * @param {JobBody} job */
+function failedRun({ runs, schedules: [worst] }) {
+  const schedule = worst?.state === "failed" ? worst.schedule : undefined;
+  return runs.find((run) => ["failed", "lost"].includes(run.outcome) && run.schedule === schedule);
+}
+
+/** @param {JobRunBody} run */
+const runOutcome = (run) =>
+  run.outcome === "running" || run.outcome === "missed" ? run.outcome : runEnd({ ...run, outcome: run.outcome });
+
+/** @param {string} text */
+const capitalised = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** @param {JobBody} job */
+const lastSuccessText = ({ lastSuccess }) =>
+  lastSuccess ? ["Last success ", age(lastSuccess.atMs), " ago"] : "No success is known";
+
+/** The state of a job in a few words.
+ * @type {(job: JobBody) => Part} */
+function stateText(job) {
+  const active = activeRun(job);
+  const failure = failedRun(job);
+  const running = active ? ["Running for ", age(active.atMs)] : "Running";
+  switch (shownState(job)) {
+    case "missed":
+      return ["Missed since ", clock(job.schedules[0].dueAtMs), job.overrun && "; an earlier run is still going"];
+    case "failed":
+      return failure ? `The last run ${runOutcome(failure)}` : "The last run failed";
+    case "overrun":
+      return [running, ", past the next due time"];
+    case "running":
+      return running;
+    case "pending":
+      return ["No run yet for ", clock(job.schedules[0].dueAtMs)];
+    case "ok":
+      return ["On time", job.lastSuccess && [", done ", clock(job.lastSuccess.atMs)]];
+    default:
+      return lastSuccessText(job);
+  }
+}
+
+/** The zone is named unless the page shows its times in that zone.
+ * @param {ScheduleBody} schedule */
+const scheduleText = ({ description, timeZone }) => [
+  description,
+  timeZone.replace(/^Etc\//, "").replace(/_/g, " ") !== zoneName() && [" ", element("small", "", timeZone)],
+];
+
+/** @param {number} seconds */
+const runLength = (seconds) => (seconds < 1 ? "under 1 s" : duration(seconds));
+
+/** The latest runs as bars, the oldest first; their heights show the durations.
+ * @param {JobBody} job */
+function runStrip(job) {
+  const runs = job.runs.slice(0, STRIP_RUNS).reverse();
+  const longest = Math.max(...runs.map((run) => run.duration ?? 0), 1);
+  const bars = runs.map((run) => {
+    const bar = element("i", run.outcome);
+    const length = run.duration === undefined ? "" : `, ${runLength(run.duration)}`;
+    bar.title = `${written(run.dueAtMs ?? run.atMs).slice(0, 16)}: ${runOutcome(run)}${length}`;
+    if (run.outcome !== "missed") bar.style.height = `${Math.round(15 + (85 * (run.duration ?? 0)) / longest)}%`;
+    return bar;
+  });
+  const ariaLabel = bars.map((bar) => bar.title).join("; ");
+  const latest = job.runs.find((run) => run.outcome !== "running" && run.duration !== undefined)?.duration;
+  return (
+    bars.length > 0 && [
+      Object.assign(element("span", "strip", bars), { role: "img", ariaLabel }),
+      latest !== undefined && element("small", "", "took ", element("span", "time", runLength(latest))),
+    ]
+  );
+}
+
+/** @param {number} ms */
+function dueClock(ms) {
+  const made = clock(ms);
+  const [day, time] = written(ms).split(" ");
+  const isTomorrow = Date.parse(day) - Date.parse(written(now()).slice(0, 10)) === DAY_MS;
+  if (isTomorrow) made.textContent = `tomorrow ${time.slice(0, 5)}`;
+  return made;
+}
+
+/** @param {ScheduleBody[]} schedules */
+function nextDue(schedules) {
+  const dueMs = Math.min(...schedules.map((schedule) => schedule.nextDueAtMs));
+  return schedules.length > 0 && ["in ", counting("until", dueMs), element("small", "", dueClock(dueMs))];
+}
+
+/** @param {JobBody[]} jobs */
+function jobTable(jobs) {
+  const rows = jobs.map((job) => ({
+    key: job.resource,
+    cells: [
+      [stateIcon(shownState(job)), lockLink(job.resource), element("small", shownState(job), stateText(job))],
+      job.schedules.length
+        ? job.schedules.map((schedule) => element("div", "", scheduleText(schedule)))
+        : element("span", "dim", "No schedule"),
+      runStrip(job),
+      nextDue(job.schedules),
+    ],
+  }));
+  const headings = [
+    ["Job", "job"],
+    ["Schedule", "schedule"],
+    ["Last runs", "recent"],
+    ["Next due", "due"],
+  ];
+  return table("Jobs", headings, rows);
+}
+
+/** Jobs without a schedule are never counted as on time.
+ * @param {JobCountsBody} counts */
+function onTimeText(counts) {
+  const { scheduled, onTime } = counts;
+  if (!scheduled) return `${count(jobCount(counts), "job", "jobs")} without a schedule`;
+  const noun = scheduled < jobCount(counts) ? "scheduled job" : "job";
+  return `${figure(onTime)} of ${count(scheduled, `${noun} is`, `${noun}s are`)} on time`;
+}
+
+/** The first line of the first view.
+ * @type {(found: Overview, cluster: ClusterBody) => Part} */
+function jobSummary({ jobs }, cluster) {
+  if (!jobs || !isUpToDate(cluster)) {
+    const cause = isUpToDate(cluster) ? ": it may run an earlier release." : " now.";
+    return hasResults(cluster) && element("p", "summary dim", JOBS_UNKNOWN, cause);
+  }
+  const { counts } = jobs;
+  if (!jobCount(counts)) return null;
+  /** @type {[ShownState, number][]} */
+  const others = [
+    ["missed", counts.missed],
+    ["failed", counts.failed],
+    ["overrun", counts.overrun],
+    ["pending", counts.pending],
+    ["unscheduled", counts.scheduled && jobCount(counts) - counts.scheduled],
+  ];
+  const isWell = counts.scheduled > 0 && counts.onTime === counts.scheduled && !problemCount(counts);
+  const summary = link(
+    jobsAddress({}),
+    bold(isWell && stateIcon("ok"), onTimeText(counts)),
+    others.map(
+      ([state, number]) =>
+        number > 0 && [" ", element("span", "", stateIcon(state), `${figure(number)} ${STATE_NAMES[state]}`)],
+    ),
+  );
+  return Object.assign(summary, { className: "summary" });
+}
+
+/** @param {JobBody} job */
+function jobCard(job) {
+  const state = shownState(job);
+  const [schedule] = job.schedules;
+  const run = state === "failed" ? failedRun(job) : activeRun(job);
+  const beside = job.waiting ? `${figure(job.waiting)} waiting` : state === "failed" && run && clock(run.atMs);
+  const title = element("span", "lock", stateIcon(state), lockName(job.resource));
+  const card = link(
+    lockAddress(job.resource),
+    element("span", "top", title, element("span", "", beside)),
+    element("p", "", element("em", "", stateText(job)), run?.owner && [" · ", named(run.owner)]),
+    element(
+      "p",
+      "",
+      schedule ? scheduleText(schedule) : run && ["Not done for ", named(run.label)],
+      (schedule || run) && " · ",
+      lastSuccessText(job),
+    ),
+  );
+  return keyed(job.resource, element("li", "", card));
+}
+
+/** @type {(prefix: string, state: string) => HTMLElement} */
+function jobFilter(prefix, state) {
+  const field = Object.assign(element("input"), {
+    name: "prefix",
+    value: prefix,
+    placeholder: "Name begins with",
+    ariaLabel: "Name begins with",
+    autocomplete: "off",
+    maxLength: 255,
+  });
+  const form = element("form", "", field, element("button", "", "Filter"));
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    location.hash = jobsAddress({ prefix: field.value, state });
+  });
+  return keyed("filter", form);
+}
+
+/** @type {(counts: JobCountsBody, prefix: string, current: string) => HTMLElement} */
+function stateTabs(counts, prefix, current) {
+  /** @type {JobBody["state"][]} */
+  const states = ["missed", "failed", "running", "pending", "ok", "unscheduled"];
+  const tabs = [
+    { state: "", label: "All", number: jobCount(counts) },
+    { state: "problem", label: "Need a look", number: problemCount(counts) },
+    ...states.map((state) => ({ state, label: capitalised(STATE_NAMES[state]), number: counts[state] })),
+  ];
+  const links = tabs
+    .filter(({ state, number }) => number || !state || state === current)
+    .map(({ state, label, number }) =>
+      Object.assign(link(jobsAddress({ prefix, state }), label, " ", element("small", "", figure(number))), {
+        ariaCurrent: state === current ? "true" : null,
+      }),
+    );
+  return element("p", "tabs", links);
+}
+
+const noJobsYet = () => [
+  element("p", "lead", "No job is known yet."),
+  sentence("A command that states its schedule runs once for each due time, and is reported here if it does not."),
+  command("gorilla run cron/backup --schedule '0 22 * * *' --wait 6h -- /srv/backup.sh"),
+];
+
+/** @type {(at: Place) => Promise<Painter>} */
+async function jobsView({ query }) {
+  const [prefix, state, after] = ["prefix", "state", "after"].map((name) => query.get(name) ?? "");
+  const path = withQuery("api/v1/jobs", { prefix, state, cursor: after, limit: JOBS_PER_PAGE, consistency: "stale" });
+  /** @type {JobListBody | Failure} */
+  const page = await orFailure(ask(path, { patienceMs: LONG_PATIENCE_MS }));
+  return (cluster) => {
+    if (page instanceof Failure)
+      return page.status === 404 ? remark(JOBS_UNKNOWN, ": it runs an earlier release.") : whyNot(page);
+    const { jobs, counts, cursor } = page;
+    const isCurrent = isUpToDate(cluster);
+    if (isCurrent && !jobCount(counts) && !prefix) return noJobsYet();
+    const lead = isCurrent
+      ? jobCount(counts) > 0 && `${onTimeText(counts)}.`
+      : [JOBS_UNKNOWN, " now. These are the states that it knew at ", clock(page.asOfMs), "."];
+    return [
+      element("p", isCurrent ? "lead" : "note", lead),
+      element("div", "filters", stateTabs(counts, prefix, state), jobFilter(prefix, state)),
+      element("div", isCurrent ? "" : "outdated", jobs.length ? jobTable(jobs) : remark("No job matches.")),
+      cursor && fold(jobsAddress({ prefix, state, after: cursor }), "Next page"),
+      after && fold(jobsAddress({ prefix, state }), "First page"),
+    ];
+  };
+}

@@ -1,0 +1,131 @@
+"""The page shows whether the jobs ran and which devices are free, in a real browser."""
+
+import asyncio
+import shlex
+import urllib.request
+from datetime import UTC, datetime, timedelta
+from urllib.parse import quote
+
+import pytest
+
+from tests.support.dashboard.cases import HOSTILE, ask, faults, look, running_page
+from tests.support.dashboard.person import Person
+from tests.support.network.path_proxy import below_a_path
+
+pytestmark = pytest.mark.e2e
+
+
+def daily():
+    """Return a daily schedule whose next due time is hours away."""
+    return f"0 {(datetime.now(UTC).hour + 12) % 24} * * *"
+
+
+async def run(url, name, exit_code, days_ago=0, **fields):
+    """Run a job; without an exit code, the run goes on."""
+    path = f"locks/{quote(name, safe='')}"
+    if days_ago:
+        fields["startedAt"] = (datetime.now(UTC) - timedelta(days=days_ago)).isoformat()
+    held = await ask(url, "POST", path, owner="cron-1", timeout=600, **fields)
+    if exit_code is not None:
+        await ask(url, "DELETE", f"{path}/{held['token']}?exitCode={exit_code}")
+
+
+async def test_jobs_are_summed_up_listed_found_caught_up_and_retired(tmp_path):
+    schedule, missed = daily(), f"cron/{HOSTILE}"
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url, person = nodes.url("n1"), Person(page)
+        await run(url, "cron/hangs", None, schedule="* * * * * *", grace=3600)
+        await run(url, "cron/backup", 0, schedule=schedule)
+        await run(url, "cron/load", 2, schedule=schedule)
+        await run(url, missed, 0, days_ago=3, schedule=schedule)
+        await run(url, "legacy", 0, onceFor="2026-12-26")
+
+        await page.open(f"{url}/")
+        await page.until("3 jobs need a look", "#view h1")
+        await page.until("1 of 4 scheduled jobs are on time", "#view .summary")
+        assert await page.texts("#view .look .lock") == [missed, "cron/load", "cron/hangs"]
+
+        await person.click("1 of 4")
+        await page.until("Last success", "table[aria-label=Jobs]")
+        icons = "[...document.querySelectorAll('td .icon')].map((one) => one.classList[1])"
+        assert await page.evaluate(icons) == ["missed", "failed", "overrun", "ok", "unscheduled"]
+        assert len(await page.texts("tbody tr:first-child .strip .missed")) == 3
+        await look(page, tmp_path, "page-jobs")
+        await person.click("Failed")
+        await page.until_gone("cron/backup", "#view")
+        await page.until("The last run failed (exit code 2)", "#view td")
+        await person.tab_to("prefix")
+        await person.type("legacy")
+        await person.press("Enter")
+        await page.until("No job matches.", "#view")
+
+        await page.type("#sought", "grüße")
+        await page.until(missed, "table[aria-label=Jobs]")
+        await person.press("Enter")
+        await page.until("Missed since", "#view .concern")
+        _, _, name, _, expression, _, zone, _, due, *rest = shlex.split(
+            await page.text("#view .command code")
+        )
+        assert (name, expression, rest) == (missed, schedule, ["--", "COMMAND"])
+        await run(url, name, 0, schedule=expression, timeZone=zone, startedAt=due)
+        await page.until("On time", "#view .lead")
+
+        await page.go("#/lock/cron/load")
+        await page.until("Repeat the run", "#view")
+        await person.tab_to("Retire this job…")
+        await person.press("Enter")
+        await person.type("moved")
+        await person.tab_to("by")
+        await person.type("anna")
+        await person.press("Enter")
+        await page.until("Retired cron/load.", "#done")
+        assert not (await ask(url, "GET", "jobs?prefix=cron/load"))["jobs"]
+        assert faults(page) == []
+
+
+async def test_a_node_that_knows_no_jobs_gives_no_all_clear(tmp_path):
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        await ask(url, "POST", "locks/a", owner="anna", timeout=600)
+        overview = {**await ask(url, "GET", "overview"), "concerns": [], "concernCount": 0}
+        overview.pop("jobs", None)
+        async with below_a_path(url, {"api/v1/overview": overview}) as address:
+            await page.open(address)
+            await page.until("can't tell whether jobs are on time", "#view .summary")
+            assert await page.text("#view h1") == "Locks"
+
+
+async def test_free_devices_are_named_and_a_wait_for_any_of_them_counts_once(tmp_path):
+    phones = [f"phones/{number}" for number in range(4)]
+    async with running_page(tmp_path, 1) as (nodes, page):
+        url = nodes.url("n1")
+        for name in ("gpu/10", "gpu/2", "staging/eu"):
+            await run(url, name, 0)
+        for name in (*phones, "gpu/1"):
+            await run(url, name, None)
+        wait = {"resources": phones, "owner": "ben", "timeout": 60, "wait": 60}
+        waiting = asyncio.create_task(ask(url, "POST", "any-lock", **wait))
+
+        await page.open(f"{url}/")
+        await page.until("any of 4 in phones/", "table[aria-label^=Most]")
+        await page.until("staging/ 0 held, 1 free", "#view .tabs")
+        assert [text for text in await page.texts("#view td.few") if text] == ["1"]
+        await Person(page).click("gpu/ 1 held, 2 free")
+        await page.until("1 held, 2 free", "#view .pool")
+        assert await page.texts("#view .names a") == ["gpu/2", "gpu/10"]
+        await run(url, "gpu/2", None)
+        await page.until("2 held, 1 free", "#view .pool")
+        await ask(url, "DELETE", "locks/phones%2F0?reason=done")
+        await waiting
+
+        held = await ask(url, "POST", "locks/release", owner="anna", timeout=600)
+        save = urllib.request.Request(
+            f"{url}/api/v1/locks/release/{held['token']}/checkpoint",
+            data=b'{"checkpoint": 4.10}',
+            headers={"Content-Type": "application/json"},
+            method="PUT",
+        )
+        (await asyncio.to_thread(urllib.request.urlopen, save)).close()
+        await page.go("#/lock/release")
+        await page.until("4.10", "#view pre")
+        assert faults(page) == []
