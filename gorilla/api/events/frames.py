@@ -210,12 +210,15 @@ def _result_body(event: CheckpointSaved | CheckpointDeleted | LabelForgotten) ->
 
 def _wait_body(event: QueuedEvent | LeftEvent) -> EventBody:
     if isinstance(event, LeftEvent):
+        # Released clients know no other values of why.
+        is_done = event.why is WaitEndReason.ALREADY_DONE
+        why = WaitEndReason.REFUSED if is_done else event.why
         return LeftEventBody(
             **_common(event),
             ticket=event.ticket,
             waited=seconds(event.waited_ms),
-            why="refused" if event.why is WaitEndReason.ALREADY_DONE else event.why.value,
-            already_done=event.why is WaitEndReason.ALREADY_DONE or UNSET,
+            why=why.value,  # type: ignore[arg-type]  # never already_done
+            already_done=is_done or UNSET,
         )
     return QueuedEventBody(
         **_common(event),
