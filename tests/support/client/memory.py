@@ -113,7 +113,7 @@ class MemoryIo(Io):
                 await self._serve(call)
 
     async def _serve(self, call: Call[Any]) -> HttpAnswer:
-        headers = CIMultiDict({"Host": "memory"})
+        headers = CIMultiDict({"Host": "memory", **(call.headers or {})})
         if call.body is not None:
             headers["Content-Type"] = "application/json"
             headers["Content-Length"] = str(len(call.body))
