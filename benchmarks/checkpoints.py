@@ -15,9 +15,10 @@ from gorilla.domain import codec
 from gorilla.domain.commands import (
     ENTRY_VERSION,
     Acquire,
-    AcquireV3,
+    AcquireV4,
     Batch,
     Command,
+    Due,
     Ending,
     Entry,
     Finish,
@@ -25,8 +26,9 @@ from gorilla.domain.commands import (
     Stamp,
 )
 from gorilla.domain.limits import Bounds
+from gorilla.domain.state.results import scheduled_label
 from gorilla.domain.table import LockTable
-from gorilla.domain.versions import RESULTS_LEVEL
+from gorilla.domain.versions import JOBS_LEVEL
 
 T = TypeVar("T")
 
@@ -59,7 +61,13 @@ def main() -> None:
             f" {freeze_ms:10.1f} {max(lengths):16.1f} {sum(lengths):7.0f}"
             f" {sum(map(len, chunks)) / 1e6:3.0f} {load_ms:8.0f}"
         )
-    print(f"a label that is done: {_grown(_labels())[1] / _LABELS:.0f} bytes")
+    feeder, grown = _grown(_labels())
+    chunks = list(feeder.table.freeze().chunks())
+    _, load_ms = _timed(partial(LockTable.load, chunks))
+    print(
+        f"a scheduled run: {grown / _LABELS:.0f} bytes, {sum(map(len, chunks)) / _LABELS:.0f} in a"
+        f" snapshot, {load_ms * 1e3 / _LABELS:.1f} µs to load"
+    )
 
 
 class _Feeder:
@@ -68,7 +76,7 @@ class _Feeder:
     def __init__(self) -> None:
         # Every lock that was ever held costs its remembered fencing token, with or without these.
         self.table = LockTable(bounds=Bounds(remembered_fencing_tokens=0, events=0))
-        self.table.apply(Entry(ENTRY_VERSION, _STAMP, (), RESULTS_LEVEL))
+        self.table.apply(Entry(ENTRY_VERSION, _STAMP, (), JOBS_LEVEL))
         self._sent = 0
 
     def feed(self, commands: Iterator[Command]) -> None:
@@ -89,7 +97,10 @@ def _checkpoints(count: int, size: int) -> Iterator[Command]:
 def _labels() -> Iterator[Command]:
     for n in range(_LABELS):
         lock = f"jobs/{n // 100:08}"
-        yield AcquireV3((lock,), f"worker-{n:08}", 600_000, "secret", once_for=f"day-{n:06}")
+        owner, due_ms = f"deploy@worker-7.example.org/{n:06}-9f3a61c2", _STAMP.wall_ms + n
+        due = Due("0 22 * * *", "Europe/Berlin", 0, due_ms, due_ms, due_ms - 1)
+        label = scheduled_label(f"2025-05-04T{n:05}", due.expression)
+        yield AcquireV4((lock,), owner, 600_000, "secret", once_for=label, due=due)
         yield Finish(lock, "secret", Ending(succeeded=True, exit_code=0))
 
 

@@ -187,7 +187,7 @@ def _with_start(runs: Runs, due: Due, holder: str) -> tuple[Schedule, ...]:
         elif due.started_wall_ms < known.last_start_wall_ms:
             return runs.schedules  # the repeat of an earlier run changes no setting
         # A schedule that returns after it was replaced is new, and replaces the other in turn.
-        elif known.last_due_wall_ms >= due.previous_wall_ms or not runs.successor_of(known):
+        elif known.last_due_wall_ms >= due.previous_wall_ms or not runs.successors_of(known):
             first = (known.first_start_wall_ms, known.first_due_wall_ms)
     others.sort(key=lambda one: one.last_start_wall_ms)
     started = Schedule(due.expression, due.zone, due.grace_ms, holder, *first, *start)

@@ -92,10 +92,10 @@ class Runs(Record, frozen=True):
                 return run
         return None
 
-    def successor_of(self, schedule: Schedule) -> Schedule | None:
-        """Return the latest schedule that appeared after the last start of ``schedule``."""
-        latest = max(self.schedules, key=lambda one: one.first_start_wall_ms)
-        return latest if latest.first_start_wall_ms > schedule.last_start_wall_ms else None
+    def successors_of(self, schedule: Schedule) -> list[Schedule]:
+        """Return the schedules that appeared after the last start of ``schedule``, in order."""
+        later = (x for x in self.schedules if x.first_start_wall_ms > schedule.last_start_wall_ms)
+        return sorted(later, key=lambda one: one.first_start_wall_ms)
 
 
 class Work(Record, frozen=True):

@@ -12,6 +12,7 @@ from itertools import islice
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from gorilla.domain.outcomes import Lease, RunEnd
 from gorilla.domain.state.results import JobRun, Runs, Schedule, Work, expression_in
@@ -58,7 +59,7 @@ class ScheduleStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The due time that the state is about."""
     until_wall_ms: int
     """The time until which the state holds if nothing happens."""
-    replaced_by: Schedule | None
+    replaced_by: Schedule | None = None
 
 
 class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -101,6 +102,7 @@ def status_of(table: TableReader, runs: Runs, now_ms: int) -> JobStatus:
         # A node that lacks the time zone can't tell; it shows the job as one without a schedule.
         with suppress(ScheduleError):
             schedules.append(_schedule_status(runs, schedule, active, now_ms))
+    _note_replacements(runs, schedules)
     schedules.sort(key=lambda one: (one.replaced_by is not None, _rank(one)))
     states = [one.state for one in schedules if one.replaced_by is None]
     # The schedules speak for their own runs; others count only by the latest one.
@@ -117,6 +119,21 @@ def status_of(table: TableReader, runs: Runs, now_ms: int) -> JobStatus:
         since_wall_ms=now_ms if schedules else 0,
         until_wall_ms=min((one.until_wall_ms for one in schedules), default=LAST_WALL_MS),
     )
+
+
+def _note_replacements(runs: Runs, schedules: list[ScheduleStatus]) -> None:
+    """Mark the missed schedules after whose last start another one has appeared.
+
+    A new schedule replaces only the first that is missed. So changing a daily schedule does not
+    excuse the monthly one on the same lock.
+    """
+    used: set[Schedule] = set()
+    for place, status in sorted(enumerate(schedules), key=lambda one: one[1].due_wall_ms):
+        if status.state is JobState.MISSED:
+            unused = (one for one in runs.successors_of(status.schedule) if one not in used)
+            if (successor := next(unused, None)) is not None:
+                used.add(successor)
+                schedules[place] = replace(status, replaced_by=successor)
 
 
 def _schedule_status(
@@ -153,7 +170,6 @@ def _schedule_status(
         is_overrun=now_ms >= overrun_ms,
         due_wall_ms=due_ms,
         until_wall_ms=min(at for at in (missed_ms, overrun_ms, LAST_WALL_MS) if at > now_ms),
-        replaced_by=runs.successor_of(schedule) if state is JobState.MISSED else None,
     )
 
 

@@ -292,6 +292,26 @@ async def test_a_schedule_can_be_changed_and_changed_back_without_an_alarm():
 
 
 @on_virtual_time
+async def test_changing_the_daily_schedule_twice_does_not_excuse_the_weekly_one():
+    api = JobApi()
+    await api.run("2027-03-06 22:00", **NIGHTLY)
+    await api.run("2027-03-07 22:00", **WEEKLY)
+    await api.run("2027-03-07 22:01", **NIGHTLY)
+    await api.run("2027-03-08 21:00", schedule="0 21 * * *")
+    await api.run("2027-03-09 20:00", schedule="0 20 * * *")
+    assert await api.state("2027-03-10 08:00") == "ok"
+
+    await api.run("2027-03-14 20:00", schedule="0 20 * * *")
+
+    worst, *_ = (await api.show("2027-03-14 23:00"))["schedules"]
+    assert (worst["schedule"], worst["state"], "replacedBy" in worst) == (
+        "0 22 * * 0",
+        "missed",
+        False,
+    )
+
+
+@on_virtual_time
 async def test_a_missed_job_is_not_forgotten_by_age_or_by_a_restart_but_by_retiring_it():
     api = JobApi()
     await api.run("2027-03-01 22:00", **NIGHTLY)
