@@ -10,6 +10,7 @@ const FINDINGS_TOLD = new Map([
   ["tls", ["note", "warning", "bad"]],
   ["access", ["note", "warning", "bad"]],
   ["disk", ["bad"]],
+  ["limits", ["bad"]],
   ["background", ["bad"]],
 ]);
 

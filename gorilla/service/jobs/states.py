@@ -33,6 +33,8 @@ class JobState(StrEnum):
 
 
 _RANKS: Final = {state: 2 * place for place, state in enumerate(JobState)}
+_LAST_PROBLEM_RANK: Final = _RANKS[JobState.RUNNING] - 1
+"""That of a job which is overrun."""
 _FAILURES: Final = (RunEnd.FAILED, RunEnd.LOST)
 
 
@@ -74,23 +76,20 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
     since_wall_ms: int
     until_wall_ms: int
     """The times between which the state holds."""
-
-    @property
-    def rank(self) -> int:
-        """The place among other jobs, the worst first."""
-        return _rank(self)
+    rank: int
+    """The place among other jobs, the worst first."""
 
     @property
     def is_problem(self) -> bool:
-        return self.is_overrun or self.state in {JobState.MISSED, JobState.FAILED}
+        return self.rank <= _LAST_PROBLEM_RANK
 
     @property
     def last_success(self) -> JobRun | None:
         return self.runs.done[-1] if self.runs.done else None
 
 
-def _rank(status: JobStatus | ScheduleStatus) -> int:
-    return _RANKS[status.state] + (not (status.is_overrun and status.state is JobState.RUNNING))
+def _rank(state: JobState, *, is_overrun: bool) -> int:
+    return _LAST_PROBLEM_RANK if is_overrun and state is JobState.RUNNING else _RANKS[state]
 
 
 def status_of(table: TableReader, runs: Runs, now_ms: int) -> JobStatus:
@@ -103,18 +102,24 @@ def status_of(table: TableReader, runs: Runs, now_ms: int) -> JobStatus:
         with suppress(ScheduleError):
             schedules.append(_schedule_status(runs, schedule, active, now_ms))
     _note_replacements(runs, schedules)
-    schedules.sort(key=lambda one: (one.replaced_by is not None, _rank(one)))
+    schedules.sort(
+        key=lambda one: (bool(one.replaced_by), _rank(one.state, is_overrun=one.is_overrun))
+    )
     states = [one.state for one in schedules if one.replaced_by is None]
-    # The schedules speak for their own runs; others count only by the latest one.
-    if active is not None and not (states and active.work.due_wall_ms):
+    # The schedules report their own failures; of other runs, only the latest counts.
+    last = runs.last
+    if active is not None:
         states.append(JobState.RUNNING)
-    elif runs.last and runs.last.end in _FAILURES and not (states and runs.last.due_wall_ms):
+    elif last and last.end in _FAILURES and not (states and last.due_wall_ms):
         states.append(JobState.FAILED)
+    state = min(states, key=_RANKS.__getitem__, default=JobState.UNSCHEDULED)
+    is_overrun = any(one.is_overrun for one in schedules)
     return JobStatus(
         runs=runs,
         active=active,
-        state=min(states, key=_RANKS.__getitem__, default=JobState.UNSCHEDULED),
-        is_overrun=any(one.is_overrun for one in schedules),
+        state=state,
+        is_overrun=is_overrun,
+        rank=_rank(state, is_overrun=is_overrun),
         schedules=tuple(schedules),
         since_wall_ms=now_ms if schedules else 0,
         until_wall_ms=min((one.until_wall_ms for one in schedules), default=LAST_WALL_MS),

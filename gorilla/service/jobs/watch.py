@@ -4,7 +4,7 @@ A state is computed again only when its job has changed or one of its times has 
 over the jobs is made in short steps, so it delays no request.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from itertools import accumulate, islice
 from typing import Final
@@ -50,13 +50,15 @@ class JobCounts(msgspec.Struct):
     scheduled: int = 0
     on_time: int = 0
 
-    def add(self, status: JobStatus) -> None:
-        self.states[status.state] += 1
+    def add(self, status: JobStatus, count: int) -> None:
+        """Count so many jobs that are like ``status``."""
+        self.states[status.state] += count
         if status.schedules:
             is_running = status.state is JobState.RUNNING
-            self.scheduled += 1
-            self.overrun += is_running and status.is_overrun
-            self.on_time += not status.is_overrun and (is_running or status.state is JobState.OK)
+            self.scheduled += count
+            self.overrun += count * (is_running and status.is_overrun)
+            if not status.is_overrun and (is_running or status.state is JobState.OK):
+                self.on_time += count
 
 
 class JobPage(msgspec.Struct, frozen=True):
@@ -145,16 +147,19 @@ class JobWatch:
         after: Place = (0, ""),
     ) -> JobPage:
         """Return the wanted jobs behind a place, the worst first; ``seen`` is as for locks."""
-        counts = JobCounts()
+        alike: defaultdict[tuple[int, bool], list[JobStatus]] = defaultdict(list)
         ranked: dict[int, list[JobStatus]] = {}
 
         def note(status: JobStatus) -> None:
-            counts.add(status)
+            alike[status.rank, bool(status.schedules)].append(status)
             if is_wanted(status) and (status.rank, status.runs.lock) > after:
                 ranked.setdefault(status.rank, []).append(status)
 
         scope = tuple(within(sorted(spellings(prefix)), seen))
         await self._in_steps(self._judge(scope, now_ms, note))
+        counts = JobCounts()
+        for statuses in alike.values():
+            counts.add(statuses[0], len(statuses))
         found = list(islice((one for rank in sorted(ranked) for one in ranked[rank]), limit + 1))
         views: list[JobView] = []
 
