@@ -318,7 +318,9 @@ function scheduleFields(options) {
 /** For a TZ that is no IANA name, Intl reports nothing, Etc/Unknown, or an offset such as GMT+03:00. */
 function machineTimeZone() {
   const name = globalThis.Intl?.DateTimeFormat().resolvedOptions().timeZone;
-  if (name && name !== "Etc/Unknown" && !name.includes(":")) return name;
+  // A TZ with rules for summer time is reported as UTC.
+  const hasRules = globalThis.process?.env?.TZ?.includes(",");
+  if (name && name !== "Etc/Unknown" && !name.includes(":") && !hasRules) return name;
   throw new TypeError(
     "timeZone: this machine's time zone is unknown; pass the scheduler's zone, such as \"Europe/Berlin\", or set TZ",
   );
@@ -337,7 +339,10 @@ const LABEL_MISTAKES = [
     /^@?(hour|dai|night|week|month|year)ly$|^(?=.*\*)([\d*][\d*,/-]* +){2}\S+( +\S+){2,3}$/i,
     `looks like a schedule, but a label is only text, ${SAME_EVERY_TIME}; pass { schedule } in its place`,
   ],
-  [/\$[({]|\{\{/, `has a placeholder that was not expanded, ${SAME_EVERY_TIME}; pass its value`],
+  [
+    /\$[({]|(?<!\w)\$[A-Za-z_]|`.+`|\{\{|%Y/,
+    `has a placeholder that was not expanded, ${SAME_EVERY_TIME}; pass its value`,
+  ],
   [
     // Persian and emoji need the joiners.
     /^ | $|(?! |\u200c|\u200d)[\p{Z}\p{Cf}]/u,

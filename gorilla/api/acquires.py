@@ -1,5 +1,7 @@
 """The path and the body of a request for locks, whose fields depend on each other."""
 
+import asyncio
+
 import msgspec
 from msgspec.structs import replace
 
@@ -43,6 +45,20 @@ class AcquireReader:
     def __init__(self) -> None:
         self._known: dict[bytes | None, Asked] = {}
         """Valid bodies of requests for one lock."""
+        self._calendar_turn = asyncio.Lock()
+
+    async def complete_label(self, call: Call, asked: Asked, wall_ms: int) -> None:
+        """Add what the body alone does not tell about a label: its period, or its due time."""
+        if asked.start is None:
+            asked.period_s = call.header(PERIOD.name, period_s_of, 0)
+            return
+        # A rare schedule takes milliseconds, so a batch of them must not share a turn of the loop.
+        async with self._calendar_turn:
+            await asyncio.sleep(0)  # noqa: TID251  no wait, only a turn for others
+            try:
+                asked.once_for, asked.due = asked.start.resolve(wall_ms)
+            except ScheduleError as error:
+                call.errors.add(error.field, str(error))
 
     async def read(self, call: Call) -> Asked:
         if not call.segments:
@@ -95,17 +111,6 @@ def _asked(call: Call, body: Body, locks: tuple[str, ...]) -> Asked:
     if not is_any:
         _take_label(call, body, asked)
     return asked
-
-
-def complete_label(call: Call, asked: Asked, wall_ms: int) -> None:
-    """Add what the body alone does not tell about a label: its period, or its due time."""
-    if asked.start is None:
-        asked.period_s = call.header(PERIOD.name, period_s_of, 0)
-        return
-    try:
-        asked.once_for, asked.due = asked.start.resolve(wall_ms)
-    except ScheduleError as error:
-        call.errors.add(error.field, str(error))
 
 
 def _take_label(call: Call, body: Body, asked: Asked) -> None:

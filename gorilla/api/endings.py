@@ -1,5 +1,6 @@
 """The parameters with which a release says how the work under the lock ended."""
 
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
 
@@ -9,7 +10,7 @@ from gorilla.api.calls import Call
 from gorilla.api.parameters import Parameter, choice_parameter, flag_parameter
 from gorilla.api.router import parse_query
 from gorilla.domain.commands import Ending
-from gorilla.wire.fields import Query
+from gorilla.wire.fields import Errors, Query
 from gorilla.wire.problems import ProblemError
 from gorilla.wire.results import (
     EXIT_CODE_MAX,
@@ -67,11 +68,27 @@ async def ending_of_release(call: Call) -> Ending | None:
         return None
     given = parse_query(call.query_text)
     if call.arrived != b"" or not given.keys() <= _EXACT:
-        for name, values in [*given.items(), *(await _fields_of_body(call)).items()]:
-            if exact := _NAMES.get(name.lower().replace("_", "").replace("-", "")):
-                given.setdefault(exact, values)
+        others = [*given.items(), *(await _fields_of_body(call)).items()]
+        given = _readable(others, given) | given
     query = Query(given, call.errors)
     return _ending(*[query.optional(one.name, one.rule, one.default) for one in ENDING])
+
+
+def _readable(
+    others: list[tuple[str, list[str]]], given: Mapping[str, object]
+) -> dict[str, list[str]]:
+    """Return the outcome among other names and fields; none of it if a part can't be read."""
+    found = {
+        exact: values
+        for name, values in reversed(others)
+        if (exact := _NAMES.get(name.lower().replace("_", "").replace("-", "")))
+        and exact not in given
+    }
+    errors = Errors()
+    query = Query(dict(found), errors)
+    for one in ENDING:
+        query.optional(one.name, one.rule, one.default)
+    return {} if errors else found
 
 
 async def _fields_of_body(call: Call) -> dict[str, list[str]]:

@@ -8,8 +8,8 @@ from gorilla.api.presentation import run_body
 from gorilla.domain.holders import owner_of
 from gorilla.domain.state.results import JobRun, expression_in
 from gorilla.service.jobs.states import ActiveRun, Entry, JobState, ScheduleStatus
-from gorilla.service.jobs.watch import JobCounts, JobPage, JobView
-from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, JobSummaryBody, ScheduleBody
+from gorilla.service.jobs.watch import JobCounts, JobView
+from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import seconds, timestamp
 
 
@@ -34,11 +34,6 @@ def counts_body(counts: JobCounts) -> JobCountsBody:
         scheduled=counts.scheduled,
         on_time=counts.on_time,
     )
-
-
-def summary_body(problems: JobPage) -> JobSummaryBody:
-    jobs = tuple(map(job_body, problems.jobs))
-    return JobSummaryBody(counts=counts_body(problems.counts), problems=jobs)
 
 
 def _schedule_body(status: ScheduleStatus, now_ms: int) -> ScheduleBody:

@@ -65,7 +65,7 @@ def once_options(command: _F) -> _F:
         ),
         option("--once-for LABEL", "Only if no holder has succeeded for this label yet."),
         option(
-            "--started-at TIME",
+            "--started-at WHEN",
             "Count as a start at this time, like '2025-05-04 22:00', to repeat an earlier run of "
             "--schedule. [now]",
         ),

@@ -93,16 +93,6 @@ def zone_of(zone: str | tzinfo) -> tzinfo:
         ) from error
 
 
-def machine_zone_name() -> str:
-    """Return the IANA name of this machine's time zone, or of one with the same offsets.
-
-    Raises:
-        ValueError: No such name can be found.
-
-    """
-    return zone_name(None)
-
-
 def zone_name(zone: tzinfo | None) -> str:
     """Return an IANA name for a time zone; None: for that of this machine.
 

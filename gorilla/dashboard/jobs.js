@@ -176,7 +176,7 @@ function jobSummary({ jobs }, cluster) {
     ["failed", counts.failed],
     ["overrun", counts.overrun],
     ["pending", counts.pending],
-    ["unscheduled", counts.scheduled && jobCount(counts) - counts.scheduled],
+    ["unscheduled", counts.scheduled && counts.unscheduled],
   ];
   const isWell = counts.scheduled > 0 && counts.onTime === counts.scheduled && !problemCount(counts);
   const summary = link(

@@ -362,13 +362,13 @@ class ForgetRuns(Record, frozen=True, tag=44):
 
     lock: str
     label: str
-    """Empty: for all labels; the schedules of the lock are then forgotten too."""
+    """Empty: for all labels."""
     by: str = ""
     reason: str = ""
 
 
-class RetireSchedule(ForgetRuns, frozen=True, tag=61, gc=False):
-    """Forget the schedule whose expression is ``label``; its runs stay."""
+class RetireJob(ForgetRuns, frozen=True, tag=61, gc=False):
+    """Forget the schedule whose expression is ``label``; without one, all schedules and runs."""
 
 
 ResultCommand = Finish | SaveCheckpoint | DeleteCheckpoint | ForgetRuns
@@ -398,7 +398,7 @@ Plain = (
     | ForceOne
     | LiftGap
     | ResultCommand
-    | RetireSchedule
+    | RetireJob
     | CreateAccessToken
     | RotateAccessToken
     | RevokeAccessToken

@@ -29,7 +29,7 @@ from gorilla.domain.commands import (
     LiftGap,
     Once,
     ReleaseFailed,
-    RetireSchedule,
+    RetireJob,
     SaveCheckpoint,
     SetPolicy,
     SetPolicyV3,
@@ -95,7 +95,7 @@ COMMAND_LEVELS: Final[Mapping[type[Command], int]] = {
     SetPolicyV3: REUSE_LEVEL,
     AcquireV3: CHOICE_LEVEL,
     AcquireV4: JOBS_LEVEL,
-    RetireSchedule: JOBS_LEVEL,
+    RetireJob: JOBS_LEVEL,
 }
 """The level that introduced each command; commands that are not listed are of the first level."""
 

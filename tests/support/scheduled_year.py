@@ -113,7 +113,7 @@ class Year:
                 for job in JOBS:
                     for machine in MACHINES:
                         self._tasks.create_task(self._cron(job, machine))
-        except* ViolationError as errors:
+        except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         for job in JOBS:
             for due, at_s in moments(job).items():

@@ -19,8 +19,9 @@ from gorilla.api.parameters import (
 )
 from gorilla.api.routes.results import FOR_THE_RECORD
 from gorilla.domain.access import Right
-from gorilla.domain.commands import ForgetRuns, RetireSchedule
+from gorilla.domain.commands import ForgetRuns, RetireJob
 from gorilla.domain.outcomes import Done, NotFound
+from gorilla.domain.versions import JOBS_LEVEL
 from gorilla.service.jobs.calendar import canonical
 from gorilla.service.jobs.states import JobState, JobStatus
 from gorilla.service.jobs.watch import Place
@@ -112,7 +113,7 @@ class JobRoutes(Routes):
         )
         last = page.jobs[-1].status if page.has_more else None
         return JobListBody(
-            jobs=tuple(map(job_body, page.jobs)),
+            jobs=await self._jobs.present(page, job_body),
             counts=counts_body(page.counts),
             as_of=timestamp(now_ms),
             as_of_ms=now_ms,
@@ -157,7 +158,10 @@ class JobRoutes(Routes):
         Returns:
             The job is retired.
         """
-        kind = RetireSchedule if schedule else ForgetRuns
+        if self._replica.table.cluster_version < JOBS_LEVEL:
+            await self._jobs.read_time(stale=False)  # this node may lag behind
+        has_jobs = self._replica.table.cluster_version >= JOBS_LEVEL
+        kind = RetireJob if schedule or has_jobs else ForgetRuns
         lock = stored_name(self._replica.table, resource)
         command = kind(lock, schedule, call.caller.signed(by), reason)
         outcome = call.unwrap(await self._commands.submit_if_supported(command, key))

@@ -13,7 +13,7 @@ from typing import Annotated, Any, Final, TypeVar
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from gorilla.api.acquires import AcquireReader, Asked, complete_label
+from gorilla.api.acquires import AcquireReader, Asked
 from gorilla.api.calls import Call
 from gorilla.api.declaration import (
     LOOK,
@@ -132,7 +132,7 @@ class LockRoutes(Routes):
         if asked.wait_ms:
             asked.outer = call.header(OUTER_HOLDS.name, outer_holds_of, ())
         if asked.once_for or asked.start:
-            complete_label(call, asked, self._locks.replica.wall_ms())
+            await self._reader.complete_label(call, asked, self._locks.replica.wall_ms())
         if asked.reuse is False or not self._locks.allows_reuse(locks):
             asked.holder = await self._locks.owner_instance(owner, asked.key)
             if asked.key is None:

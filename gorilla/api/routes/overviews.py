@@ -4,14 +4,14 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Final, cast
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from gorilla.api.calls import Call
 from gorilla.api.declaration import LOOK, Routes, route
 from gorilla.api.dependencies import ApiDependencies
 from gorilla.api.events.frames import event_body
 from gorilla.api.http.answers import Answer, encode_json
-from gorilla.api.job_bodies import job_body, summary_body
+from gorilla.api.job_bodies import counts_body, job_body
 from gorilla.api.parameters import (
     PREFIX,
     choice_parameter,
@@ -23,6 +23,7 @@ from gorilla.api.presentation import concern_body, held_lock_body, queue_body
 from gorilla.api.shared_answers import SharedAnswers
 from gorilla.service.locks.overviews import LISTED_DEFAULT, LISTED_MAX
 from gorilla.text import trimmed
+from gorilla.wire.jobs import JobSummaryBody
 from gorilla.wire.overviews import (
     FreeLocksBody,
     Mishaps,
@@ -162,7 +163,7 @@ class OverviewRoutes(Routes):
         return SearchBody(
             locks=locks,
             is_complete=found.is_complete and not (jobs and jobs.has_more),
-            jobs=UNSET if jobs is None else tuple(map(job_body, jobs.jobs)),
+            jobs=UNSET if jobs is None else await self._overviews.jobs.present(jobs, job_body),
         )
 
     async def _free_locks(self, prefix: str, limit: int, seen: tuple[str, ...] | None) -> bytes:
@@ -182,10 +183,19 @@ class OverviewRoutes(Routes):
         )
         return encode_json(body)
 
+    async def _job_summary(
+        self, prefix: str, limit: int, seen: tuple[str, ...] | None
+    ) -> JobSummaryBody | UnsetType:
+        page = await self._overviews.jobs.problems(prefix, limit, seen)
+        if page is None:
+            return UNSET
+        problems = await self._overviews.jobs.present(page, job_body)
+        return JobSummaryBody(counts=counts_body(page.counts), problems=problems)
+
     async def _overview(
         self, prefix: str, limit: int, seen: tuple[str, ...] | None, *, with_leaders: bool
     ) -> bytes:
-        jobs = await self._overviews.jobs.problems(prefix, limit, seen)
+        jobs = await self._job_summary(prefix, limit, seen)
         found = await self._overviews.overview(
             prefix=prefix, limit=limit, seen=seen, with_leaders=with_leaders
         )
@@ -207,7 +217,7 @@ class OverviewRoutes(Routes):
             mishaps=cast("Mishaps", mishaps),
             mishaps_since=UNSET if since_ms is None else timestamp(since_ms),
             mishaps_since_ms=UNSET if since_ms is None else since_ms,
-            jobs=UNSET if jobs is None else summary_body(jobs),
+            jobs=jobs,
         )
         return encode_json(body)
 

@@ -277,7 +277,7 @@ class ResultRoutes(Routes):
         """Forget a label of a lock, or all.
 
         The lock can then be granted for the label again, and a failed run for it no longer shows.
-        Without a label, this retires the job. An event records who did it and why.
+        A schedule of the lock stays. An event records who did it and why.
 
         Returns:
             It is forgotten.

@@ -12,7 +12,7 @@ from gorilla.domain.commands import (
     Ending,
     Finish,
     ForgetRuns,
-    RetireSchedule,
+    RetireJob,
     SaveCheckpoint,
 )
 from gorilla.domain.events import (
@@ -46,6 +46,9 @@ from gorilla.domain.state.working_state import Used, WorkingState
 from gorilla.domain.versions import JOBS_LEVEL
 
 UNUSED: Final = "no label was asked for in the time for which labels are kept"
+
+_HOUR_S: Final = 3_600
+_DAY_S: Final = 24 * _HOUR_S
 
 # Checkpoints
 
@@ -173,8 +176,10 @@ def note_start(state: WorkingState, request: Waiter, due: Due | None) -> None:
 
 
 def _with_period(runs: Runs, period_s: int) -> Runs:
-    shortest_s = min(filter(None, (period_s, runs.shortest_period_s)), default=0)
-    return replace(runs, shortest_period_s=shortest_s)
+    longest_first = sorted({period_s, *runs.shortest_periods_s} - {0}, reverse=True)
+    # A label is a date, a time on the wall clock, or a time in UTC.
+    by_form = {(one >= _DAY_S, one > _HOUR_S): one for one in longest_first}
+    return replace(runs, shortest_periods_s=tuple(by_form.values()))
 
 
 def _with_start(runs: Runs, due: Due, holder: str) -> tuple[Schedule, ...]:
@@ -220,17 +225,17 @@ def begin(state: WorkingState, lock: str, request: Waiter) -> None:
 
 
 def forget(state: WorkingState, command: ForgetRuns) -> Fresh:
-    """Forget the runs for one label, one schedule, or all; a present hold keeps its label."""
+    """Forget runs, or retire a job or one schedule; a present hold keeps its label."""
     results, lock = state.results, command.lock
     runs = results.runs.items.get(lock)
     if runs is None:
         return NotFound()
-    is_schedule = isinstance(command, RetireSchedule)
+    retires = isinstance(command, RetireJob)
 
     def is_gone(one: Run | Schedule) -> bool:
         if isinstance(one, Schedule):
-            return command.label == (one.expression if is_schedule else "")
-        return not is_schedule and command.label in {"", one.label}
+            return retires and command.label in {"", one.expression}
+        return not command.label or (not retires and command.label == one.label)
 
     known = (*runs.schedules, *runs.undone, *runs.done, runs.last)
     gone = [one for one in known if one is not None and is_gone(one)]
@@ -243,6 +248,10 @@ def forget(state: WorkingState, command: ForgetRuns) -> Fresh:
         undone=tuple(filterfalse(is_gone, runs.undone)),
         schedules=tuple(filterfalse(is_gone, runs.schedules)),
     )
+    if not command.label:
+        # Earlier due times would otherwise all count as missed.
+        anew = (replace(one, first_due_wall_ms=one.last_due_wall_ms) for one in rest.schedules)
+        rest = replace(rest, schedules=tuple(anew))
     is_needed = rest.done or rest.last or rest.undone or rest.schedules or results.label_of(lock)
     results.set_runs(lock, rest if is_needed else None)
     fields = state.number(lock, gone[-1].holder)

@@ -78,17 +78,18 @@ class Runs(Record, frozen=True):
     undone: tuple[JobRun, ...] = ()
     """The other runs, the latest last."""
     schedules: tuple[Schedule, ...] = ()
-    shortest_period_s: int = 0
-    """The shortest period that a request has stated; 0: none has."""
+    shortest_periods_s: tuple[int, ...] = ()
+    """For each form of label, the shortest period that a request has stated."""
 
     def done_for(self, label: str, period_s: int = 0) -> JobRun | None:
         """Return the run that did ``label``; a day and a week may have the same label.
 
-        Clients of 0.3.0 state no period. Their runs count for the shortest one, as its job took
-        the shared label first.
+        Clients of 0.3.0 state no period. Their runs count for the shortest one that has labels of
+        this form, as its job took the shared label first.
         """
+        counted = {period_s, 0} if period_s in self.shortest_periods_s else {period_s}
         for run in reversed(self.done):
-            if run.label == label and period_s in {0, run.period_s or self.shortest_period_s}:
+            if run.label == label and (not period_s or run.period_s in counted):
                 return run
         return None
 
@@ -266,4 +267,8 @@ def _appended(runs: tuple[JobRun, ...], new: JobRun, most: int) -> tuple[JobRun,
 
 def _failure(runs: Runs | None) -> JobRun | None:
     last = None if runs is None else runs.last
-    return last if last is not None and last.end in {RunEnd.FAILED, RunEnd.LOST} else None
+    if runs is None or last is None or last.end not in {RunEnd.FAILED, RunEnd.LOST}:
+        return None
+    # The failed catch-up of an earlier due time does not make a job fail that has run since.
+    later = (run for run in runs.done if run.due_wall_ms > last.due_wall_ms > 0)
+    return None if any(run.series == last.series for run in later) else last

@@ -101,6 +101,10 @@ class Calendar:
         if len(self.expression) > EXPRESSION_CHARS_MAX:  # upper case can be longer
             raise ScheduleError("schedule", _FORM)
         minute, hour, *others = self.expression.split()
+        # Such a day may be decades away or never come, and the search for it would stall a node.
+        if re.search("#0*5" if others[-3] == "*" else "[#L]", others[-1]):
+            message = "may have L or #1 to #4 after its weekday, and only with * as its day"
+            raise ScheduleError("schedule", message)
         self.is_wildcard = len(others) > _FIELDS - 2 or "*" in {minute[0], hour[0]}
         """Whether cron goes by the new time at once when the clock changes. Other jobs run once on
         such a day, even if their time is skipped or repeated."""

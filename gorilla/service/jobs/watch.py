@@ -7,7 +7,7 @@ over the jobs is made in short steps, so it delays no request.
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from itertools import accumulate, islice
-from typing import Final
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -18,6 +18,8 @@ from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
 from gorilla.wire.names import composed, spellings
+
+T = TypeVar("T")
 
 RUNS_LISTED: Final = 10
 RUNS_SHOWN: Final = 50
@@ -166,10 +168,22 @@ class JobWatch:
         def describe() -> Iterator[int]:
             for status in found[:limit]:
                 views.append(self._view(status, now_ms, RUNS_LISTED))
-                yield _VIEW_WORK
+                yield _VIEW_WORK * max(1, len(status.schedules))
 
         await self._in_steps(describe())
         return JobPage(views, len(found) > limit, counts, now_ms)
+
+    async def present(self, page: JobPage, body_of: Callable[[JobView], T]) -> tuple[T, ...]:
+        """Make the body of each job in steps, as that reads the calendar too."""
+        bodies: list[T] = []
+
+        def make() -> Iterator[int]:
+            for view in page.jobs:
+                bodies.append(body_of(view))
+                yield _STATUS_WORK * (1 + len(view.status.schedules))
+
+        await self._in_steps(make())
+        return tuple(bodies)
 
     def _judge(
         self, scope: tuple[str, ...], now_ms: int, note: Callable[[JobStatus], None]

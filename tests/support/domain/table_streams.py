@@ -144,7 +144,7 @@ class _Draw(Draw):
         if not self.state.holds or chance.random() < 1 / 5:
             forget = c.ForgetRuns(lock, chance.choice(["", *LABELS]), "eve", "why")
             if self.state.version >= 4 and chance.random() < 1 / 3:
-                return c.RetireSchedule(lock, chance.choice(SCHEDULES), "eve", "why")
+                return c.RetireJob(lock, chance.choice(["", *SCHEDULES]), "eve", "why")
             return chance.choice([c.DeleteCheckpoint(lock, "eve", "why"), forget])
         hold, ending = chance.choice(self.state.holds), chance.choice(ENDINGS)
         if chance.random() < 1 / 3:

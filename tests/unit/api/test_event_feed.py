@@ -312,7 +312,8 @@ def test_every_event_of_the_table_has_a_name_a_shape_and_can_be_filtered_by_it()
 def test_why_somebody_left_is_written_in_the_words_of_the_table():
     why = LeftEventBody.__annotations__["why"]
 
-    assert {one.value for one in domain.WaitEndReason} == set(why.__args__)
+    # Released clients know no other values, so that one is a field of its own.
+    assert {one.value for one in domain.WaitEndReason} == {*why.__args__, "already_done"}
 
 
 @pytest.mark.parametrize(

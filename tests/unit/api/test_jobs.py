@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from gorilla.domain import limits
+from gorilla.service.jobs.calendar import calendar_of
 from gorilla.service.jobs.states import MissedRun, recent_runs
 from tests.support.api.jobs import JobApi, wall_ms
 from tests.support.domain.builders import raised, reloaded
@@ -97,6 +98,7 @@ async def test_a_day_and_a_week_with_the_same_label_both_run_once():
 @on_virtual_time
 async def test_a_run_of_an_earlier_client_counts_for_the_shortest_period_only():
     api, monday = JobApi(), {"onceFor": "2027-03-01"}
+    await api.run("2027-03-01 02:00", "both", period=3_600, onceFor="2027-03-01T02:00Z")
     for lock in ("weekly", "both"):
         await api.run("2027-03-01 03:00", lock, **monday)
 
@@ -129,7 +131,8 @@ async def test_a_grant_tells_whether_the_checkpoint_is_from_its_due_time():
         ({"schedule": "0 22 * *"}, "schedule", "wrong number of fields"),
         ({"schedule": "0 25 * * *"}, "schedule", "bad hour"),
         ({"schedule": "@reboot"}, "schedule", "@daily"),
-        ({"schedule": "0 0 */31 * 1#5"}, "schedule", "no due time"),
+        ({"schedule": "0 0 */31 * 1#5"}, "schedule", "only with * as its day"),
+        ({"schedule": "0 0 * 2 1#5"}, "schedule", "#1 to #4"),
         (NIGHTLY | {"timeZone": "europe/berlin"}, "timeZone", "capitals"),
         (NIGHTLY | {"timeZone": "localtime"}, "timeZone", "IANA"),
         (NIGHTLY | {"timeZone": "Europe"}, "timeZone", "IANA"),
@@ -243,6 +246,42 @@ async def test_repeating_an_earlier_run_is_no_overrun_and_changes_no_setting():
 
     assert await api.state("2027-03-03 09:00") == "running"
     assert (await api.show())["schedules"][0]["grace"] == 60
+
+
+@on_virtual_time
+async def test_a_failed_catch_up_of_an_earlier_due_time_is_no_concern():
+    api = JobApi()
+    await api.run("2027-03-02 22:00", **NIGHTLY)
+    await api.run("2027-03-03 09:00", code=1, startedAt="2027-03-01T22:00:00", **NIGHTLY)
+
+    assert await api.state() == "ok"
+    assert "concern" not in await api.send("GET", "locks/job")
+
+
+@on_virtual_time
+async def test_forgetting_all_labels_does_not_end_the_watch():
+    api = JobApi()
+    for day in (1, 2):
+        await api.run(f"2027-03-0{day} 22:00", **NIGHTLY)
+
+    assert await api.send("DELETE", "runs/job") is None
+
+    assert [run["outcome"] for run in (await api.show("2027-03-03 09:00"))["runs"]] == ["missed"]
+
+
+@on_virtual_time
+async def test_a_batch_of_schedules_reads_the_calendar_once_in_a_turn_of_the_loop():
+    api, seen = JobApi(), []
+    bodies = [{"owner": "a", "timeout": 9, "schedule": f"{n} 3 17 5 *"} for n in range(20)]
+    operations = [{"method": "POST", "path": "/api/v1/locks/job", "body": one} for one in bodies]
+    calendar_of.cache_clear()
+
+    batch = asyncio.ensure_future(api.send("POST", "batch", {"operations": operations}))
+    while not batch.done():
+        seen.append(calendar_of.cache_info().misses)
+        await asyncio.sleep(0)
+
+    assert set(seen) == set(range(21))
 
 
 @on_virtual_time

@@ -249,6 +249,16 @@ async def test_an_outcome_in_the_body_of_a_release_makes_the_label_done(body):
         assert (await api.acquire(lock, onceFor="monday"))["code"] == "already_done"
 
 
+@pytest.mark.parametrize("body", [{"exit_code": -9}, {"outcome": "done", "exit_code": 0}])
+@on_virtual_time
+async def test_a_body_with_an_unreadable_outcome_releases_the_lock_without_a_success(body):
+    api = Api()
+    token = (await api.acquire(onceFor="monday"))["token"]
+
+    assert await api.ask("DELETE", f"locks/db/{token}", **body) is None
+    assert "token" in await api.acquire(onceFor="monday")
+
+
 @on_virtual_time
 async def test_a_bad_outcome_is_named():
     api = Api()

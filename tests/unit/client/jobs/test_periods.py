@@ -10,7 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 from dateutil import tz
 
-from gorilla.client.periods import label_of, machine_zone_name, period_of, zone_name, zone_of
+from gorilla.client.periods import label_of, period_of, zone_name, zone_of
 
 ZONES = ["Europe/Berlin", "Europe/London", "America/Santiago", "Australia/Lord_Howe"]
 """Santiago changes its clocks at midnight, and Lord Howe by half an hour."""
@@ -131,7 +131,7 @@ def zone_file(name: str):
 def test_the_zone_of_the_machine_is_named(variable, name, set_machine_zone):
     set_machine_zone(variable)
 
-    assert machine_zone_name() == name
+    assert zone_name(None) == name
 
 
 def test_a_zone_that_is_mounted_over_another_is_named_by_its_offsets(tmp_path, set_machine_zone):
@@ -141,7 +141,7 @@ def test_a_zone_that_is_mounted_over_another_is_named_by_its_offsets(tmp_path, s
     mounted.write_bytes(zone_file("Africa/Cairo").read_bytes())
     set_machine_zone(str(mounted))
 
-    assert machine_zone_name() == "Africa/Cairo"
+    assert zone_name(None) == "Africa/Cairo"
 
 
 @pytest.mark.parametrize("variable", ["AAA+1:07", "CET-1CEST,M3.5.0/2:10,M10.5.0/3"])
@@ -149,15 +149,15 @@ def test_a_zone_of_the_machine_that_has_no_name_is_refused(variable, set_machine
     set_machine_zone(variable)
 
     with pytest.raises(ValueError, match="give one, like Europe/Berlin"):
-        machine_zone_name()
+        zone_name(None)
 
 
 def test_whole_hours_need_no_database_of_zones():
     program = """
 import sys
 sys.modules["tzdata"] = None
-from gorilla.client.periods import machine_zone_name
-print(machine_zone_name())
+from gorilla.client.periods import zone_name
+print(zone_name(None))
 """
     variables = {"TZ": "AAA-3", "PYTHONTZPATH": ""}
 
