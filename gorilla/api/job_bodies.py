@@ -1,6 +1,7 @@
 """Jobs as the responses show them."""
 
 from functools import partial
+from typing import Final
 
 from msgspec import UNSET
 
@@ -12,10 +13,14 @@ from gorilla.service.jobs.watch import JobCounts, JobView
 from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import seconds, timestamp
 
+REPLACED_LISTED_MS: Final = 30 * 24 * 3600 * 1000
+"""Time for which lists show a replaced schedule: a line that has died looks the same."""
+
 
 def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:
     status, now_ms = view.status, view.now_wall_ms
-    schedules = (one for one in status.schedules if with_replaced or one.replaced_by is None)
+    since_ms = 0 if with_replaced else now_ms - REPLACED_LISTED_MS
+    schedules = (x for x in status.schedules if x.replaced_by is None or x.due_wall_ms >= since_ms)
     return JobBody(
         resource=status.runs.lock,
         state=status.state.value,

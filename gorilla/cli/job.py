@@ -174,10 +174,14 @@ def _job_row(as_of: str, body: JobBody) -> Sequence[Cell]:
     return (
         job_state(body),
         body.resource,
-        "; ".join(map(_in_words, body.schedules)) or Styled("none", "dim"),
+        "; ".join(map(_listed, body.schedules)) or Styled("none", "dim"),
         "none" if success is None else f"{duration(between(success.at, as_of))} ago",
-        shown(min((one.next_due_at for one in body.schedules), default="")),
+        shown(min((one.next_due_at for one in body.schedules if not one.replaced_by), default="")),
     )
+
+
+def _listed(schedule: ScheduleBody) -> str:
+    return f"no longer: {schedule.schedule}" if schedule.replaced_by else _in_words(schedule)
 
 
 def _in_words(schedule: ScheduleBody) -> str:

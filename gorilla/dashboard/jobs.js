@@ -137,10 +137,12 @@ function jobTable(jobs) {
     cells: [
       [stateIcon(shownState(job)), lockLink(job.resource), element("small", shownState(job), stateText(job))],
       job.schedules.length
-        ? job.schedules.map((schedule) => element("div", "", scheduleText(schedule)))
+        ? job.schedules.map((schedule) =>
+            element("div", "", schedule.replacedBy && "No longer: ", scheduleText(schedule)),
+          )
         : element("span", "dim", "No schedule"),
       runStrip(job),
-      nextDue(job.schedules),
+      nextDue(job.schedules.filter((schedule) => !schedule.replacedBy)),
     ],
   }));
   const headings = [

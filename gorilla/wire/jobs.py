@@ -95,7 +95,7 @@ class JobBody(WireBody, frozen=True, kw_only=True):
     overrun: Overrun
     schedules: Annotated[
         tuple[ScheduleBody, ...],
-        Meta(description="The worst first, and replaced ones last; lists leave those out."),
+        Meta(description="The worst first, and replaced ones last; lists have those for 30 days."),
     ]
     runs: Annotated[
         tuple[JobRunBody, ...],

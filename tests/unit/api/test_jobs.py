@@ -323,6 +323,7 @@ async def test_a_schedule_can_be_changed_and_changed_back_without_an_alarm():
         assert await api.state(f"2027-03-0{day} 23:30") == "ok"
     replaced = [one.get("replacedBy") for one in (await api.show())["schedules"]]
     assert replaced == [None, "0 21 * * *"]
+    assert (await api.list())["jobs"][0]["schedules"][1]["replacedBy"] == "0 21 * * *"
 
     await api.run("2027-03-04 22:00", **NIGHTLY)
 
