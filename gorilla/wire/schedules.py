@@ -9,7 +9,6 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from gorilla.wire.fields import FieldRuleError, ReadBy, bounded_int, string_of
-from gorilla.wire.times import milliseconds_of
 
 EXPRESSION_CHARS_MAX: Final = 200
 ZONE_CHARS_MAX: Final = 64
@@ -41,7 +40,7 @@ def _started_ms_of(raw: bytes) -> int:
     text = string_of(raw)
     try:
         moment = datetime.fromisoformat(text[: _TIME_CHARS_MAX + 1])
-        started_ms = milliseconds_of(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
+        started_ms = round(moment.replace(tzinfo=moment.tzinfo or UTC).timestamp() * 1_000)
     except ValueError:
         started_ms = -1
     # A date alone would mean midnight, and so the due time of the day before.

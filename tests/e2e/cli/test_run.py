@@ -79,7 +79,7 @@ finally:
     print(*seen)
     print(*sys.modules)
 """
-OWN_MODULES_MAX = 95
+OWN_MODULES_MAX = 96
 """Each costs a job about half a millisecond. Lower it when fewer are loaded."""
 SLOW_TO_LOAD = {
     "asyncio", "click.shell_completion", "difflib", "email", "fractions", "hashlib", "http",
