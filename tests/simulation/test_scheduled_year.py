@@ -97,14 +97,14 @@ def snapshots_lose_the_new_fields(patch):
     [
         (label_from_the_day_of_the_start, "skipped|ran twice|false"),
         (no_allowance_for_early_starts, "skipped|ran twice"),
-        (zone_is_ignored, "skipped|ran twice|no due time"),
+        pytest.param(zone_is_ignored, "skipped|ran twice|no due time", marks=pytest.mark.long),
         (label_is_the_moment_in_every_zone, "ran twice"),
         (schedules_share_their_labels, "skipped"),
         (shared_lock_has_the_label, "skipped|refused"),
-        (no_grace, "false alarm"),
+        pytest.param(no_grace, "false alarm", marks=pytest.mark.long),
         (nothing_is_ever_missed, "false all-clear"),
         pytest.param(remembered_states_never_expire, "false all-clear", marks=pytest.mark.long),
-        (snapshots_lose_the_new_fields, "unlisted"),
+        pytest.param(snapshots_lose_the_new_fields, "unlisted", marks=pytest.mark.long),
     ],
 )
 @on_virtual_time

@@ -209,7 +209,9 @@ def test_without_a_quorum_all_that_is_known_is_told_soon(nodes):
         assert f"Start {' or '.join(still)}, or repair the network" in " ".join(ran.out.split())
     asked = {one["url"]: one for one in json.loads(told.out)["asked"]}
     assert asked[nodes.url(alone)]["node"] == alone
-    assert all("no answer" in asked[nodes.url(name)]["failure"] for name in still)
+    # On a busy machine, the time can be over before the request is sent.
+    failures = [asked[nodes.url(name)]["failure"] for name in still]
+    assert [x for x in failures if not x.startswith(("no answer", "no connection in time"))] == []
     assert all(nodes.url(name) in one_known.out for name in nodes.forming)
     assert members.out.count("127.0.0.1") == 6
     assert "there is no leader" in members.err

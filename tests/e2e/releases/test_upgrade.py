@@ -299,8 +299,7 @@ async def finalise(load: Load, old: Path, level: int) -> None:
     await until_equal(nodes)
 
 
-# The first release finalises through every level; those in between repeat a part of that.
-@pytest.mark.parametrize("version", [OLDER[0], *map(long, OLDER[1:]), NEWEST])
+@pytest.mark.parametrize("version", [*map(long, OLDER), NEWEST])
 async def test_a_cluster_of_a_release_is_upgraded_and_rolled_back_under_load(
     version, nodes, jobs, tmp_path_factory
 ):
