@@ -315,6 +315,12 @@ class Acquirer:
                 f"{held.resource!r} is held for {duration(timeout_s)} after each extension, not "
                 f"{duration(options.timeout)}: {rule}."
             )
+        if failed := held._granted[0].failed_run:  # noqa: SLF001  only the grant names it
+            self._out.warn(
+                f"this run is for {held.label!r}, so a later start in that period is skipped. The "
+                f"run for {failed.label!r} failed and stays undone: repeat it with --once-for "
+                f"{failed.label}. With --schedule, a repeat counts for the right run."
+            )
         return AcquiredLock(held, self._session, holds, timeout_s, timing)
 
     def _granted_s(self, held: HeldLock) -> float:

@@ -195,6 +195,16 @@ def test_jobs_that_share_a_lock_or_have_two_periods_do_not_count_for_each_other(
     assert [one.stdout for one in periods] == ["1d\n", "7d\n", "2d\n"]
 
 
+def test_a_repeat_that_takes_the_next_day_is_warned_of_also_if_quiet(gorilla):
+    line = ("run", "evening", "--once-per", "1d", "--quiet", "--time-zone")
+    gorilla(*line, "Etc/GMT+12", "--", "false")
+
+    morning = gorilla(*line, "Etc/GMT-12", "--", "true")
+
+    assert morning.returncode == 0
+    assert "failed and stays undone: repeat it with --once-for 20" in morning.stderr
+
+
 def test_the_same_line_on_several_machines_succeeds_once(gorilla, url, ask):
     job = (
         'echo "$GORILLA_ONCE_FOR $GORILLA_LOCK_OWNER" >> ran; case $(wc -l < ran) in '
