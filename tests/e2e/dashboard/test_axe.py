@@ -150,6 +150,7 @@ async def test_signing_in_is_for_everybody(tmp_path):
     assert found == []
 
 
+@pytest.mark.long
 async def test_the_description_of_the_api_is_for_everybody(tmp_path):
     source = await asyncio.to_thread(install_axe, tmp_path)
     async with running_page(tmp_path, 1) as (nodes, page):

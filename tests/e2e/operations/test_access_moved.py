@@ -69,6 +69,7 @@ async def restart_with(nodes: Nodes, mode: str) -> None:
         await nodes.until_ready()
 
 
+@pytest.mark.long
 async def test_a_cluster_in_use_moves_to_enforced_access_and_back(nodes):
     nodes.start()
     await nodes.until_ready()

@@ -144,6 +144,7 @@ async def replace_secret(operator: Operator) -> None:
     await operator.restart()
 
 
+@pytest.mark.long
 async def test_certificates_token_authority_and_secret_are_replaced_under_load(operator):
     operator.token.write_text(operator.gorilla("token", "create", "jobs", "--may", "lock"))
     urls = operator.settings["GORILLA_ENDPOINTS"].split(",")
