@@ -2,8 +2,9 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import accumulate
 from typing import Final, Generic, TypeVar
 
 from gorilla.service.background import Recurring
@@ -73,6 +74,18 @@ class LongReads:
                 if step():
                     return
                 await self._pause()
+
+    async def exhaust(self, work: Iterator[int]) -> int:
+        """Run ``work``, which yields its amounts in leases, to its end; return the steps taken."""
+        steps = 0
+
+        def step() -> bool:
+            nonlocal steps
+            steps += 1
+            return all(done < STEP_LEASES for done in accumulate(work))
+
+        await self.finish(step)
+        return steps
 
     async def _pause(self) -> None:
         over: asyncio.Future[None] = asyncio.get_running_loop().create_future()

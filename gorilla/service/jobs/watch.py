@@ -6,14 +6,14 @@ over the jobs is made in short steps, so it delays no request.
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping
-from itertools import accumulate, islice
+from itertools import islice
 from typing import Final, TypeVar
 
 import msgspec
 
 from gorilla.service.access.rights import within
 from gorilla.service.jobs.states import Entry, JobState, JobStatus, recent_runs, status_of
-from gorilla.service.pacing import STEP_LEASES, LongReads
+from gorilla.service.pacing import LongReads
 from gorilla.service.replication.read_points import ReadPoints
 from gorilla.service.replication.replica import LockReplica
 from gorilla.service.time import EventLoop
@@ -99,7 +99,7 @@ class JobWatch:
         def note(status: JobStatus) -> None:
             found[status.runs.lock] = status
 
-        steps = await self._in_steps(self._judge(("",), self._replica.wall_ms(), note))
+        steps = await self._steps.exhaust(self._judge(("",), self._replica.wall_ms(), note))
         self._swept, self._known = found, found.copy()
         return min(SWEEP_PAUSE_S_MAX, steps * STEP_PAUSE_S)
 
@@ -158,7 +158,7 @@ class JobWatch:
                 ranked.setdefault(status.rank, []).append(status)
 
         scope = tuple(within(sorted(spellings(prefix)), seen))
-        await self._in_steps(self._judge(scope, now_ms, note))
+        await self._steps.exhaust(self._judge(scope, now_ms, note))
         counts = JobCounts()
         for statuses in alike.values():
             counts.add(statuses[0], len(statuses))
@@ -170,7 +170,7 @@ class JobWatch:
                 views.append(self._view(status, now_ms, RUNS_LISTED))
                 yield _VIEW_WORK * max(1, len(status.schedules))
 
-        await self._in_steps(describe())
+        await self._steps.exhaust(describe())
         return JobPage(views, len(found) > limit, counts, now_ms)
 
     async def present(self, page: JobPage, body_of: Callable[[JobView], T]) -> tuple[T, ...]:
@@ -182,7 +182,7 @@ class JobWatch:
                 bodies.append(body_of(view))
                 yield _STATUS_WORK * (1 + len(view.status.schedules))
 
-        await self._in_steps(make())
+        await self._steps.exhaust(make())
         return tuple(bodies)
 
     def _judge(
@@ -208,15 +208,3 @@ class JobWatch:
         table = self._replica.table
         runs = recent_runs(status, now_ms, most, table.bounds.labels_per_lock)
         return JobView(status, runs, len(table.waiters.queue(status.runs.lock)), now_ms)
-
-    async def _in_steps(self, work: Iterator[int]) -> int:
-        """Exhaust ``work``, which yields its amounts; return the number of steps."""
-        steps = 0
-
-        def step() -> bool:
-            nonlocal steps
-            steps += 1
-            return all(done < STEP_LEASES for done in accumulate(work))
-
-        await self._steps.finish(step)
-        return steps

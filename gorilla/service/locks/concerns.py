@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from functools import partial
-from itertools import accumulate, chain, islice
+from itertools import chain, islice
 from typing import Final
 
 import msgspec
@@ -23,7 +23,7 @@ from gorilla.service.errors import GorillaError
 from gorilla.service.history.queries import HistoryService
 from gorilla.service.history.records import GAP_LIFTED, HistoryQuery, Hold
 from gorilla.service.locks.reads import HOLDS_REMEMBERED, LockReader
-from gorilla.service.pacing import STEP_LEASES, LongReads
+from gorilla.service.pacing import LongReads
 from gorilla.service.ports import Consensus
 from gorilla.service.time import EventLoop
 
@@ -227,14 +227,7 @@ class ConcernWatch:
         old: dict[str, int] = {}
         failed: list[str] = []
         work = chain(self._examine(found, old), self._find_failed(failed))
-        steps = 0
-
-        def step() -> bool:
-            nonlocal steps
-            steps += 1
-            return all(done < STEP_LEASES for done in accumulate(work))
-
-        await self._steps.finish(step)
+        steps = await self._steps.exhaust(work)
         self._found, self._failed = found, LockNames(failed)
         await self._look_up(old)
         return max(SWEEP_PAUSE_S, steps * STEP_PAUSE_S)

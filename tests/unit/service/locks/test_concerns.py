@@ -224,7 +224,7 @@ async def test_a_sweep_looks_only_at_locks_with_waiters_and_rests_longer_for_man
 
     for number in range(10, 50):
         await node.queue(f"held/{number}", f"waiter-{number}")
-    monkeypatch.setattr(concerns, "STEP_LEASES", 2)
+    monkeypatch.setattr("gorilla.service.pacing.STEP_LEASES", 2)
     monkeypatch.setattr(concerns, "FOUND_MAX", 30)
     assert await node.concerns.sweep() > 40 * concerns.STEP_PAUSE_S
     assert node.concerns.counts()[ConcernKind.SILENT] == 30
