@@ -70,10 +70,8 @@ from gorilla.client import Client, ClusterBody, HeldLock, Lock
 
 These names, and their members on this page, keep working in later releases. `import *` leaves out
 `Lock` and `Session`, which other libraries have too. The modules below `gorilla.client` and
-`gorilla.wire` are internal. An import path of 0.1.0 or 0.2.0, such as
-`gorilla.wire.bodies.ClusterBody`, still gives the same object, or the internal part that replaced
-it. A type checker knows only the present path. Members of a hold that releases up to 0.3.0 had
-without an underscore, and that are not on this page, still resolve, with a `DeprecationWarning`.
+`gorilla.wire` are internal. Members that are not on this page, such as `session.hold`, are
+deprecated, and issue a `DeprecationWarning`.
 """
 
 ASYNC_TEXT: Final = """\

@@ -691,6 +691,15 @@ class HoldBase(HeldView):
         if self._hold.is_held and os.getpid() == self._pid:
             self._end_as(EndReason.COLLECTED)
 
+    def _warn_internal(self, name: str) -> None:
+        """Warn the caller of the deprecated member ``name``."""
+        warnings.warn(
+            f"{type(self).__name__}.{name} is internal: use the members in "
+            "docs/reference/client.md, such as release() of a lock or end() of a session",
+            DeprecationWarning,
+            stacklevel=3,
+        )
+
     if not TYPE_CHECKING:  # a type checker would accept every name
 
         def __getattr__(self, name: str) -> object:
@@ -699,12 +708,7 @@ class HoldBase(HeldView):
             if former is None:
                 return object.__getattribute__(self, name)
             member = former(self)
-            warnings.warn(
-                f"{type(self).__name__}.{name} is internal: use the members in "
-                "docs/reference/client.md, such as release() of a lock or end() of a session",
-                DeprecationWarning,
-                stacklevel=2,
-            )
+            self._warn_internal(name)
             return member
 
 
@@ -724,7 +728,6 @@ _FORMER_MEMBERS: Final[dict[str, Callable[[HoldBase], object]]] = {
     "forsake": attrgetter("_release_from_finalizer"),
     "frame": attrgetter("_frame"),
     "hand_over": attrgetter("_hand_over"),
-    "hold": attrgetter("_hold"),
     "interrupted": attrgetter("_retry_interrupted_release"),
     "is_kept_by_session": attrgetter("_is_kept_by_session"),
     "is_over": attrgetter("_is_over"),

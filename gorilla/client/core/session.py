@@ -116,6 +116,12 @@ class SessionBase(HoldBase):
         body: SessionBody = self._kind.body
         return body.number
 
+    @property
+    def hold(self) -> Hold:
+        """The state of the session's lease; deprecated."""
+        self._warn_internal("hold")
+        return self._hold
+
     def _add_lock(self, held: HoldBase) -> None:
         """Register ``held`` as a lock of this session."""
         with self._guard:
