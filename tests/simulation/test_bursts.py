@@ -8,7 +8,7 @@ LOCKS = [f"table-{number}" for number in range(64)]
 READERS = 40
 
 
-def test_an_unrelated_acquire_overtakes_the_claims_of_woken_readers():
+def test_an_unrelated_acquire_is_not_queued_behind_a_burst_of_woken_shared_waiters():
     with VirtualCluster(("n1", "n2", "n3"), lambda *_: 0.001) as cluster:
 
         def connect(owner):

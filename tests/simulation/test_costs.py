@@ -25,7 +25,7 @@ def test_the_table_of_allowed_costs_lists_exactly_the_defined_loads():
 
 
 @pytest.mark.parametrize("load", LOADS)
-def test_the_counted_costs_of_a_lock_stay_within_the_allowed_figures(load: str):
+def test_the_measured_costs_of_each_workload_stay_within_their_budget(load: str):
     risen = allowed.excess(load, present(load), allowed.read())
 
     assert not risen, allowed.format_failure(risen)

@@ -14,7 +14,7 @@ ROUNDS = sized(1, 3)
 
 @pytest.mark.parametrize("seed", [1, *map(long, range(2, 11))])
 @pytest.mark.parametrize("has_faults", [False, True])
-def test_50_workers_share_8_devices(seed, has_faults):
+def test_50_workers_share_8_devices_without_violating_an_invariant(seed, has_faults):
     with DeviceCluster(seed, workers=50, devices=8) as shop:
         objections = shop.run(ROUNDS, has_faults=has_faults)
 
@@ -94,7 +94,7 @@ def delay_after_a_release():
         long(delay_after_a_release, "idle"),
     ],
 )
-def test_a_planted_bug_is_noticed(planted, checker):
+def test_a_planted_bug_is_detected_by_the_expected_checker(planted, checker):
     def objections(seed):
         with planted(), DeviceCluster(seed, workers=20, devices=4) as shop:
             return shop.run(1, has_faults=False)

@@ -76,7 +76,7 @@ def queue():
         yield Queue(cluster)
 
 
-def test_the_release_and_the_claim_share_an_entry(queue):
+def test_a_release_and_the_next_waiters_grant_are_committed_in_one_log_entry(queue):
     before = queue.index
 
     queue.release()
@@ -84,7 +84,7 @@ def test_the_release_and_the_claim_share_an_entry(queue):
     assert (queue.holder, queue.index) == ("bob", before + 1)
 
 
-def test_after_a_longer_hold_the_claim_has_lapsed_and_the_waiter_keeps_its_place(queue):
+def test_an_early_claim_expires_during_a_long_hold_but_the_waiter_stays_queued(queue):
     queue.wait(EARLY_BATCH_DELAY_S_MAX)
     assert queue.services(queue.follower).proposals.pending == 0
     assert (queue.holder, queue.bobs.done()) == ("ann", False)
@@ -95,7 +95,7 @@ def test_after_a_longer_hold_the_claim_has_lapsed_and_the_waiter_keeps_its_place
     assert queue.bobs.result()[0] == 200
 
 
-def test_an_acquire_that_waits_for_the_next_entry_is_not_overtaken(queue):
+def test_an_acquire_deferred_to_the_next_log_entry_is_not_overtaken_by_a_later_acquire(queue):
     for owner in ("early", "late"):  # the grant is no longer recent when the second one comes
         caller = queue.caller(owner, queue.third)
         caller.machine.begin(caller.acquire("hot", wait=60))
@@ -105,7 +105,7 @@ def test_an_acquire_that_waits_for_the_next_entry_is_not_overtaken(queue):
     assert [waiter.holder for waiter in waiters] == ["bob", "early", "late"]
 
 
-def test_a_caller_who_hangs_up_while_its_claim_is_held_back_gets_no_lock(queue):
+def test_a_waiter_that_disconnects_while_the_leader_defers_its_claim_gets_no_lock(queue):
     queue.bob.hang_up()
     queue.wait(0.003)
 
@@ -128,7 +128,7 @@ def test_a_claim_dropped_with_its_connection_is_soon_sent_again(queue):
 
 
 @pytest.mark.parametrize("how", ["hands over", "is deposed"])
-def test_an_outgoing_leader_appends_or_refuses_the_claim_that_it_holds_back(queue, how):
+def test_an_outgoing_leader_appends_or_refuses_a_deferred_claim(queue, how):
     engine, counts = queue.engine(queue.leader), queue.services(queue.follower).proposals.counts
     resolved = counts.resolved
     if how == "hands over":
@@ -184,7 +184,9 @@ def test_waiters_claim_lost_in_a_leader_crash_is_resent_to_the_next_leader(queue
 
 
 @pytest.mark.parametrize(("hold_s", "entries_max"), [(0, 1.3), (0.005, 1.3), (0.03, 3.05)])
-def test_clients_with_keys_and_outcomes_take_turns_in_order(hold_s, entries_max):
+def test_clients_that_send_idempotency_keys_and_outcomes_get_the_lock_in_fifo_order(
+    hold_s, entries_max
+):
     order = []
 
     async def work(caller):

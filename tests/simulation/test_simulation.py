@@ -86,7 +86,7 @@ def _quiet() -> Iterator[None]:
     logging.disable(logging.NOTSET)
 
 
-def test_every_profile_is_run_with_three_nodes_or_five():
+def test_every_simulation_profile_is_run_with_three_or_five_nodes():
     assert len(RUNS) >= 50
     assert {name.removesuffix("5") for name in SEEDS} == {
         name.removesuffix("5") for name in PROFILES
@@ -107,7 +107,7 @@ def test_a_simulated_run_violates_no_invariant(profile: str, seed: int):
 
 
 @pytest.mark.long
-def test_five_machines_do_a_job_once_in_each_of_200_nights_while_holders_and_leaders_are_killed():
+def test_a_nightly_job_succeeds_once_per_night_despite_holder_and_leader_crashes():
     world = World(replace(PROFILES["nightly"], duration_s=200 * NIGHT_S), 1)
 
     outcome = world.run()

@@ -184,7 +184,7 @@ def test_a_wait_may_last_longer_than_idempotency_keys_are_retained(wait_s):
         waits(trial, "n1", wait_s)
 
 
-def test_the_longest_wait_can_keep_its_place_and_is_granted_after_minutes():
+def test_a_request_with_the_maximum_wait_and_keep_place_is_granted_after_minutes():
     with running_trial({"locks.max_wait_s": 86_400, "locks.max_timeout_s": 310}, ALONE) as trial:
         trial.acquire("n1", "ann", "db")
         wish = {"owner": "bob", "timeout": 1, "wait": 86_400, "keepPlace": 5}
@@ -194,13 +194,13 @@ def test_the_longest_wait_can_keep_its_place_and_is_granted_after_minutes():
         assert status == 200, body
 
 
-def test_a_deadline_that_no_request_can_meet_is_answered_as_unknown():
+def test_a_request_with_too_short_a_deadline_returns_outcome_unknown():
     with running_trial(dict([TOO_SHORT]) | {"locks.leader_grace_s": 0}) as trial:
         assert trial.acquire("n1", "ann", "db")[1]["code"] == "outcome_unknown"
 
 
 @pytest.mark.parametrize(("grace_s", "deadline_s"), [(0, 0.01), (60, 300)])
-def test_without_a_majority_a_request_is_refused_after_the_grace(grace_s, deadline_s):
+def test_without_a_majority_a_request_is_refused_after_the_leader_grace_period(grace_s, deadline_s):
     with running_trial(
         {"locks.leader_grace_s": grace_s, "locks.request_deadline_s": deadline_s}
     ) as trial:
@@ -238,7 +238,7 @@ def test_a_client_that_sends_nothing_is_disconnected_after_the_slow_client_timeo
 
 
 @pytest.mark.parametrize(("end", "stored"), [(1, 1), (86_400, 0)])
-def test_a_change_is_in_a_snapshot_after_the_interval_and_no_sooner(end, stored):
+def test_a_change_is_snapshotted_only_after_the_snapshot_interval(end, stored):
     with running_trial({"snapshots.interval_s": end}, ALONE) as trial:
         before = len(trial.archive.kept)
         trial.acquire("n1", "ann", "db")

@@ -44,13 +44,13 @@ from tests.support.sim.record.votes import VoteCast
 # Elections, logs, states
 
 
-def test_two_leaders_in_one_term_are_found():
+def test_two_leaders_in_one_term_are_detected():
     history = History(led=[LeaderElected(1.0, "n0", 3), LeaderElected(2.0, "n1", 3)])
 
     assert objections(elections.check, history)
 
 
-def test_one_leader_per_term_is_fine_even_when_it_leads_twice():
+def test_one_leader_per_term_is_accepted_even_when_it_leads_twice():
     history = History(
         led=[LeaderElected(1.0, "n0", 3), LeaderElected(2.0, "n1", 4), LeaderElected(3.0, "n1", 4)]
     )
@@ -58,14 +58,14 @@ def test_one_leader_per_term_is_fine_even_when_it_leads_twice():
     assert not objections(elections.check, history)
 
 
-def test_two_votes_of_one_node_in_a_term_are_found():
+def test_two_votes_of_one_node_in_a_term_are_detected():
     history = History(votes=[VoteCast(1.0, "n0", 3, "n0"), VoteCast(2.0, "n0", 3, "n1")])
 
     assert objections(votes.check, history)
 
 
 @pytest.mark.parametrize(("term", "vote"), [(3, None), (3, "n2"), (2, "n1")])
-def test_a_vote_lost_in_a_restart_is_found(term: int, vote: str | None):
+def test_a_vote_lost_in_a_restart_is_detected(term: int, vote: str | None):
     told = [VoteCast(1.0, "n0", 3, "n1")]
 
     assert objections(
@@ -73,7 +73,7 @@ def test_a_vote_lost_in_a_restart_is_found(term: int, vote: str | None):
     )
 
 
-def test_a_restart_with_the_same_vote_or_a_later_term_is_fine():
+def test_a_restart_with_the_same_vote_or_a_later_term_is_accepted():
     told = [VoteCast(1.0, "n0", 3, "n1"), VoteCast(4.0, "n0", 5, "n0")]
     opened = [
         JournalOpened(2.0, "n0", 3, "n1"),
@@ -85,7 +85,7 @@ def test_a_restart_with_the_same_vote_or_a_later_term_is_fine():
 
 
 @pytest.mark.parametrize("is_there", [True, False])
-def test_an_acknowledgement_of_an_entry_that_the_follower_lacks_is_found(is_there: bool):
+def test_an_acknowledgement_of_an_entry_that_the_follower_lacks_is_detected(is_there: bool):
     history = History(counted=[AckCounted(1.0, "n0", "n1", 3, 7, is_there)])
 
     assert bool(objections(acks.check, history)) is not is_there
@@ -101,7 +101,9 @@ def test_an_acknowledgement_of_an_entry_that_the_follower_lacks_is_found(is_ther
         ("", []),
     ],
 )
-def test_an_entry_applied_before_a_majority_has_it_is_found(holders: str, memberships: list[str]):
+def test_an_entry_applied_before_a_majority_has_it_is_detected(
+    holders: str, memberships: list[str]
+):
     history = History(commits=[committed(holders, memberships)])
 
     assert objections(majority.check, history)
@@ -110,7 +112,7 @@ def test_an_entry_applied_before_a_majority_has_it_is_found(holders: str, member
 @pytest.mark.parametrize(
     ("holders", "memberships"), [("a", ["a"]), ("ab", ["abc"]), ("ab", ["abcd", "abc"])]
 )
-def test_an_entry_held_by_a_majority_of_a_current_membership_is_fine(
+def test_an_entry_held_by_a_majority_of_a_current_membership_is_accepted(
     holders: str, memberships: list[str]
 ):
     history = History(commits=[committed(holders, memberships)])
@@ -122,14 +124,16 @@ def committed(holders: str, memberships: list[str]) -> Committed:
     return Committed(1.0, "n0", 7, 3, tuple(holders), tuple(map(tuple, memberships)))
 
 
-def test_a_leader_that_lacks_an_applied_entry_is_found():
+def test_a_leader_that_lacks_an_applied_entry_is_detected():
     history = History(led=[LeaderElected(1.0, "n0", 3), LeaderElected(2.0, "n1", 4, lacks=(7,))])
 
     assert objections(elections.check, history)
 
 
 @pytest.mark.parametrize(("commit_index", "overlaps"), [(6, True), (7, False)])
-def test_a_membership_change_behind_an_uncommitted_one_is_found(commit_index, overlaps):
+def test_a_membership_change_sent_before_the_previous_change_commits_is_detected(
+    commit_index, overlaps
+):
     sent = [SentChange("n0", 3, 7, 6), SentChange("n0", 3, 9, commit_index)]
 
     assert bool(objections(memberships.check, History(sent_changes=sent))) is overlaps
@@ -174,33 +178,33 @@ def changed(index: int, kind: str, member: str = "n3", node: str = "n0") -> Memb
         [changed(5, "add"), changed(5, "rem", node="n1")],
     ],
 )
-def test_a_returning_removed_member_or_divergent_membership_changes_are_found(
+def test_a_returning_removed_member_or_divergent_membership_changes_are_detected(
     changes: list[MembershipChanged],
 ):
     assert objections(memberships.check, History(changes=changes))
 
 
-def test_adding_moving_and_removing_members_is_fine():
+def test_adding_moving_and_removing_members_is_accepted():
     changes = [changed(5, "add"), changed(6, "set"), changed(9, "rem"), changed(12, "add", "n4")]
 
     assert not objections(memberships.check, History(changes=[*changes, *changes]))
 
 
 @pytest.mark.parametrize("other", [{"payload": b"y"}, {"term": 2}])
-def test_one_index_applied_with_two_entries_is_found(other: dict[str, Any]):
+def test_one_index_applied_with_two_entries_is_detected(other: dict[str, Any]):
     history = History(applied=[applied("n0", 5), applied("n1", 5, **other)])
 
     assert objections(logs.check, history)
 
 
-def test_logs_that_agree_later_but_differ_earlier_are_found():
+def test_logs_that_agree_later_but_differ_earlier_are_detected():
     one = LogSample(1.0, "n0", {1: (1, 11), 2: (1, 12), 3: (2, 13)})
     two = LogSample(1.0, "n1", {1: (1, 11), 2: (1, 99), 3: (2, 13)})
 
     assert objections(logs.check, History(logs=[one, two]))
 
 
-def test_logs_that_differ_only_after_their_last_common_term_are_fine():
+def test_logs_that_differ_only_after_their_last_common_term_are_accepted():
     one = LogSample(1.0, "n0", {1: (1, 11), 2: (1, 12), 3: (2, 13)})
     two = LogSample(1.0, "n1", {1: (1, 11), 2: (1, 12), 3: (3, 99)})
 
@@ -208,13 +212,13 @@ def test_logs_that_differ_only_after_their_last_common_term_are_fine():
 
 
 @pytest.mark.parametrize("second", [4, 5])
-def test_an_index_applied_twice_by_one_process_is_found(second: int):
+def test_an_index_applied_twice_by_one_process_is_detected(second: int):
     history = History(applied=[applied("n0", 5), applied("n0", second, at=6.0)])
 
     assert objections(apply_order.check, history)
 
 
-def test_loading_a_snapshot_older_than_the_applied_index_is_found():
+def test_loading_a_snapshot_older_than_the_applied_index_is_detected():
     history = History(applied=[applied("n0", 5)], loaded=[SnapshotLoaded(6.0, "n0", 1, 3, "d3")])
 
     assert objections(apply_order.check, history)
@@ -226,13 +230,13 @@ def test_a_restarted_node_may_apply_an_entry_again():
     assert not objections(apply_order.check, history)
 
 
-def test_different_tables_at_one_index_are_found():
+def test_different_tables_at_one_index_are_detected():
     history = History(applied=[applied("n0", 5), applied("n1", 5, digest="other")])
 
     assert objections(digests.check, history)
 
 
-def test_a_snapshot_that_differs_from_the_state_at_its_index_is_found():
+def test_a_snapshot_that_differs_from_the_state_at_its_index_is_detected():
     history = History(applied=[applied("n0", 5)], loaded=[SnapshotLoaded(6.0, "n1", 1, 5, "other")])
 
     assert objections(digests.check, history)
@@ -241,7 +245,7 @@ def test_a_snapshot_that_differs_from_the_state_at_its_index_is_found():
 # Linearizable
 
 
-def test_a_grant_while_another_holds_the_lock_is_found():
+def test_a_grant_while_another_owner_holds_the_lock_is_detected():
     told = HistoryBuilder()
     told.grant("a", 1, "t1", until=10.0)
     told.grant("b", 2, "t2", until=20.0)
@@ -249,7 +253,7 @@ def test_a_grant_while_another_holds_the_lock_is_found():
     assert objections(linearizable.check, told.history)
 
 
-def test_a_grant_after_the_first_one_may_have_expired_is_fine():
+def test_a_grant_after_the_previous_lease_may_have_expired_is_accepted():
     told = HistoryBuilder()
     told.grant("a", 1, "t1", until=3.0)
     told.grant("b", 2, "t2", until=20.0, at=2.5)
@@ -257,7 +261,7 @@ def test_a_grant_after_the_first_one_may_have_expired_is_fine():
     assert not objections(linearizable.check, told.history)
 
 
-def test_a_stale_read_after_a_release_is_found():
+def test_a_stale_read_after_a_release_is_detected():
     told = HistoryBuilder()
     told.grant("a", 1, "t1", until=30.0)
     told.show("a", Kind.RELEASE, "t1", Result.RELEASED)
@@ -276,7 +280,7 @@ def test_a_read_concurrent_with_a_release_may_see_the_lock_held_or_free():
     assert not objections(linearizable.check, told.history)
 
 
-def test_non_monotonic_reads_are_found_even_during_a_release():
+def test_non_monotonic_reads_are_detected_even_during_a_release():
     told = HistoryBuilder()
     told.grant("a", 1, "t1", until=30.0)
     told.show("a", Kind.RELEASE, "t1", Result.RELEASED, at=2.0, took=5.0)
@@ -286,7 +290,7 @@ def test_non_monotonic_reads_are_found_even_during_a_release():
     assert objections(linearizable.check, told.history)
 
 
-def test_a_refusal_that_names_an_owner_who_never_held_the_lock_is_found():
+def test_a_refusal_that_names_an_owner_who_never_held_the_lock_is_detected():
     told = HistoryBuilder()
     told.grant("a", 1, "t1", until=30.0)
     told.add("b", Kind.ACQUIRE, Result.HELD, holder="c", fencing=1)
@@ -294,7 +298,7 @@ def test_a_refusal_that_names_an_owner_who_never_held_the_lock_is_found():
     assert objections(linearizable.check, told.history)
 
 
-def test_a_lease_that_is_valid_again_after_it_expired_is_found():
+def test_a_lease_that_is_valid_again_after_it_expired_is_detected():
     told = HistoryBuilder()
     told.grant("a", 1, "t1", until=3.0)
     told.look(None, at=4.0)
@@ -336,7 +340,7 @@ def test_an_unanswered_renewal_may_or_may_not_extend_the_lease():
         assert not objections(linearizable.check, told.history)
 
 
-def test_a_grant_with_a_smaller_fencing_token_than_the_previous_is_found():
+def test_a_grant_with_a_smaller_fencing_token_than_the_previous_is_detected():
     told = HistoryBuilder()
     told.grant("a", 5, "t1", until=30.0)
     told.show("a", Kind.RELEASE, "t1", Result.RELEASED)
@@ -356,7 +360,7 @@ def test_a_repeated_grant_to_the_holder_must_have_the_same_tokens():
 # Progress
 
 
-def test_nodes_that_do_not_converge_and_resources_that_stay_locked_are_found():
+def test_nodes_that_do_not_converge_and_resources_that_stay_locked_are_detected():
     standings = [FinalNodeState("n0", True, 9, "d"), FinalNodeState("n1", True, 8, "e")]
     down = [FinalNodeState("n0", False, 0, "")]
 
@@ -365,7 +369,7 @@ def test_nodes_that_do_not_converge_and_resources_that_stay_locked_are_found():
     assert objections(progress.check, History(unavailable=["lock-0"]))
 
 
-def test_divergent_memberships_and_unfinished_changes_are_found():
+def test_divergent_memberships_and_unfinished_changes_are_detected():
     standings = [
         FinalNodeState("n0", True, 9, "d", ("n0",)),
         FinalNodeState("n1", True, 9, "d", ("n0", "n1")),
@@ -375,7 +379,7 @@ def test_divergent_memberships_and_unfinished_changes_are_found():
     assert objections(progress.check, History(leftovers=["n3 was removed and goes on"]))
 
 
-def test_a_node_that_stops_without_a_fault_is_found():
+def test_a_node_that_stops_without_a_fault_is_detected():
     assert objections(mishaps.check, History(mishaps=["n0 stopped at 1.000: KeyError"]))
 
 

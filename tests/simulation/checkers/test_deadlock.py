@@ -32,14 +32,14 @@ def circle(lock: str = "r", *, holds: bool = True) -> tuple[Link, ...]:
     return Link("bob", lock, "ann", holds=holds), Link("ann", "s", "bob", holds=True)
 
 
-def test_an_undetected_deadlock_is_found():
+def test_an_undetected_deadlock_is_detected():
     log = crossed()
     log.queue(acquire("bob", "r", secret="s-later"), 4)
 
     assert objections(deadlocks.check, log.history)
 
 
-def test_a_refusal_that_reports_the_real_cycle_is_fine():
+def test_a_refusal_that_reports_the_real_cycle_is_accepted():
     log = crossed()
     refuse(log, *circle())
 
@@ -55,14 +55,14 @@ def test_a_refusal_that_reports_the_real_cycle_is_fine():
         tuple(reversed(circle())),
     ],
 )
-def test_a_refusal_that_misreports_the_cycle_is_found(links):
+def test_a_refusal_that_misreports_the_cycle_is_detected(links):
     log = crossed()
     refuse(log, *links)
 
     assert objections(deadlocks.check, log.history)
 
 
-def test_a_wait_wrongly_refused_as_a_deadlock_is_found():
+def test_a_wait_wrongly_refused_as_a_deadlock_is_detected():
     log = Log()
     log.grant(acquire("ann", "r"), 1)
     log.grant(acquire("bob", "s"), 2)
@@ -81,7 +81,7 @@ def test_a_cycle_through_a_lock_with_free_slots_must_not_be_refused_as_a_deadloc
     assert objections(deadlocks.check, refused.history)
 
 
-def test_a_deadlock_caused_only_by_a_policys_holder_limit_is_found():
+def test_a_deadlock_caused_only_by_a_policys_holder_limit_is_detected():
     log = Log()
     log.do(SetPolicy(Policy("", holders_max=1)), Done())
     log.grant(acquire("ann", "r", slots=SHARED), 1)
@@ -92,7 +92,7 @@ def test_a_deadlock_caused_only_by_a_policys_holder_limit_is_found():
     assert objections(deadlocks.check, log.history)
 
 
-def test_a_new_wait_is_no_violation_when_a_policy_already_caused_the_deadlock():
+def test_a_new_wait_is_accepted_when_a_policy_already_caused_the_deadlock():
     log = crossed(slots=COUNTED)
     log.queue(acquire("bob", "r", secret="s-later", slots=COUNTED), 4)
     log.do(SetPolicy(Policy("", holders_max=1)), Done())
@@ -101,7 +101,7 @@ def test_a_new_wait_is_no_violation_when_a_policy_already_caused_the_deadlock():
     assert not objections(deadlocks.check, log.history)
 
 
-def test_a_repeated_wait_is_no_violation_when_a_policy_caused_the_deadlock():
+def test_a_repeated_wait_is_accepted_when_a_policy_caused_the_deadlock():
     log, later = crossed(slots=COUNTED), acquire("bob", "r", secret="s-later", slots=COUNTED)
     log.queue(later, 4)
     log.do(SetPolicy(Policy("", holders_max=1)), Done())

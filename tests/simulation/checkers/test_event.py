@@ -49,7 +49,7 @@ def four_events() -> Log:
 # The events that commands cause
 
 
-def test_a_log_whose_commands_all_have_their_events_is_fine():
+def test_a_log_whose_commands_all_have_their_events_is_accepted():
     assert not objections(event_effects.check, four_events().history)
 
 
@@ -60,7 +60,7 @@ def renewed(log: Log, *numbers: int) -> None:
 
 
 @pytest.mark.parametrize(("numbers", "is_found"), [((1,), False), ((), True), ((2,), True)])
-def test_an_extension_without_its_own_event_is_found(numbers, is_found: bool):
+def test_an_extension_without_its_own_event_is_detected(numbers, is_found: bool):
     log = Log()
     log.grant(ANN, 1)
     log.grant(BOB, 2)
@@ -69,14 +69,14 @@ def test_an_extension_without_its_own_event_is_found(numbers, is_found: bool):
     assert bool(objections(event_effects.check, log.history)) is is_found
 
 
-def test_a_second_release_event_for_one_hold_is_found():
+def test_a_second_release_event_for_one_hold_is_detected():
     log = four_events()
     log.do(Claim(1, "s"), Released(1), ReleasedEvent(*log.fields("r", "ann"), 1))
 
     assert "before" in objections(event_effects.check, log.history)[0]
 
 
-def test_an_event_that_names_the_wrong_holder_of_a_token_is_found():
+def test_an_event_that_names_the_wrong_holder_of_a_token_is_detected():
     log = Log()
     log.grant(ANN, 1)
     log.do(Claim(1, "s"), Released(1), ReleasedEvent(*log.fields("r", "bob"), 1))
@@ -93,7 +93,7 @@ def test_an_entry_without_a_command_may_only_cause_expiries(kind, is_found: bool
     assert bool(objections(event_effects.check, log.history)) is is_found
 
 
-def test_a_skipped_event_number_is_found():
+def test_a_skipped_event_number_is_detected():
     log = Log()
     log.number = 1
     log.grant(ANN, 1)
@@ -141,7 +141,7 @@ def record_event_log(log: Log, first: int, last: int, **more: Any) -> History:
     return history
 
 
-def test_a_complete_event_log_is_fine():
+def test_a_complete_event_log_is_accepted():
     assert not objections(event_logs.check, record_event_log(four_events(), 1, 4))
 
 
@@ -155,7 +155,7 @@ def test_a_complete_event_log_is_fine():
         (2, {"first": 0}),
     ],
 )
-def test_an_event_log_with_missing_events_or_wrong_bounds_is_found(
+def test_an_event_log_with_missing_events_or_wrong_bounds_is_detected(
     first: int, more: dict[str, Any]
 ):
     history = record_event_log(four_events(), first, 4)
@@ -184,7 +184,7 @@ def test_an_event_log_must_contain_the_events_stored_in_a_loaded_snapshot(
 
 
 @pytest.mark.parametrize("wrong", [{"number": 7}, {"fencing_token": 7}, {"holder": "cay"}])
-def test_an_altered_event_in_a_nodes_event_log_is_found(wrong: dict[str, Any]):
+def test_an_altered_event_in_a_nodes_event_log_is_detected(wrong: dict[str, Any]):
     history = record_event_log(four_events(), 1, 4)
     log = history.watching.logs[0]
     events = (*log.events[:2], replace(log.events[2], **wrong), log.events[3])
@@ -237,7 +237,7 @@ def stream(
     return objections(event_streams.check, history)
 
 
-def test_a_stream_that_resumes_after_the_requested_event_is_fine():
+def test_a_stream_that_resumes_after_the_requested_event_is_accepted():
     assert not stream(four_events(), 1, position(1), 2, 3, position(3), 4)
     assert not stream(four_events(), None, position(4))
     assert not stream(four_events(), None)
@@ -257,16 +257,16 @@ def test_a_stream_that_resumes_after_the_requested_event_is_fine():
         (gap(2, 2), 3, 4),
     ],
 )
-def test_a_stream_that_skips_or_repeats_an_event_is_found(told):
+def test_a_stream_that_skips_or_repeats_an_event_is_detected(told):
     assert stream(four_events(), 1, *told)
 
 
-def test_a_gap_report_for_events_that_the_node_dropped_is_fine():
+def test_a_gap_report_for_events_that_the_node_dropped_is_accepted():
     assert not stream(four_events(), 1, gap(2, 3), 4, first=4)
 
 
 @pytest.mark.parametrize("told", [gap(1, 3), gap(2, 2), gap(3, 3), gap(2, 4), position(3)])
-def test_a_missing_or_inaccurate_gap_report_is_found(told: Line):
+def test_a_missing_or_inaccurate_gap_report_is_detected(told: Line):
     assert stream(four_events(), 1, told, first=4)
 
 
@@ -290,7 +290,7 @@ def test_only_an_event_number_never_issued_may_be_reported_as_unknown(
 @pytest.mark.parametrize(
     "wrong", [{"fencingToken": 7}, {"resource": "t"}, {"owner": "cay"}, {"number": 3}]
 )
-def test_a_streamed_event_with_wrong_fields_is_found(wrong: dict[str, Any]):
+def test_a_streamed_event_with_wrong_fields_is_detected(wrong: dict[str, Any]):
     log = four_events()
     told = line(log.history, 2)
     told.body.update(wrong)
@@ -298,7 +298,7 @@ def test_a_streamed_event_with_wrong_fields_is_found(wrong: dict[str, Any]):
     assert stream(log, 1, position(1), told)
 
 
-def test_an_event_streamed_before_it_was_applied_is_found():
+def test_an_event_streamed_before_it_was_applied_is_detected():
     log = four_events()
 
     assert stream(log, 1, position(1), line(log.history, 2, at=0.0015))
@@ -335,7 +335,7 @@ def test_a_stream_filtered_by_owner_needs_no_membership_events(owner: str, is_fo
 # Starved watchers
 
 
-def test_a_watcher_that_has_not_caught_up_at_the_end_is_found():
+def test_a_watcher_that_has_not_caught_up_at_the_end_is_detected():
     history = History()
     history.watching.late.append("eve has had 3 of 4")
 
@@ -351,7 +351,9 @@ def test_a_watcher_that_has_not_caught_up_at_the_end_is_found():
         ((True, True, True), LATE, False),
     ],
 )
-def test_a_stream_left_open_by_a_node_that_stays_unready_is_found(looks, ended_at, is_found: bool):
+def test_a_stream_left_open_by_a_node_that_stays_unready_is_detected(
+    looks, ended_at, is_found: bool
+):
     history = History()
     for number, is_ready in enumerate(looks):
         at = number * SILENCE_S_MAX * 0.6
@@ -377,7 +379,7 @@ def test_a_stream_left_open_by_a_node_that_stays_unready_is_found(looks, ended_a
         (2.0, 9.0, False, False),
     ],
 )
-def test_an_event_delivered_late_in_the_fault_free_period_is_found(
+def test_an_event_delivered_late_in_the_fault_free_period_is_detected(
     told_at: float, calm_from: float, is_slow: bool, is_found: bool
 ):
     log = four_events()

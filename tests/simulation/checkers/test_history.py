@@ -135,7 +135,7 @@ def history_with_gap() -> History:
 
 @pytest.mark.parametrize("made", [complete_history, history_with_gap])
 @pytest.mark.parametrize("checker", [record, record_writes])
-def test_a_correctly_written_history_is_fine_with_or_without_a_gap(
+def test_a_correctly_written_history_is_accepted_with_or_without_a_gap(
     made: Callable[[], History], checker: Any
 ):
     assert not objections(checker.check, made())
@@ -163,7 +163,7 @@ def replace_write(one: Write, **more: Any) -> Write:
         (2, {"fencing_token": 9}),
     ],
 )
-def test_a_hold_row_that_contradicts_the_log_is_found(row: int, wrong: dict[str, Any]):
+def test_a_hold_row_that_contradicts_the_log_is_detected(row: int, wrong: dict[str, Any]):
     history = complete_history()
     history.recorded.holds[row] = replace(history.recorded.holds[row], **wrong)
 
@@ -182,7 +182,7 @@ def test_a_hold_row_that_contradicts_the_log_is_found(row: int, wrong: dict[str,
         {"waits": [replace(BERT, owner="anna")]},
     ],
 )
-def test_a_history_with_missing_rows_or_a_wrong_state_is_found(wrong: dict[str, Any]):
+def test_a_history_with_missing_rows_or_a_wrong_state_is_detected(wrong: dict[str, Any]):
     history = complete_history()
     for name, value in wrong.items():
         setattr(history.recorded, name, value)
@@ -200,7 +200,7 @@ def test_a_history_with_missing_rows_or_a_wrong_state_is_found(wrong: dict[str, 
         {"extensions": 0},
     ],
 )
-def test_an_impossible_row_for_a_hold_that_ended_in_a_gap_is_found(wrong: dict[str, Any]):
+def test_an_impossible_row_for_a_hold_that_ended_in_a_gap_is_detected(wrong: dict[str, Any]):
     history = history_with_gap()
     history.recorded.holds[0] = replace(history.recorded.holds[0], **wrong)
 
@@ -219,7 +219,9 @@ def test_an_impossible_row_for_a_hold_that_ended_in_a_gap_is_found(wrong: dict[s
         (1, {"is_changed": False}),
     ],
 )
-def test_a_write_with_a_stale_term_or_a_wrong_event_range_is_found(at: int, wrong: dict[str, Any]):
+def test_a_write_with_a_stale_term_or_a_wrong_event_range_is_detected(
+    at: int, wrong: dict[str, Any]
+):
     history = complete_history()
     history.recorded.writes[at] = replace_write(history.recorded.writes[at], **wrong)
 
@@ -235,7 +237,7 @@ def test_a_gap_must_be_recorded_and_cover_only_events_that_the_writer_dropped():
     assert objections(record_writes.check, untold)
 
 
-def test_settling_holds_before_appending_the_events_after_a_gap_is_found():
+def test_reconciling_holds_before_appending_the_events_after_a_gap_is_detected():
     history = history_with_gap()
     writes = history.recorded.writes
     history.recorded.writes = [*writes[:2], writes[3], writes[2]]
@@ -243,7 +245,7 @@ def test_settling_holds_before_appending_the_events_after_a_gap_is_found():
     assert any("looked" in text for text in objections(record_writes.check, history))
 
 
-def test_holds_may_be_settled_after_another_node_appended_the_events():
+def test_holds_may_be_reconciled_after_another_node_appended_the_events():
     history = history_with_gap()
     writes = history.recorded.writes
     writes[2] = replace_write(writes[2], node="another")
@@ -252,7 +254,7 @@ def test_holds_may_be_settled_after_another_node_appended_the_events():
 
 
 @pytest.mark.parametrize(("looked_at", "is_found"), [(7, False), (4, True)])
-def test_settling_holds_from_a_lookup_older_than_another_write_is_found(
+def test_reconciling_holds_from_a_lookup_that_predates_another_write_is_detected(
     looked_at: int, is_found: bool
 ):
     history = history_with_gap()
@@ -265,7 +267,7 @@ def test_settling_holds_from_a_lookup_older_than_another_write_is_found(
 @pytest.mark.parametrize(
     ("shown", "is_found"), [({3}, False), ({2, 3}, True), (set(), True), ({1, 3}, True)]
 )
-def test_the_open_holds_in_a_settled_history_must_match_the_log(shown: set[int], is_found: bool):
+def test_the_open_holds_in_a_reconciled_history_must_match_the_log(shown: set[int], is_found: bool):
     for history in (complete_history(), history_with_gap()):
         writes = history.recorded.writes
         writes[-1] = replace_write(writes[-1], shown=frozenset(shown))
@@ -273,7 +275,7 @@ def test_the_open_holds_in_a_settled_history_must_match_the_log(shown: set[int],
         assert bool(objections(record_settled.check, history)) is is_found
 
 
-def test_open_holds_are_not_checked_while_the_history_is_unsettled():
+def test_open_holds_are_not_checked_until_the_history_is_reconciled():
     history = history_with_gap()
     del history.recorded.writes[-1]
 
@@ -311,7 +313,7 @@ def test_a_query_must_return_the_failed_waits_at_the_requested_time():
     assert not told(history_with_gap(), asked), "that is in a gap"
 
 
-def test_a_response_may_be_inexact_in_a_reported_gap_or_after_its_complete_time():
+def test_a_response_may_be_inexact_within_a_reported_gap_or_where_history_is_incomplete():
     asked = HistoryQuery(resource="a", at_ms=WALL_MS + 45)
 
     assert not told(complete_history(), asked, gaps=[GAP])
@@ -319,11 +321,11 @@ def test_a_response_may_be_inexact_in_a_reported_gap_or_after_its_complete_time(
 
 
 @pytest.mark.parametrize("wrong", [{"number": 6}, {"behind": 1}])
-def test_a_response_that_misreports_its_position_or_lag_is_found(wrong: dict[str, int]):
+def test_a_response_that_misreports_its_position_or_lag_is_detected(wrong: dict[str, int]):
     assert told(complete_history(), HistoryQuery(resource="a", at_ms=WALL_MS + 5), **wrong)
 
 
-def test_a_response_that_overstates_its_completeness_is_found():
+def test_a_response_that_overstates_its_completeness_is_detected():
     history = complete_history()
     event = replace(events()[-1], number=8, wall_ms=WALL_MS + 80, fencing_token=3)
     history.effects.append(Effects(0.08, 8, 80, (), (Step(None, "", None, (event,)),)))
@@ -341,7 +343,7 @@ def test_a_response_that_overstates_its_completeness_is_found():
         (Result.UNKNOWN, 9.0, True),
     ],
 )
-def test_a_slow_or_failed_request_while_the_database_hangs_is_found(
+def test_a_slow_or_failed_request_while_the_database_hangs_is_detected(
     result: Result, after_s: float, is_found: bool
 ):
     history = History()

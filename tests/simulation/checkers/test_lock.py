@@ -43,7 +43,7 @@ def test_a_retry_after_a_lost_response_may_return_an_older_fencing_token():
 # Overlapping holders
 
 
-def test_two_owners_relying_on_one_lock_at_once_are_found():
+def test_two_owners_relying_on_one_lock_at_once_are_detected():
     builder = HistoryBuilder()
     builder.grant("a", 1, "t1", until=10.0)
     builder.grant("b", 2, "t2", until=20.0)
@@ -51,7 +51,7 @@ def test_two_owners_relying_on_one_lock_at_once_are_found():
     assert objections(overlap.check, builder.history)
 
 
-def test_a_grant_after_the_previous_holder_requested_its_release_is_fine():
+def test_a_grant_after_the_previous_holder_requested_its_release_is_accepted():
     builder = HistoryBuilder()
     builder.grant("a", 1, "t1", until=10.0)
     builder.show("a", Kind.RELEASE, "t1", Result.RELEASED)
@@ -60,7 +60,7 @@ def test_a_grant_after_the_previous_holder_requested_its_release_is_fine():
     assert not objections(overlap.check, builder.history)
 
 
-def test_a_grant_during_another_owners_renewed_lease_is_found():
+def test_a_grant_during_another_owners_renewed_lease_is_detected():
     builder = HistoryBuilder()
     builder.grant("a", 1, "t1", until=3.0)
     builder.show("a", Kind.RENEW, "t1", Result.RENEWED, given_token="t2", certain_until=10.0)
@@ -90,7 +90,7 @@ def test_grant_unknown_to_a_later_status_request_is_detected():
     assert objections(acknowledged.check, builder.history)
 
 
-def test_a_grant_missing_from_a_later_read_is_found():
+def test_a_grant_missing_from_a_later_read_is_detected():
     builder = HistoryBuilder()
     builder.grant("a", 1, "t1", until=10.0)
     builder.look(None)
@@ -110,7 +110,7 @@ def test_a_grant_may_be_gone_after_its_timeout_or_during_its_release():
     assert not objections(acknowledged.check, builder.history)
 
 
-def test_a_release_that_is_undone_is_found():
+def test_a_release_that_is_undone_is_detected():
     builder = HistoryBuilder()
     builder.grant("a", 1, "t1", until=30.0)
     builder.show("a", Kind.RELEASE, "t1", Result.RELEASED)
@@ -119,7 +119,7 @@ def test_a_release_that_is_undone_is_found():
     assert objections(acknowledged.check, builder.history)
 
 
-def test_a_token_that_works_after_it_was_replaced_is_found():
+def test_a_token_that_works_after_it_was_replaced_is_detected():
     builder = HistoryBuilder()
     builder.grant("a", 1, "t1", until=30.0)
     builder.show("a", Kind.RENEW, "t1", Result.RENEWED, given_token="t2", certain_until=40.0)
@@ -128,7 +128,7 @@ def test_a_token_that_works_after_it_was_replaced_is_found():
     assert objections(acknowledged.check, builder.history)
 
 
-def test_a_token_given_to_two_owners_is_found():
+def test_a_token_given_to_two_owners_is_detected():
     builder = HistoryBuilder()
     builder.grant("a", 1, "t1", until=1.0)
     builder.grant("b", 2, "t1", until=9.0)

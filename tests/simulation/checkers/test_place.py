@@ -24,7 +24,7 @@ def queued(kept_ms: int = 0, kept_from: float = 0.002) -> Log:
 
 
 @pytest.mark.parametrize("why", [WaitEndReason.HUNG_UP])
-def test_a_reserved_queue_place_that_its_node_gives_up_early_is_found(why: WaitEndReason):
+def test_a_reserved_queue_place_that_its_node_gives_up_early_is_detected(why: WaitEndReason):
     log = queued(kept_ms=500)
     log.leave(2, why, after_ms=100)
 
@@ -34,7 +34,7 @@ def test_a_reserved_queue_place_that_its_node_gives_up_early_is_found(why: WaitE
 @pytest.mark.parametrize(
     "why", [WaitEndReason.HUNG_UP, WaitEndReason.TIMEOUT, WaitEndReason.SESSION_ENDED]
 )
-def test_a_queue_place_given_up_after_its_reservation_is_fine(why: WaitEndReason):
+def test_a_queue_place_given_up_after_its_reservation_is_accepted(why: WaitEndReason):
     log = queued(kept_ms=500)
     log.leave(2, why, after_ms=500)
 
@@ -43,7 +43,7 @@ def test_a_queue_place_given_up_after_its_reservation_is_fine(why: WaitEndReason
 
 @pytest.mark.parametrize("why", [WaitEndReason.TIMEOUT, WaitEndReason.UNCLAIMED])
 @pytest.mark.parametrize("is_calm", [False, True])
-def test_a_queue_place_expired_early_by_the_table_is_found_only_without_faults(
+def test_a_queue_place_expired_early_by_the_table_is_detected_only_without_faults(
     why: WaitEndReason, is_calm: bool
 ):
     log = queued(kept_ms=500)
@@ -55,7 +55,7 @@ def test_a_queue_place_expired_early_by_the_table_is_found_only_without_faults(
 
 
 @pytest.mark.parametrize("why", [WaitEndReason.NODE_LOST, WaitEndReason.REFUSED])
-def test_a_queue_place_lost_to_a_node_failure_or_a_refusal_is_fine(why: WaitEndReason):
+def test_a_queue_place_lost_to_a_node_failure_or_a_refusal_is_accepted(why: WaitEndReason):
     log = queued(kept_ms=500)
     log.history.calm_from = 0.0
     log.leave(2, why, after_ms=100)
@@ -71,7 +71,7 @@ def test_a_queue_place_lost_to_a_node_failure_or_a_refusal_is_fine(why: WaitEndR
         (acquire("bob", "r", "q", secret="s-bob-2"), False),
     ],
 )
-def test_a_repeated_request_that_loses_its_queue_place_is_found(asked, is_lost: bool):
+def test_a_repeated_request_that_loses_its_queue_place_is_detected(asked, is_lost: bool):
     log = queued()
     log.queue(acquire("cay"), 3, 2)
     log.queue(asked, 4, 2, replaces=2)
@@ -79,7 +79,7 @@ def test_a_repeated_request_that_loses_its_queue_place_is_found(asked, is_lost: 
     assert bool(objections(places.check, log.history)) == is_lost
 
 
-def test_a_repeated_request_that_retains_its_queue_place_is_fine():
+def test_a_repeated_request_that_retains_its_queue_place_is_accepted():
     log = queued()
     log.queue(acquire("cay"), 3, 2)
     log.again(AGAIN, 2)

@@ -56,7 +56,7 @@ def extend(log: Log, ttl_ms: int, **more: Any) -> None:
         {"owners": ("bob", "anna*", "an")},
     ],
 )
-def test_a_grant_that_a_policy_does_not_allow_is_found(rules):
+def test_a_grant_that_a_policy_does_not_allow_is_detected(rules):
     log = ruled(**rules)
     log.grant(ANN, 1)
 
@@ -67,7 +67,7 @@ def test_a_grant_that_a_policy_does_not_allow_is_found(rules):
     "rules",
     [{"ttl_ms_max": TTL_MS}, {"lifetime_ms_max": TTL_MS}, {"owners": ("bob", "an*")}, {}],
 )
-def test_a_grant_that_a_policy_allows_is_fine(rules):
+def test_a_grant_that_a_policy_allows_is_accepted(rules):
     log = ruled(**rules)
     log.grant(ANN, 1)
 
@@ -75,7 +75,7 @@ def test_a_grant_that_a_policy_allows_is_fine(rules):
 
 
 @pytest.mark.parametrize(("most", "is_found"), [(1, True), (2, False)])
-def test_more_holders_than_a_policy_allows_are_found(most: int, *, is_found: bool):
+def test_more_holders_than_a_policy_allows_are_detected(most: int, *, is_found: bool):
     log = ruled(holders_max=most)
     for number in (1, 2):
         log.grant(acquire(f"owner-{number}", slots=COUNTED), number)
@@ -84,7 +84,9 @@ def test_more_holders_than_a_policy_allows_are_found(most: int, *, is_found: boo
 
 
 @pytest.mark.parametrize(("after_ms", "is_found"), [(298, True), (299, False)])
-def test_a_grant_too_early_after_another_is_found(after_ms: int, *, is_found: bool):
+def test_a_grant_within_the_minimum_gap_after_the_previous_grant_is_detected(
+    after_ms: int, *, is_found: bool
+):
     log = ruled(gap_ms=300)
     log.grant(ANN, 1)
     log.release(ANN, 1)
@@ -118,7 +120,7 @@ def after_a_change(what: str) -> tuple[Log, bool]:
 
 
 @pytest.mark.parametrize("what", CHANGES)
-def test_the_gap_between_grants_follows_the_current_policy_unless_lifted(what: str):
+def test_the_minimum_gap_between_grants_follows_the_current_policy_unless_lifted(what: str):
     granted, is_over = after_a_change(what)
     granted.grant(BOB, 3)
     refused, _ = after_a_change(what)
@@ -129,7 +131,7 @@ def test_the_gap_between_grants_follows_the_current_policy_unless_lifted(what: s
 
 
 @pytest.mark.parametrize("gap_ms", [300, -300])
-def test_failed_work_ends_the_gap_only_where_the_policy_excuses_failures(gap_ms: int):
+def test_failed_work_ends_the_minimum_gap_only_if_the_policy_exempts_failures(gap_ms: int):
     log = ruled(gap_ms=gap_ms)
     log.grant(ANN, 1)
     log.do(ReleaseFailed("r", "s"), Released(1), ReleasedEvent(*log.fields("r", "ann"), 1))
@@ -170,7 +172,7 @@ def test_a_forced_release_must_end_exactly_the_targeted_hold(ended, outcome, *, 
         ({"ttl_ms_max": 700}, 0, False),
     ],
 )
-def test_an_extension_beyond_what_a_policy_allows_is_found(rules, ttl_ms, *, is_found: bool):
+def test_an_extension_beyond_what_a_policy_allows_is_detected(rules, ttl_ms, *, is_found: bool):
     log = Log()
     log.grant(ANN, 1)
     log.do(SetPolicy(Policy("r", **rules)), Done())
@@ -180,7 +182,7 @@ def test_an_extension_beyond_what_a_policy_allows_is_found(rules, ttl_ms, *, is_
 
 
 @pytest.mark.parametrize(("after_ms", "is_found"), [(TTL_MS, False), (TTL_MS + 1, True)])
-def test_a_lock_held_past_its_expiry_is_found(after_ms: int, *, is_found: bool):
+def test_a_lock_held_past_its_expiry_is_detected(after_ms: int, *, is_found: bool):
     log = Log()
     log.grant(ANN, 1)
     log.entry(after_ms=after_ms)
@@ -188,7 +190,7 @@ def test_a_lock_held_past_its_expiry_is_found(after_ms: int, *, is_found: bool):
     assert bool(objections(policies.check, log.history)) is is_found
 
 
-def test_a_wait_for_longer_than_a_policy_allows_is_found():
+def test_a_wait_longer_than_the_policy_allows_is_detected():
     for allowed_ms in (4_999, 5_000):
         log = Log()
         log.grant(ANN, 1)
@@ -230,7 +232,7 @@ def test_a_waiter_with_a_free_slot_must_get_its_turn_unless_a_policy_blocks_it(r
     assert bool(objections(left_behind.check, log.history)) is not bool(rules)
 
 
-def test_an_extension_of_a_lock_that_is_not_held_is_found():
+def test_an_extension_of_a_lock_that_is_not_held_is_detected():
     log = ruled()
     extend(log, TTL_MS)
 

@@ -38,7 +38,7 @@ def counted(holder: str):
         (sharing("ann"), counted("bob")),
     ],
 )
-def test_holders_with_incompatible_modes_are_found(commands):
+def test_holders_with_incompatible_modes_are_detected(commands):
     log = Log()
     for number, command in enumerate(commands, 1):
         log.grant(command, number)
@@ -46,7 +46,7 @@ def test_holders_with_incompatible_modes_are_found(commands):
     assert objections(modes.check, log.history)
 
 
-def test_shared_holders_and_counted_holders_within_the_limit_are_fine():
+def test_shared_holders_and_counted_holders_within_the_limit_are_accepted():
     log = Log()
     for number in range(1, 5):
         log.grant(sharing(f"owner-{number}"), number)
@@ -58,7 +58,7 @@ def test_shared_holders_and_counted_holders_within_the_limit_are_fine():
     assert not objections(modes.check, log.history)
 
 
-def test_a_release_of_a_lock_that_is_not_held_is_found():
+def test_a_release_of_a_lock_that_is_not_held_is_detected():
     log = Log()
     log.grant(ANN, 1)
     log.release(ANN, 1)
@@ -79,7 +79,7 @@ def test_more_clients_relying_on_a_lock_than_its_limit_allows_are_detected(slots
     assert objections(modes.check, log.history)
 
 
-def test_shared_successive_and_repeated_holds_of_clients_are_fine():
+def test_shared_successive_and_repeated_holds_of_clients_are_accepted():
     log = Log()
     for number in range(3):
         log.hold(f"owner-{number}", number, 0.1 * number, 2.0, SHARED)
@@ -91,7 +91,7 @@ def test_shared_successive_and_repeated_holds_of_clients_are_fine():
 
 
 @pytest.mark.parametrize("is_forced", [True, False])
-def test_an_overlap_with_a_hold_that_was_released_by_force_is_fine(is_forced: bool):
+def test_an_overlap_with_a_hold_that_was_released_by_force_is_accepted(is_forced: bool):
     log = Log()
     log.grant(ANN, 1)
     log.hold("ann", 1, 0.001, 2.0)
@@ -102,7 +102,7 @@ def test_an_overlap_with_a_hold_that_was_released_by_force_is_fine(is_forced: bo
     assert bool(objections(modes.check, log.history)) is not is_forced
 
 
-def test_a_lock_that_ends_while_its_client_relies_on_it_is_found():
+def test_a_lock_that_ends_while_its_client_relies_on_it_is_detected():
     for until in (0.0015, 0.5):
         log = Log()
         log.grant(ANN, 1)
@@ -115,7 +115,7 @@ def test_a_lock_that_ends_while_its_client_relies_on_it_is_found():
 # The order of queues
 
 
-def test_a_waiter_that_overtakes_an_earlier_waiter_is_found():
+def test_a_waiter_that_overtakes_an_earlier_waiter_is_detected():
     log = Log()
     log.queue(ANN, 1)
     log.queue(BOB, 2, 2)
@@ -125,7 +125,7 @@ def test_a_waiter_that_overtakes_an_earlier_waiter_is_found():
 
 
 @pytest.mark.parametrize("newcomer", [CAY, sharing("cay"), counted("cay")])
-def test_a_newcomer_that_overtakes_the_queue_is_found(newcomer):
+def test_a_newcomer_that_overtakes_the_queue_is_detected(newcomer):
     log = Log()
     log.queue(ANN, 1)
     log.grant(newcomer, 1)
@@ -133,7 +133,7 @@ def test_a_newcomer_that_overtakes_the_queue_is_found(newcomer):
     assert objections(queue_order.check, log.history)
 
 
-def test_a_shared_waiter_that_overtakes_an_exclusive_waiter_is_found():
+def test_a_shared_waiter_that_overtakes_an_exclusive_waiter_is_detected():
     log = Log()
     log.grant(sharing("dan"), 1)
     log.queue(ANN, 1)
@@ -143,7 +143,7 @@ def test_a_shared_waiter_that_overtakes_an_exclusive_waiter_is_found():
     assert objections(queue_order.check, log.history)
 
 
-def test_a_counted_waiter_that_takes_an_earlier_waiters_slot_is_found():
+def test_a_counted_waiter_that_takes_an_earlier_waiters_slot_is_detected():
     log = Log()
     log.grant(counted("dan"), 1)
     log.queue(counted("ann"), 1)
@@ -153,7 +153,7 @@ def test_a_counted_waiter_that_takes_an_earlier_waiters_slot_is_found():
     assert objections(queue_order.check, log.history)
 
 
-def test_a_lock_group_that_overtakes_in_one_of_its_queues_is_found():
+def test_a_lock_group_that_overtakes_in_one_of_its_queues_is_detected():
     log = Log()
     log.queue(acquire("ann", "s"), 1)
     log.queue(acquire("bob", "r", "s"), 2)
@@ -177,7 +177,7 @@ def test_shared_and_counted_waiters_with_room_for_all_may_claim_in_any_order():
 
 
 @pytest.mark.parametrize(("ticket", "position"), [(1, 2), (7, 1), (7, 3)])
-def test_tickets_and_positions_out_of_order_are_found(ticket: int, position: int):
+def test_tickets_and_positions_out_of_order_are_detected(ticket: int, position: int):
     log = Log()
     log.queue(ANN, 5)
     log.queue(BOB, ticket, position)
@@ -191,7 +191,7 @@ def test_tickets_and_positions_out_of_order_are_found(ticket: int, position: int
 @pytest.mark.parametrize(
     "why", [WaitEndReason.HUNG_UP, WaitEndReason.TIMEOUT, WaitEndReason.SESSION_ENDED]
 )
-def test_a_grant_to_a_waiter_that_left_the_queue_is_found(why: WaitEndReason):
+def test_a_grant_to_a_waiter_that_left_the_queue_is_detected(why: WaitEndReason):
     log = Log()
     log.queue(ANN, 1)
     log.leave(1, why)
@@ -200,7 +200,7 @@ def test_a_grant_to_a_waiter_that_left_the_queue_is_found(why: WaitEndReason):
     assert objections(claims.check, log.history)
 
 
-def test_a_claim_granted_with_the_wrong_secret_is_found():
+def test_a_claim_granted_with_the_wrong_secret_is_detected():
     log = Log()
     log.queue(ANN, 1)
     log.claim(1, 1, secret="other")
@@ -208,7 +208,7 @@ def test_a_claim_granted_with_the_wrong_secret_is_found():
     assert objections(claims.check, log.history)
 
 
-def test_a_grant_without_a_command_is_found():
+def test_a_grant_without_a_command_is_detected():
     log = Log()
     log.queue(ANN, 1)
     begun = Acquired(*log.fields("r", "ann"), 1, 1_000)
@@ -217,7 +217,7 @@ def test_a_grant_without_a_command_is_found():
     assert objections(claims.check, log.history)
 
 
-def test_a_waiter_still_queued_after_it_hung_up_is_found():
+def test_a_waiter_still_queued_after_it_hung_up_is_detected():
     log = Log()
     log.queue(ANN, 1)
     log.leave(1)
@@ -229,7 +229,7 @@ def test_a_waiter_still_queued_after_it_hung_up_is_found():
 
 
 @pytest.mark.parametrize("result", [Result.DEFINITE, Result.NOT_NOW, Result.GRANTED])
-def test_a_grant_to_a_client_that_received_a_refusal_is_found(result: Result):
+def test_a_grant_to_a_client_that_received_a_refusal_is_detected(result: Result):
     log = Log()
     log.grant(ANN, 1)
     log.told("ann", result, mark=b"s-ann")

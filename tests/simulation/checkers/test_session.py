@@ -18,7 +18,7 @@ ANN, BOB, CAY = acquire("ann"), acquire("bob"), acquire("cay")
 # Starved waiters
 
 
-def test_an_eligible_waiter_that_is_not_notified_of_its_turn_is_found():
+def test_an_eligible_waiter_that_is_not_notified_of_its_turn_is_detected():
     for turns, is_found in (((), True), ((1,), False)):
         log = Log()
         log.grant(BOB, 1)
@@ -29,7 +29,7 @@ def test_an_eligible_waiter_that_is_not_notified_of_its_turn_is_found():
 
 
 @pytest.mark.parametrize("after_ms", [4_000, 6_000])
-def test_a_waiter_still_queued_after_its_timeout_is_found(after_ms: int):
+def test_a_waiter_still_queued_after_its_timeout_is_detected(after_ms: int):
     log = Log()
     log.grant(BOB, 1)
     log.queue(ANN, 1)
@@ -38,7 +38,7 @@ def test_a_waiter_still_queued_after_its_timeout_is_found(after_ms: int):
     assert bool(objections(left_behind.check, log.history)) is (after_ms > 5_000)
 
 
-def test_a_waiter_still_queued_long_after_its_node_went_silent_is_found():
+def test_a_waiter_still_queued_long_after_its_node_went_silent_is_detected():
     log = Log()
     log.grant(BOB, 1)
     log.queue(acquire("ann", wait_ms=60_000), 1)
@@ -50,7 +50,7 @@ def test_a_waiter_still_queued_long_after_its_node_went_silent_is_found():
     assert objections(left_behind.check, log.history)
 
 
-def test_an_unclaimed_turn_that_never_expires_is_found():
+def test_an_unclaimed_turn_that_never_expires_is_detected():
     log = Log()
     log.queue(acquire("ann", wait_ms=60_000), 1, turns=(1,))
     log.do(CAY, Queued(9, 9), after_ms=3_000)
@@ -62,7 +62,7 @@ def test_an_unclaimed_turn_that_never_expires_is_found():
 
 
 @pytest.mark.parametrize("result", [Result.UNKNOWN, Result.DEFINITE, Result.NOT_NOW])
-def test_a_failed_request_in_the_fault_free_period_is_found(result: Result):
+def test_a_failed_request_in_the_fault_free_period_is_detected(result: Result):
     log = Log()
     log.history.calm_from = 5.0
     log.told("ann", Result.UNKNOWN, invoked_at=4.0)
@@ -76,7 +76,7 @@ def test_a_failed_request_in_the_fault_free_period_is_found(result: Result):
 @pytest.mark.parametrize(
     "why", [WaitEndReason.UNCLAIMED, WaitEndReason.NODE_LOST, WaitEndReason.TIMEOUT]
 )
-def test_a_waiter_lost_in_the_fault_free_period_is_found(why: WaitEndReason):
+def test_a_waiter_lost_in_the_fault_free_period_is_detected(why: WaitEndReason):
     log = Log()
     log.history.calm_from = 0.0
     log.grant(BOB, 1)
@@ -87,7 +87,7 @@ def test_a_waiter_lost_in_the_fault_free_period_is_found(why: WaitEndReason):
 
 
 @pytest.mark.parametrize("after_ms", [500, 2_000])
-def test_a_slow_handover_in_the_fault_free_period_is_found(after_ms: int):
+def test_a_slow_handover_in_the_fault_free_period_is_detected(after_ms: int):
     log = Log()
     log.history.calm_from = 0.0
     log.queue(ANN, 1, turns=(1,))
@@ -100,7 +100,7 @@ def test_a_slow_handover_in_the_fault_free_period_is_found(after_ms: int):
 
 
 @pytest.mark.parametrize("number", [1, 2])
-def test_two_grants_under_one_key_are_found(number: int):
+def test_two_grants_under_one_idempotency_key_are_detected(number: int):
     log = Log()
     log.grant(ANN, 1, key="k")
     log.release(ANN, 1)
@@ -109,7 +109,7 @@ def test_two_grants_under_one_key_are_found(number: int):
     assert objections(keys.check, log.history)
 
 
-def test_a_key_replayed_with_another_requests_outcome_is_found():
+def test_an_idempotency_key_replayed_with_another_requests_outcome_is_detected():
     for number in (1, 2):
         log = Log()
         log.grant(ANN, 1, key="k")
@@ -121,7 +121,7 @@ def test_a_key_replayed_with_another_requests_outcome_is_found():
         assert bool(objections(keys.check, log.history)) is (number == 2)
 
 
-def test_the_key_of_a_granted_wait_must_replay_the_outcome_of_its_claim():
+def test_the_idempotency_key_of_a_granted_wait_must_replay_the_grant():
     for is_again in (True, False):
         log = Log()
         log.queue(ANN, 1, key="k")
@@ -135,7 +135,7 @@ def test_the_key_of_a_granted_wait_must_replay_the_outcome_of_its_claim():
         assert bool(objections(keys.check, log.history)) is not is_again
 
 
-def test_the_key_of_a_wait_lost_with_its_node_may_be_reused():
+def test_the_idempotency_key_of_a_wait_dropped_after_a_node_failure_may_be_reused():
     log = Log()
     log.queue(ANN, 1, key="k")
     log.leave(1, WaitEndReason.NODE_LOST)
@@ -144,7 +144,7 @@ def test_the_key_of_a_wait_lost_with_its_node_may_be_reused():
     assert not objections(keys.check, log.history)
 
 
-def test_a_grant_under_the_key_of_a_timed_out_wait_is_found():
+def test_a_grant_under_the_idempotency_key_of_a_timed_out_wait_is_detected():
     log = Log()
     log.queue(ANN, 1, key="k")
     log.leave(1, WaitEndReason.TIMEOUT)
@@ -154,7 +154,7 @@ def test_a_grant_under_the_key_of_a_timed_out_wait_is_found():
 
 
 @pytest.mark.parametrize("key", ["other", ""])
-def test_the_key_of_a_superseded_wait_must_replay_a_timeout(key: str):
+def test_the_idempotency_key_of_a_superseded_wait_must_replay_a_timeout(key: str):
     for is_late in (True, False):
         log = Log()
         log.queue(ANN, 1, key="k")
@@ -168,7 +168,9 @@ def test_the_key_of_a_superseded_wait_must_replay_a_timeout(key: str):
 
 
 @pytest.mark.parametrize("fencing", [(1,), (2,)])
-def test_two_fencing_tokens_returned_under_one_key_are_found(fencing: tuple[int, ...]):
+def test_two_fencing_tokens_returned_under_one_idempotency_key_are_detected(
+    fencing: tuple[int, ...],
+):
     log = Log()
     log.told("ann", Result.GRANTED, key="k", fencing=(1,), tokens=("t",))
     log.told("ann", Result.GRANTED, key="k", fencing=fencing, tokens=("t",))
@@ -176,7 +178,7 @@ def test_two_fencing_tokens_returned_under_one_key_are_found(fencing: tuple[int,
     assert bool(objections(keys.check, log.history)) is (fencing != (1,))
 
 
-def test_a_spurious_key_conflict_is_found():
+def test_a_spurious_idempotency_key_conflict_is_detected():
     log = Log()
     log.told("ann", Result.CONFLICT, key="k")
 
@@ -186,7 +188,7 @@ def test_a_spurious_key_conflict_is_found():
 # Sessions
 
 
-def test_a_lock_that_outlives_its_closed_session_is_found():
+def test_a_lock_that_outlives_its_closed_session_is_detected():
     for is_released in (True, False):
         log = Log()
         log.open("one", 1)
@@ -202,7 +204,7 @@ def test_a_lock_that_outlives_its_closed_session_is_found():
         assert bool(objections(sessions.check, log.history)) is not is_released
 
 
-def test_a_waiter_that_outlives_its_closed_session_is_found():
+def test_a_waiter_that_outlives_its_closed_session_is_detected():
     log = Log()
     log.open("one", 1)
     log.queue(acquire("ann", session="one"), 1)
@@ -212,7 +214,7 @@ def test_a_waiter_that_outlives_its_closed_session_is_found():
 
 
 @pytest.mark.parametrize("after_ms", [900, 1_100])
-def test_a_lock_that_outlives_its_expired_session_is_found(after_ms: int):
+def test_a_lock_that_outlives_its_expired_session_is_detected(after_ms: int):
     log = Log()
     log.open("one", 1, expires_at_ms=1_000)
     log.grant(acquire("ann", session="one"), 1, session=1)
@@ -224,7 +226,7 @@ def test_a_lock_that_outlives_its_expired_session_is_found(after_ms: int):
 # Lock groups
 
 
-def test_a_partial_group_grant_and_a_response_that_contradicts_the_log_are_found():
+def test_a_partial_group_grant_and_a_response_that_contradicts_the_log_are_detected():
     both = acquire("ann", "r", "s")
     whole, part, other = Log(), Log(), Log()
     whole.grant(both, 1, 2)
@@ -238,7 +240,7 @@ def test_a_partial_group_grant_and_a_response_that_contradicts_the_log_are_found
     assert objections(several.check, other.history)
 
 
-def test_a_claim_that_grants_only_part_of_a_group_is_found():
+def test_a_claim_that_grants_only_part_of_a_group_is_detected():
     log = Log()
     log.queue(acquire("ann", "r", "s"), 1)
     log.claim(1, 1)
@@ -246,7 +248,7 @@ def test_a_claim_that_grants_only_part_of_a_group_is_found():
     assert objections(several.check, log.history)
 
 
-def test_a_grant_missing_from_its_outcome_and_a_falling_fencing_token_are_found():
+def test_a_grant_missing_from_its_outcome_and_a_falling_fencing_token_are_detected():
     silent, falling = Log(), Log()
     begun = Acquired(*silent.fields("r", "ann"), 1, 1_000)
     silent.do(ANN, Queued(1, 1), begun)

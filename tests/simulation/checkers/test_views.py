@@ -55,7 +55,7 @@ SHOWN = LockView(
 )
 
 
-def test_an_accurate_lock_view_is_fine():
+def test_an_accurate_lock_view_is_accepted():
     assert not check_view(queued(), SHOWN)
 
 
@@ -79,7 +79,7 @@ def test_an_accurate_lock_view_is_fine():
         },
     ],
 )
-def test_an_inaccurate_lock_view_is_found(wrong):
+def test_an_inaccurate_lock_view_is_detected(wrong):
     assert check_view(queued(), replace(SHOWN, **wrong))
 
 
@@ -91,7 +91,7 @@ def test_a_view_is_compared_with_the_state_at_the_nodes_applied_index():
 
 
 @pytest.mark.parametrize(("is_stale", "is_found"), [(False, True), (True, False)])
-def test_an_outdated_view_is_found_unless_a_stale_read_was_requested(
+def test_an_outdated_view_is_detected_unless_a_stale_read_was_requested(
     is_stale: bool, is_found: bool
 ):
     before = replace(SHOWN, waiters=())
@@ -111,7 +111,7 @@ def test_an_outdated_view_is_found_unless_a_stale_read_was_requested(
         (LeasePage(leases=(HELD, HELD)), True),
     ],
 )
-def test_an_incomplete_or_inaccurate_page_of_leases_is_found(page: LeasePage, is_found: bool):
+def test_an_incomplete_or_inaccurate_page_of_leases_is_detected(page: LeasePage, is_found: bool):
     assert bool(check_view(queued(), page, lock="")) is is_found
 
 
@@ -119,7 +119,7 @@ def test_an_incomplete_or_inaccurate_page_of_leases_is_found(page: LeasePage, is
     ("told", "is_found"),
     [((True, True, 1), False), ((False, True, 1), True), ((True, True, None), True)],
 )
-def test_a_wrong_result_of_a_fencing_token_check_is_found(told, is_found: bool):
+def test_a_wrong_result_of_a_fencing_token_check_is_detected(told, is_found: bool):
     assert bool(check_view(queued(), FencingCheck(*told))) is is_found
 
 
@@ -145,7 +145,7 @@ EXPLAINED = Explanation(
         {"holders": (replace(HOLDER, waits_for=(Link("ann", "s", "cay", holds=True),)),)},
     ],
 )
-def test_an_inaccurate_explanation_is_found(wrong):
+def test_an_inaccurate_explanation_is_detected(wrong):
     assert not check_view(queued(), EXPLAINED, owner="bob")
     assert check_view(queued(), replace(EXPLAINED, **wrong), owner="bob")
 
@@ -186,7 +186,7 @@ def extended(log: Log, wish: ReleaseRequest | None) -> list[str]:
 
 
 @pytest.mark.parametrize(("holders", "number"), [((), 1), (("cay",), 1), (("ann",), 7)])
-def test_a_release_request_that_misses_the_holder_is_found(holders, number: int):
+def test_a_release_request_that_misses_the_holder_is_detected(holders, number: int):
     log = queued()
     asked(log, *holders, number=number)
 
@@ -201,7 +201,7 @@ def test_a_release_request_that_misses_the_holder_is_found(holders, number: int)
         (ReleaseRequest("bob", "yours", 0), True),
     ],
 )
-def test_a_release_request_missing_from_the_next_extension_is_found(wish, is_found: bool):
+def test_a_release_request_missing_from_the_next_extension_is_detected(wish, is_found: bool):
     log = queued()
     asked(log, "ann")
 
