@@ -32,7 +32,7 @@ BY_NAME = re.compile(
 )
 
 
-def test_the_install_command_names_the_requirements_of_an_extra_and_never_gorilla(monkeypatch):
+def test_the_install_command_lists_the_requirements_of_an_extra_but_not_gorilla_itself(monkeypatch):
     monkeypatch.setattr(metadata, "requires", lambda _: DECLARED)
 
     words = shlex.split(install_command("server"))
@@ -63,7 +63,7 @@ def test_the_install_command_uses_the_running_python_and_an_available_installer(
     assert install_command("cli").startswith(start)
 
 
-def test_a_checkout_that_was_never_installed_is_named_by_its_path(monkeypatch):
+def test_the_install_command_uses_the_checkout_path_if_gorilla_is_not_installed(monkeypatch):
     def missing(name):
         raise metadata.PackageNotFoundError(name)
 
@@ -83,7 +83,7 @@ def test_a_checkout_that_was_never_installed_is_named_by_its_path(monkeypatch):
         ("pip install 'gorilla_lock-0.3.0-py3-none-any.whl[cli]'", False),
     ],
 )
-def test_an_installation_by_name_is_recognized(text, is_by_name):
+def test_the_pattern_recognizes_commands_that_install_gorilla_by_package_name(text, is_by_name):
     assert bool(BY_NAME.search(text)) is is_by_name
 
 

@@ -145,7 +145,7 @@ def test_the_doctor_notes_open_access_without_changing_its_exit_code():
     assert _summarize_diagnosis(judged) == "All is well, with 3 notes."
 
 
-def test_the_doctor_finds_a_mode_that_the_cluster_version_does_not_allow():
+def test_the_doctor_reports_an_access_mode_that_the_cluster_version_does_not_support():
     for access in (PENDING, ENFORCED):
         findings = check_access(evidence(*three(access=access, cluster_version=1)))
         assert {one[0] for one in found(findings, Check.ACCESS)} == {"bad"}

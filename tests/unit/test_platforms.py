@@ -36,7 +36,7 @@ def test_on_windows_a_program_exits_with_the_reason(name, package):
     assert (ran.returncode, ran.stderr) == (2, f"{name}: {NO_WINDOWS}\n")
 
 
-def test_the_plugin_breaks_no_test_run_on_windows_or_with_an_old_pytest(tmp_path):
+def test_the_pytest_plugin_loads_without_error_on_windows_and_with_an_old_pytest(tmp_path):
     """``make test-lowest`` runs the real pytest 6, which lacks these types."""
     (tmp_path / "test_other.py").write_text("def test_other(): pass")
     program = f"""

@@ -14,7 +14,7 @@ WORDS = (
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_every_shell_reads_a_quoted_word_as_its_text(shell, tmp_path):
+def test_every_shell_parses_a_quoted_word_back_to_the_original_text(shell, tmp_path):
     done = subprocess.run(
         [needs.program(shell), "-c", command("printf", "%s\\0", *WORDS)],
         capture_output=True,

@@ -9,7 +9,7 @@ TEXT = "größe = 5\nname = 'x'\n"
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-def test_a_text_is_the_same_however_an_editor_saved_it(encoding, line_end):
+def test_text_decodes_identically_in_any_supported_encoding_and_line_ending(encoding, line_end):
     assert decoded(TEXT.replace("\n", line_end).encode(encoding)) == TEXT
 
 

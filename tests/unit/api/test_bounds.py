@@ -28,7 +28,9 @@ GROWS_IN_NFC = quote("\u0958" * 200)
     ],
     ids=["release", "force", "gap", "policy"],
 )
-async def test_a_name_that_is_too_long_only_in_nfc_is_not_found(method, path, body):
+async def test_a_name_that_exceeds_the_length_limit_after_nfc_normalisation_returns_404(
+    method, path, body
+):
     async with guarded_api(AccessMode.OPEN) as api:
         answered = await api.ask(None, method, f"/api/v1/{path}", json=body)
 
@@ -36,7 +38,7 @@ async def test_a_name_that_is_too_long_only_in_nfc_is_not_found(method, path, bo
 
 
 @pytest.mark.parametrize("levels", [200, 201, 2_000])
-async def test_deep_metadata_of_an_earlier_release_is_listed_whole(levels):
+async def test_deeply_nested_metadata_stored_by_an_earlier_release_is_listed_in_full(levels):
     stored = "[" * levels + "]" * levels
     async with guarded_api(AccessMode.OPEN) as api:
         await api.node.locks.acquire(lock="a", holder="o", ttl_ms=60_000, metadata=stored.encode())

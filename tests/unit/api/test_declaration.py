@@ -87,7 +87,7 @@ async def test_all_validation_errors_are_reported_at_once_in_argument_order():
     assert named == ["resource", "failed", "x", "owner", "howLong", "Idempotency-Key", "y"]
 
 
-def test_the_document_and_the_audit_follow_from_the_declaration():
+def test_the_openapi_document_and_auditing_are_derived_from_the_route_declaration():
     [declared] = Parking.declared()
 
     shown = build_openapi_document([declared], "1")["paths"]["/park/{resource}"]["post"]
@@ -125,7 +125,7 @@ def test_an_inconsistent_declaration_is_rejected(method, path, permission, more,
         route(method, path, "x", permission, **more)(empty_handler)
 
 
-def test_an_argument_must_be_declared_or_have_a_reader():
+def test_a_handler_argument_without_a_declaration_or_a_reader_is_rejected():
     async def plain(self, call, colour) -> None:
         pass
 

@@ -315,7 +315,7 @@ def test_every_domain_event_has_a_type_name_and_a_body():
         assert body.__struct_config__.tag == name
 
 
-def test_the_reasons_of_a_left_event_match_those_of_the_lock_table():
+def test_the_api_lists_the_same_reasons_for_leaving_a_queue_as_the_lock_table():
     why = LeftEventBody.__annotations__["why"]
 
     # Released clients know no other values, so already_done is a separate field.

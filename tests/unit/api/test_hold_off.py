@@ -19,7 +19,7 @@ WHY = {"owner": "olga", "reason": "all jobs were restarted"}
 
 
 @on_virtual_time
-async def test_the_overview_does_not_claim_to_know_the_time_before_a_restore():
+async def test_the_overview_reports_abnormal_ends_only_since_the_restore():
     node = restore(Node(table=raised(4)))
     restored_ms = node.clock.wall_ms()
     await asyncio.sleep(100)
@@ -117,7 +117,7 @@ async def test_the_hold_off_outlasts_the_last_keepalive_of_a_restored_session():
 
 
 @on_virtual_time
-async def test_a_keepalive_committed_after_the_early_end_is_refused():
+async def test_a_restored_sessions_keepalive_is_refused_after_the_hold_off_is_ended_early():
     lost = Node()
     session = await open_session(lost)
     node = restore(lost, outage_s=10)

@@ -20,7 +20,7 @@ DONE = "already_done"
 
 
 @on_virtual_time
-async def test_a_retry_next_morning_does_not_count_as_that_evenings_run():
+async def test_a_morning_retry_of_a_nightly_job_does_not_count_as_the_next_nightly_run():
     api = JobApi()
     await api.run("2027-03-01 22:00", code=3, **NIGHTLY)
 
@@ -31,7 +31,7 @@ async def test_a_retry_next_morning_does_not_count_as_that_evenings_run():
 
 
 @on_virtual_time
-async def test_a_monthly_job_is_remembered_beside_one_that_runs_every_minute():
+async def test_a_monthly_success_is_not_evicted_by_runs_of_a_per_minute_schedule():
     api = JobApi()
     await api.run("2027-03-01 00:00", schedule="@monthly")
     for minute in range(limits.LABELS_PER_LOCK_MAX + 20):
@@ -41,7 +41,7 @@ async def test_a_monthly_job_is_remembered_beside_one_that_runs_every_minute():
 
 
 @on_virtual_time
-async def test_catching_up_many_earlier_due_times_does_not_forget_the_latest():
+async def test_catching_up_on_many_earlier_runs_does_not_evict_the_latest_success():
     api, hourly = JobApi(), {"schedule": "@hourly"}
     await api.run("2027-03-09 12:00", **hourly)
     for hour in range(limits.LABELS_PER_LOCK_MAX + 20):
@@ -108,7 +108,7 @@ async def test_run_of_an_older_client_without_a_period_counts_for_the_shortest_p
 
 
 @on_virtual_time
-async def test_a_grant_shows_whether_the_checkpoint_is_from_its_due_time():
+async def test_a_grant_shows_whether_the_checkpoint_belongs_to_the_same_scheduled_run():
     api = JobApi()
     api.set_time("2027-03-01 22:00")
     first = await api.start(timeZone="Europe/Lisbon", **NIGHTLY)
@@ -170,7 +170,7 @@ async def test_before_the_upgrade_is_finalised_a_schedule_is_refused_and_a_perio
 
 
 @on_virtual_time
-async def test_a_job_is_missed_from_the_end_of_its_grace_until_it_runs_again():
+async def test_a_job_is_reported_as_missed_from_the_end_of_its_grace_period_until_it_runs():
     api = JobApi()
     await api.run("2027-03-01 22:00", **NIGHTLY)
 
@@ -228,7 +228,7 @@ async def test_job_is_missed_if_its_run_reports_no_outcome_or_is_refused_the_loc
 
 
 @on_virtual_time
-async def test_a_run_that_hangs_is_flagged_at_the_next_due_time_which_is_then_missed():
+async def test_a_hanging_run_is_flagged_as_an_overrun_and_the_next_run_as_missed():
     api = JobApi()
     api.set_time("2027-03-01 22:00")
     await api.start(**NIGHTLY)
@@ -240,7 +240,7 @@ async def test_a_run_that_hangs_is_flagged_at_the_next_due_time_which_is_then_mi
 
 
 @on_virtual_time
-async def test_repeating_an_earlier_run_is_no_overrun_and_changes_no_setting():
+async def test_rerunning_an_earlier_run_is_not_flagged_as_an_overrun_and_changes_no_setting():
     api = JobApi()
     await api.run("2027-03-01 22:00", code=1, **NIGHTLY)
     await api.run("2027-03-02 22:00", grace=60, **NIGHTLY)
@@ -251,7 +251,7 @@ async def test_repeating_an_earlier_run_is_no_overrun_and_changes_no_setting():
 
 
 @on_virtual_time
-async def test_a_failed_catch_up_of_an_earlier_due_time_needs_no_attention():
+async def test_a_failed_catch_up_run_for_an_earlier_due_time_leaves_the_job_ok():
     api = JobApi()
     await api.run("2027-03-02 22:00", **NIGHTLY)
     await api.run("2027-03-03 09:00", code=1, startedAt="2027-03-01T22:00:00", **NIGHTLY)
@@ -287,7 +287,7 @@ async def test_a_batch_evaluates_one_schedule_per_loop_iteration():
 
 
 @on_virtual_time
-async def test_a_job_without_a_schedule_is_never_ok():
+async def test_a_job_without_a_schedule_is_reported_as_unscheduled_rather_than_on_time():
     api = JobApi()
     await api.run("2027-03-01 22:00", onceFor="v1")
     job = await api.show("2027-04-01 00:00")
@@ -297,7 +297,7 @@ async def test_a_job_without_a_schedule_is_never_ok():
 
 
 @on_virtual_time
-async def test_the_daily_success_hides_neither_a_failed_nor_a_missed_weekly_run():
+async def test_successful_daily_runs_do_not_mask_a_failed_or_missed_weekly_run():
     api = JobApi()
     await api.run("2027-03-06 22:00", **NIGHTLY)
     await api.run("2027-03-07 22:00", code=1, **WEEKLY)
@@ -334,7 +334,7 @@ async def test_a_schedule_can_be_changed_and_changed_back_without_an_alarm():
 
 
 @on_virtual_time
-async def test_changing_the_daily_schedule_twice_does_not_excuse_the_weekly_one():
+async def test_a_missed_weekly_run_is_reported_after_the_daily_schedule_changed_twice():
     api = JobApi()
     await api.run("2027-03-06 22:00", **NIGHTLY)
     await api.run("2027-03-07 22:00", **WEEKLY)
@@ -354,7 +354,7 @@ async def test_changing_the_daily_schedule_twice_does_not_excuse_the_weekly_one(
 
 
 @on_virtual_time
-async def test_a_missed_job_is_not_forgotten_by_age_or_by_a_restart_but_by_retiring_it():
+async def test_a_missed_job_stays_listed_across_time_and_restarts_until_it_is_retired():
     api = JobApi()
     await api.run("2027-03-01 22:00", **NIGHTLY)
     await api.run("2027-03-01 22:00", "unscheduled", onceFor="v1")
@@ -369,7 +369,7 @@ async def test_a_missed_job_is_not_forgotten_by_age_or_by_a_restart_but_by_retir
 
 
 @on_virtual_time
-async def test_forgotten_successes_are_not_shown_as_missed():
+async def test_successes_evicted_from_the_run_list_are_not_shown_as_missed():
     api = JobApi()
     for minute in range(60):
         for hours in ("*", "0-9", "0-8", "0-7"):

@@ -66,7 +66,7 @@ async def test_reacquiring_a_restored_lease_without_a_quorum_returns_no_quorum()
 
 
 @on_virtual_time
-async def test_a_restored_session_does_not_get_its_lock_again():
+async def test_a_restored_session_cannot_reacquire_its_lock_during_the_hold_off():
     lost = Node()
     request = {"owner": "anna", "session": await open_session(lost)}
     await request_json(lost, "POST", "locks/x", **request)
@@ -76,7 +76,7 @@ async def test_a_restored_session_does_not_get_its_lock_again():
 
 @pytest.mark.parametrize("restores", [1, 2])
 @on_virtual_time
-async def test_keepalives_of_a_restored_session_promise_no_time_beyond_the_hold_off(restores):
+async def test_keepalives_cannot_extend_a_restored_session_beyond_the_hold_off(restores):
     node = Node()
     old = await open_session(node)
     await request_json(node, "POST", "locks/x", owner="anna", session=old)
@@ -97,7 +97,7 @@ async def test_keepalives_of_a_restored_session_promise_no_time_beyond_the_hold_
 
 
 @on_virtual_time
-async def test_without_a_hold_off_a_restored_session_keeps_its_locks_for_its_last_ttl_only():
+async def test_without_a_hold_off_a_restored_session_cannot_be_extended_and_expires_on_time():
     lost = Node()
     session = await open_session(lost)
     await request_json(lost, "POST", "locks/x", owner="anna", session=session)

@@ -59,7 +59,7 @@ def invalid_fields(problem: Any) -> list[str]:
 
 @pytest.mark.parametrize("value", [{"id": 7}, 0, False, "", [], "x" * 4_094], ids=range(6))
 @on_virtual_time
-async def test_the_next_grant_has_the_checkpoint_and_a_lost_holder_cannot_change_it(value):
+async def test_the_next_holder_gets_the_checkpoint_and_an_expired_holder_cannot_change_it(value):
     api = Api()
     first = await api.acquire(timeout=1)
     saved = await api.save(first, value)
@@ -110,7 +110,7 @@ async def test_a_delayed_save_does_not_undo_a_newer_one_of_the_same_hold(newer):
 
 
 @on_virtual_time
-async def test_a_save_with_a_release_can_be_repeated_under_its_key():
+async def test_saving_a_checkpoint_with_a_release_is_idempotent_under_an_idempotency_key():
     api = Api()
     held = await api.acquire()
 
@@ -177,7 +177,7 @@ async def test_checkpoints_are_listed_by_prefix_in_pages_and_names_are_compared_
     assert (await api.ask("GET", "checkpoints/be%CC%81"))["resource"] == "bé"
 
 
-async def test_reading_saving_and_deleting_a_checkpoint_need_the_rights_look_lock_and_break():
+async def test_checkpoints_need_the_look_right_to_read_lock_to_save_and_break_to_delete():
     async with guarded_api(limits={"checkpoints": 1}) as api:
         await api.allow("worker", grant(Right.LOCK, prefixes=("a",)))
         await api.allow("reader", grant(Right.LOOK, prefixes=("a",)))
@@ -284,7 +284,7 @@ async def test_policy_can_exempt_failed_runs_from_the_minimum_gap_at_either_clus
 
 
 @on_virtual_time
-async def test_before_the_upgrade_is_finalised_an_outcome_is_dropped_and_the_rest_refused():
+async def test_before_finalising_an_upgrade_outcomes_are_ignored_and_checkpoints_refused():
     api = Api(at_version_2())
     held = await api.acquire()
 
@@ -334,7 +334,7 @@ async def test_a_waiter_runs_after_a_failure_and_gets_already_done_after_a_succe
 
 
 @on_virtual_time
-async def test_machines_with_one_owner_name_do_not_share_a_hold_for_a_label():
+async def test_labelled_acquires_with_the_same_owner_do_not_share_a_hold_by_default():
     api = Api()
     await api.acquire(onceFor="monday")
     shared = await api.acquire("other", onceFor="monday", reuse=True)

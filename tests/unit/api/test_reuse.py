@@ -66,7 +66,9 @@ async def test_the_response_says_whether_the_owner_already_had_the_hold(kind):
 @KINDS
 @pytest.mark.parametrize(("first", "second"), [(False, False), (True, False), (False, True)])
 @on_virtual_time
-async def test_a_hold_is_shared_only_if_both_allow_it_and_a_retry_succeeds(kind, first, second):
+async def test_a_hold_is_reused_only_if_both_requests_allow_reuse_but_a_retry_succeeds(
+    kind, first, second
+):
     api = Api()
     held = await api.acquire(key="mine", reuse=first, **kind)
 
@@ -156,7 +158,7 @@ async def test_batch_operations_with_reuse_off_exclude_each_other():
 
 @KINDS
 @on_virtual_time
-async def test_a_policy_turns_reuse_off_whatever_a_request_says(kind):
+async def test_a_policy_that_disables_reuse_overrides_the_request(kind):
     api = Api()
     assert (await api.ask("PUT", "policies?prefix=d", {"reuse": False}))["reuse"] is False
     held = await api.acquire(key="mine", **kind)

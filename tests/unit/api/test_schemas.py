@@ -183,7 +183,7 @@ def test_every_operation_has_a_unique_id_and_a_described_tag():
     assert all(len(one["tags"]) == 1 and set(one["tags"]) <= described for one in operations)
 
 
-def test_the_document_says_which_calls_take_a_token_and_how_they_refuse():
+def test_the_openapi_document_declares_bearer_authentication_and_its_error_responses():
     whole = document()
     operations = {
         one["operationId"]: one for methods in whole["paths"].values() for one in methods.values()

@@ -54,7 +54,7 @@ def test_every_help_example_parses(command, context):
 
 
 @pytest.mark.parametrize(("command", "context"), VERBS)
-def test_no_argument_of_a_command_is_taken_for_a_global_option(command, context):
+def test_no_command_has_duplicate_parameter_or_option_names(command, context):
     names = [one.name for one in command.get_params(context)]
     options = [name for one in command.get_params(context) for name in one.opts]
 
@@ -137,7 +137,7 @@ def test_version_option_prints_the_version():
     assert gorilla("--version").out.startswith("gorilla 0.")
 
 
-def test_help_loads_nothing_that_it_does_not_need():
+def test_help_does_not_import_unneeded_modules():
     script = (
         "import sys\nfrom gorilla.cli.app import root\n"
         "try:\n    root.main(['lock', '--help'])\n"

@@ -105,7 +105,7 @@ def test_token_of_the_current_context_is_not_sent_to_other_endpoints(home):
     assert of_environment.text("token") is None
 
 
-def test_a_token_may_be_in_a_file_of_its_own(home, tmp_path):
+def test_a_token_can_be_read_from_a_separate_file(home, tmp_path):
     file = tmp_path / "token"
     file.write_text("secret-word\n")
     file.chmod(0o600)
@@ -119,7 +119,7 @@ def test_a_token_may_be_in_a_file_of_its_own(home, tmp_path):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_files_that_windows_saved_are_read(home, tmp_path, encoding):
+def test_files_saved_by_windows_tools_can_be_read(home, tmp_path, encoding):
     token = tmp_path / "token"
     token.write_bytes("secret-word\r\n".encode(encoding))
     token.chmod(0o600)
@@ -137,7 +137,7 @@ def test_files_that_windows_saved_are_read(home, tmp_path, encoding):
     assert config.read_text("utf-8").startswith('current = "b"\n\n[contexts.a]\n')
 
 
-def test_a_token_that_others_can_read_is_warned_of(home, tmp_path):
+def test_a_token_file_readable_by_other_users_causes_a_warning(home, tmp_path):
     file = tmp_path / "token"
     file.write_text("secret-word")
     file.chmod(0o640)
@@ -150,7 +150,7 @@ def test_a_token_that_others_can_read_is_warned_of(home, tmp_path):
     assert "config.toml contains a token" in other
 
 
-def test_a_token_on_a_read_only_volume_is_not_warned_of(home, tmp_path, monkeypatch):
+def test_a_token_file_on_a_read_only_volume_causes_no_warning(home, tmp_path, monkeypatch):
     file = tmp_path / "token"
     file.write_text("secret-word")
     file.chmod(0o644)
@@ -163,7 +163,9 @@ def test_a_token_on_a_read_only_volume_is_not_warned_of(home, tmp_path, monkeypa
     ("content", "why"),
     [(b"", "is empty"), (b"two words", "hold one word"), (b"\xff", "not UTF-8")],
 )
-def test_a_file_that_holds_no_token_is_refused(home, tmp_path, content, why):
+def test_a_token_file_that_is_missing_or_contains_no_token_is_rejected(
+    home, tmp_path, content, why
+):
     file = tmp_path / "token"
     file.write_bytes(content)
 
@@ -256,7 +258,7 @@ def test_error_for_an_invalid_variable_names_the_variable():
     assert form.sentence == ("environment GORILLA_OUTPUT: 'xml': must be one of table, json, yaml.")
 
 
-def test_the_config_file_is_where_the_environment_says():
+def test_the_config_file_path_is_taken_from_the_environment():
     assert config_path({"XDG_CONFIG_HOME": "/somewhere"}) == Path("/somewhere/gorilla/config.toml")
     assert config_path({"XDG_CONFIG_HOME": "relative"}).parts[-3:] == (
         ".config",
@@ -331,7 +333,7 @@ def test_file_paths_of_a_context_are_stored_as_absolute_paths(tmp_path):
         (("a", "--endpoint", "http://a", "--key-file", "x"), "cert_file"),
     ],
 )
-def test_a_context_that_can_not_work_is_not_added(tmp_path, arguments, why):
+def test_an_invalid_context_is_rejected_and_not_saved(tmp_path, arguments, why):
     ran = gorilla("context", "add", *arguments, home=tmp_path)
 
     assert (ran.code, why in ran.err) == (2, True), ran.err
@@ -405,7 +407,7 @@ def test_edited_config_parses_to_the_wanted_content_and_keeps_comments(contexts,
         assert "# ours\n" in text
 
 
-def test_the_comment_above_a_context_stays_when_the_one_before_it_is_removed(home):
+def test_removing_a_context_preserves_the_comment_above_the_next_context(home):
     assert gorilla("context", "remove", "prod", home=home).code == 0
 
     text = (home / "gorilla" / "config.toml").read_text()
@@ -440,7 +442,9 @@ def test_config_file_in_any_toml_layout_can_be_edited(text):
     assert parse_config(edit_config_text(text, wanted, place), place) == wanted
 
 
-def test_only_writing_needs_tomlkit_and_says_how_to_install_it(home, monkeypatch):
+def test_only_editing_the_config_needs_tomlkit_and_the_error_says_how_to_install_it(
+    home, monkeypatch
+):
     monkeypatch.setitem(sys.modules, "tomlkit", None)
 
     listed = gorilla("context", "list", home=home)
@@ -451,7 +455,7 @@ def test_only_writing_needs_tomlkit_and_says_how_to_install_it(home, monkeypatch
     assert (home / "gorilla" / "config.toml").read_text() == CONFIG
 
 
-def test_values_of_a_context_may_be_written_as_text(tmp_path):
+def test_endpoints_and_deadline_of_a_context_may_be_given_as_strings(tmp_path):
     file = tmp_path / "config.toml"
     file.write_text(
         "current = 'a'\n[contexts.a]\nendpoints = 'http://a:1, http://b:2'\ndeadline = '1m 30s'"

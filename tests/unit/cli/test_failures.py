@@ -199,7 +199,7 @@ def test_closed_port_gives_a_hint_and_leaves_client_logging_enabled(line, caplog
     assert "afterwards" in caplog.text
 
 
-def test_nothing_was_done_is_not_repeated_in_the_message():
+def test_the_phrase_nothing_was_done_appears_only_once_in_a_message():
     error = errors.Unavailable("Nothing was done: no database is configured.")
 
     assert explain_error(error).sentence == "No database is configured. Nothing was done."

@@ -15,11 +15,11 @@ def at(second, microsecond=0):
 
 
 @pytest.mark.parametrize("begins", [None, at(0), at(0, 999_000)])
-def test_a_time_that_may_be_before_the_horizon_gets_a_warning(begins):
+def test_a_query_that_may_reach_into_pruned_history_gets_a_warning(begins):
     assert "Before 2026-05-04 03:12:00 UTC" in horizon_warning("the history", SINCE, begins)
 
 
-def test_time_after_the_horizon_gets_no_warning():
+def test_a_query_after_the_pruning_horizon_gets_no_warning():
     assert horizon_warning("the history", SINCE, at(1)) == ""
     assert horizon_warning("the history", None, None) == ""
 

@@ -261,7 +261,7 @@ def test_program_runs_in_a_locale_without_utf_8():
 
 
 @pytest.mark.parametrize("text", ["089", "0o17", "1e3", "12e4567", "+1_0", ".5E3", "0X1f", "y"])
-def test_yaml_quotes_what_any_reader_would_take_for_a_number_or_a_boolean(text):
+def test_yaml_output_quotes_strings_that_a_parser_could_read_as_numbers_or_booleans(text):
     output, out, _ = outputs("yaml")
 
     output.show({text: [text, 1.5, "12e4567a"]})
@@ -298,7 +298,7 @@ def test_a_suggested_command_is_never_wrapped(start, tty, monkeypatch):
     assert all(len(one) <= 40 for one in err.text.splitlines()[:-1])
 
 
-def test_a_live_page_overwrites_the_last_one_without_a_blank_screen_between(monkeypatch):
+def test_live_display_redraws_in_place_without_clearing_the_screen(monkeypatch):
     monkeypatch.setenv("COLUMNS", "20")
     output, out, _ = outputs(tty=True)
     full = f"\x1b[1m{'锁' * 10}\x1b[0m"

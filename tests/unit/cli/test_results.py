@@ -134,7 +134,7 @@ def test_a_start_time_without_an_offset_is_in_the_zone_of_the_job(typed):
 
 
 @pytest.mark.parametrize("kind", [{"schedule": "@daily"}, {"once_per": 86_400}])
-def test_the_start_time_is_fixed_before_any_wait_unless_a_key_repeats_the_request(kind):
+def test_the_start_time_defaults_to_now_unless_an_idempotency_key_is_given(kind):
     before, once, after = datetime.now(UTC), parse_once_options(**kind), datetime.now(UTC)
 
     assert before <= once["started_at"] <= after

@@ -91,7 +91,7 @@ def test_terminal_control_characters_are_escaped():
     assert visible("Grüße ✅ 日本") == "Grüße ✅ 日本"
 
 
-def test_white_space_around_a_name_is_seen_in_a_table():
+def test_leading_and_trailing_spaces_are_escaped_in_a_table():
     table = Table(COLUMNS[:1], [["nightly-backup "], ["nightly-backup"], [" a  b  "]])
 
     assert render_view(table, 80)[1:] == [

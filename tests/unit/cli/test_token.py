@@ -32,12 +32,12 @@ def command(*records):
     return None if caller.create is None else shlex.split(caller.create)[4:]
 
 
-def test_locks_of_one_directory_need_one_prefix():
+def test_suggested_command_uses_one_prefix_for_locks_in_the_same_directory():
     assert command(record("a/b/1"), record("a/b/2"), record("a/1")) == ["--may", "lock:a/"]
     assert command(record("two words")) == ["--may", "lock:two words"]
 
 
-def test_many_directories_need_a_shorter_prefix_or_none():
+def test_suggested_command_shortens_or_omits_the_prefix_for_too_many_directories():
     deep = [record(f"a/{n}/x") for n in range(PREFIXES_MAX + 1)]
     many = [record(f"lock-{n}") for n in range(PREFIXES_MAX + 1)]
 

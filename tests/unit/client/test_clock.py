@@ -90,7 +90,9 @@ def test_frequent_readings_accumulate_no_error():
 
 
 @given(STEPS, STEPS, STEPS)
-def test_moment_shared_by_another_process_is_never_read_as_later(before, under_way, after):
+def test_deadline_passed_between_processes_is_never_extended_by_clock_conversion(
+    before, under_way, after
+):
     machine = Machine()
     writer, reader = LeaseClock(LINUX, machine.read), LeaseClock(LINUX, machine.read)
     for seconds, slewed, steady, _ in before:

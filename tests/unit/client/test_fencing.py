@@ -221,7 +221,7 @@ def test_threads_act_in_the_order_of_their_grants_and_never_two_holders_at_once(
     assert refused > 100
 
 
-def test_a_newer_holder_in_another_thread_begins_when_the_older_one_has_left():
+def test_a_newer_holder_in_another_thread_waits_until_the_older_holder_exits():
     guard, entered, began = FencingGuard(), threading.Event(), []
 
     def newer() -> None:
@@ -258,7 +258,7 @@ def test_wait_for_an_older_holder_times_out():
 
 
 @on_virtual_time
-async def test_on_an_event_loop_the_older_holder_ends_its_block_while_the_newer_one_waits():
+async def test_a_newer_async_holder_waits_without_blocking_the_older_holders():
     guard, told = FencingGuard(), []
 
     async def act(token: int, for_s: float) -> None:

@@ -59,7 +59,9 @@ async def watch(one, held, lock, seconds):
 @pytest.mark.parametrize("lifetime_s", [6, 31])
 @pytest.mark.parametrize("names", [["db"], ["other", "db"]])
 @on_virtual_time
-async def test_a_lock_in_a_session_ends_with_the_lifetime_of_its_policy(lifetime_s, names):
+async def test_a_lock_in_a_session_expires_at_the_maximum_lifetime_set_by_its_policy(
+    lifetime_s, names
+):
     one, losses = client(), []
     await set_policy(one, "db", maxLifetime=lifetime_s)
     async with one.session(ttl=15) as session:
@@ -156,7 +158,7 @@ async def test_block_whose_group_lost_a_lock_raises_and_does_not_record_its_labe
 
 
 @on_virtual_time
-async def test_an_infinite_timeout_is_refused_and_the_lock_is_extended_as_before():
+async def test_extending_by_an_infinite_timeout_is_refused_and_the_lock_stays_held():
     async with client().lock("db", timeout=30) as held:
         with pytest.raises(InvalidRequest):
             await held.extend(inf)
@@ -205,7 +207,7 @@ async def test_a_failed_release_can_be_repeated_through_the_lock_object():
 
 
 @on_virtual_time
-async def test_a_release_that_is_repeated_after_the_lease_reports_the_loss_each_time():
+async def test_retrying_a_release_after_the_lease_expired_raises_lock_lost_each_time():
     one = client()
     held = await one.lock("db", timeout=10).acquire()
     one.io.fate = always(Fate.NOT_SENT)
@@ -224,7 +226,7 @@ async def test_a_release_that_is_repeated_after_the_lease_reports_the_loss_each_
 
 @pytest.mark.parametrize("shared_by", ["owner", "session"])
 @on_virtual_time
-async def test_a_cancelled_acquire_leaves_the_hold_of_another_program_alone(shared_by):
+async def test_a_cancelled_acquire_does_not_release_another_programs_hold(shared_by):
     one = client()
     async with one.session(ttl=60, owner="job") as session:
         if shared_by == "owner":
@@ -260,7 +262,7 @@ async def test_cancelling_a_reacquire_does_not_release_the_owners_existing_hold(
 
 
 @on_virtual_time
-async def test_a_mode_conflict_leaves_the_hold_of_another_program_in_the_session_alone():
+async def test_a_mode_conflict_does_not_release_another_programs_hold_in_the_session():
     one = client()
     async with one.session(ttl=60) as session:
         await request_json(one.io.node, "POST", "locks/db", owner=session.owner, session=session.id)
@@ -363,7 +365,9 @@ async def test_unlabelled_hold_does_not_inherit_the_label_of_an_unanswered_grant
 
 @pytest.mark.parametrize("in_session", [False, True])
 @on_virtual_time
-async def test_a_wait_outlasts_an_outage_that_begins_with_its_grant(in_session, caplog):
+async def test_a_wait_survives_an_outage_that_begins_just_as_the_lock_becomes_free(
+    in_session, caplog
+):
     one = client()
     first = await request_json(one.io.node, "POST", "locks/db", owner="rival", timeout=35)
     began_s = one.io.now_s()
@@ -421,7 +425,7 @@ async def test_snapshot_call_gives_up_at_its_deadline_during_an_outage():
 
 
 @on_virtual_time
-async def test_a_wait_for_any_lock_gets_the_one_that_another_task_of_its_session_releases():
+async def test_lock_any_gets_a_lock_released_by_another_task_of_the_same_session():
     one = client()
     await request_json(one.io.node, "POST", "locks/gpu1", owner="elsewhere", timeout=600)
     async with one.session(ttl=30) as session:
@@ -436,7 +440,9 @@ async def test_a_wait_for_any_lock_gets_the_one_that_another_task_of_its_session
 
 @pytest.mark.parametrize("secret", ["token", "group"])
 @on_virtual_time
-async def test_a_wait_for_the_lock_of_the_exported_token_is_refused(secret, monkeypatch):
+async def test_waiting_for_the_lock_held_through_gorilla_lock_token_raises_already_held(
+    secret, monkeypatch
+):
     one = client()
     body = {"resources": ["db", "other"], "owner": "pipeline", "timeout": 600}
     group = await request_json(one.io.node, "POST", "locks", **body)

@@ -230,7 +230,7 @@ async def test_cleanup_gives_up_quickly_without_a_response(caplog: pytest.LogCap
 
 
 @on_virtual_time
-async def test_a_client_that_is_closed_waits_for_its_cleanups_and_ends_its_sessions():
+async def test_closing_a_client_waits_for_pending_cleanups_and_closes_its_sessions():
     one = MemoryClient(Node())
     one.io.fate = lambda _call: Fate.SLOW
     task = asyncio.ensure_future(one.lock("db", timeout=600, wait=30).acquire())

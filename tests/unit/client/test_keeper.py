@@ -229,7 +229,7 @@ async def test_a_short_hold_costs_two_requests_and_no_task():
 
 
 @on_virtual_time
-async def test_more_holds_than_fit_a_batch_are_kept_and_released_by_closing():
+async def test_holds_that_exceed_one_batch_are_all_extended_and_released_on_close():
     one = client()
     held = await acquire_many(one, OPERATIONS_MAX + 50, over_s=0.0)
     await asyncio.sleep(15)
@@ -323,7 +323,7 @@ async def test_a_callback_sees_the_context_of_the_task_that_acquired():
 
 
 @on_virtual_time
-async def test_an_explicit_extension_waits_for_the_batch_that_has_its_lock():
+async def test_an_explicit_extension_waits_for_an_in_flight_batch_that_extends_the_same_lock():
     one = client()
     held = await acquire_many(one, 2, over_s=0.0)
     one.io.fate = lambda call: Fate.SLOW if call.path == BATCH else Fate.SERVED
@@ -370,7 +370,7 @@ async def test_close_without_a_cluster_takes_one_release_deadline_for_all_holds(
 
 
 @on_virtual_time
-async def test_closing_ends_in_time_though_a_slow_cluster_keeps_answering():
+async def test_close_returns_within_its_deadline_when_the_cluster_responds_slowly():
     one, loop = client(), asyncio.get_running_loop()
     held = [await one.locks([f"{n}"], timeout=600).acquire() for n in range(HOLDS)]
     send = one.io.send
@@ -466,7 +466,7 @@ def test_thread_pool_grows_for_many_briefly_blocking_jobs():
     assert len(threads) >= 8
 
 
-def test_a_callback_does_not_see_the_context_that_another_has_left_in_its_thread():
+def test_context_variables_do_not_leak_between_callbacks_on_the_same_thread():
     job, seen = contextvars.ContextVar("job", default="none"), []
 
     def look_and_set() -> None:

@@ -35,14 +35,14 @@ def python(program):
     return subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
 
 
-def test_a_warning_is_shown_at_every_step_of_the_import_of_logging():
+def test_a_warning_is_printed_even_while_the_logging_module_is_partly_imported():
     ran = python(DURING_IMPORT)
 
     assert int(ran.stdout) > 100
     assert ran.stderr == "50% done\n" * int(ran.stdout)
 
 
-def test_without_logging_an_error_is_shown_as_logging_would_show_it():
+def test_without_the_logging_module_an_error_is_printed_with_its_traceback():
     lines = python(FAILING).stderr.splitlines()
 
     assert lines[:2] == ["on_lost failed", "Traceback (most recent call last):"]

@@ -56,7 +56,7 @@ def test_reference_lists_every_reason_for_a_lost_lock():
     assert [row[0] for row in rows(page(), "reason")] == [reason.value for reason in LossReason]
 
 
-def test_the_page_on_installing_counts_the_packages_that_each_extra_brings():
+def test_the_install_page_states_the_correct_package_count_for_each_extra():
     counted = {
         tuple(re.findall(r"\[(\w+)\]", line[0])): int(line[2].split()[0])
         for line in rows(INSTALL, "command")

@@ -74,7 +74,7 @@ def test_result_has_the_send_time_and_endpoint_of_the_successful_attempt():
     assert answered.replayed is False
 
 
-def test_a_node_that_cannot_be_reached_is_passed_over_at_once():
+def test_an_unreachable_node_is_skipped_without_a_pause():
     io = ScriptedIo([refused(), refused(), ok()])
 
     send_call(io)
@@ -145,7 +145,7 @@ def test_final_attempt_is_skipped_if_it_would_only_make_the_outcome_unknown(node
     assert len(io.attempts) >= 2
 
 
-def test_a_node_that_is_slow_to_refuse_leaves_the_last_attempt_to_the_others():
+def test_the_final_attempt_avoids_a_node_that_was_slow_to_refuse():
     slow, quick = Step(problem(Code.NO_QUORUM), 6.0), Step(problem(Code.STARTING, retry_after=9))
     io = ScriptedIo([slow, quick, ok()])
 
@@ -609,7 +609,7 @@ def test_wait_replaced_by_another_caller_raises():
         acquire_with_wait(ScriptedIo([lost(), replaced, replaced]), 10.0)
 
 
-def test_a_last_attempt_that_runs_out_of_time_does_not_hide_the_cause():
+def test_a_timeout_of_the_last_attempt_does_not_hide_the_earlier_error():
     io = ScriptedIo([NotSent("its certificate was rejected"), Step(ok(), took_s=5.0)])
 
     with pytest.raises(Unavailable, match="its certificate was rejected, then no response in time"):

@@ -133,7 +133,7 @@ async def test_locks_can_be_added_to_a_session_while_it_checks_its_locks(
 
 
 @on_virtual_time
-async def test_an_election_has_one_leader_and_the_next_one_follows():
+async def test_election_candidates_lead_one_at_a_time_in_order():
     one = client()
     terms: list[tuple[str, int]] = []
 

@@ -54,7 +54,7 @@ def test_gorilla_endpoint_variable_sets_a_single_endpoint():
     assert settings.endpoints == ("http://a:1",)
 
 
-def test_a_client_reads_the_environment_too(monkeypatch):
+def test_client_constructor_reads_settings_from_the_environment(monkeypatch):
     monkeypatch.setenv("GORILLA_ENDPOINTS", "http://a:1,http://b:2")
 
     with Client(name="me") as client:
@@ -156,6 +156,6 @@ def test_secrets_are_not_shown():
     assert "name='n'" in shown
 
 
-def test_several_urls_in_one_argument_are_refused_as_such():
+def test_comma_separated_urls_in_one_endpoint_are_refused_with_a_hint():
     with pytest.raises(ValueError, match="is several URLs: give each as a string of its own"):
         ClientSettings(endpoints=("http://a:1,http://b:2",))

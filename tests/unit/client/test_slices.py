@@ -229,7 +229,7 @@ def test_immediate_wait_timeout_does_not_cause_a_flood_of_long_polls():
 
 @pytest.mark.parametrize("ask", [acquire_as_lock, acquire_as_plain_call])
 @pytest.mark.parametrize(("wait_s", "lost_s"), [(45.05, 0.0), (60.0, 14.9), (60.0, 20.0)])
-def test_wait_that_elapses_with_a_long_poll_gives_up_its_kept_place(
+def test_wait_that_elapses_during_a_long_poll_gives_up_its_reserved_queue_position(
     ask, wait_s: float, lost_s: float
 ):
     io = ScriptedIo(

@@ -134,7 +134,7 @@ def test_error_for_an_invalid_token_file_does_not_reveal_its_content(tmp_path, c
     assert "two" not in str(caught.value)
 
 
-def test_an_unreadable_file_leaves_the_token_that_was_read_before(tmp_path, monkeypatch):
+def test_the_last_token_is_still_used_if_the_token_file_becomes_unreadable(tmp_path, monkeypatch):
     path = tmp_path / "token"
     path.write_text("first")
     tokens = FileTokens(str(path))
@@ -146,7 +146,7 @@ def test_an_unreadable_file_leaves_the_token_that_was_read_before(tmp_path, monk
     assert tokens.current() == "first"
 
 
-def test_the_audience_is_added_to_the_request_of_the_runner():
+def test_the_audience_is_added_to_the_github_actions_id_token_request():
     environment = {
         "ACTIONS_ID_TOKEN_REQUEST_URL": "https://runner.example/token?api-version=2.0",
         "ACTIONS_ID_TOKEN_REQUEST_TOKEN": "secret",

@@ -30,7 +30,7 @@ from gorilla.config.database_url import OPTION_CHOICES, OPTIONS, read_database_u
         "",
     ],
 )
-def test_a_url_that_can_not_be_read_is_refused_without_any_part_of_a_password(text):
+def test_a_malformed_url_is_rejected_without_revealing_the_password(text):
     with pytest.raises(ValueError, match="the database URL") as refused:
         read_database_url(text)
 

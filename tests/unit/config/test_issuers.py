@@ -63,7 +63,7 @@ def test_a_secure_provider_configuration_is_accepted(tmp_path, text):
     assert len(load_issuers(tmp_path, text)) == 1
 
 
-def test_white_space_around_a_value_of_a_provider_is_left_out_with_a_note(tmp_path):
+def test_white_space_around_an_issuer_setting_is_trimmed_with_a_note(tmp_path):
     [found] = load_issuers(
         tmp_path, issuer_toml("https://login.example ", 'groups = " ops "', " one")
     )

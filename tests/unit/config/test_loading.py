@@ -32,7 +32,7 @@ def problems(tmp_path: Path, text: str = ONE_MEMBER, **environ: str) -> list[str
     return [str(problem) for problem in caught.value.problems]
 
 
-def test_defaults_fill_what_the_file_leaves_out(tmp_path):
+def test_settings_omitted_from_the_file_get_their_defaults(tmp_path):
     config = load(tmp_path)
 
     assert config.consensus.heartbeat_interval_ms == 100
@@ -56,7 +56,7 @@ def test_an_empty_variable_counts_as_unset(tmp_path):
     assert config.log.level == "warning"
 
 
-def test_variables_of_the_environment_are_read_as_the_type_of_their_key(tmp_path):
+def test_environment_variables_are_converted_to_the_type_of_their_setting(tmp_path):
     config = load(
         tmp_path, GORILLA_LOCKS_MAX_TIMEOUT_S="1.5", GORILLA_CONSENSUS_HEARTBEAT_INTERVAL_MS="50"
     )
@@ -116,13 +116,13 @@ def test_a_timeout_that_is_not_a_valid_duration_is_rejected(tmp_path, text):
     assert told[0].startswith("locks.max_timeout_s = ")
 
 
-def test_a_mistyped_variable_is_refused_with_the_right_name(tmp_path):
+def test_a_misspelled_variable_is_rejected_with_a_suggested_correction(tmp_path):
     assert problems(tmp_path, GORILLA_DATABASE_ULR="postgresql://x") == [
         "GORILLA_DATABASE_ULR: there is no such key; did you mean GORILLA_DATABASE_URL?"
     ]
 
 
-def test_variables_that_kubernetes_sets_for_a_service_are_left_alone(tmp_path):
+def test_kubernetes_service_variables_are_ignored(tmp_path):
     config = load(
         tmp_path,
         GORILLA_SERVICE_HOST="10.0.0.7",
@@ -134,7 +134,7 @@ def test_variables_that_kubernetes_sets_for_a_service_are_left_alone(tmp_path):
     assert config.members
 
 
-def test_variables_of_the_command_line_and_the_client_are_left_alone(tmp_path):
+def test_cli_and_client_variables_are_ignored_by_the_server_configuration(tmp_path):
     pages = [ROOT / "docs/reference" / name for name in ("cli.md", "gorilla-run.md", "client.md")]
     named = set(re.findall(r"GORILLA_[A-Z_]*[A-Z]", "".join(map(Path.read_text, pages))))
     options = {
@@ -258,7 +258,7 @@ def test_a_choice_may_be_written_in_capitals(tmp_path):
     assert (config.log.level, config.log.format) == ("info", "json")
 
 
-def test_a_tilde_is_the_home_directory(tmp_path, monkeypatch):
+def test_a_tilde_in_a_path_expands_to_the_home_directory(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     (tmp_path / "secret").write_text(SECRET)
@@ -291,7 +291,7 @@ def test_a_path_with_literal_quotes_is_rejected(tmp_path):
         ("", "list every node of the cluster"),
     ],
 )
-def test_a_file_of_the_wrong_shape_is_refused_with_what_to_write(tmp_path, text, expected):
+def test_a_wrongly_structured_file_is_rejected_with_a_remedy(tmp_path, text, expected):
     assert any(expected in problem for problem in problems(tmp_path, text))
 
 

@@ -41,7 +41,7 @@ def problems(members: str = LOCAL, **environ: str) -> list[str]:
         ("DATABASE_URL", "postgresql://[x", "write postgresql://"),
     ],
 )
-def test_settings_that_do_not_fit_together_are_refused(variable, value, expected):
+def test_inconsistent_settings_are_rejected(variable, value, expected):
     told = problems(**{f"GORILLA_{variable}": value})
 
     assert len(told) == 1
@@ -105,7 +105,7 @@ def test_the_timing_guide_recommends_valid_values_and_states_the_real_defaults()
         (",".join(f"n{i}=h{i}:1/h{i}:2" for i in range(10)), "at most 9 members"),
     ],
 )
-def test_members_that_cannot_be_reached_or_told_apart_are_refused(members, expected):
+def test_unreachable_or_duplicate_members_are_rejected(members, expected):
     told = problems(members, GORILLA_CLUSTER_SECRET=SECRET)
 
     assert any(expected in problem for problem in told), told
@@ -136,7 +136,7 @@ def test_unusual_but_valid_hosts_are_accepted(host):
 
 
 @pytest.mark.parametrize("host", ["10.0.0.1", "node-1.example", "[fd00::1]", "[2001:db8::1]"])
-def test_a_peer_port_that_others_can_reach_needs_a_secret(host):
+def test_a_peer_port_reachable_from_other_machines_needs_a_secret(host):
     members = f"n1=127.0.0.1:4000/{host}:4100"
 
     told = problems(members)
@@ -153,7 +153,7 @@ def test_a_peer_port_bound_to_every_address_needs_a_secret():
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.1.2.3", "localhost", "[::1]"])
-def test_a_peer_port_on_this_machine_needs_no_secret(host):
+def test_a_peer_port_bound_to_loopback_needs_no_secret(host):
     config = load_config(None, {"GORILLA_MEMBERS": f"n1=127.0.0.1:4000/{host}:4100"})
 
     assert config.members[0].peer_bind.is_loopback

@@ -273,7 +273,7 @@ def test_on_op_hook_is_called_before_and_after_every_operation():
     ]
 
 
-def test_a_dead_process_can_not_write_any_more():
+def test_writing_to_a_simulated_disk_after_a_crash_raises():
     disk = SimDisk()
     file = disk.append("a")
     disk.crash(random.Random(1), power=False)

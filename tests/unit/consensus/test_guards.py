@@ -184,7 +184,7 @@ def test_rejection_of_an_append_sent_before_the_last_rewind_is_ignored():  # H27
     assert book.judge("b", ack(2, success=False, reset=True, echo=9), 9, sent=10)["reset"]
 
 
-def test_a_follower_cannot_take_back_what_it_acknowledged_in_this_term():  # H16
+def test_a_rejection_cannot_rewind_past_entries_acknowledged_in_the_same_term():  # H16
     book = ledger()
     book.judge("b", ack(6), 9, sent=1)
     back = book.judge("b", ack(3, success=False, reset=True, echo=5), 9, sent=7)

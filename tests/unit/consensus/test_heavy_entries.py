@@ -28,7 +28,7 @@ def without_acknowledgements():
     return cluster, leader, follower
 
 
-def test_a_heavy_batch_of_a_follower_is_applied_in_bounded_steps():
+def test_a_large_forwarded_batch_is_applied_in_bounded_steps():
     cluster, leader, follower = without_acknowledgements()
     assert leader.journal.last_index == leader.applied + 2
     cluster.filter = lambda *_: True
@@ -60,7 +60,7 @@ def test_a_batch_that_is_partly_in_the_log_is_not_refused():
     assert follower.refused == [8]
 
 
-def test_a_damaged_batch_is_left_out_and_delays_nothing():
+def test_a_malformed_batch_is_dropped_without_delaying_other_batches():
     cluster = Cluster()
     leader = cluster.elect()
 

@@ -136,7 +136,7 @@ def test_directory_with_only_a_genesis_and_a_lock_file_counts_as_empty():
     ],
     ids=str,
 )
-def test_a_formed_identity_never_changes(change):
+def test_the_identity_cannot_be_changed_after_the_cluster_has_formed(change):
     disk = MemoryDisk()
     save(disk, formed())
     with pytest.raises(IdentityError, match="can't be changed"):

@@ -89,7 +89,7 @@ def test_membership_without_removed_ids_uses_the_older_encoding():
     assert decode_membership(older) == Membership((A, B, C))
 
 
-def test_a_read_is_confirmed_by_a_majority_that_answered_a_later_append():  # H24
+def test_a_read_is_confirmed_once_a_majority_acknowledges_a_later_append():  # H24
     points, rounds = [], ReadIndexRounds()
     rounds.add_read(points.append)
     rounds.open(term=4, sent=10, index=7)
@@ -123,7 +123,7 @@ def test_acknowledgement_from_a_removed_node_confirms_no_read():
     assert points == []
 
 
-def test_a_confirmed_read_waits_until_its_index_is_applied_here():
+def test_a_confirmed_read_waits_until_its_index_is_applied_locally():
     points, reads = [], PendingReads(5)
     reads.add(points.append, deadline=9.0)
     reads.answered(reads.mark_sent(1.0), ReadPoint(7, 50))
@@ -161,7 +161,7 @@ def test_pending_reads_are_bounded_across_sent_and_unsent_requests():
     assert points == [None]
 
 
-def test_batches_leave_the_queue_in_order_and_within_the_size_of_an_entry():
+def test_batches_are_dequeued_in_order_up_to_the_entry_size_limit():
     queue = OfferQueue()
     batches = [bytes([i]) * (ENTRY_BATCH_BYTES // 3) for i in range(4)]
     assert all(queue.put(Offer(None, i, batch)) for i, batch in enumerate(batches))
@@ -170,7 +170,7 @@ def test_batches_leave_the_queue_in_order_and_within_the_size_of_an_entry():
     assert [offer.batch for offer in queue.take()] == []
 
 
-def test_a_full_queue_and_an_oversized_batch_are_refused():
+def test_a_batch_is_refused_if_it_is_oversized_or_the_queue_is_full():
     queue = OfferQueue()
     assert not queue.put(Offer(None, 1, b"x" * (ENTRY_BATCH_BYTES + 1)))
     batch = b"x" * ENTRY_BATCH_BYTES

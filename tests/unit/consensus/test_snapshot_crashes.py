@@ -66,7 +66,9 @@ def test_a_published_snapshot_survives_a_power_loss():
 
 @settings(max_examples=examples(40))
 @given(st.sampled_from(["write", "sync", "sync_directory"]), st.integers(1, 8))
-def test_an_error_of_the_disk_is_raised_and_leaves_the_present_snapshot(operation, nth):
+def test_a_disk_error_while_writing_a_snapshot_leaves_the_old_or_new_snapshot_intact(
+    operation, nth
+):
     disk = disk_with({name_of(4): file_of(4)})
     store = SnapshotStore(disk)
     disk.fail_at(operation, nth)

@@ -85,7 +85,7 @@ def test_metadata_entries_are_decoded_as_tuples_for_the_library():
 @pytest.mark.parametrize(
     "wrong", [{"index": 10}, {"term": 4}, {"previous": (b"", 7, 1)}, {"last": (b"", 10, 3)}]
 )
-def test_meta_data_that_contradicts_itself_is_refused(wrong):
+def test_inconsistent_snapshot_metadata_is_rejected(wrong):
     fields = {name: getattr(meta_of(9), name) for name in SnapshotMeta.__struct_fields__}
 
     with pytest.raises(ValueError, match="do not belong to snapshot"):
@@ -256,7 +256,7 @@ GOLDEN = (
 # -- shipping
 
 
-def test_a_shipped_snapshot_equals_the_one_that_was_sent(disk):
+def test_a_received_snapshot_equals_the_snapshot_that_was_sent(disk):
     source = write(SimDisk(), 12)
     store = SnapshotStore(disk)
     receiver = store.receive(source.size)
@@ -272,7 +272,7 @@ def test_a_shipped_snapshot_equals_the_one_that_was_sent(disk):
     assert SnapshotStore(disk).latest().meta == source.meta
 
 
-def test_pieces_out_of_order_or_beyond_the_end_are_refused():
+def test_received_chunks_that_are_out_of_order_or_beyond_the_end_are_refused():
     receiver = SnapshotStore(SimDisk()).receive(10)
     receiver.write(0, b"01234")
 

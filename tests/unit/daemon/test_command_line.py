@@ -77,7 +77,7 @@ def test_check_config_escapes_characters_that_the_terminal_cannot_encode(monkeyp
     assert "/srv/büro" in [row["value"] for row in json.loads("{" + document)["settings"]]
 
 
-def test_check_config_refuses_a_node_that_is_no_member(capsys, monkeypatch):
+def test_check_config_rejects_a_node_name_that_is_not_in_the_member_list(capsys, monkeypatch):
     monkeypatch.setenv("GORILLA_NODE", "n4")
 
     assert main(["check-config", "--config", EXAMPLE]) == 2
@@ -276,7 +276,7 @@ def test_commands_fall_back_to_the_local_cluster_only_if_its_data_exists(capsys)
         assert "cluster.toml: there is no such file" in capsys.readouterr().err
 
 
-def test_a_restore_finds_the_local_cluster_while_its_empty_nodes_wait(capsys):
+def test_restore_detects_a_running_local_cluster_whose_nodes_have_no_data(capsys):
     for name in ("n2", "n3"):
         Path(".gorilla", name).mkdir(parents=True)
 
@@ -330,7 +330,7 @@ def test_a_node_whose_port_is_taken_is_refused_before_it_starts(capsys, monkeypa
     assert f"127.0.0.1:{port} (http of n1) is already in use" in capsys.readouterr().err
 
 
-def test_snapshots_without_a_database_say_which_setting_is_missing(capsys):
+def test_snapshots_command_without_a_database_names_the_missing_setting(capsys):
     assert main(["snapshots", "list", "--config", EXAMPLE]) == 1
 
     assert "set GORILLA_DATABASE_URL" in capsys.readouterr().err
@@ -373,7 +373,7 @@ def test_restore_from_a_surviving_node_requires_its_data_directory(capsys, optio
     assert told in capsys.readouterr().err
 
 
-def test_a_restore_writes_nothing_to_the_survivor_whose_disk_may_be_read_only(capsys, tmp_path):
+def test_a_restore_does_not_write_to_the_surviving_nodes_directory(capsys, tmp_path):
     survivor = tmp_path / "survivor"
     survivor.mkdir()
     command = ["restore", "--config", EXAMPLE, "--node", "n2", "--from", str(survivor), "--yes"]
@@ -426,7 +426,7 @@ def test_a_wrong_command_line_ends_with_exit_code_2_and_the_usage(capsys, argume
         (["run", "-h"], {"version", "run", "ports", "settings", "examples", "arguments", "notes"}),
     ],
 )
-def test_only_the_command_that_is_called_is_loaded(arguments, loaded):
+def test_only_the_module_of_the_invoked_command_is_imported(arguments, loaded):
     program = (
         "import sys; from gorilla.daemon.command_line import main\n"
         "try: main()\nfinally: print(*sys.modules, file=sys.stderr)"

@@ -19,7 +19,7 @@ def selects(selector: dict[str, str], labels: dict[str, str]) -> bool:
     return bool(selector) and selector.items() <= labels.items()
 
 
-def test_services_budget_and_network_policy_select_only_the_node_pods():
+def test_services_disruption_budget_and_network_policy_select_only_the_node_pods():
     [nodes], [drill] = manifests("StatefulSet"), manifests("CronJob")
     [budget], [policy] = manifests("PodDisruptionBudget"), manifests("NetworkPolicy")
     selectors = [

@@ -19,7 +19,7 @@ def steps() -> str:
     return "".join(re.findall(r"(?ms)^```sh\n(.*?)^```", PAGE)).replace("\\\n", " ")
 
 
-def test_the_steps_create_the_units_user_and_group():
+def test_install_steps_create_the_user_and_group_of_the_systemd_unit():
     [user], [group] = read_unit_values("User"), read_unit_values("Group")
 
     assert user == group
@@ -27,14 +27,14 @@ def test_the_steps_create_the_units_user_and_group():
 
 
 @pytest.mark.parametrize("path", sorted(set(re.findall(r"(?m)^\w+=.*?(/etc/\S+)", UNIT))))
-def test_the_steps_make_the_units_files_readable_by_its_group(path: str):
+def test_install_steps_make_config_files_readable_by_the_systemd_units_group(path: str):
     [group] = read_unit_values("Group")
 
     assert f"install -d -m 0750 -g {group} {Path(path).parent}\n" in steps()
     assert f"install -m 0640 -g {group} /dev/null {path}\n" in steps()
 
 
-def test_the_steps_install_the_units_program_and_set_its_data_directory():
+def test_install_steps_match_the_program_path_and_data_directory_of_the_systemd_unit():
     for command in (*read_unit_values("ExecStartPre"), *read_unit_values("ExecStart")):
         place = command.split()[0].removesuffix("/bin/gorillad")
         assert f"python3 -m venv {place}\n" in steps()

@@ -83,13 +83,13 @@ def test_the_first_free_lock_is_granted_and_a_retry_gets_the_same_lock():
     assert (again.lease.secret, again.lease.lock, again.is_new) == ("any-ann", "b", False)
 
 
-def test_a_refusal_names_the_lock_that_is_free_first():
+def test_a_refusal_names_the_lock_that_will_become_free_first():
     line = all_held("ba")
 
     assert line.ask(wants_any("ann", "ab", wait_ms=0)).lock == "b"
 
 
-def test_a_turn_reserves_one_lock_and_leaves_the_others_to_later_waiters():
+def test_an_any_lock_waiter_reserves_one_free_lock_and_leaves_the_rest_to_others():
     line = all_held("abc")
     line.ask(wants_any("ann", "abc"))
     line.ask(wants("bob", "b"))
@@ -105,7 +105,7 @@ def test_a_turn_reserves_one_lock_and_leaves_the_others_to_later_waiters():
     assert left == [(lock, WaitEndReason.GOT_ANOTHER) for lock in "bc"]
 
 
-def test_a_repeated_request_continues_from_its_place_also_after_a_snapshot():
+def test_a_repeated_request_keeps_its_queue_position_across_a_snapshot():
     line = all_held("ab")
     line.ask(wants_any("ann", "ab"))
     line.ask(wants_any("bob", "ba"))
@@ -139,7 +139,7 @@ def test_a_policy_that_refuses_the_reserved_lock_does_not_refuse_the_others():
     assert isinstance(line.ask(wants_any("ann", "ab")), Queued)
 
 
-def test_any_lock_request_skips_a_lock_until_its_gap_ends():
+def test_any_lock_request_skips_a_lock_until_its_minimum_gap_ends():
     line = Line(raised())
     line.ask(SetPolicy(Policy("a", gap_ms=1_000)))
     line.ask(wants("has-b", "b"))
@@ -169,7 +169,7 @@ def test_a_cycle_is_a_deadlock_only_if_no_other_lock_can_become_free():
     assert isinstance(line.ask(wants("has-c", "a")), Deadlock)
 
 
-def test_an_explanation_says_that_a_waiter_has_a_choice():
+def test_an_explanation_says_that_a_waiter_accepts_any_of_several_locks():
     line = all_held("ab")
     line.ask(wants_any("ann", "ab"))
     waiting = explain(line.table, "b", "ann", line.now_ms)

@@ -274,7 +274,7 @@ def test_the_error_for_an_invalid_batch_names_the_field_and_its_limit(invalid: B
     assert not is_plain_batch(codec.encode_batch(invalid))
 
 
-def test_batch_with_a_later_version_command_or_trailing_bytes_is_not_a_plain_batch():
+def test_batch_with_a_later_version_command_or_trailing_bytes_skips_the_fast_path():
     later = ReleaseFailed("db", "s1")
 
     assert not is_plain_batch(codec.encode_batch(batch((1, later))))

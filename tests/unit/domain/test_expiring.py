@@ -98,7 +98,7 @@ def test_an_overdue_session_expires_when_a_command_touches_it():
     assert ended == dict.fromkeys(names, 1)
 
 
-def test_a_waiter_for_an_overdue_lock_comes_before_a_new_request():
+def test_a_queued_waiter_precedes_a_new_request_when_an_overdue_lease_expires():
     caller = holding(10, bounds=Bounds(entry_ends=1))
     waiting = Acquire("l9", "bob", 1_000, "b", wait_ms=60_000)
     assert isinstance(caller.ask(0, waiting), Queued)

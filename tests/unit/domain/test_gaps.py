@@ -39,7 +39,7 @@ def complete_run(caller: Caller, gap_ms: int = 60_000, lock: str = "db", at_ms: 
     caller.ask(at_ms, release(lock))
 
 
-def test_a_gap_is_over_when_its_policy_is_dropped(caller: Caller):
+def test_a_minimum_gap_between_grants_ends_when_its_policy_is_dropped(caller: Caller):
     complete_run(caller)
     assert isinstance(caller.ask(10, acquire()), Cooling)
 
@@ -59,7 +59,7 @@ def test_changing_a_policy_resizes_an_active_gap_from_the_same_grant(caller: Cal
     assert caller.table.next_expiry_ms() == abs(gap_ms)
 
 
-def test_a_gap_falls_back_to_the_shorter_prefix_when_its_policy_is_dropped(caller: Caller):
+def test_dropping_a_policy_applies_the_minimum_gap_of_the_shorter_prefix_instead(caller: Caller):
     caller.ask(0, SetPolicy(Policy("", gap_ms=30_000)))
     complete_run(caller)
     complete_run(caller, lock="other")
@@ -85,7 +85,7 @@ def test_a_policy_change_that_keeps_the_gap_length_scans_no_gaps(caller: Caller)
     assert caller.table.cooling_until_ms("db") == 60_000
 
 
-def test_a_waiter_gets_its_turn_when_the_gap_is_cut_short(caller: Caller):
+def test_a_waiter_is_woken_when_dropping_a_policy_ends_the_minimum_gap(caller: Caller):
     complete_run(caller)
     caller.ask(1, Acquire("db", "bob", 1_000, "b", wait_ms=50_000))
 
@@ -94,7 +94,7 @@ def test_a_waiter_gets_its_turn_when_the_gap_is_cut_short(caller: Caller):
     assert [(turn.secret, turn.left) for turn in dropped.turns] == [("b", None)]
 
 
-def test_a_new_policy_does_not_revive_a_gap_that_has_ended(caller: Caller):
+def test_a_new_policy_does_not_restart_a_minimum_gap_that_has_ended(caller: Caller):
     complete_run(caller, gap_ms=1_000)
     assert isinstance(caller.ask(1_000, acquire()), Granted)
     caller.ask(1_001, release())
@@ -195,7 +195,7 @@ def test_a_waiter_gets_its_turn_at_the_end_of_a_shortened_gap_while_others_are_p
     assert caller.table.next_cleanup_ms() is not None, "its turn did not wait for the others"
 
 
-def test_at_the_gap_limit_existing_gaps_stay_and_grants_that_begin_one_are_refused():
+def test_at_the_limit_of_active_gaps_a_grant_that_would_start_a_new_gap_is_refused():
     caller = with_gaps(2, gaps=3)
 
     assert caller.ask(1, AcquireAll(("mail/2", "mail/3"), "ann", 1_000, "g")) == Full("gaps_max")
@@ -217,7 +217,7 @@ def test_gaps_beyond_the_limit_survive_the_upgrade_to_cluster_version_3():
     assert caller.ask(2, acquire("mail/5")) == Full("gaps_max")
 
 
-def test_a_change_of_policies_is_refused_while_too_many_are_pending():
+def test_a_policy_change_is_refused_while_too_many_earlier_changes_are_pending():
     caller = with_gaps(10, entry_ends=1, gap_changes=1)
     caller.ask(1, SetPolicy(Policy("mail/", gap_ms=90_000)))
 
@@ -271,7 +271,7 @@ def test_a_failed_group_ends_the_gaps_of_all_its_locks(caller: Caller):
     assert isinstance(caller.ask(2, acquire("b")), Granted)
 
 
-def test_a_failure_does_not_end_the_gap_that_a_later_grant_began(caller: Caller):
+def test_a_failed_run_does_not_end_the_minimum_gap_started_by_a_later_grant(caller: Caller):
     caller.ask(0, SetPolicy(Policy("s", gap_ms=-1_000)))
     caller.granted(0, Acquire("s", "ann", 9_000, "a", slots=0))
     caller.granted(1_000, Acquire("s", "bob", 9_000, "b", slots=0))
@@ -283,7 +283,7 @@ def test_a_failure_does_not_end_the_gap_that_a_later_grant_began(caller: Caller)
     assert isinstance(caller.ask(1_004, Acquire("s", "cay", 9_000, "c", slots=0)), Granted)
 
 
-def test_forcing_one_lease_leaves_the_other_holders(caller: Caller):
+def test_force_releasing_one_lease_does_not_affect_the_other_holders(caller: Caller):
     ann, bob = (
         caller.granted(0, Acquire("s", holder, 9_000, holder, slots=0)) for holder in ("ann", "bob")
     )
@@ -297,7 +297,9 @@ def test_forcing_one_lease_leaves_the_other_holders(caller: Caller):
     assert caller.table.holders("s") == (bob,)
 
 
-def test_forcing_a_stale_fencing_token_leaves_the_new_holder_and_names_it(caller: Caller):
+def test_force_release_with_a_stale_fencing_token_is_refused_and_names_the_new_holder(
+    caller: Caller,
+):
     hung = caller.granted(0, acquire())
     caller.ask(1, release())
     healthy = caller.granted(1, acquire(holder="bob", secret="b"))

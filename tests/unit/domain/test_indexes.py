@@ -81,7 +81,7 @@ def test_a_bucket_heap_is_rebuilt_when_most_of_its_entries_are_stale():
     assert len(crowd) > 9_990  # the old heap was replaced, not drained
 
 
-def test_a_lease_that_ends_where_a_bucket_begins_is_due_at_that_millisecond():
+def test_a_lease_that_expires_on_a_bucket_boundary_is_due_at_that_millisecond():
     index = ExpiryIndex()
     index.add(lease(1, 2_048))
 
@@ -166,7 +166,7 @@ def test_the_name_index_behaves_like_a_sorted_set(changes: list[str], looks: lis
 
 
 @given(changes=st.lists(st.integers(0, 60), max_size=150), first=st.integers(0, 60))
-def test_frozen_names_stay_as_they_were_while_blocks_are_split_and_emptied(
+def test_a_frozen_name_index_is_unaffected_by_later_insertions_and_removals(
     changes: list[int], first: int
 ):
     with pytest.MonkeyPatch.context() as patch:

@@ -40,7 +40,7 @@ def caller(table: LockTable) -> Caller:
 
 
 @pytest.mark.parametrize("ttl_ms", [1, 2, 999, 1_000, 1_001, 59_999, 86_400_000, TTL_MS_MAX])
-def test_a_fresh_lease_shows_exactly_its_ttl_and_is_kept_a_thousandth_longer(ttl_ms: int):
+def test_a_new_lease_reports_exactly_its_ttl_but_lasts_0_1_percent_longer(ttl_ms: int):
     expires_at_ms = deadline_ms(7, ttl_ms)
 
     assert remaining_ms(7, expires_at_ms) == ttl_ms
@@ -136,7 +136,7 @@ def test_a_renewal_may_not_shorten_the_lease(caller: Caller):
     assert isinstance(caller.ask(1_000, renew(ttl_ms=9_000)), Renewed)
 
 
-def test_a_renewal_with_exactly_the_remaining_time_never_ends_earlier(caller: Caller):
+def test_renewing_with_exactly_the_remaining_time_does_not_shorten_the_lease(caller: Caller):
     lease = caller.granted(0, acquire(ttl_ms=1_001))
     left_ms = remaining_ms(1, lease.expires_at_ms)
     assert deadline_ms(1, left_ms) < lease.expires_at_ms
@@ -210,7 +210,7 @@ def test_events_are_numbered_and_carry_no_secret(caller: Caller):
     assert caller.table.event_counter == 6
 
 
-def test_time_and_term_never_go_back(caller: Caller):
+def test_cluster_time_and_term_never_decrease(caller: Caller):
     caller.table.apply(entry(5_000, term=3))
 
     lease = caller.granted(4_000, acquire(ttl_ms=1_000))
@@ -219,7 +219,7 @@ def test_time_and_term_never_go_back(caller: Caller):
     assert lease.expires_at_ms == 6_001
 
 
-def test_the_wall_clock_offset_follows_the_latest_stamp(caller: Caller):
+def test_the_wall_clock_offset_is_taken_from_the_latest_entrys_timestamp(caller: Caller):
     pulse(caller.table, 1_000)
 
     assert caller.table.wall_offset_ms == WALL_MS

@@ -70,7 +70,7 @@ def test_no_delay_follows_a_release(command):
     assert isinstance(line.ask(wants("bob", wait_ms=0)), Granted)
 
 
-def test_the_first_waiter_gets_its_turn_at_the_end_of_the_delay_and_is_told_why():
+def test_the_lock_delay_is_explained_to_the_first_waiter_who_is_woken_when_it_ends():
     line = delaying()
     line.ask(wants("ann"))
     line.ask(wants("bob"))

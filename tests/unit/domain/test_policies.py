@@ -169,7 +169,7 @@ def test_the_maximum_lifetime_also_limits_a_lease_that_lasts_as_long_as_its_sess
     assert 2_990 < again.remaining_ms <= 3_005
 
 
-def test_a_wait_is_lowered_to_the_shortest_that_the_policies_of_its_locks_allow(line: Line):
+def test_a_group_wait_is_capped_at_the_shortest_maximum_wait_of_its_locks_policies(line: Line):
     set_policy(line, "a", wait_ms_max=3_000)
     set_policy(line, "b", wait_ms_max=2_000)
     line.ask(wants("ann", "b"))
@@ -302,7 +302,7 @@ def test_at_cluster_version_1_a_gap_continues_after_its_policy_is_dropped(line: 
     assert isinstance(line.ask(wants("bob", wait_ms=0), after_ms=3_000), Granted)
 
 
-def test_a_gap_admits_sharers_one_at_a_time(line: Line):
+def test_a_minimum_gap_admits_shared_holders_one_at_a_time(line: Line):
     line.ask(wants("ann", "s"))
     for holder in ("bob", "cay"):
         line.ask(wants(holder, "s", SHARED))

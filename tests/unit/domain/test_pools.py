@@ -112,7 +112,7 @@ def ending(cause, version):
 
 
 @pytest.mark.parametrize("cause", ENDS)
-def test_waits_for_a_pool_that_end_together_leave_over_several_entries(cause):
+def test_pool_waiters_whose_waits_end_together_are_dequeued_over_several_entries(cause):
     caller, tickets, applied = ending(cause, 4)
     entries = [applied]
     while caller.table.waiters:
@@ -130,14 +130,14 @@ def test_waits_for_a_pool_that_end_together_leave_over_several_entries(cause):
 
 
 @pytest.mark.parametrize("cause", ENDS)
-def test_below_cluster_version_4_waits_for_a_pool_all_leave_in_one_entry(cause):
+def test_below_cluster_version_4_ended_pool_waits_are_all_dequeued_in_one_entry(cause):
     caller, _, _ = ending(cause, 3)
 
     assert not caller.table.waiters
 
 
 @pytest.mark.parametrize("cause", ["timeout", "session", "label"])
-def test_an_ended_wait_that_is_still_queued_is_granted_no_lock(cause):
+def test_a_wait_that_has_ended_but_is_not_yet_dequeued_is_granted_no_lock(cause):
     caller, tickets, _ = ending(cause, 4)
     claims = [Claim(ticket, f"s{number}") for number, ticket in enumerate(tickets)]
 

@@ -98,7 +98,7 @@ def test_outcomes_with_incremental_expiry_match_those_with_immediate_expiry():
 
 @pytest.mark.long
 @pytest.mark.usefixtures("many_simultaneous_deadlines")
-def test_nodes_agree_while_waits_for_several_locks_leave_over_several_entries():
+def test_replicas_agree_while_multi_lock_waits_are_dequeued_over_several_entries():
     left_over = 0
     for seed in range(RUNS):
         bounds = replace(BOUNDS, locks=30, waiters=30, waiters_per_lock=9, entry_leaves=4)

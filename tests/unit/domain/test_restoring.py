@@ -152,7 +152,7 @@ def test_restore_forgets_the_proposers_of_the_lost_cluster(table: LockTable):
     assert outcomes(applied) == [Forgotten()]
 
 
-def test_the_new_cluster_counts_its_terms_from_the_start(table: LockTable):
+def test_a_restored_cluster_restarts_its_raft_terms_at_1(table: LockTable):
     table.apply(entry(4_000, term=57))
 
     after = restored(table, 0, 0)

@@ -175,6 +175,6 @@ def test_a_frozen_table_keeps_its_results_and_comparison_detects_later_changes()
         (ForgetRuns("db", ""), {"label": "x" * 256}),
     ],
 )
-def test_a_command_enters_the_log_only_within_its_limits_and_at_its_level(good, fault):
+def test_result_commands_are_validated_and_require_their_feature_level(good, fault):
     assert (find_validation_error(good), command_level(good)) == (None, RESULTS_LEVEL)
     assert find_validation_error(replace(good, **fault)) is not None

@@ -86,7 +86,7 @@ def test_opening_a_session_again_neither_duplicates_nor_extends_it(line: Line):
     assert 49_990 < again.remaining_ms <= 50_050
 
 
-def test_numbers_of_sessions_are_never_used_twice(line: Line):
+def test_session_numbers_are_never_reused(line: Line):
     numbers = []
     for session in ("one", "two", "one"):
         numbers.append(line.ask(OpenSession(session, "ann", 60_000)).session.number)
@@ -161,7 +161,7 @@ def test_the_end_of_a_session_wakes_the_waiters_for_its_locks(line: Line):
     assert ready(ended) == ["s-bob-db"]
 
 
-def test_a_turn_passes_to_the_next_waiter_when_the_session_ends(line: Line):
+def test_the_next_waiter_is_woken_when_the_session_of_the_woken_waiter_ends(line: Line):
     line.ask(wants("bob"))
     line.ask(OpenSession("one", "ann", 60_000))
     line.ask(inside("ann", "db"))
@@ -219,7 +219,7 @@ def test_a_lock_without_its_own_ttl_can_be_renewed_released_and_forced(line: Lin
     assert line.ask(EndSession("one")) == SessionEnded(0)
 
 
-def test_two_sessions_of_one_owner_exclude_each_other_and_may_share(line: Line):
+def test_two_sessions_of_one_owner_count_as_separate_holders(line: Line):
     for session in ("one", "two"):
         line.ask(OpenSession(session, "ann", 60_000))
     line.ask(inside("ann", "a"))

@@ -108,7 +108,7 @@ def test_a_snapshot_of_an_earlier_build_is_still_read():
     assert (len(table.waiters), table.session_count, list(table.recent_events)) == (0, 0, [])
 
 
-def test_an_empty_table_has_a_snapshot_too():
+def test_an_empty_table_round_trips_through_a_snapshot():
     assert LockTable.load(LockTable().freeze().chunks()).digest() == LockTable().digest()
 
 

@@ -33,7 +33,7 @@ def snapshot_bytes(table: LockTable) -> bytes:
 # The state
 
 
-def test_a_new_cluster_is_of_version_1_and_the_version_only_grows():
+def test_the_cluster_version_starts_at_1_and_never_decreases():
     table = LockTable()
     seen = [table.cluster_version]
 
@@ -70,7 +70,7 @@ def test_a_snapshot_carries_the_cluster_version():
 
 
 @pytest.mark.parametrize(("level", "written"), [(1, 1), (2, 1), (3, 3)])
-def test_the_third_format_of_snapshots_is_written_only_at_cluster_version_3(level, written):
+def test_snapshot_format_3_is_not_written_below_cluster_version_3(level, written):
     header = next(raised(level).freeze().chunks())
 
     assert msgspec.msgpack.decode(header[4:])[1] == written
@@ -129,7 +129,7 @@ def test_pending_version_raise_is_dropped_when_leadership_is_lost():
     assert stand.compose() is None
 
 
-def test_a_command_of_a_later_level_is_left_out_of_the_log_until_the_version_is_raised(monkeypatch):
+def test_a_newer_command_is_kept_out_of_the_log_until_the_cluster_version_is_raised(monkeypatch):
     levels = {Release: 2}
     monkeypatch.setattr(
         "gorilla.service.replication.replica.batch_level", lambda it: batch_level(it, levels)
@@ -267,7 +267,7 @@ def new_cluster_node(first_version: int = 2, table: LockTable | None = None) -> 
 
 
 @on_virtual_time
-async def test_a_new_cluster_has_its_version_from_its_first_entry_and_is_not_ready_before():
+async def test_a_new_cluster_is_ready_only_once_its_first_entry_sets_the_cluster_version():
     node = new_cluster_node()
     node.consensus.elect(member("n2"))
     assert not node.cluster.readiness().ready

@@ -93,7 +93,7 @@ def test_an_unclaimed_turn_passes_to_the_next_waiter(line: Line):
     assert line.claim("s-bob-db") == Gone()
 
 
-def test_a_waiter_of_a_lost_node_leaves_and_delays_nobody(line: Line):
+def test_a_waiter_whose_node_went_silent_is_removed_from_the_queue(line: Line):
     line.ask(wants("ann"))
     lost = Caller(line.table, "lost")
     lost.at(line.now_ms, wants("bob"))
@@ -239,7 +239,7 @@ def test_the_wait_that_closes_a_cycle_is_refused_and_the_cycle_named(line: Line)
     assert len(line.table.waiters) == 1
 
 
-def test_a_cycle_through_a_place_in_a_queue_is_found(line: Line):
+def test_a_deadlock_cycle_through_an_earlier_waiter_in_a_queue_is_detected(line: Line):
     line.ask(wants("ann", "b"))
     line.ask(wants_all("bob", "a", "b"))
 

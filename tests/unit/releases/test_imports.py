@@ -126,7 +126,7 @@ def test_every_moved_import_path_resolves_to_its_new_target():
             assert pkgutil.resolve_name(old) is there, old
 
 
-def test_every_way_to_import_gives_the_present_object_without_a_warning():
+def test_every_form_of_import_resolves_an_old_path_without_a_warning():
     run(
         "import gorilla.client as client\n"
         "assert client.making_blocking.Session is client.Session\n"
@@ -178,7 +178,7 @@ def test_a_pickle_of_the_first_release_loads():
     assert pickle.loads(written) == gorilla.client.HealthBody(status="ok")
 
 
-def test_a_patch_by_an_old_path_takes_effect_and_is_undone():
+def test_mock_patch_through_an_old_import_path_takes_effect_and_is_undone():
     requester, last_s = retry.Requester, retry.LAST_S
 
     with (
@@ -195,7 +195,7 @@ def test_a_patch_by_an_old_path_takes_effect_and_is_undone():
     assert gorilla.wire.bodies.ClusterBody is gorilla.client.ClusterBody
 
 
-def test_a_module_may_become_a_package_and_a_package_may_move():
+def test_old_imports_work_after_a_module_becomes_a_package_or_a_package_moves():
     run(
         "from gorilla.moved import MOVED\n"
         "MOVED['gorilla.client.calls'] = 'gorilla.client.calls.history'\n"

@@ -64,7 +64,7 @@ def test_log_of_an_earlier_release_replays_to_the_same_state(version):
 
 
 @pytest.mark.parametrize("version", RELEASES)
-def test_entries_are_written_as_a_release_wrote_them(version):
+def test_entries_of_an_earlier_release_are_re_encoded_to_the_same_bytes(version):
     for entries, _, _ in kept(version).runs:
         for data in entries:
             entry = codec.decode_entry(data)
@@ -92,7 +92,7 @@ def test_snapshot_of_an_earlier_release_loads_completely(version):
         assert b"".join(table.freeze().chunks()) == snapshot
 
 
-def test_the_newest_sample_has_every_part_of_a_snapshot_of_version_3():
+def test_the_newest_release_fixture_covers_every_section_of_a_version_3_snapshot():
     released = kept(NEWEST)
     tables = [LockTable.load([data], released.bounds).freeze() for _, _, data in released.runs]
 
@@ -125,7 +125,7 @@ def test_the_first_release_refuses_a_later_snapshot_by_its_cluster_version(monke
         LockTable.load(table.freeze().chunks(), supported=1)
 
 
-def test_a_gap_that_began_before_the_upgrade_follows_the_policies_from_the_upgrade_on():
+def test_policy_changes_apply_to_existing_minimum_gaps_once_the_cluster_is_upgraded():
     table = LockTable()
     caller = Caller(table)
     for lock, gap_ms in {"dropped": 60_000, "shorter": 60_000, "longer": 60_000}.items():

@@ -32,7 +32,7 @@ def reported() -> list[tuple[str, str]]:
 
 @pytest.mark.parametrize(("interval_s", "pause_s"), [(5, 5), (0, STEP_RETRY_DELAY_S)])
 @on_virtual_time
-async def test_a_step_that_fails_is_reported_and_done_again_after_a_pause(interval_s, pause_s):
+async def test_a_failing_timer_step_is_reported_and_retried_after_a_pause(interval_s, pause_s):
     loop, reports, steps_s = asyncio.get_running_loop(), reported(), []
 
     def step():
@@ -63,7 +63,7 @@ async def test_repeated_starts_schedule_one_timer_and_stop_cancels_it():
 
 
 @on_virtual_time
-async def test_a_task_that_fails_is_reported_and_started_again_until_it_returns():
+async def test_a_failing_task_is_reported_and_restarted_until_it_returns():
     loop, reports, starts_s = asyncio.get_running_loop(), reported(), []
 
     async def work():

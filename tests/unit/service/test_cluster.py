@@ -107,7 +107,7 @@ async def test_status_reflects_the_replicated_state():
 
 
 @on_virtual_time
-async def test_the_status_has_the_cluster_s_name_and_the_alarm_of_its_snapshots():
+async def test_status_includes_the_cluster_name_and_the_snapshot_alarm():
     node = Node()
     health = SnapshotHealth(configured=True, failing_since=datetime(2025, 5, 4, tzinfo=UTC))
     cluster = ClusterService(
@@ -121,7 +121,7 @@ async def test_the_status_has_the_cluster_s_name_and_the_alarm_of_its_snapshots(
 
 
 @on_virtual_time
-async def test_the_status_counts_waits_and_sessions_and_has_the_alarm_of_the_history():
+async def test_status_includes_waiter_and_session_counts_and_the_history_alarm():
     node = Node()
     health = HistoryHealth(
         configured=True, behind=7, failing_since=datetime(2025, 5, 4, tzinfo=UTC)

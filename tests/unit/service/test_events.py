@@ -123,7 +123,7 @@ def test_snapshot_without_overlapping_events_resets_the_log():
     assert numbers(log) == [7, 8, 9]
 
 
-def test_a_snapshot_without_events_leaves_an_empty_history_at_its_number():
+def test_a_snapshot_without_events_empties_the_log_but_preserves_event_numbering():
     ahead, behind = leading(), leading()
     acquire_many(ahead, 9)
     log = EventLog(behind.replica)
@@ -229,7 +229,7 @@ def noted(node: Node) -> list[tuple[str, ...]]:
 
 
 @on_virtual_time
-async def test_the_leader_records_the_members_when_they_change_and_only_then():
+async def test_the_leader_records_a_membership_event_only_when_the_members_change():
     node = Node()
     noting = MemberRecorder(node.consensus, node.replica, node.proposals)
     await node.locks.acquire(lock="db", holder="ann", ttl_ms=10_000)

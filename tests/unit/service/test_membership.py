@@ -27,7 +27,7 @@ def _service(membership: MemoryMembership) -> MembershipService:
 
 
 @on_virtual_time
-async def test_change_is_passed_to_the_port_with_its_options_and_deadline() -> None:
+async def test_change_is_passed_to_the_consensus_layer_with_its_options_and_deadline() -> None:
     membership = MemoryMembership()
     now_s = asyncio.get_running_loop().time()
 
@@ -120,7 +120,7 @@ async def test_stopping_node_refuses_new_changes_and_completes_those_in_flight()
 
 
 @on_virtual_time
-async def test_refusal_from_the_port_is_raised_unchanged() -> None:
+async def test_refusal_from_the_consensus_layer_is_raised_unchanged() -> None:
     membership = MemoryMembership(count=1)
 
     with pytest.raises(ChangeRefusedError) as refused:

@@ -4,7 +4,7 @@ from gorilla.service.time import ClusterClock, SystemClock
 from tests.support.service.replicas import HandClock
 
 
-def test_a_cluster_clock_counts_from_its_base_and_never_back():
+def test_a_cluster_clock_advances_from_its_start_value_and_never_goes_backwards():
     hand = HandClock()
     clock = ClusterClock(hand)
     clock.start(7_000)
@@ -16,7 +16,7 @@ def test_a_cluster_clock_counts_from_its_base_and_never_back():
     assert shown == [7_000, 8_500, 8_500, 8_500, 10_750]
 
 
-def test_a_cluster_clock_that_starts_again_starts_from_its_new_base():
+def test_a_restarted_cluster_clock_counts_from_its_new_start_value():
     hand = HandClock()
     clock = ClusterClock(hand)
     clock.start(50_000)
@@ -30,7 +30,7 @@ def test_a_cluster_clock_that_starts_again_starts_from_its_new_base():
     assert clock.now_ms() == 60_000
 
 
-def test_the_machines_clocks_are_in_seconds_and_milliseconds():
+def test_system_clock_gives_monotonic_seconds_and_wall_clock_milliseconds():
     clock = SystemClock()
 
     first, second = clock.monotonic(), clock.monotonic()

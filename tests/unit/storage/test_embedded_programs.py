@@ -49,14 +49,14 @@ def test_programs_on_the_path_are_found_with_their_versions(tmp_path, search):
     assert (here[98], here[99]) == (older, newer)
 
 
-def test_a_directory_that_only_pg_config_names_is_found(tmp_path, search):
+def test_postgresql_is_found_through_pg_config(tmp_path, search):
     hidden = postgres(tmp_path / "a", "99.1")
     search(build(tmp_path / "bin", hidden, "pg_config"))
 
     assert installed(None)[99] == hidden
 
 
-def test_the_kegs_of_homebrew_are_found_though_they_are_not_on_the_path(tmp_path, search):
+def test_homebrew_postgresql_is_found_even_if_it_is_not_on_the_path(tmp_path, search):
     keg = postgres(tmp_path / "opt" / "postgresql@99", "99.1")
     search(build(tmp_path / "bin", "", "brew"))
 

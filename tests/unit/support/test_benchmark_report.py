@@ -16,7 +16,7 @@ def lines(*records):
     return Report(records).markdown().splitlines()
 
 
-def test_a_ratio_is_that_of_the_printed_medians():
+def test_the_reported_ratio_is_computed_from_the_printed_medians():
     own = [run("gorilla", count) for count in (100, 204, 900)]
     other = [run("etcd", count) for count in (400, 50, 96)]
 
@@ -45,7 +45,7 @@ def test_results_of_another_checkout_get_a_separate_table_and_are_not_plotted():
     assert Report(records).rates() == {"Clients: 1": {"Gorilla": 300}}
 
 
-def test_the_file_of_an_interrupted_benchmark_shows_its_gaps_and_errors(tmp_path):
+def test_the_report_of_an_interrupted_benchmark_shows_missing_results_and_errors(tmp_path):
     results = Results(tmp_path / "raw")
     results.add(Note("Two cores."))
     for record in (run("etcd", 1000), run("gorilla", 3000), run("etcd", 500, CONTENDED, errors=3)):

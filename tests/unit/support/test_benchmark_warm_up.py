@@ -17,11 +17,11 @@ from benchmarks.peers.warm_up import is_steady, warm_up
         pytest.param([0] * 6, False, id="does nothing"),
     ],
 )
-def test_a_rate_is_steady_when_the_last_windows_are_like_those_before(rates, expected):
+def test_a_rate_is_steady_when_its_latest_windows_match_the_preceding_windows(rates, expected):
     assert is_steady(rates) is expected
 
 
-def test_a_service_is_loaded_until_every_kind_of_load_is_steady():
+def test_warm_up_continues_until_every_workload_has_a_steady_rate():
     contended = iter([100, 200, 200, 200, *[300] * 20])
 
     found = warm_up(lambda: (1_000, next(contended)), windows_max=18)

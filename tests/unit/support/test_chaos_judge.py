@@ -72,14 +72,14 @@ def test_a_correct_history_has_no_violations(story):
     assert found(story) == ""
 
 
-def test_two_owners_who_both_rely_on_one_lock_are_an_overlap(story):
+def test_two_owners_holding_one_lock_at_once_are_reported_as_an_overlap(story):
     story.grant(0.0, "anna", 1)
     story.grant(5.0, "bert", 2)
 
     assert "overlap: two certain holders" in found(story)
 
 
-def test_a_grant_after_the_previous_lease_expired_is_no_violation(story):
+def test_a_grant_after_the_previous_lease_expired_is_accepted(story):
     story.grant(0.0, "anna", 1, timeout_s=4.0)
     story.grant(4.5, "bert", 2)
 
@@ -204,7 +204,7 @@ def test_longest_outage_counts_only_responses_that_require_a_quorum(story):
     assert longest_gap(story.operations, 0.5, 4.5) == pytest.approx(3.0)
 
 
-def test_an_outage_that_lasts_until_the_end_counts_as_a_gap(story):
+def test_longest_outage_includes_an_outage_that_lasts_until_the_end_of_the_run(story):
     story.says(Kind.LOOK, Result.FREE, 0.9)
 
     assert longest_gap(story.operations, 0.5, 9.0) == pytest.approx(8.0)
@@ -221,7 +221,7 @@ def test_time_to_first_success_counts_only_requests_sent_after_the_fault(story):
 # -- the verdict
 
 
-def test_a_broken_bound_is_a_violation_unless_the_machine_was_overloaded():
+def test_an_exceeded_time_bound_is_a_violation_unless_the_machine_was_overloaded():
     slow = Verdict("kill leader", 1, "n1 killed", gap_s=3.2, gap_s_max=3.0)
     excused = Verdict("kill leader", 1, "n1 killed", gap_s=3.2, gap_s_max=3.0, is_overloaded=True)
 
@@ -242,7 +242,7 @@ def test_foreign_cpu_use_or_late_wakeups_count_as_overload():
     assert MachineLoad(load=0.0, foreign=0.0, late_s=LATE_S_MAX * 2).is_overload()
 
 
-def test_no_success_at_all_breaks_the_bound():
+def test_a_run_without_any_successful_request_violates_the_recovery_time_bound():
     verdict = Verdict("kill all", 1, "all killed", first_s=None, first_s_max=5.0)
 
     verdict.judge_bounds()
@@ -258,7 +258,7 @@ def test_time_bounds_are_not_checked_for_a_fault_that_was_not_injected():
     assert verdict.violations == []
 
 
-def test_reports_of_several_runs_are_one_table():
+def test_reports_of_several_runs_are_merged_into_one_table():
     verdict = Verdict("kill leader", 1, "n1 killed", faults=1, operations=10, business=IDLE)
     rounds = [{**dataclasses.asdict(verdict), "gap_s": gap_s} for gap_s in (0.5, 0.7)]
     document = {"seed": "s", "nodes": 3, "rounds": rounds[:1]}

@@ -111,12 +111,12 @@ BAD = [
 
 
 @pytest.mark.parametrize("case", GOOD)
-def test_a_history_that_the_guarantees_allow_is_no_violation(case):
+def test_a_history_that_satisfies_the_guarantees_violates_no_rule(case):
     assert broken(GOOD[case]) == set()
 
 
 @pytest.mark.parametrize(("rule", "found"), BAD)
-def test_a_violation_breaks_its_own_rule_and_no_other(rule, found):
+def test_each_violating_history_breaks_only_its_intended_rule(rule, found):
     assert broken(found) == {rule}
 
 

@@ -59,7 +59,7 @@ KNOWN_FAULTS = (
 """Scenarios that a client of 0.3.0 fails."""
 
 
-def test_every_rule_of_a_policy_is_in_the_table():
+def test_scenario_table_covers_every_policy_field():
     rules = {field.encode_name for field in fields(SetPolicyBody)}
 
     assert set(POLICIES) == {"none", *rules}
@@ -73,13 +73,13 @@ def test_scenario_table_covers_every_pair_of_dimension_values(one, other):
     assert pairs == set(product(VALUES[one], VALUES[other]))
 
 
-def test_work_must_run_under_every_policy_for_every_kind_of_hold():
+def test_every_pair_of_policy_and_hold_kind_has_a_scenario_that_runs_work():
     working = [row for row in PAIRS if {"runs", "succeeds", "fails", "loses"} & set(row.expects)]
 
     assert {(row.kind, row.policy) for row in working} == set(product(KINDS, POLICIES))
 
 
-def test_every_fault_strikes_in_every_phase():
+def test_scenario_table_injects_every_fault_in_every_phase():
     phases = ("acquire", "extension", "save", "release")
 
     assert {(row.fault, row.phase) for row in PAIRS if row.phase} == set(
@@ -104,7 +104,7 @@ def test_every_scenario_has_a_unique_name_known_steps_and_a_client_that_runs_it(
         assert any(row.needs not in client.lacks for client in CLIENTS), row.name
 
 
-def test_every_scenario_that_arms_a_fault_checks_that_the_fault_struck():
+def test_every_scenario_that_injects_a_fault_checks_that_the_fault_occurred():
     for row in TABLE:
         if "arm" in row.verbs:
             assert "struck" in row.verbs, row.name
@@ -115,7 +115,7 @@ def test_the_canned_grant_for_another_lock_is_well_formed():
     assert msgspec.json.decode(ANOTHER_GRANT, type=LockBody).resource == "another"
 
 
-def test_the_two_periods_have_one_label_at_any_time_of_day():
+def test_the_chosen_zone_gives_daily_and_two_day_periods_the_same_label_at_any_hour():
     """With different labels, both would run even on a node that knows nothing of periods."""
     for hour in range(48):
         now = datetime(2025, 5, 4, 0, 59, 59, tzinfo=UTC) + timedelta(hours=hour)

@@ -10,7 +10,7 @@ from tests.support.selection import sized
 from tests.support.tree import ROOT
 
 
-def test_a_short_fuzzing_run_of_the_unauthenticated_inputs_finds_no_fault():
+def test_a_short_fuzzing_run_of_the_unauthenticated_inputs_finds_no_failure():
     command = [
         sys.executable,
         "-m",
@@ -55,6 +55,6 @@ async def test_a_fuzzing_failure_names_the_command_that_reproduces_it():
     assert str(one.value) == str(again.value)
 
 
-async def test_an_input_that_takes_too_much_memory_is_a_fault():
+async def test_an_input_that_uses_too_much_memory_is_reported_as_a_failure():
     with memory_cap(64), pytest.raises(FaultError, match="MemoryError"):
         await hunt(Careless(lambda data: bytearray(len(data) << 24)), 10, 1)

@@ -19,7 +19,7 @@ from gorilla.values.files import (
 SECRET = "MIGHAgEAMBMGByqGSM49AgEGCCqG"
 
 
-def test_a_file_is_read_up_to_a_bound(tmp_path):
+def test_a_file_larger_than_the_size_limit_is_rejected(tmp_path):
     (tmp_path / "full").write_bytes(b"a" * FILE_BYTES_MAX)
 
     assert len(read_text_file(tmp_path / "full")) == FILE_BYTES_MAX
@@ -69,7 +69,7 @@ def test_a_secret_given_as_a_file_name_is_recognized(value):
         "/Volumes/My Secrets/token",
     ],
 )
-def test_the_name_of_a_missing_file_may_be_shown(name):
+def test_an_ordinary_file_name_is_not_mistaken_for_a_secret(name):
     assert not looks_like_secret(name)
 
 
@@ -93,7 +93,7 @@ def test_a_missing_token_file_can_appear_later_and_its_name_is_not_printed(tmp_p
     assert tokens.replace_token(None, 1) == "gorilla_a"
 
 
-def test_a_name_with_a_space_or_a_tilde_is_kept_if_there_is_such_a_file(tmp_path, monkeypatch):
+def test_a_path_with_a_space_or_a_tilde_is_used_verbatim_if_that_file_exists(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for name in ("ca.pem ", "~old-ca.pem"):
         Path(name).touch()
@@ -101,7 +101,7 @@ def test_a_name_with_a_space_or_a_tilde_is_kept_if_there_is_such_a_file(tmp_path
         assert parse_path(name) == name
 
 
-def test_a_cluster_secret_of_plain_words_is_not_printed_either(tmp_path, monkeypatch, capsys):
+def test_a_passphrase_given_as_the_secret_file_name_is_not_printed(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("GORILLA_MEMBERS", "n1=127.0.0.1:1/127.0.0.1:2")
     monkeypatch.setenv("GORILLA_CLUSTER_SECRET_FILE", "correct-horse-battery")
@@ -110,7 +110,7 @@ def test_a_cluster_secret_of_plain_words_is_not_printed_either(tmp_path, monkeyp
     assert "horse" not in "".join(capsys.readouterr())
 
 
-def test_gorillad_escapes_what_would_control_a_terminal(capsys):
+def test_gorillad_escapes_terminal_control_characters(capsys):
     main(["check-config", "--config=a\u202e\x9b.toml"])
     main(["check-config", "--config=a\u202e\x9b.toml", "-o", "json"])
 

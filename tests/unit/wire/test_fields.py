@@ -104,7 +104,7 @@ def test_timeout_is_exact_for_every_decimal(value: Decimal, quoted: bool):
 
 
 @given(st.floats(min_value=1e-9, allow_infinity=False))
-def test_a_timeout_is_never_shorter_than_asked(value: float):
+def test_a_parsed_timeout_is_never_shorter_than_requested(value: float):
     ttl_ms = parse_timeout_ms(msgspec.json.encode(value))
     assert ttl_ms == fields.TIMEOUT_MS_MAX or ttl_ms >= value * 1_000 * (1 - 1e-12)
 
@@ -164,7 +164,7 @@ def test_a_prefix_may_be_empty_and_is_bounded():
 
 
 @given(JSON_VALUES)
-def test_metadata_comes_back_as_it_was_given(value: object):
+def test_metadata_round_trips_unchanged(value: object):
     raw = json.dumps(value).encode()
     decoded = json.loads(parse_metadata(raw))
     assert decoded == (value if isinstance(value, list) else [value])
@@ -180,7 +180,7 @@ def test_metadata_comes_back_as_it_was_given(value: object):
         (b"null", b"[null]"),
     ],
 )
-def test_metadata_keeps_its_text_without_spaces(raw: bytes, stored: bytes):
+def test_metadata_is_stored_as_compact_json_text(raw: bytes, stored: bytes):
     assert parse_metadata(raw) == stored
 
 
@@ -275,7 +275,7 @@ def test_validation_errors_are_limited_in_number_and_length():
     assert len(str(caught.value)) < 5_000
 
 
-def test_query_parameters_follow_their_rules():
+def test_query_parser_applies_defaults_and_reports_invalid_or_unknown_parameters():
     errors = Errors()
     values = {
         "limit": ["5"],

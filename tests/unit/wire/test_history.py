@@ -34,7 +34,7 @@ T_MS = 1_746_353_472_000
         ("9999-12-31T23:59:59-23:59", 253_402_387_139_000),
     ],
 )
-def test_a_time_is_utc_unless_it_says_otherwise(text: str, instant_ms: int) -> None:
+def test_a_timestamp_without_an_offset_is_parsed_as_utc(text: str, instant_ms: int) -> None:
     assert parse_timestamp_ms(text) == instant_ms
 
 

@@ -133,7 +133,7 @@ async def test_warn_mode_records_the_requests_that_would_be_refused():
     assert "asks for a token" in next(one["reason"] for one in found if one["identity"] is None)
 
 
-async def test_a_request_without_a_right_is_counted_once_for_each_lock():
+async def test_an_unauthorized_batch_in_warn_mode_is_audited_once_per_lock():
     async with guarded_api(AccessMode.WARN) as api:
         await api.allow("ci", grant(Right.LOOK))
         operations = [
@@ -181,7 +181,7 @@ async def test_the_audit_trail_is_paginated_and_rejects_invalid_queries():
     assert faults == [400, 400, 400]
 
 
-async def test_the_record_of_a_forgotten_label_names_the_label(caplog):
+async def test_the_audit_record_for_deleting_a_run_label_names_the_label(caplog):
     async with guarded_api() as api:
         with caplog.at_level("INFO"):
             for query in ("label=v1.2&reason=bad%20tape", "label=v1.3", "reason=all"):
@@ -196,7 +196,7 @@ async def test_the_record_of_a_forgotten_label_names_the_label(caplog):
     assert "[label v1.2]" in caplog.text
 
 
-async def test_the_record_of_a_retired_schedule_names_the_schedule():
+async def test_the_audit_record_for_retiring_a_schedule_names_the_schedule():
     async with guarded_api() as api:
         await api.acquire("root", "backup", schedule="0 22 * * *")
         await api.ask(

@@ -97,7 +97,7 @@ async def test_session_stays_usable_after_all_tokens_are_revoked_and_access_is_o
     assert [answered.status for answered in locks] == [200, 200]
 
 
-async def test_a_session_that_this_node_does_not_know_yet_is_looked_up_after_a_confirmed_read():
+async def test_a_session_unknown_to_this_node_is_looked_up_again_after_a_read_barrier():
     async with guarded_api() as api:
         await api.allow("ci", grant(Right.LOCK))
         begun = await api.ask("ci", "POST", "/api/v1/sessions", json={"owner": "w", "ttl": 30})
@@ -151,7 +151,7 @@ async def test_revocation_during_a_repeated_acquire_does_not_release_the_existin
         ("batch", {}),
     ],
 )
-async def test_revocation_during_an_acquire_releases_the_grant_unless_a_retry_may_know_it(
+async def test_revocation_during_an_acquire_releases_the_grant_unless_a_retry_shares_it(
     path, fields, retry
 ):
     async with guarded_api() as slow, guarded_api(node=slow.node) as other:
@@ -247,7 +247,7 @@ async def test_an_expired_token_can_only_extend_and_release_its_holds(ending):
 
 
 @pytest.mark.parametrize("is_rotated", [False, True])
-async def test_the_grace_period_ends_after_a_day_or_with_a_revocation(is_rotated):
+async def test_the_grace_period_of_an_expired_token_ends_after_a_day_or_on_revocation(is_rotated):
     async with guarded_api() as api:
         paths = {}
         for name in ("late", "revoked"):

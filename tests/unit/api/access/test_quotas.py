@@ -74,7 +74,7 @@ async def test_a_rate_limited_identity_can_still_extend_its_lock():
     assert (kept.status, other.status) == (200, 200)
 
 
-async def test_the_read_that_confirms_the_locks_of_a_session_is_not_rate_limited():
+async def test_reading_a_session_is_not_rate_limited():
     async with guarded_api(limits={"requests_per_s": 20}) as api:
         await api.allow("one", grant(Right.LOCK))
         opened = await api.ask("one", "POST", "/api/v1/sessions", json={"owner": "a", "ttl": 60})

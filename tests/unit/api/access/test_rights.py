@@ -412,7 +412,7 @@ async def test_before_cluster_version_3_rotating_an_expired_token_advises_recrea
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "DELETE"])
-async def test_a_session_needs_the_rights_to_its_locks_also_from_its_own_identity(method):
+async def test_even_its_own_identity_needs_rights_on_a_sessions_locks_to_use_the_session(method):
     async with guarded_api() as api:
         await api.allow("ci", team_grant("b", Right.LOCK))
         session = (await api.ask("ci", "POST", SESSIONS, json={"owner": "w", "ttl": 99})).json["id"]
@@ -428,7 +428,7 @@ async def test_a_session_needs_the_rights_to_its_locks_also_from_its_own_identit
     assert "payroll" in refusal.reason, "the audit trail has it"
 
 
-async def test_a_session_without_locks_is_ended_only_by_its_own_identity():
+async def test_a_session_without_locks_can_be_closed_only_by_its_own_identity():
     async with guarded_api() as api:
         for team in "ab":
             await api.allow(team, team_grant(team, Right.LOCK))
@@ -506,7 +506,7 @@ async def test_no_api_call_is_served_without_a_credential(is_formed):
     assert {REMEDY in one.json["detail"] for one in answers.values()} == {is_formed}
 
 
-async def test_before_finalising_authenticated_callers_keep_their_holds_but_get_no_new_ones():
+async def test_until_an_upgrade_is_finalised_callers_can_use_their_locks_but_acquire_none():
     node = Node(table=version_1_table())
     held = await acquired(node, "w")
     wish = {"owner": "w", "timeout": 30}

@@ -10,7 +10,7 @@ from gorilla.api.http.metrics import UNKNOWN_ROUTE, RequestMetrics
 from gorilla.api.routes.monitoring import MonitoringRoutes
 
 
-def test_made_up_methods_create_no_new_series():
+def test_unknown_http_methods_create_no_new_metric_series():
     metrics = RequestMetrics()
     for method in ("PROPFIND", "REPORT", "PROPFIND", "GET"):
         metrics.observe(UNKNOWN_ROUTE, method, 405, 0.001)

@@ -322,7 +322,7 @@ def test_replacing_a_dead_member_restores_fault_tolerance():
     assert found.warnings == ()
 
 
-def test_between_the_steps_of_a_replacement_both_others_must_be_up():
+def test_replacing_a_member_warns_that_both_remaining_members_must_stay_up():
     found = compute_impact(
         view(3), make_change_spec("replace", "n4", "n3"), report("n1", "n2", "n4")
     )

@@ -147,7 +147,7 @@ def test_without_a_majority_the_remedy_is_a_restore_not_a_replacement():
     assert "cluster replace" not in remedies
 
 
-def test_a_majority_without_a_leader_is_bad():
+def test_a_majority_without_a_leader_is_graded_bad():
     told = found(check_cluster(evidence(node("n1", leader=None))), Check.QUORUM)
 
     assert told == [
@@ -206,7 +206,7 @@ def test_node_waiting_to_be_added_is_not_counted_as_a_second_cluster():
     assert "n1 leads; 2 of 3" in found(findings, Check.QUORUM)[0][2]
 
 
-def test_mixed_versions_are_an_upgrade_that_is_not_finished():
+def test_mixed_versions_are_reported_as_an_unfinished_upgrade():
     mixed = {"n3": {"version": "1.1.0"}}
     told = found(check_cluster(evidence(node("n1", members=mixed))), Check.VERSIONS)
 
@@ -289,7 +289,7 @@ def test_disk_data_loss_is_reported_until_the_member_is_replaced():
     assert "gorilla cluster replace n2" in judged().remedy
 
 
-def test_a_member_without_a_vote_is_missing_in_the_quorum():
+def test_a_member_without_a_vote_does_not_count_towards_the_quorum():
     seen = evidence(
         *three(down=("n3",), members={"n2": {"disk_losses": 1, "relearning": True}}),
     )
@@ -349,7 +349,7 @@ def test_member_address_gets_no_balancer_finding():
         ("outcome_unknown", 15.0, "bad"),
     ],
 )
-def test_wait_cut_short_by_a_balancer_is_bad(code, took_s, grade):
+def test_wait_cut_short_by_a_load_balancer_is_graded_bad(code, took_s, grade):
     passed = WaitResult(requested_s=20.0, took_s=took_s, code=code)
     seen = evidence(balancer("n1", "n2", waited=passed))
 
@@ -372,7 +372,7 @@ def test_certificate_is_graded_by_the_days_until_it_expires(days, grade):
     ]
 
 
-def test_a_certificate_that_is_not_accepted_is_bad():
+def test_a_certificate_that_fails_verification_is_graded_bad():
     refused = Certificate(ends=NOW + timedelta(days=90), failure="it is signed by nobody we know")
     told = found(check_endpoints(evidence(balancer("n1", certificate=refused))), Check.TLS)
 

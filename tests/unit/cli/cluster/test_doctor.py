@@ -24,7 +24,7 @@ from gorilla.diagnosis.findings import Check, ok_finding, warning_finding
 from tests.support.daemon.parts import NodeParts
 
 
-async def test_metrics_without_labels_are_read_and_others_left_out():
+async def test_metrics_parser_reads_only_samples_without_labels():
     async with NodeParts(free_bytes=lambda: 5 * 10**9) as node:
         node.raft.syncs.observe(0.25)
         found = parse_metrics(node.scrape())

@@ -45,7 +45,7 @@ def test_status_of_a_healthy_cluster_shows_its_summary_and_members():
 
 
 @pytest.mark.parametrize("is_enforced", [False, True])
-def test_a_member_that_runs_with_an_empty_directory_is_not_called_unreachable(is_enforced):
+def test_a_member_waiting_to_be_added_is_shown_as_starting_rather_than_unreachable(is_enforced):
     alone = {"count": 1, "cluster_id": "", "leader": None, "term": 0, "caught_up": False}
     emptied = node("n3", starting="it is waiting to be added", **alone)
     if is_enforced:

@@ -126,7 +126,7 @@ def test_a_signal_that_the_caller_ignores_stays_ignored(tmp_path):
     assert ignored & 1 << (signal.SIGHUP - 1)
 
 
-def test_the_command_has_the_files_signals_and_priority_of_its_caller_and_nothing_else(tmp_path):
+def test_the_command_inherits_only_the_callers_descriptors_signal_state_and_priority(tmp_path):
     program = """
 import json, os, resource, signal, sys
 print(json.dumps({

@@ -178,7 +178,7 @@ def test_leftovers_are_awaited_after_a_termination_signal_even_on_exit_code_0(nu
     assert not run.stops_waiting(1000)
 
 
-def test_signal_just_after_the_commands_exit_still_makes_leftovers_awaited():
+def test_leftover_processes_are_awaited_if_a_signal_arrives_just_after_the_command_exits():
     run = make_tracker()
     run.end(10, 0)
     assert not run.stops_waiting(10 + SETTLE_S / 2)

@@ -118,7 +118,7 @@ async def test_exit_code_0_from_a_signal_handler_is_not_recorded_as_a_success(ha
 
 
 @on_virtual_time
-async def test_an_exit_with_0_does_not_hide_that_the_lock_was_lost():
+async def test_sys_exit_0_in_a_job_that_lost_its_lock_raises_lock_lost():
     one = client()
 
     @one.lock("db", timeout=30, once_for="night").unless_done
@@ -144,7 +144,7 @@ async def test_success_is_recorded_after_an_outage_longer_than_the_plain_release
 
 
 @on_virtual_time
-async def test_a_success_that_can_not_be_recorded_is_logged_and_the_next_label_runs(caplog):
+async def test_failure_to_record_a_success_is_logged_and_does_not_block_the_next_label(caplog):
     one = client()
     async with one.lock("db", timeout=300, once_for="night"):
         one.io.fate = lambda _call: Fate.NOT_SENT

@@ -32,7 +32,7 @@ YEAR = datetime(2026, 1, 1, tzinfo=UTC)
         (10, "2026-12-26T10:29:19+01:00", "2026-12-26T09:29:10Z"),
     ],
 )
-def test_a_label_says_when_the_period_began(period, moment, label):
+def test_a_period_label_names_the_start_of_the_period(period, moment, label):
     assert label_of(period, datetime.fromisoformat(moment), "Europe/Berlin") == label
 
 
@@ -145,7 +145,7 @@ def test_zone_file_mounted_over_another_is_identified_by_its_offsets(tmp_path, s
 
 
 @pytest.mark.parametrize("variable", ["AAA+1:07", "CET-1CEST,M3.5.0/2:10,M10.5.0/3"])
-def test_a_zone_of_the_machine_that_has_no_name_is_refused(variable, set_machine_zone):
+def test_a_local_time_zone_without_an_iana_name_is_rejected(variable, set_machine_zone):
     set_machine_zone(variable)
 
     with pytest.raises(ValueError, match="give one, like Europe/Berlin"):

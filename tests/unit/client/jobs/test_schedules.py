@@ -59,7 +59,7 @@ async def test_scheduled_job_passes_to_the_next_machine_on_failure_and_succeeds_
 
 
 @on_virtual_time
-async def test_a_decorated_job_takes_its_start_time_at_each_call(clock):
+async def test_a_decorated_job_computes_its_start_time_on_each_call(clock):
     @client().lock("db", **NIGHTLY).unless_done
     async def job() -> str:
         return "ran"
@@ -113,7 +113,7 @@ async def test_retry_that_falls_into_the_next_period_logs_a_warning(caplog):
 
 @pytest.mark.parametrize("options", [NIGHTLY, {"timeout": 30, "once_per": "1d"}], ids=str)
 @on_virtual_time
-async def test_a_job_can_tell_whether_the_checkpoint_is_from_its_due_time(options):
+async def test_checkpoint_is_current_only_if_it_was_saved_for_the_same_due_time(options):
     one, seen = client(), []
     for day in (4, 4, 5):
         held = await one.lock("db", started_at=may(day), **options).acquire()

@@ -253,7 +253,7 @@ def test_data_directory_restored_from_an_older_copy_is_refused(world):
     assert not stored(older).formed
 
 
-def test_a_restored_state_reaches_every_node_before_it_is_a_member(world):
+def test_every_node_stores_the_restored_snapshot_when_the_cluster_forms(world):
     nodes = start_all(world, genesis=STATE)
 
     world.settle()
@@ -264,7 +264,7 @@ def test_a_restored_state_reaches_every_node_before_it_is_a_member(world):
 
 
 @pytest.mark.parametrize("restored", ["n2", "n3"])
-def test_a_state_can_be_restored_on_any_member(world, restored):
+def test_a_cluster_forms_whichever_member_has_the_restored_snapshot(world, restored):
     names = ("n1", "n2", "n3")
     nodes = [world.start(name, names) for name in names if name != restored]
     world.settle()

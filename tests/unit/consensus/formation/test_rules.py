@@ -58,7 +58,7 @@ def promised_node():
     return rules, offer
 
 
-def test_a_damaged_genesis_is_not_adopted():
+def test_a_damaged_initial_snapshot_is_not_adopted():
     rules, offer = promised_node()
     rules.received("one", offer)
 
@@ -127,7 +127,7 @@ def test_unsolicited_promise_is_ignored(world):
     assert not n1.rules.identity.formed
 
 
-def test_a_cluster_that_was_formed_with_another_directory_is_not_joined():
+def test_node_does_not_join_a_cluster_formed_with_another_data_directory_under_its_name():
     rules, offer = promised_node()
     offer["members"][1]["id"] = "another"
 
@@ -137,7 +137,7 @@ def test_a_cluster_that_was_formed_with_another_directory_is_not_joined():
     assert "formed without this data directory of n2" in failure.text
 
 
-def test_node_without_a_cluster_does_not_serve_the_genesis(world):
+def test_node_without_a_cluster_does_not_serve_the_initial_snapshot(world):
     n1 = world.start("n1", NAMES)
     n1.rules.linked(PeerInfo(name="n2", id="two", version="1", cluster_id=None, protocol=1))
     fetch = {"type": "formation.fetch", "offset": 0}
@@ -172,7 +172,7 @@ def test_promise_to_the_coordinator_is_saved_to_disk_before_it_is_sent(world):
     assert rules.received("one", ask(*NAMES)) == [sent]
 
 
-def test_node_promised_to_a_coordinator_refuses_its_namesake_with_another_directory(world):
+def test_node_promised_to_a_coordinator_refuses_another_node_of_the_same_name(world):
     rules = world.start("n2", NAMES).rules
     rules.linked(unformed("n1", "one"))
     rules.linked(unformed("n1", "another"))
@@ -213,7 +213,7 @@ def test_new_cluster_is_saved_to_disk_before_it_is_announced(world):
     assert joined == Join(saved.identity)
 
 
-def test_a_genesis_is_on_disk_before_the_node_is_a_member():
+def test_the_initial_snapshot_is_saved_to_disk_before_the_node_joins():
     rules, offer = promised_node()
     rules.received("one", offer)
 

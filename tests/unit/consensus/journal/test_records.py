@@ -77,7 +77,7 @@ def test_segment_headers_round_trip(header):
 
 
 @given(st.binary(max_size=200), u64, st.binary(max_size=20), st.binary(max_size=20))
-def test_frame_is_found_at_any_offset_but_only_with_its_own_members_seed(
+def test_frame_is_found_at_any_offset_but_only_with_the_seed_that_encoded_it(
     payload, sequence, before, after
 ):
     seed = frame_seed("me")

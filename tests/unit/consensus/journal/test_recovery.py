@@ -123,7 +123,7 @@ def test_byte_flipped_in_an_older_segment_is_refused_except_in_the_closing_frame
             )
 
 
-def test_a_closing_frame_that_a_crash_cut_off_is_written_again():
+def test_a_closing_frame_truncated_by_a_crash_is_rewritten():
     files = many_segments()
     name = sorted(files)[-2]
     closing = frame_starts(files[name])[-2]
@@ -188,7 +188,7 @@ def test_lone_unreadable_later_segment_is_not_treated_as_an_empty_journal():
         open_journal(disk_with({segment_name(7): b"\0" * 10}))
 
 
-def test_a_header_that_contradicts_the_segments_before_is_refused():
+def test_a_segment_header_that_contradicts_the_earlier_segments_is_refused():
     files = many_segments(5)
     other = SimDisk()
     journal = open_journal(other, segment_bytes=SMALL)

@@ -174,7 +174,7 @@ def _load_and_open(disk: SimDisk, files: dict[str, bytes]) -> None:
 
 
 @pytest.mark.parametrize("header", [b"", b"\0" * 30, b"\xf7gjh\x01"], ids=["empty", "zero", "torn"])
-def test_a_newest_segment_that_was_never_in_use_is_removed(header):
+def test_an_unused_last_segment_is_removed_on_recovery(header):
     files = many_segments(8)
     unused = segment_name(len(files) + 1)
     disk = disk_with(files | {unused: header})
@@ -188,7 +188,7 @@ def test_a_newest_segment_that_was_never_in_use_is_removed(header):
     assert held(open_journal(disk_with(files_of(disk)))) == [*range(1, 14)]
 
 
-def test_a_header_lost_after_the_segment_before_was_closed_is_refused():
+def test_a_headerless_segment_after_a_closed_segment_is_refused():
     files = many_segments()
     newest = max(files)
 

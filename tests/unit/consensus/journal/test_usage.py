@@ -219,7 +219,7 @@ def test_truncation_lowers_the_commit_index(disk, journal):
     assert reopened(disk).getRaftCommitIndex() == 1
 
 
-def test_a_term_never_goes_back_and_a_vote_never_changes(journal):
+def test_the_term_never_decreases_and_a_vote_never_changes_within_a_term(journal):
     journal.setCurrentTerm(5, None)
     journal.setCurrentTerm(5, "n2")
     journal.setCurrentTerm(5, "n2")

@@ -124,7 +124,7 @@ async def test_change_completes_exactly_once_despite_a_broken_link(cluster):
     assert len(adds) == 1
 
 
-async def test_a_change_outlives_the_leader_that_was_making_it(cluster):
+async def test_a_membership_change_completes_after_its_leader_stops(cluster):
     cluster.newcomer("d")
     origin, leader = await cluster.follower(), await cluster.leader()
     leader.invite = hang  # the invitation never completes
@@ -221,7 +221,7 @@ async def test_leadership_is_transferred_to_the_named_member(cluster):
         assert (await cluster.leader()).name == name
 
 
-async def test_a_member_of_the_same_name_replaces_a_lost_one(cluster):
+async def test_a_lost_members_name_can_be_reused_only_by_replacing_that_member(cluster):
     lost = await cluster.follower()
     cluster.stop(lost)
     new = member(lost.name)

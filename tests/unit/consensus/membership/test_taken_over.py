@@ -125,7 +125,7 @@ async def test_leader_accepts_commands_again_if_the_transfer_target_dies(cluster
     await cluster.acquire(leader, 1)
 
 
-async def test_a_stopping_leader_stays_until_its_successor_leads(cluster):
+async def test_a_stopping_leader_waits_until_its_successor_is_elected(cluster):
     leader = await cluster.leader()
     await cluster.acquire(leader, 1)
 

@@ -146,7 +146,7 @@ def test_acceptors_proof_cannot_be_reflected_to_an_acceptor():
     assert answer["reason"] == "authentication_failed"
 
 
-def test_a_recorded_conversation_cannot_be_replayed():
+def test_recorded_dialer_messages_cannot_be_replayed_to_an_acceptor():
     transcript = run_handshake(make_dialer(), make_acceptor())
     acceptor = make_acceptor()
 
@@ -157,7 +157,7 @@ def test_a_recorded_conversation_cannot_be_replayed():
     assert isinstance(acceptor.outcome, LinkRefused)
 
 
-def test_a_recorded_acceptor_cannot_be_replayed_to_a_dialer():
+def test_recorded_acceptor_messages_cannot_be_replayed_to_a_dialer():
     transcript = run_handshake(make_dialer(), make_acceptor())
     dialer = make_dialer()
     dialer.start()

@@ -95,7 +95,7 @@ def test_leader_without_a_majority_steps_down_and_refuses_commands():  # H43
     assert leader.engine.view().leader is None
 
 
-def test_a_node_of_an_earlier_term_learns_the_later_one():  # H33
+def test_a_node_adopts_the_higher_term_from_a_stale_term_message():  # H33
     cluster = Cluster()
     leader = cluster.elect()
     follower = cluster.followers()[0]
@@ -107,7 +107,7 @@ def test_a_node_of_an_earlier_term_learns_the_later_one():  # H33
     assert cluster.leader().engine.view().term > term + 3
 
 
-def test_a_vote_that_comes_twice_counts_once():  # H49
+def test_a_duplicate_vote_is_counted_once():  # H49
     cluster = Cluster(5)
     leader = cluster.elect()
     cluster.isolate(leader.name)

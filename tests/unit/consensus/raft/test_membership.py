@@ -58,7 +58,7 @@ def test_uncommitted_membership_change_stays_in_effect_after_a_restart():  # H13
     assert leader.engine._core.peer_ids() == set(WITH_D[leader.name])
 
 
-def test_a_snapshot_holds_the_members_as_of_its_index():  # H14
+def test_a_snapshot_stores_the_membership_as_of_its_index():  # H14
     cluster = Cluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 4))

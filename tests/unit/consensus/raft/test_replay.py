@@ -54,7 +54,7 @@ def test_entry_larger_than_the_per_iteration_limit_is_applied_whole():
     assert node.replica.table.held == 3 * PER_ENTRY
 
 
-def test_a_follower_takes_entries_while_it_still_applies_its_own_log():
+def test_a_follower_accepts_new_entries_while_replaying_its_log():
     cluster = Cluster(settings=SMALL)
     leader = cluster.elect()
     fill(cluster, leader, 60 * PER_ENTRY, PER_ENTRY)
@@ -95,7 +95,7 @@ def replaying_follower(entries, **options):
     return cluster, leader, away
 
 
-def test_a_node_does_not_take_over_before_it_has_applied_its_log():
+def test_a_node_ignores_a_leadership_transfer_until_it_has_replayed_its_log():
     _, leader, away = replaying_follower(entries=20)
     take_over = {"type": "timeout_now", "term": leader.engine.view().term}
 

@@ -110,7 +110,7 @@ def test_leader_with_a_damaged_snapshot_stops_and_reports_the_offset():
     assert cluster.leader() is not away
 
 
-def test_an_old_snapshot_does_not_move_the_state_back():  # H11
+def test_an_old_snapshot_does_not_roll_back_the_state():  # H11
     cluster = Cluster()
     leader = cluster.elect()
     cluster.fill(leader, range(1, 10))
@@ -208,7 +208,7 @@ def test_follower_that_received_an_outdated_snapshot_is_sent_a_newer_one():
     assert away.replica.table.digest() == leader.replica.table.digest()
 
 
-def test_a_snapshot_that_is_replaced_while_it_is_sent_is_followed_by_its_successor(small_pieces):
+def test_follower_gets_the_newer_snapshot_if_the_snapshot_is_replaced_mid_transfer(small_pieces):
     cluster, leader, away = lagging_follower()
     cluster.cut.clear()
     cluster.run(0.3)

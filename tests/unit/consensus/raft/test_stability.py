@@ -76,7 +76,7 @@ def test_a_flapping_node_does_not_depose_the_leader(count, period_s):
 
 
 @pytest.mark.parametrize("count", [3, 5])
-def test_a_node_that_crashes_and_comes_back_again_and_again_does_not_depose_the_leader(count):
+def test_a_repeatedly_restarting_node_does_not_depose_the_leader(count):
     cluster = Cluster(count)
     leader = cluster.elect()
     term, name = term_of(cluster), cluster.followers()[0].name
@@ -306,7 +306,7 @@ def test_iterations_run_often_enough_to_detect_pauses_with_any_heartbeat(heartbe
 
 
 @ORDERS
-def test_paused_leader_accepts_nothing_until_it_has_heard_a_majority_again(
+def test_paused_leader_accepts_no_command_until_it_hears_from_a_majority_again(
     messages_first,
 ):
     cluster = Cluster()

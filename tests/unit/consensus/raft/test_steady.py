@@ -73,7 +73,7 @@ def test_followers_are_notified_of_a_commit_before_the_leader_applies_it():
     assert told == [True]
 
 
-def test_steady_followers_elect_another_leader_when_theirs_falls_silent():
+def test_followers_in_steady_state_elect_a_new_leader_when_the_leader_is_isolated():
     cluster, leader, _ = steady()
 
     cluster.isolate(leader.name)
@@ -82,7 +82,7 @@ def test_steady_followers_elect_another_leader_when_theirs_falls_silent():
     assert cluster.leader() is not leader
 
 
-def test_a_routine_message_of_a_later_term_ends_the_leadership_at_once():
+def test_leader_steps_down_at_once_on_an_acknowledgement_with_a_higher_term():
     cluster, leader, follower = steady()
     later = acknowledgement(leader, 1, term=leader.engine.view().term + 1)
 
@@ -163,7 +163,7 @@ def test_command_from_another_node_resumes_replication_to_a_paused_follower(aske
     assert appended_to(leader) == {follower.name, other.name}
 
 
-def test_all_followers_get_an_entry_at_once_if_the_callers_nodes_are_a_minority():
+def test_all_followers_get_an_entry_at_once_if_leader_and_proposer_are_not_a_majority():
     cluster, leader, follower = steady(5)
     assert cluster.acquire(follower, 1)
     cluster.deliver()
@@ -178,13 +178,13 @@ def test_all_followers_get_an_entry_at_once_if_the_callers_nodes_are_a_minority(
             Engine,
             "_housekeeping_due_s",
             property(lambda _: math.inf, lambda *_: None),
-            test_steady_followers_elect_another_leader_when_theirs_falls_silent,
+            test_followers_in_steady_state_elect_a_new_leader_when_the_leader_is_isolated,
         ),
         (
             RaftCore,
             "role_fingerprint",
             lambda core: core.raftLastApplied > 1 or core.leads,
-            test_a_routine_message_of_a_later_term_ends_the_leadership_at_once,
+            test_leader_steps_down_at_once_on_an_acknowledgement_with_a_higher_term,
         ),
         (
             LeaderSide,

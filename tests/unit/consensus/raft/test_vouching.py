@@ -33,7 +33,7 @@ def offer_without_acknowledgement(cluster, leader, follower):
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_a_follower_applies_its_callers_command_after_one_round_trip(count):
+def test_a_follower_applies_a_command_that_it_forwarded_after_one_round_trip(count):
     cluster, leader, (follower, *_) = formed(count)
 
     offer_without_acknowledgement(cluster, leader, follower)
@@ -152,7 +152,7 @@ def test_a_follower_that_has_voted_in_a_later_term_commits_nothing():
     assert not follower.outcomes
 
 
-def test_a_follower_whose_disk_lost_confirmed_data_does_not_count_itself():
+def test_a_follower_that_lost_acknowledged_data_does_not_commit_early():
     cluster, leader, (follower, _) = formed()
     frames = follower.journal.frames
     frames.merge_stamps({follower.name: frames.stamp + 10}, ())

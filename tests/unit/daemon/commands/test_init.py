@@ -135,7 +135,7 @@ def test_certificate_command_issues_with_the_ca_of_init_and_never_overwrites(mad
     assert "exists already" in capsys.readouterr().err
 
 
-def test_the_commands_of_the_readme_are_quoted(tmp_path, capsys):
+def test_commands_in_the_generated_readme_are_shell_quoted(tmp_path, capsys):
     assert main(["init", "n1=fd00::1", "--directory", "a:b $(c)"]) == 0
 
     readme = capsys.readouterr().out
@@ -191,7 +191,7 @@ def test_refresh_of_an_unchanged_directory_changes_nothing(made):
     assert contents(made) == before
 
 
-def test_a_refresh_gives_every_folder_the_edited_files_and_only_the_new_wheel(made, tmp_path):
+def test_refresh_copies_edited_files_to_every_node_directory_and_replaces_the_wheel(made, tmp_path):
     (made / "cluster.toml").write_text((made / "cluster.toml").read_text() + "# edited\n")
     (made / "cluster.secret.previous").write_text("old")
     wheel = placeholder_wheel(tmp_path, "0.5.0")
@@ -315,7 +315,7 @@ def test_adding_a_member_requires_the_same_external_ca(made, capsys):
     assert names_in("own/n4/node.pem") == {"n4", "10.0.0.4", "locks.example"}
 
 
-def test_a_directory_of_0_3_0_is_adopted_unless_its_folders_differ(made, capsys):
+def test_refresh_upgrades_a_0_3_0_directory_unless_the_node_configurations_differ(made, capsys):
     old = r"README.md|ca\.(pem|key)|operator.token|env|node\..*|gorillad.service|cluster\..*"
     for path in contents(made):
         if not re.fullmatch(old, path.name) or (path.parent == made and path.stem == "cluster"):

@@ -16,7 +16,7 @@ def disk(tmp_path):
         yield disk
 
 
-def test_progress_counts_bytes_read_and_a_snapshot_twice(disk):
+def test_progress_is_based_on_bytes_read_and_counts_snapshot_bytes_twice(disk):
     reading = StartProgress(disk, lambda: False)
     assert reading.percent() == 0
 
@@ -31,7 +31,7 @@ def test_progress_counts_bytes_read_and_a_snapshot_twice(disk):
     assert reading.percent() == 99, "until it is decoded"
 
 
-def test_reads_after_the_block_are_not_counted(disk):
+def test_reads_after_the_progress_context_exits_are_not_counted(disk):
     reading = StartProgress(disk, lambda: True)
     with reading:
         pass

@@ -130,7 +130,7 @@ def test_peers_use_tls_only_if_the_peer_ca_is_set(tmp_path):
     assert options(settings(*files, made.ca)).tls is not None
 
 
-def test_a_node_does_not_start_with_a_certificate_that_the_others_would_refuse(tmp_path):
+def test_a_node_does_not_start_with_a_certificate_that_its_peers_would_refuse(tmp_path):
     made = Certificates(tmp_path)
 
     with pytest.raises(CertificateError, match=r"n2\.pem is for localhost, n2, and not for"):

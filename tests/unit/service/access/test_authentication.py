@@ -76,7 +76,7 @@ async def test_a_rotated_token_is_valid_for_the_overlap():
 
 
 @on_virtual_time
-async def test_a_token_that_this_node_does_not_know_yet_is_looked_up_after_a_confirmed_read():
+async def test_a_token_unknown_to_this_node_is_looked_up_again_after_a_read_barrier():
     node = Node()
     confirmations = []
     released = asyncio.Event()

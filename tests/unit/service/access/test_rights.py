@@ -17,7 +17,7 @@ def test_every_right_includes_the_right_to_look():
     assert not any(NO_PERMISSIONS.has(right) for right in Right)
 
 
-def test_a_prefix_is_allowed_if_all_locks_under_it_are():
+def test_a_right_covers_a_prefix_only_if_it_covers_every_lock_under_that_prefix():
     permissions = Permissions([grant(OPERATE, prefixes=("a/",))])
 
     assert permissions.may(OPERATE, "a/b")

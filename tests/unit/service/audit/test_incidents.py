@@ -130,7 +130,7 @@ def wait_for(lock, owner):
     return "POST", f"/api/v1/locks/{lock}", {"owner": owner, "timeout": 60, "wait": 30}
 
 
-async def test_a_refused_wait_is_shown_to_those_who_may_see_the_lock():
+async def test_a_deadlock_incident_is_visible_only_to_callers_who_may_see_the_lock():
     async with guarded_api() as api:
         for who, prefix in (("near", "a"), ("far", "c")):
             await api.allow(who, grant(Right.LOOK, prefixes=(prefix,)))

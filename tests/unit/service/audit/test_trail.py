@@ -82,7 +82,7 @@ async def test_query_without_a_database_reads_memory_and_reports_that():
 
 
 @on_virtual_time
-async def test_refusals_are_stored_as_one_record_with_their_number():
+async def test_repeated_refusals_are_stored_as_one_record_with_a_count():
     setting = AuditHarness(MemoryAudit())
     async with running(setting.archive):
         for _ in range(1_000):

@@ -35,7 +35,7 @@ async def test_up_to_date_history_is_complete_until_the_last_entry():
 
 
 @on_virtual_time
-async def test_completeness_does_not_pass_the_stamp_of_a_leader_with_a_slow_clock():
+async def test_history_is_not_reported_complete_beyond_the_last_entrys_wall_clock_time():
     setting = WriterHarness()
     setting.maker.many(1)
     await setting.settle()
@@ -55,7 +55,7 @@ async def test_lagging_node_reports_completeness_from_the_history_position():
 
 
 @on_virtual_time
-async def test_history_is_complete_only_until_a_gap_before_holds_are_reconciled():
+async def test_history_is_reported_complete_only_up_to_a_gap_until_holds_are_reconciled():
     setting = WriterHarness()
     setting.maker.acquired("held")
     await setting.settle()

@@ -50,7 +50,7 @@ def nodes_ahead(seen: ConsensusView, version: int = SHARED_HISTORY_LEVEL) -> int
     return None if rank is None else rank.ahead
 
 
-def test_the_first_follower_by_name_writes_and_the_leader_comes_last():
+def test_writer_rank_orders_followers_by_name_and_puts_the_leader_last():
     assert [nodes_ahead(view(f"n{number}")) for number in range(1, 6)] == [
         0,
         RANK_MAX,

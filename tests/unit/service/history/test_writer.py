@@ -343,7 +343,7 @@ async def test_writer_uses_larger_transactions_to_catch_up_with_a_slow_database(
 
 
 @on_virtual_time
-async def test_dropped_events_are_recorded_as_a_gap_and_missed_ends_as_unknown():
+async def test_dropped_events_are_recorded_as_a_gap_and_holds_ending_in_it_as_unknown():
     setting = WriterHarness()
     lost = setting.maker.acquired("lost")
     kept = setting.maker.acquired("kept")
@@ -745,7 +745,7 @@ def test_two_interleaved_writers_produce_the_same_rows_as_one(actions: Actions) 
 
 @settings(max_examples=examples(300))
 @given(st.lists(ACTIONS, min_size=10, max_size=80), st.integers(1, 6))
-def test_with_a_small_event_log_each_event_is_written_or_in_a_gap_and_holds_are_right(
+def test_every_event_is_written_or_covered_by_a_gap_when_the_event_log_overflows(
     actions: Actions, kept: int
 ) -> None:
     async def check() -> None:

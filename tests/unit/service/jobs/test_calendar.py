@@ -40,7 +40,7 @@ def changes_of(zone: str) -> list[datetime]:
 
 @pytest.mark.parametrize("zone", ZONES)
 @pytest.mark.parametrize("line", LINES, ids=lambda line: line.expression)
-def test_due_times_follow_cron_through_both_changes_of_summer_time(line, zone):
+def test_due_times_match_cron_across_both_daylight_saving_changes(line, zone):
     calendar, changes = Calendar(line.expression, zone), changes_of(zone)
     assert len(changes) == 2
 
@@ -63,7 +63,7 @@ def test_due_times_are_found_across_a_clock_change_that_is_not_on_the_hour(expre
         assert due_ms <= now_ms < calendar.after(now_ms) == calendar.after(due_ms)
 
 
-def test_a_schedule_whose_times_summer_time_always_skips_is_refused():
+def test_a_schedule_that_always_falls_in_the_skipped_daylight_saving_hour_is_refused():
     with pytest.raises(ScheduleError, match="no due time"):
         JobStart("* 2 25-31 3 */7", "Europe/Berlin").resolve(wall_ms("2027-06-01 00:00"))
 

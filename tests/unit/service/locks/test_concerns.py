@@ -70,7 +70,7 @@ def test_usual_duration_ignores_a_single_outlier(lengths, usual):
 
 
 @on_virtual_time
-async def test_a_hold_is_overdue_when_it_lasts_far_longer_than_usual_while_somebody_waits():
+async def test_a_hold_with_waiters_is_flagged_as_overdue_when_far_longer_than_usual():
     node = ConcernNode()
     await node.record_past_holds("deploy", 4, 5, 4)
     await node.hold("deploy", 14 * MINUTE_S)
@@ -95,7 +95,7 @@ async def test_a_hold_is_overdue_when_it_lasts_far_longer_than_usual_while_someb
     ("lock", "before", "is_waited_for"),
     [("nobody-waits", (1, 1, 1), False), ("new", (1, 1), True), ("elections/a", (1, 1, 1), True)],
 )
-def test_a_long_hold_alone_is_no_cause_for_concern(lock, before, is_waited_for):
+def test_a_long_duration_alone_does_not_flag_a_hold_as_overdue(lock, before, is_waited_for):
     @on_virtual_time
     async def run():
         node = ConcernNode()
@@ -111,7 +111,7 @@ def test_a_long_hold_alone_is_no_cause_for_concern(lock, before, is_waited_for):
 
 
 @on_virtual_time
-async def test_a_holder_is_silent_after_half_of_its_timeout_and_until_it_extends():
+async def test_a_holder_is_flagged_as_silent_after_half_its_timeout_without_an_extension():
     node = ConcernNode()
     session = (await node.sessions.open(holder="carla", ttl_ms=600_000)).session
     await node.take("alone")
@@ -150,7 +150,7 @@ async def test_holder_that_never_extends_is_not_silent_within_its_usual_duration
 
 
 @on_virtual_time
-async def test_no_holder_is_blamed_for_the_time_without_a_majority():
+async def test_time_without_a_quorum_does_not_count_towards_flagging_a_holder_as_silent():
     node = ConcernNode()
     await node.take("silent-before")
     await node.queue("silent-before")
@@ -209,7 +209,9 @@ async def test_new_node_reads_usual_hold_durations_from_the_history():
 
 
 @on_virtual_time
-async def test_sweep_examines_only_locks_with_waiters_and_pauses_longer_for_many(monkeypatch):
+async def test_sweep_examines_only_locks_with_waiters_and_pauses_longer_if_there_are_many(
+    monkeypatch,
+):
     node = ConcernNode()
     for number in range(50):
         await node.take(f"held/{number}")

@@ -62,7 +62,7 @@ async def test_repeated_acquire_by_the_holder_returns_the_same_lease_and_secret(
 
 
 @on_virtual_time
-async def test_metadata_comes_back_as_it_was_given():
+async def test_metadata_is_returned_unchanged():
     node = Node()
     await node.locks.acquire(lock="db", holder="ann", ttl_ms=1_000, metadata=b'["x",{"y":1}]')
 
@@ -72,7 +72,7 @@ async def test_metadata_comes_back_as_it_was_given():
 
 
 @on_virtual_time
-async def test_a_ttl_above_the_maximum_is_lowered_to_it_in_acquire_and_renew():
+async def test_a_ttl_above_the_maximum_is_capped_in_acquire_and_renew():
     node = Node(settings=LockSettings(max_timeout_ms=10_000))
 
     granted = await acquire(node, "db", ttl_ms=3_600_000)
@@ -84,7 +84,7 @@ async def test_a_ttl_above_the_maximum_is_lowered_to_it_in_acquire_and_renew():
 
 
 @on_virtual_time
-async def test_a_release_frees_the_lock_once():
+async def test_a_second_release_of_the_same_lease_returns_not_found():
     node = Node()
     granted = await acquire(node, "db")
 
@@ -96,7 +96,7 @@ async def test_a_release_frees_the_lock_once():
 
 
 @on_virtual_time
-async def test_a_renewed_lease_has_a_new_secret_and_the_old_one_is_dead():
+async def test_a_renewal_issues_a_new_secret_and_invalidates_the_old_secret():
     node = Node()
     granted = await acquire(node, "db")
 
@@ -110,7 +110,7 @@ async def test_a_renewed_lease_has_a_new_secret_and_the_old_one_is_dead():
 
 
 @on_virtual_time
-async def test_a_renewal_is_refused_for_another_holder_and_for_less_time_than_is_left():
+async def test_a_renewal_is_refused_if_it_names_another_holder_or_would_shorten_the_lease():
     node = Node()
     secret = (await acquire(node, "db", "ann", ttl_ms=60_000)).lease.secret
 
@@ -182,7 +182,7 @@ def test_secrets_have_at_least_128_random_bits_and_need_no_escaping():
 
 
 @on_virtual_time
-async def test_status_shows_what_is_left_of_the_lease():
+async def test_status_shows_the_remaining_time_of_the_lease():
     node = Node()
     secret = (await acquire(node, "db", ttl_ms=60_000)).lease.secret
     await asyncio.sleep(20)
@@ -325,7 +325,7 @@ async def test_displayed_expiry_moves_later_after_cluster_time_was_paused():
 
 
 @on_virtual_time
-async def test_a_long_lease_is_shown_with_its_own_expiry_while_the_clocks_agree():
+async def test_a_small_wall_clock_step_does_not_change_the_displayed_expiry_of_a_lease():
     node = Node()
     day_ms = 24 * 3_600 * 1_000
     secret = (await acquire(node, "db", ttl_ms=day_ms)).lease.secret
@@ -359,7 +359,7 @@ async def test_a_stale_read_is_answered_at_once_without_a_leader():
 
 
 @on_virtual_time
-async def test_a_linearizable_read_has_no_age():
+async def test_a_linearizable_read_reports_no_staleness_age():
     node = Node()
     await acquire(node, "db")
 

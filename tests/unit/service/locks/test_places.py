@@ -73,7 +73,7 @@ async def test_wait_across_many_requests_stays_first_in_the_queue():
 
 
 @on_virtual_time
-async def test_turn_of_a_reserved_position_waits_for_its_owner():
+async def test_a_freed_lock_is_kept_for_the_owner_of_the_first_reserved_queue_position():
     node = Node()
     secret = await held(node)
     await asked(node, "bob")
@@ -91,7 +91,7 @@ async def test_turn_of_a_reserved_position_waits_for_its_owner():
 
 
 @on_virtual_time
-async def test_unclaimed_turn_passes_on_when_the_reservation_expires():
+async def test_the_next_waiter_gets_the_lock_when_an_unused_reservation_expires():
     node = Node()
     secret = await held(node)
     await asked(node, "bob")
@@ -105,7 +105,7 @@ async def test_unclaimed_turn_passes_on_when_the_reservation_expires():
 
 
 @on_virtual_time
-async def test_turn_after_an_expired_reservation_passes_on_immediately():
+async def test_the_next_waiter_gets_the_lock_at_once_if_the_reservation_has_already_expired():
     """Cluster time pauses without a leader, so the table still has the position."""
     node = Node()
     secret = await held(node)
@@ -145,7 +145,7 @@ async def test_expired_reservation_leaves_the_queue_with_a_timeout_event():
 
 
 @on_virtual_time
-async def test_owner_that_returns_after_its_reservation_queues_last():
+async def test_owner_that_returns_after_its_reservation_expired_joins_the_end_of_the_queue():
     node = Node()
     await held(node)
     await asked(node, "bob")
@@ -293,7 +293,7 @@ async def test_reserved_position_counts_in_deadlock_detection():
 
 
 @on_virtual_time
-async def test_acquire_without_a_wait_uses_a_reserved_turn_or_keeps_the_position():
+async def test_acquire_without_a_wait_keeps_its_reserved_position_until_the_lock_is_free():
     node = Node()
     secret = await held(node)
     await asked(node, "bob")
@@ -320,7 +320,7 @@ async def test_policy_limits_the_sum_of_wait_and_reservation():
 
 
 @on_virtual_time
-async def test_turn_delayed_by_a_policy_gap_is_not_reported_as_ready():
+async def test_waiter_blocked_by_a_minimum_gap_is_not_reported_as_ready():
     node = Node()
     secret = await held(node)
     await node.commands.submit(SetPolicy(Policy("d", gap_ms=4_000)), None)

@@ -108,7 +108,7 @@ async def test_malformed_session_id_is_not_found_without_a_proposal():
 
 
 @on_virtual_time
-async def test_a_session_is_opened_once_under_a_key():
+async def test_opening_a_session_twice_with_one_idempotency_key_creates_one_session():
     node = Node()
     key = IdempotencyKey("open", b"fingerprint")
 

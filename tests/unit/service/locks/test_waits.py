@@ -175,7 +175,7 @@ async def test_draining_node_fails_waiting_calls_definitely():
 
 
 @on_virtual_time
-async def test_a_draining_node_leaves_no_wait_behind_however_many_there_are():
+async def test_a_draining_node_dequeues_all_its_waiters_even_if_they_exceed_one_chunk():
     node = Node()
     locks = [f"db{number}" for number in range(3 * CHUNK_WEIGHT)]
     for lock in locks:
@@ -249,7 +249,7 @@ async def test_waiters_turn_survives_a_leaderless_period():
 
 
 @on_virtual_time
-async def test_unclaimable_turn_ends_with_the_wait_and_grants_nothing():
+async def test_waiter_whose_claims_are_all_refused_fails_without_getting_the_lock():
     node = Node()
     held = await acquired(node, "ann")
     call = await waiting(node, "bob", wait_ms=3_000)
@@ -267,7 +267,7 @@ async def test_unclaimable_turn_ends_with_the_wait_and_grants_nothing():
 
 
 @on_virtual_time
-async def test_turn_missed_during_a_snapshot_install_is_claimed_afterwards():
+async def test_waiter_that_missed_its_wakeup_during_a_snapshot_install_still_gets_the_lock():
     node = Node()
     held = await acquired(node, "ann")
     call = await waiting(node, "bob")
@@ -368,7 +368,7 @@ async def test_grant_is_not_undone_if_the_disconnected_owner_acquired_it_again()
 
 
 @on_virtual_time
-async def test_a_grant_is_taken_back_if_the_caller_hangs_up_during_a_late_claim():
+async def test_a_grant_is_undone_if_the_caller_disconnects_while_its_claim_is_delayed():
     node = Node()
     held = await acquired(node, "ann")
     hung_up = asyncio.get_running_loop().create_future()

@@ -150,7 +150,7 @@ def test_disconnecting_clients_lower_the_target_latency() -> None:
     assert admission.limit == LIMIT_MIN
 
 
-def test_many_unread_disconnects_lower_the_limit_immediately_and_temporarily() -> None:
+def test_many_disconnects_before_requests_are_read_lower_the_limit_temporarily() -> None:
     admission = AdmissionControl(10_000)
     admission.record_unread_hang_ups(5.0, DISCONNECTS_THRESHOLD - 1)
     assert not admission.is_limiting

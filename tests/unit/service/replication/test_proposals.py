@@ -48,7 +48,7 @@ def applied(node: Node) -> list[int]:
 
 
 @on_virtual_time
-async def test_a_command_is_applied_and_its_outcome_comes_back():
+async def test_a_submitted_command_is_applied_and_its_outcome_is_returned():
     node = Node()
 
     outcome = await submit(node, acquire("db"))
@@ -71,7 +71,7 @@ async def test_commands_of_one_loop_iteration_are_sent_in_one_ordered_batch():
 
 
 @on_virtual_time
-async def test_a_batch_confirms_every_number_resolved_before_it():
+async def test_a_batch_acknowledges_the_outcomes_of_all_earlier_resolved_commands():
     node = Node()
     await submit(node, acquire("one"))
     await submit(node, acquire("two"))
@@ -83,7 +83,7 @@ async def test_a_batch_confirms_every_number_resolved_before_it():
 
 
 @on_virtual_time
-async def test_an_unresolved_number_is_not_confirmed_by_later_ones():
+async def test_acknowledgement_of_outcomes_does_not_advance_past_an_unresolved_command():
     node = Node()
     node.consensus.fates.extend([Fate.DROP])
     lost = submit(node, acquire("one"))
@@ -198,7 +198,7 @@ async def test_outcome_missed_during_a_snapshot_install_is_requested_again():
 
 
 @on_virtual_time
-async def test_a_delayed_copy_that_arrives_after_the_second_one_is_not_applied_again():
+async def test_a_delayed_proposal_that_arrives_after_its_resent_copy_is_not_applied_again():
     node = Node()
     node.consensus.fates.append(Fate.DELAY)
     first = await submit(node, acquire("db", "ann"))
@@ -255,7 +255,7 @@ async def test_retry_now_does_not_resend_to_the_same_leader():
 
 
 @on_virtual_time
-async def test_a_command_waits_for_a_leader_that_comes_within_the_grace():
+async def test_a_command_succeeds_if_a_leader_is_elected_within_the_grace_period():
     node = Node(elected=False)
     task = submit(node, acquire("db"))
     await asyncio.sleep(1.9)
@@ -332,7 +332,7 @@ async def test_failure_is_definite_only_when_no_copy_is_in_flight(fates, then, e
 
 
 @on_virtual_time
-async def test_without_a_leader_the_failure_is_definite_after_the_grace():
+async def test_without_a_leader_a_command_fails_definitely_after_the_grace_period():
     node = Node(elected=False)
 
     failure, waited_s = await _failure(node)
@@ -342,7 +342,7 @@ async def test_without_a_leader_the_failure_is_definite_after_the_grace():
 
 
 @on_virtual_time
-async def test_without_a_leader_a_short_deadline_comes_before_the_grace():
+async def test_without_a_leader_a_command_fails_at_a_deadline_shorter_than_the_grace_period():
     node = Node(elected=False)
 
     failure, waited_s = await _failure(node, within_s=0.5)
@@ -435,7 +435,7 @@ async def test_command_past_its_deadline_is_refused_immediately_and_definitely()
 
 
 @on_virtual_time
-async def test_a_command_beyond_the_limits_does_not_spoil_the_batch_of_others():
+async def test_an_invalid_command_does_not_fail_the_other_commands_in_its_batch():
     node = Node()
     good = submit(node, acquire("db"))
     bad = submit(node, acquire("x" * 256))
@@ -463,7 +463,7 @@ async def test_copies_of_a_command_in_flight_are_limited():
 
 
 @on_virtual_time
-async def test_oldest_pending_command_limits_how_far_numbers_run_ahead():
+async def test_new_commands_are_refused_when_too_many_follow_the_oldest_pending_command():
     node = Node(bounds=ProposalLimits(resend_after_s=100.0, ahead_max=4))
     node.consensus.fates.append(Fate.DROP)
     early = submit(node, acquire("early"), within_s=60.0)
@@ -480,7 +480,7 @@ async def test_oldest_pending_command_limits_how_far_numbers_run_ahead():
 
 
 @on_virtual_time
-async def test_without_a_leader_new_commands_do_not_try_the_whole_queue_again():
+async def test_without_a_leader_a_new_command_does_not_trigger_a_resend_of_the_queue():
     node = Node(elected=False)
     attempts = []
     offer = node.consensus.offer
@@ -519,7 +519,7 @@ async def test_command_cancelled_before_sending_is_never_applied():
 
 
 @on_virtual_time
-async def test_a_caller_that_hangs_up_after_sending_leaves_no_bookkeeping():
+async def test_cancelling_a_command_after_it_was_sent_leaves_no_pending_state():
     node = Node()
     node.consensus.fate = Fate.DELAY
     task = submit(node, acquire("db"))
@@ -591,7 +591,7 @@ async def test_draining_stops_at_its_deadline_and_returns_the_pending_count():
 
 
 @on_virtual_time
-async def test_draining_with_nothing_pending_is_over_at_once():
+async def test_draining_returns_immediately_if_nothing_is_pending():
     node = Node()
 
     assert await node.proposals.drain(timeout_s=1.0) == 0

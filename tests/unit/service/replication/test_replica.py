@@ -30,7 +30,7 @@ from tests.support.service.replicas import OURS, ReplicaHarness, acquire
 # Cluster time
 
 
-def test_cluster_time_continues_from_the_state_on_the_leaders_clock():
+def test_a_new_leader_resumes_cluster_time_from_the_last_applied_entry():
     stand = ReplicaHarness()
     stand.apply(Entry(1, Stamp(3, 70_000, stand.clock.wall)))
     stand.pass_ms(60_000)
@@ -54,7 +54,7 @@ def test_cluster_time_never_goes_back_when_the_clock_does():
     assert stand.propose(acquire("db")).stamp.now_ms == before_ms
 
 
-def test_cluster_time_stands_still_while_nobody_leads():
+def test_cluster_time_does_not_advance_without_a_leader():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     stand.pass_ms(1_000)
@@ -69,7 +69,7 @@ def test_cluster_time_stands_still_while_nobody_leads():
     assert stand.replica.table.lease("db") is not None
 
 
-def test_a_follower_estimates_cluster_time_from_the_last_entry_on():
+def test_a_follower_extrapolates_cluster_time_from_the_last_applied_entry():
     stand = ReplicaHarness()
     stand.apply(Entry(1, Stamp(1, 70_000, stand.clock.wall)))
 
@@ -101,7 +101,7 @@ def test_idle_leader_composes_no_log_entry():
     assert stand.replica.next_pulse_in_s() == 0.001
 
 
-def test_a_due_expiry_is_composed_once_and_stays_due_until_it_is_applied():
+def test_a_due_expiry_produces_one_log_entry_and_stays_due_until_that_is_applied():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     stand.propose(acquire("db", ttl_ms=1_000))
@@ -120,7 +120,7 @@ def test_a_due_expiry_is_composed_once_and_stays_due_until_it_is_applied():
     assert stand.replica.table.held == 0
 
 
-def test_time_marks_bound_how_much_a_leader_change_extends_a_lease():
+def test_periodic_time_entries_bound_how_much_a_leader_change_extends_a_lease():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     stand.propose(acquire("db", ttl_ms=60_000))
@@ -139,7 +139,7 @@ def test_time_marks_bound_how_much_a_leader_change_extends_a_lease():
     assert written == 59_000 // TIME_MARK_INTERVAL_MS
 
 
-def test_time_mark_is_scheduled_on_time_and_does_not_block_reads():
+def test_periodic_time_entry_is_scheduled_on_time_and_does_not_block_reads():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     stand.propose(acquire("db", ttl_ms=60_000))
@@ -276,7 +276,7 @@ def test_replica_reports_outcomes_only_for_commands_that_it_proposed():
     assert isinstance(stand.resolved[0][1], Granted)
 
 
-def test_an_entry_that_can_not_be_read_raises_and_changes_nothing():
+def test_an_undecodable_entry_raises_and_changes_nothing():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     stand.propose(acquire("db"))
@@ -299,7 +299,7 @@ def test_an_index_is_never_applied_twice():
         stand.apply(entry)
 
 
-def test_watchers_are_told_of_events_with_their_index():
+def test_watchers_receive_events_with_their_log_index():
     stand = ReplicaHarness()
     seen: list[tuple[int, list[type[Event]]]] = []
     stand.replica.watch(lambda index, events: seen.append((index, [type(e) for e in events])))
@@ -335,7 +335,7 @@ def test_two_replicas_have_equal_digests_at_equal_indices():
     assert len(set(chains)) == 5
 
 
-def test_an_index_without_an_entry_has_the_digest_of_the_one_before():
+def test_an_index_without_an_entry_has_the_digest_of_the_previous_entry():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     stand.propose(acquire("one"))
@@ -347,7 +347,7 @@ def test_an_index_without_an_entry_has_the_digest_of_the_one_before():
     assert stand.replica.chain_at(0) is None
 
 
-def test_the_oldest_digests_are_forgotten():
+def test_the_oldest_digests_are_discarded():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     for number in range(1, RETAINED_DIGESTS_MAX + 2):
@@ -357,7 +357,7 @@ def test_the_oldest_digests_are_forgotten():
     assert stand.replica.chain_at(2) is not None
 
 
-def test_a_loaded_snapshot_takes_the_place_of_the_state():
+def test_loading_a_snapshot_replaces_the_state():
     source, target = ReplicaHarness(), ReplicaHarness()
     source.replica.lead(3)
     source.pass_ms(9_000)
@@ -375,7 +375,7 @@ def test_a_loaded_snapshot_takes_the_place_of_the_state():
     assert target.replica.now_ms() == 9_000
 
 
-def test_a_damaged_snapshot_leaves_the_state_as_it_was():
+def test_a_damaged_snapshot_leaves_the_state_unchanged():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     stand.propose(acquire("db"))
@@ -389,7 +389,7 @@ def test_a_damaged_snapshot_leaves_the_state_as_it_was():
     assert stand.replica.applied_index == 1
 
 
-def test_age_of_the_last_stamp_uses_wall_clocks_and_is_never_negative():
+def test_age_of_the_last_entry_is_measured_by_the_wall_clock_and_is_never_negative():
     stand = ReplicaHarness()
     stand.replica.lead(1)
     stand.propose(acquire("db"))

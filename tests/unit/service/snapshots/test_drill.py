@@ -59,7 +59,7 @@ async def written(maker, count=None):
     return history
 
 
-async def test_the_locks_of_a_scratch_cluster_outlast_the_drill_and_are_otherwise_the_same():
+async def test_a_scratch_cluster_has_the_same_locks_with_leases_that_outlast_the_drill():
     table = table_of(["a", "b", "c"], ttl_ms=1_000)
 
     state = scratch_state(table, hold_ms=5_000, wall_ms=WALL_MS)
@@ -75,7 +75,7 @@ async def test_the_locks_of_a_scratch_cluster_outlast_the_drill_and_are_otherwis
     ("names", "first"),
     [(["a", "c"], "c"), (["a", "b"], "c"), (["a", "b", "c", "d"], "d"), (["b", "a", "c"], "a")],
 )
-async def test_a_lock_that_is_missing_added_or_changed_is_found(names, first):
+async def test_drill_detects_a_missing_added_or_changed_lock(names, first):
     with pytest.raises(CommandError, match=f"first at the lock '{first}'") as raised:
         await compare_locks(table_of(["a", "b", "c"]), shown(table_of(names)))
 

@@ -21,7 +21,7 @@ DUMPS = {
 
 
 @pytest.mark.parametrize("dump", DUMPS.values(), ids=DUMPS)
-def test_each_restore_starts_above_what_the_earlier_ones_issued_even_after_a_reload(dump):
+def test_fencing_floor_exceeds_all_earlier_tokens_even_with_an_old_database_dump(dump):
     first = fencing_floor([dump], NOW_MS)
     known = [dump, (first, NOW_MS), (first + BUSY, NOW_MS + MINUTE_MS)]
     second = fencing_floor(known, NOW_MS + MINUTE_MS)

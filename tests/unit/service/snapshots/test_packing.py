@@ -40,7 +40,7 @@ async def test_synchronous_and_asynchronous_packing_give_the_same_bytes():
     assert pack_chunks(chunks) == await pack(ListedState(chunks))
 
 
-async def test_pieces_are_no_larger_than_a_row_may_be():
+async def test_packed_pieces_do_not_exceed_the_database_row_size_limit():
     chunks = [os.urandom(700_000) for _ in range(25)]
 
     pieces = await packed_pieces(*chunks)

@@ -101,7 +101,7 @@ async def prepared(archive: MemoryArchive, **options):
     return await restore_latest(archive, max_timeout_ms=HOUR_MS, **options)
 
 
-async def test_locks_come_back_with_their_tokens_and_full_timeouts(archive, table):
+async def test_locks_are_restored_with_their_tokens_and_full_timeouts(archive, table):
     await store_snapshot(archive, table)
 
     restore = await prepared(archive)
@@ -135,7 +135,7 @@ async def test_two_restores_of_one_snapshot_get_different_fencing_floors(archive
     assert second.fencing_floor > first.fencing_floor
 
 
-async def test_new_grants_wait_for_the_longest_timeout_and_held_locks_do_not(archive, table):
+async def test_a_restore_delays_new_grants_but_allows_extensions_and_releases(archive, table):
     await store_snapshot(archive, table)
 
     restore = await prepared(archive)
@@ -158,7 +158,7 @@ async def test_new_grants_wait_for_the_longest_timeout_and_held_locks_do_not(arc
     assert isinstance(granted, Granted)
 
 
-async def test_the_hold_off_covers_a_session_that_is_longer_than_the_present_limit(archive, table):
+async def test_the_hold_off_covers_a_session_ttl_above_the_configured_maximum(archive, table):
     apply(table, 2_000, OpenSession("secret", "anna", 2 * HOUR_MS, b"[]"))
     await store_snapshot(archive, table)
 
@@ -198,7 +198,7 @@ def aftermath(**changes) -> PostSnapshotHistory:
 
 
 @pytest.mark.parametrize(("in_history_ms", "proposal_s"), [(5_000, 121), (600_000, 601)])
-async def test_the_proposed_hold_off_covers_the_longest_timeout_found_but_is_not_the_default(
+async def test_the_suggested_hold_off_covers_the_longest_timeout_seen_but_is_not_the_default(
     archive, table, in_history_ms, proposal_s
 ):
     await store_snapshot(archive, table)
@@ -227,7 +227,9 @@ async def test_without_any_timeout_no_hold_off_is_proposed(archive):
         ({"now_ms": 0}, "A CLOCK IS WRONG"),
     ],
 )
-async def test_restore_reports_how_far_the_history_reaches(archive, table, changes, told):
+async def test_restore_plan_reports_up_to_what_time_the_history_is_recorded(
+    archive, table, changes, told
+):
     source = await load_and_verify(archive, (await store_snapshot(archive, table)).id)
     now_ms = TAKEN_AT_MS + 10 * HOUR_MS
     archive.later = aftermath(**{"until_ms": TAKEN_AT_MS + HOUR_MS, "now_ms": now_ms, **changes})
@@ -238,7 +240,7 @@ async def test_restore_reports_how_far_the_history_reaches(archive, table, chang
 
 
 @pytest.mark.parametrize(("index", "is_behind"), [(8, True), (10, False)])
-async def test_a_snapshot_that_is_newer_than_a_survivor_is_pointed_out(
+async def test_restore_plan_recommends_a_snapshot_that_is_newer_than_the_surviving_node(
     archive, table, index, is_behind
 ):
     source = await load_and_verify(archive, (await store_snapshot(archive, table)).id)
@@ -314,7 +316,9 @@ async def test_undecodable_snapshot_is_refused_with_a_one_line_message(archive):
     assert "\n" not in str(refused.value)
 
 
-async def test_a_snapshot_of_a_later_release_is_not_called_damaged(archive, table):
+async def test_a_snapshot_from_a_later_release_is_reported_as_such_rather_than_as_damaged(
+    archive, table
+):
     frozen = table.freeze()
     marks = msgspec.structs.replace(frozen.marks, cluster_version=FEATURE_LEVEL + 1)
     await store_snapshot(archive, LockTable(msgspec.structs.replace(frozen, marks=marks)))
@@ -371,7 +375,9 @@ async def test_unnamed_cluster_matches_a_configured_name_but_not_a_typo(archive,
         await choose_snapshot(archive, cluster="shpo")
 
 
-async def test_empty_restart_holds_off_grants_and_raises_fencing_tokens(archive, table):
+async def test_restarting_with_an_empty_state_delays_grants_and_raises_the_fencing_floor(
+    archive, table
+):
     await store_snapshot(archive, table)
     hold = hold_off_for_empty_state(None, HOUR_MS)
 
@@ -384,7 +390,7 @@ async def test_empty_restart_holds_off_grants_and_raises_fencing_tokens(archive,
     assert granted.lease.fencing_token > table.fencing_counter + FENCING_EPOCH
 
 
-async def test_an_empty_archive_says_to_check_the_url(archive):
+async def test_the_error_for_an_empty_archive_suggests_checking_the_database_url(archive):
     with pytest.raises(SnapshotNotFoundError, match="GORILLA_DATABASE_URL"):
         await choose_snapshot(archive)
 

@@ -55,7 +55,7 @@ async def test_leader_stores_a_snapshot_only_when_the_state_has_changed(writer, 
     assert writer.health().stored_total == 2
 
 
-async def test_a_snapshot_says_where_and_when_its_state_was_taken(writer, archive, node):
+async def test_a_snapshot_records_where_and_when_it_was_taken(writer, archive, node):
     node.state = ListedState([b"one", b"two"])
 
     stored = await writer.take()
@@ -125,7 +125,7 @@ async def test_old_snapshots_are_pruned_after_each_store(writer, archive):
     assert archive.prunes == [(7, 3)]
 
 
-async def test_while_the_archive_is_down_an_alarm_says_since_when_and_why(writer, archive, clock):
+async def test_archive_outage_alarm_reports_the_start_time_and_the_cause(writer, archive, clock):
     archive.down = "database db/locks refuses the connection\nand more"
     await writer.step()
     clock.now_s += 30
@@ -178,7 +178,7 @@ async def test_writer_backs_off_up_to_a_minute_with_jitter(archive, node, clock)
     assert shortest == [pause / 2 for pause in longest]
 
 
-async def test_a_snapshot_on_demand_that_fails_says_why_and_raises_the_alarm(writer, archive):
+async def test_a_failed_on_demand_snapshot_reports_the_cause_and_raises_the_alarm(writer, archive):
     archive.down = "gone"
 
     with pytest.raises(StorageUnavailableError, match="gone"):
@@ -188,7 +188,7 @@ async def test_a_snapshot_on_demand_that_fails_says_why_and_raises_the_alarm(wri
     assert writer.health().failed_total == 1
 
 
-async def test_a_failed_store_counts_once(writer, archive):
+async def test_a_failure_to_store_a_snapshot_is_counted_once(writer, archive):
     real_latest = archive.latest
 
     async def latest_then_down(cluster_id=None):
@@ -314,7 +314,9 @@ async def test_unexpected_exception_is_reported_and_does_not_stop_the_writer(arc
 
 
 @pytest.mark.parametrize("has_leader", [True, False])
-async def test_on_demand_snapshot_follows_a_read_barrier_even_if_that_fails(has_leader):
+async def test_on_demand_snapshot_is_taken_after_a_read_barrier_even_if_the_barrier_fails(
+    has_leader,
+):
     done = []
 
     async def confirmed_ms():
