@@ -1,8 +1,8 @@
 """Gorilla: a distributed lock service that a team sets up in minutes.
 
 Import paths of earlier releases keep working: the two hooks here consult :mod:`gorilla.moved` when
-a module or a name is not found. This module is loaded before ``own_modules_first``, so it imports
-only what the interpreter has loaded anyway.
+a module or a name is not found. This module is loaded before ``sys.path`` is reordered
+(:mod:`gorilla.module_path`), so it imports only modules that the interpreter has already loaded.
 
 PYTEST_DONT_REWRITE: pytest would warn if a program loads this package before pytest's plugins.
 """
@@ -42,7 +42,8 @@ def keep_old_names(module: str) -> None:
 
 
 def _moved_attribute(module: str, name: str) -> object:
-    # `from package import module` gets here first, and must not load the table of moved names.
+    # `from package import module` calls this hook first. Try the submodule, so that an ordinary
+    # import does not load the table of moved names.
     if "__path__" in vars(sys.modules[module]):
         try:
             __import__(f"{module}.{name}")

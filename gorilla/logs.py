@@ -23,7 +23,7 @@ _QUIET_LIBRARIES: Final = ("aiohttp", "asyncio", "alembic", "sqlalchemy")
 """Libraries that log only warnings and errors, regardless of the node's log level."""
 
 request_in_log: Final[ContextVar[str]] = ContextVar("request_in_log", default="")
-"""The request id to add to log lines in this context; it is not set for calls that log nothing."""
+"""The request id to add to log lines in this context; left unset for requests that log nothing."""
 
 
 class NodeLog:

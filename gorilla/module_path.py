@@ -2,9 +2,9 @@
 
 By default, ``PYTHONPATH``, the user's site directory and the program's own directory come before
 the installed packages, so a job's ``secrets.py`` would be loaded instead of Python's own. These
-entries are meant for the job, which finds them unchanged in its environment.
+entries are meant for the job that ``gorilla run`` starts, whose environment is left unchanged.
 
-This module is loaded before anything else, and imports only what the interpreter has loaded anyway.
+This module is loaded first, so it imports only modules that the interpreter has already loaded.
 """
 
 import os

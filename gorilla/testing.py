@@ -57,7 +57,7 @@ class ThrowawayNode:
         with ExitStack() as stack:
             directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="gorilla-"))
             self._directory = Path(directory)
-            # Another process may take a port between its choice and the start.
+            # Retry, because another process may bind a chosen port before the node does.
             if not any(self._start(stack) for _ in range(_START_ATTEMPTS_MAX)):
                 raise RuntimeError(f"Gorilla's node for tests ended:\n{self._log()}")
             self._client = stack.enter_context(self.client())
@@ -99,7 +99,8 @@ class ThrowawayNode:
         forced = self._client.force_release(resource, "a test made it get lost", _REQUESTER)
         if noticed:
             ended = {hold.fencing_token for hold in forced.released}
-            # There is no registry of clients, and the code under test may have created its own.
+            # Search all live objects: the code under test may have created clients of its own, and
+            # there is no registry of clients.
             for found in gc.get_objects():
                 if issubclass(type(found), HoldBase):
                     found._note_ended(self.url, ended)  # noqa: SLF001  not for programs
@@ -116,7 +117,7 @@ class ThrowawayNode:
         """
         client = self._client
         for policy in client.policies.list().policies:
-            client.policies.drop(policy.prefix)  # also ends its gaps
+            client.policies.drop(policy.prefix)  # this also lifts its ``min_gap`` delays
         contended = self._contended_locks()
         for resource in contended:
             with suppress(NotFound):
@@ -184,7 +185,7 @@ class ThrowawayNode:
                 stdin=subprocess.PIPE,
                 stdout=log,
                 stderr=log,
-                start_new_session=True,  # after Ctrl-C, tests still release their locks
+                start_new_session=True,  # so that Ctrl-C spares the node during cleanup
             )
         stack.enter_context(process)
         stack.callback(process.kill)

@@ -85,8 +85,8 @@ _NAMES_BY_MODULE = {
 }
 _MODULES = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names.split()}
 
-# `Lock` and `Session` are public too, but `import *` must not replace those of threading or
-# SQLAlchemy in a program.
+# `Lock` and `Session` are public too, but `import *` must not shadow `threading.Lock` or
+# SQLAlchemy's `Session` in the importing program.
 __all__ = sorted(_MODULES.keys() - {"Lock", "Session"})  # noqa: PLE0605  a list of strings
 
 

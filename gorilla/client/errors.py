@@ -125,7 +125,7 @@ class NotFound(RequestRefused):
 
 
 class LockNotFound(NotFound):
-    """The token matches no hold: the lock was released, expired, force-released or extended."""
+    """The token is not valid: its lock was released, expired, force-released or extended."""
 
 
 class SessionNotFound(NotFound):
@@ -354,7 +354,7 @@ class _NoDefiniteResponse(GorillaError):
 
 
 class Unavailable(_NoDefiniteResponse):
-    """No node could serve before the deadline; nothing was done, and nothing will be."""
+    """No node could serve the request in time; it had no effect, and never will."""
 
 
 class OutcomeUnknown(_NoDefiniteResponse):

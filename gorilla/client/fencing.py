@@ -65,7 +65,7 @@ class OlderHolderActing(GorillaError):  # noqa: N818 # likewise
 
 
 class FencingGuard:
-    """Admits a fencing token unless a larger one of its resource was admitted before.
+    """Admits a fencing token unless a larger token was already admitted for the same resource.
 
     Memory is bounded. The guard tracks the largest token of each of the ``resources_max`` most
     recently used resources. For all others together, it stores only the largest token, as the

@@ -27,7 +27,7 @@ class _Log:
         if self._is_muted:
             return _ignore
         logging: Any = sys.modules.get("logging")
-        if hasattr(logging, "captureWarnings"):  # defined last, so the import is complete
+        if hasattr(logging, "captureWarnings"):  # defined last in logging, so it has loaded
             return getattr(logging.getLogger("gorilla.client"), name)
         return {"warning": _write, "error": _write, "exception": _write_error}.get(name, _ignore)
 
@@ -37,8 +37,8 @@ def _ignore(*_arguments: object) -> None:
 
 
 def _write(message: str, *arguments: object) -> None:
-    # The caller must continue, for example to report a lost lock, even if stderr is missing, closed
-    # or busy.
+    # Ignore errors: even if stderr is missing, closed or busy, the caller must continue, for
+    # example to report a lost lock.
     with contextlib.suppress(AttributeError, OSError, RuntimeError, ValueError):
         sys.stderr.write(f"{message % arguments if arguments else message}\n")
 

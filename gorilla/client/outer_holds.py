@@ -22,7 +22,8 @@ VARIABLE: Final = "GORILLA_OUTER_HOLDS"
 TOKEN_VARIABLE: Final = "GORILLA_LOCK_TOKEN"  # noqa: S105  a name
 
 HOLDS_MAX: Final = 64
-"""Maximum number of (innermost) holds passed to a command; the environment's size is limited."""
+"""Maximum number of outer holds passed to a command, because the size of the environment is
+limited. The innermost holds are kept."""
 
 
 class OuterHold(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
@@ -32,7 +33,8 @@ class OuterHold(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     owner: str
     fencing_token: int
     granted_at: str
-    """The grant time in cluster time; it tells apart equal fencing tokens of different clusters."""
+    """The grant time on the cluster's clock; it distinguishes equal fencing tokens of different
+    clusters."""
 
     @classmethod
     def of(cls, held: HeldLockBody | LockBody) -> Self:

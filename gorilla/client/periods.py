@@ -21,20 +21,21 @@ from typing import Final
 from gorilla.text.quantities import DAY_S, HOUR_S, MINUTE_S
 
 DAYS_MAX: Final = 28
-"""Maximum period in days; a cluster forgets labels that have not been requested for three
-months."""
+"""Maximum ``once_per`` period in days; a cluster forgets run-once labels that have not been
+requested for three months."""
 
 EARLY_START_S: Final = 0.5
 EARLY_START_SHARE: Final = 0.1
-"""Maximum tolerance for an early start, as a fraction of the period; ``EARLY_START_S`` is the
-absolute maximum in seconds."""
+"""A job that starts slightly before a period begins counts as part of that period. The tolerance is
+this fraction of the period, but at most ``EARLY_START_S`` seconds."""
 
 _LOCALTIME: Final = "/etc/localtime"
 _TIMEZONE: Final = "/etc/timezone"
 _COMPARED_DAYS: Final = range(-31, 367)
 """The days, relative to today, on which a candidate zone's UTC offsets must match."""
 _ZONE_SAMPLE_TIMES_S: Final = range(-(2**31), 2**31, 100 * DAY_S)
-"""Past and future timestamps that distinguish zones with the same current rules."""
+"""Past and future timestamps at which UTC offsets are compared, to distinguish time zones that have
+the same rules today."""
 _ETC_GMT_OFFSET_HOURS: Final = range(-12, 15)
 
 _PERIODS_BY_WORD: Final = {"hourly": "1h", "daily": "1d", "nightly": "1d", "weekly": "7d"}
@@ -115,7 +116,7 @@ def zone_name(zone: tzinfo | None) -> str:
             return name
     hours, rest_s = divmod(min(distinct), HOUR_S)
     if len(distinct) == 1 and not rest_s and hours in _ETC_GMT_OFFSET_HOURS:
-        return f"Etc/GMT{-hours:+d}"  # these names have the sign of POSIX
+        return f"Etc/GMT{-hours:+d}"  # POSIX inverts the sign in these names
     if found := _search_zone(
         offsets, tuple((at_s, _offset_s(zone, at_s)) for at_s in _ZONE_SAMPLE_TIMES_S)
     ):
@@ -135,7 +136,7 @@ def _offset_s(zone: tzinfo | None, at_s: int) -> int:
 
 
 def _sample_offsets(zone: tzinfo | None) -> _Offsets:
-    """Return the offsets on each day of a year, and in the two seconds around each change."""
+    """Sample the zone's UTC offset daily for about a year, and around each change."""
     today = int(time.time()) // DAY_S  # noqa: TID251  the rules of this year count
     offset_at = partial(_offset_s, zone)
     offsets = {(today + day) * DAY_S: offset_at((today + day) * DAY_S) for day in _COMPARED_DAYS}
@@ -147,7 +148,7 @@ def _sample_offsets(zone: tzinfo | None) -> _Offsets:
 
 
 def _candidate_zone_names(zone: tzinfo | None) -> Iterator[str]:
-    """Yield the names and paths that may be those of the zone, the most likely first."""
+    """Yield possible names and file paths of the time zone, the most likely first."""
     if zone is not None:
         # The attributes that zoneinfo, pytz and dateutil use.
         yield from (str(getattr(zone, name, "")) for name in ("key", "zone", "_filename"))

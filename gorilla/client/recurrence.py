@@ -92,7 +92,8 @@ def take_recurrence(options: dict[str, Any]) -> Recurrence:
 
 def _parse_period_s(value: str | float | timedelta) -> int:
     period_s = parse_period(value)
-    # Hours or days were probably meant, and machines that start a little apart would each run.
+    # A small number without a unit was probably meant as hours or days. With a period of seconds,
+    # machines that start slightly apart would each run the job.
     if period_s < MINUTE_S and (isinstance(value, int) or str(value).isdecimal()):
         warn_once(
             f"once_per={value!r} means seconds. Write the unit, like '{period_s}s' or '{period_s}h'"

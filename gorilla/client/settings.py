@@ -60,7 +60,7 @@ class ClientSettings:
         token_audience: Audience of the tokens that the client gets from the CI system it runs in;
             by default ``gorilla``. If this is unset, no token is fetched until a node demands a
             credential.
-        ca_file: CA certificates that signed those of the nodes (PEM); by default the system's.
+        ca_file: CA certificates for verifying the nodes (PEM); by default the system's.
         cert_file: The client's own certificate (PEM), if nodes require a client certificate.
         key_file: The certificate's private key (PEM), if ``cert_file`` does not contain it.
         name: Human-readable name of the client; every generated owner name begins with it.
@@ -208,7 +208,8 @@ def _find_url_error(url: str) -> str:
         parts = urlsplit(url)
         port = parts.port
     except ValueError as error:
-        # With a / in a password, the beginning of the password is taken for the port.
+        # If a password contains a slash, its beginning is parsed as the port, and the error would
+        # reveal it.
         return f" is not a URL: {'check its host and port' if '@' in url else error}"
     if parts.scheme not in {"http", "https"} or not parts.hostname:
         return f" must be a URL like {ENDPOINT_DEFAULT}"

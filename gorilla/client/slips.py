@@ -1,4 +1,4 @@
-"""Warns about labels and lock names that are probably mistakes, as the command line does."""
+"""Warns about run-once labels and lock names that are probably mistakes, as the CLI does."""
 
 from typing import Final
 
@@ -29,7 +29,7 @@ def warn_of_label(label: object) -> None:
 
 
 def warn_of_name(name: str) -> None:
-    """Warn if the name of one of several locks looks like a list or a pattern."""
+    """Warn if a lock name in a list of names itself looks like a list or a pattern."""
     from gorilla.values.labels import find_lock_name_warning  # noqa: PLC0415  not for a plain lock
 
     warn_once(find_lock_name_warning(name))

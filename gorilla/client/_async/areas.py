@@ -140,10 +140,10 @@ class AsyncCheckpoints(_Namespace):
 
 
 class AsyncRuns(_Namespace):
-    """Operations on runs: the recorded holds for labels (``once_for``, ``once_per``)."""
+    """Operations on runs: the recorded executions of run-once work (``once_for``, ``once_per``)."""
 
     async def show(self, resource: str) -> RunsBody:
-        """Return the labels that are done, and the outcome of the last run.
+        """Return the lock's completed run-once labels, and the outcome of its last run.
 
         Raises:
             NotFound: The lock has no recorded label.
@@ -167,12 +167,15 @@ class AsyncRuns(_Namespace):
         reason: str | None = None,
         idempotency_key: str | None = None,
     ) -> None:
-        """Let ``label``, or all labels if None, run again; ``by`` and ``reason`` are recorded."""
+        """Forget a run-once ``label``, or all labels if None, so that the work can run again.
+
+        ``by`` and ``reason`` are recorded.
+        """
         await self._send_call(results.forget_runs(resource, label, by, reason, idempotency_key))
 
 
 class AsyncJobs(_Namespace):
-    """Job operations. A job is a lock that was requested with a schedule or a label."""
+    """Operations on jobs: locks that were requested with a schedule or a run-once label."""
 
     def list(
         self,
@@ -341,9 +344,10 @@ class AsyncCluster(_Namespace):
     async def end_hold_off(
         self, owner: str, reason: str, *, idempotency_key: str | None = None
     ) -> HoldOffReportBody:
-        """End the hold-off after a restore early; ``owner`` and ``reason`` are recorded.
+        """End the hold-off (the pause in granting locks after a restore) early.
 
-        A lock that was lost in the restore can then be granted while its holder is still working.
+        ``owner`` and ``reason`` are recorded. A lock that was lost in the restore can then be
+        granted while its holder is still working.
         """
         return await self._send_call(cluster.end_hold_off(owner, reason, idempotency_key))
 

@@ -38,8 +38,8 @@ class AsyncExitBase(HolderBase[H]):
         held = block.held
         if held is None:
             return self._exit_by_name(error)
-        # The statement drops its ``__aexit__`` now, so tie the block's lifetime to the coroutine
-        # instead.
+        # The ``async with`` statement is about to drop its reference to ``__aexit__``, so tie the
+        # block's lifetime to the returned coroutine instead.
         held._stop_extending()
         ending = None
         try:
@@ -47,7 +47,7 @@ class AsyncExitBase(HolderBase[H]):
             block.watch(ending)
             return ending  # noqa: TRY300 - a signal may come here, too
         except BaseException:
-            # The traceback may keep the coroutine alive, and nobody will await it.
+            # Close the coroutine: it will never be awaited, and the traceback may keep it alive.
             if ending is not None:
                 ending.close()
             block.leave()
@@ -98,7 +98,7 @@ class CancellingHold(HoldBase):
 
     @override
     async def _end_block(self, error: BaseException | None) -> None:
-        """Release the hold at the end of its block; turn a cancellation for a loss into LockLost.
+        """Release the hold; if losing the lock cancelled the task, raise LockLost instead.
 
         Raises:
             LockLost: The lock was lost while the block ran.

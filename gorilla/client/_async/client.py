@@ -54,7 +54,7 @@ class AsyncClient(AsyncHoldFactory, AsyncPlainCalls, ClientBase[AsyncIo]):
             token: Bearer token, where one is required.
             token_file: File that contains the token; it is reread, so the token can be replaced.
             token_audience: Audience of the tokens that the client gets from a CI system.
-            ca_file: CA certificates that signed those of the nodes (PEM); by default the system's.
+            ca_file: CA certificates for verifying the nodes (PEM); by default the system's.
             cert_file: The client's own certificate (PEM).
             key_file: The certificate's private key (PEM), if ``cert_file`` does not contain it.
             name: Human-readable name of the client; by default ``host:pid``.
@@ -100,7 +100,7 @@ class AsyncClient(AsyncHoldFactory, AsyncPlainCalls, ClientBase[AsyncIo]):
 
     @cached_property
     def runs(self) -> "areas.AsyncRuns":
-        """Operations on runs: the recorded holds for labels."""
+        """Operations on runs: the recorded executions of run-once work."""
         from gorilla.client._async import areas
 
         return areas.AsyncRuns(self._runtimes)

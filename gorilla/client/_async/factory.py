@@ -67,7 +67,7 @@ class AsyncLockFactory:
     def lock_any(
         self, resources: Sequence[str], **options: Unpack[AsyncLockOptions]
     ) -> AsyncLock[AsyncHeldLock]:
-        """Return a lock that acquires the first free of ``resources``; otherwise as :meth:`lock`.
+        """Like :meth:`lock`, but acquire whichever of ``resources`` is free first.
 
         The hold's ``resource`` names the acquired lock. Locks that this task already holds are
         skipped.
@@ -89,7 +89,7 @@ class AsyncLockFactory:
 
     @abstractmethod
     def _scope(self) -> tuple[SessionBase | None, Runtimes[Any] | None]:
-        """Return (session, None) for locks in a session, or (None, the client's runtimes)."""
+        """Return the session that new locks belong to, or else the client's runtimes."""
 
 
 class AsyncHeldSession(AsyncLockFactory, SessionBase):

@@ -13,9 +13,10 @@ from gorilla.client.core.keeper import Keeper, KeeperJob, ScheduledHold, load_la
 from gorilla.client.core.retry import Requester
 
 JOIN_TIMEOUT_S: Final = 5.0
-"""Seconds that the end of a block waits for a callback, both before and after cancelling it."""
+"""Seconds that an exiting ``async with`` block waits for a running callback to finish. The callback
+is then cancelled, and awaited for the same time again."""
 
-load_late_modules()  # cheap next to aiohttp; loading them later would block the loop
+load_late_modules()  # cheap compared with aiohttp; a later import would block the loop
 
 
 class TaskKeeper(Keeper):

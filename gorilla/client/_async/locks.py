@@ -242,7 +242,7 @@ class AsyncLock(TaskLockBase[L], AsyncHolder[L]):
                     is_granted = True
                     return await function(*args, **kwargs)
             except AlreadyDone as done:
-                if is_granted:  # raised by the function, for another lock
+                if is_granted:  # the function itself raised it, about another lock
                     raise
                 log.info("%s", done)
                 return None

@@ -1,4 +1,4 @@
-"""Owner names and cleanup for asyncio tasks; separate, so the blocking client loads no asyncio."""
+"""Owner names and cleanup for asyncio tasks, kept apart so that ``Client`` never loads asyncio."""
 
 import asyncio
 import contextlib

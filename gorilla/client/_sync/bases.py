@@ -55,7 +55,7 @@ def _end_block(held: HoldBase, error: BaseException | None) -> None:
         run_now(held._end_block(error))
     except BaseException as interruption:
         if sys.is_finalizing():
-            return  # a generator closed at exit: the release was sent, its response can't be read
+            return  # interpreter exit: the release was sent, but can't be confirmed
         held._retry_interrupted_release(interruption)
         raise
 

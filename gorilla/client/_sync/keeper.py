@@ -33,8 +33,8 @@ THREAD_IDLE_S: Final = 2.0
 """Idle time after which a pool thread exits (seconds)."""
 
 JOIN_TIMEOUT_S: Final = 1.0
-"""Seconds that the end of a block waits for a callback, and that ``close()`` waits for all
-threads."""
+"""Seconds that an exiting ``with`` block waits for a running callback, and that ``close()`` waits
+for all threads."""
 
 LOAD_AFTER_S: Final = 0.25
 """Seconds until the timer imports the modules that only failures and long holds need."""
@@ -62,7 +62,8 @@ class ThreadKeeper(Keeper):
             threading.Thread(target=self._run, name="gorilla-keeper", daemon=True).start()
 
     def _run(self) -> None:
-        # Check again after the release: a wakeup just before it has started no other thread.
+        # Check again after releasing the mutex: a wakeup that arrived just before the release did
+        # not start a new timer thread.
         while not self._wakeups.empty() and self._is_running.acquire(blocking=False):
             try:
                 self._thread = threading.current_thread()
@@ -177,14 +178,14 @@ class _ThreadPool:
             self._checked_s = None
             return False
         if self._falls_behind(waiting) or not self._threads:
-            # By doubling, ten steps are enough for a thousand blocking jobs.
+            # Double the pool, so that ten steps are enough for a thousand blocking jobs.
             for _ in range(min(waiting, max(1, len(self._threads)))):
                 if not self._add_thread():
                     break
         return True
 
     def _falls_behind(self, waiting: int) -> bool:
-        """Return whether all threads are blocked, and more jobs are queued than just started."""
+        """Return whether all threads are blocked, and the queue exceeds the recent job starts."""
         at_s, checked_s, taken = now_s(), self._checked_s, self._taken
         if checked_s is not None and at_s - checked_s < STALL_CHECK_S:
             return False

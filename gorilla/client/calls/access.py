@@ -39,7 +39,7 @@ def whoami() -> Call[CallerBody]:
 
 
 def list_tokens(limit: int | None = None, cursor: str | None = None) -> Call[TokenListBody]:
-    """Request the tokens that the caller may manage; nodes of 0.2.0 always send all tokens."""
+    """List the tokens that the caller may manage; nodes of 0.2.0 ignore the paging."""
     return read(_TOKENS, TokenListBody, {"limit": limit, "cursor": cursor})
 
 

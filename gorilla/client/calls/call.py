@@ -157,7 +157,7 @@ def write(
 
 
 def with_instance(call: "Call[T]", instance: str) -> "Call[T]":
-    """Return the call with the job's instance id in its key, unless the caller chose the key."""
+    """Add the job instance id to the call's idempotency key, unless the caller chose the key."""
     if not instance or call.key is None or call.retryable_without_key is None:
         return call
     return replace(call, key=key_with_instance(instance, call.key))
@@ -171,7 +171,7 @@ def unsafe_without_key(call: "Call[T]") -> "Call[T]":
 
 
 def requiring_feature(feature: str | None, call: "Call[T]") -> "Call[T]":
-    """Return the call, marked as needing ``feature``; errors then name it if a node is too old."""
+    """Mark the call as needing ``feature``, so that an older node's error can name the feature."""
     return call if feature is None else replace(call, feature=feature)
 
 
@@ -220,7 +220,7 @@ def new_key() -> str:
 
 
 def new_instance() -> str:
-    """Return a new random instance id, which marks the requests of one job."""
+    """Return a new random id that distinguishes one job's requests from those of other jobs."""
     return _random_text(INSTANCE_BYTES)
 
 
@@ -244,7 +244,7 @@ def decoder(body: type[S]) -> Callable[[bytes], S]:
 def checked_decoder(
     decode: Callable[[bytes], T], fits: Callable[[T], bool]
 ) -> Callable[[bytes], T]:
-    """Wrap ``decode`` to reject a response that belongs to another request, as from a cache."""
+    """Wrap ``decode`` to reject the response to a different request, such as a cached one."""
 
     def decode_own(body: bytes) -> T:
         value = decode(body)
@@ -299,7 +299,7 @@ def decode_empty(body: bytes) -> None:
 
 
 def quote_segment(text: str, argument: str = "name") -> str:
-    """Percent-encode a name as one path segment, including the special names ``.`` and ``..``."""
+    """Percent-encode a name as one path segment; ``.`` and ``..`` are escaped too."""
     if not isinstance(text, (str, bytes)):
         raise wrong_type(argument, "a string", text)
     quoted = _percent_encode(text)

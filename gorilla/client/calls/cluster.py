@@ -96,7 +96,7 @@ def finalise(options: ChangeOptions) -> Call[ChangeReportBody]:
 
 
 def end_hold_off(owner: str, reason: str, key: str | None = None) -> Call[HoldOffReportBody]:
-    """End the hold-off after a restore early."""
+    """End the hold-off (the pause in granting locks after a restore) early."""
     body = EndHoldOffBody(owner=owner, reason=tidy_reason(reason) or "")
     call = write("POST", f"{_CLUSTER}/end-hold-off", decoder(HoldOffReportBody), body, key=key)
     return requiring_feature("how to end a hold-off", call)

@@ -36,7 +36,7 @@ def acquire(
 def extend(
     group: str, timeout_s: float, owner: str | None = None, key: str | None = None
 ) -> Call[GroupBody]:
-    """Extend a group's remaining locks to ``timeout_s`` from now; this replaces all secrets."""
+    """Extend a group's remaining locks to ``timeout_s`` from now; all get new tokens."""
     body = ExtendBody(timeout=timeout_s, owner=UNSET if owner is None else owner)
     return write("PUT", _group_path(group), decoder(GroupBody), body, key=key)
 

@@ -1,4 +1,4 @@
-"""Builds the API calls for jobs: locks that were requested with a schedule or a label."""
+"""Builds the API calls for jobs: locks requested with a schedule or a run-once label."""
 
 from typing import Final
 
@@ -46,7 +46,7 @@ def retire(
 ) -> Call[None]:
     query = {"schedule": schedule, "by": by, "reason": tidy_reason(reason)}
     call = write("DELETE", _job_path(resource), decode_empty, key=key, query=query)
-    # A retry without the key might forget a run that has succeeded since.
+    # A retry without the idempotency key might erase a run that has succeeded in the meantime.
     return requiring_feature(_FEATURE, unsafe_without_key(call))
 
 

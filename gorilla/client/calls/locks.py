@@ -125,8 +125,8 @@ def build_acquire(
 ) -> Call[T]:
     """Build the acquire call for one lock, a group, or any one of several locks.
 
-    ``wanted`` identifies the requested locks; ``period_s`` is the period that the label was made
-    for.
+    ``wanted`` identifies the requested locks; ``period_s`` is the ``once_per`` period from which
+    the run-once label was derived.
     """
     if body.metadata is not UNSET:
         require_json("metadata", body.metadata)
@@ -237,7 +237,7 @@ def force(
     from gorilla.wire.lock_views import ForcedBody  # noqa: PLC0415  not for a plain lock
 
     query = {"reason": tidy_reason(reason), "by": by, "fencingToken": fencing_token}
-    # A retry without the key might release the next owner's hold.
+    # A retry without the idempotency key might release the next owner's hold.
     forced = decoder(ForcedBody)
     return unsafe_without_key(write("DELETE", _lock_path(resource), forced, key=key, query=query))
 
@@ -245,7 +245,8 @@ def force(
 def lift_gap(resource: str, owner: str, reason: str, key: str | None = None) -> Call[None]:
     """Allow a lock to be granted again before the ``min_gap`` of its policy has elapsed."""
     body = LiftGapBody(owner=owner, reason=tidy_reason(reason) or "")
-    # A retry without the key might lift the gap after the next owner's grant.
+    # A retry without the idempotency key might also lift the ``min_gap`` that follows the next
+    # owner's grant.
     return unsafe_without_key(
         write("POST", f"{_lock_path(resource)}/lift-gap", decode_empty, body, key=key)
     )

@@ -99,7 +99,7 @@ def validate_acquire_options(options: AcquireOptions) -> dict[str, Any]:
     given = {**options, "reason": tidy_reason(options.get("reason"))}
     fields = {name: value for name, value in given.items() if value is not None}
     if fields.get("reuse") is True and "once_for" not in fields and "schedule" not in fields:
-        del fields["reuse"]  # the default, which nodes of earlier releases would refuse
+        del fields["reuse"]  # the default; nodes of earlier releases reject the field
     for name in ("timeout", "wait", "keep_place"):
         value = fields.get(name, 0.0)
         if not (isinstance(value, int | float) and isfinite(value) and value >= 0):
@@ -165,7 +165,7 @@ def tidy_reason(reason: object) -> str | None:
 
 
 class ReleaseOptions(TypedDict, total=False):
-    """The outcome of the work under a lock. The history records it, from cluster version 3 on."""
+    """The outcome of the work done under a lock; kept in the history since cluster version 3."""
 
     failed: bool
     """True is shorthand for ``outcome="failed"``."""
@@ -181,7 +181,7 @@ class ReleaseOptions(TypedDict, total=False):
 
 
 def build_release_query(options: ReleaseOptions) -> dict[str, str | int | bool | None]:
-    """Return the query parameters of a release; nodes of earlier releases read only ``failed``.
+    """Return the query parameters of a lock release; older nodes read only ``failed``.
 
     Raises:
         TypeError: An option is unknown, or has the wrong type.

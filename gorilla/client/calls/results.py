@@ -1,4 +1,4 @@
-"""Builds the API calls for results that outlast a hold: checkpoints, and the runs of labels."""
+"""Builds the API calls for results that outlast a hold: checkpoints and run-once records."""
 
 from typing import Final
 
@@ -55,7 +55,8 @@ def save(
     """Save a lock's checkpoint; among the saves of one hold, the highest ``sequence`` wins."""
     body = SaveCheckpointBody(checkpoint=checkpoint, sequence=sequence or UNSET)
     call = _save(resource, token, body, key, None)
-    # A sequence makes retries safe, so the cluster need not store an idempotency key for each save.
+    # The sequence number already makes retries safe, so the cluster need not store an idempotency
+    # key for each save.
     return replace(call, key=None, retryable_without_key=None) if sequence and key is None else call
 
 
@@ -102,7 +103,7 @@ def delete_checkpoint(
     call = write(
         "DELETE", _resource_path(_CHECKPOINTS, resource), decode_empty, key=key, query=query
     )
-    # A retry without the key might delete a checkpoint that was saved since.
+    # A retry without the idempotency key might delete a checkpoint saved in the meantime.
     return requiring_feature("checkpoints", unsafe_without_key(call))
 
 
@@ -122,7 +123,7 @@ def forget_runs(
 ) -> Call[None]:
     query = {"label": label, "by": by, "reason": tidy_reason(reason)}
     call = write("DELETE", _resource_path(_RUNS, resource), decode_empty, key=key, query=query)
-    # A retry without the key might forget the run that the call was meant to allow.
+    # A retry without the idempotency key might erase the new run that this call has made possible.
     return requiring_feature("labels", unsafe_without_key(call))
 
 

@@ -66,20 +66,23 @@ if TYPE_CHECKING:
     from gorilla.client.recurrence import Recurrence
 
 REFRESH_AFTER_SHARE: Final = 0.1
-"""If a grant took longer than this fraction of its lease, the client re-reads the lease's end."""
+"""If acquiring took longer than this fraction of the lease, the client asks the cluster again how
+much of the lease remains."""
 
 WAIT_RESTARTS_MAX: Final = 8
-"""How many times a wait is restarted after a delayed request of an earlier call replaced it."""
+"""Maximum number of times that a wait for a lock is restarted after a delayed request from an
+earlier call has displaced it from the queue."""
 
 ASSUME_QUEUED_S: Final = 1.0
 """A request without a response for this many seconds is assumed to be queued at the cluster."""
 
 PROBE_AGAIN_S: Final = 0.5
-"""Seconds between two probes for a grant, so that a request that was interrupted soon after sending
-can take effect."""
+"""Seconds between the two requests that check whether an interrupted acquire was granted. The delay
+gives an acquire that is still in flight time to take effect."""
 
 PROBE_TIMEOUT_S: Final = 5.0
-"""Maximum lease, in seconds, of the probe acquires that discover an interrupted call's grant."""
+"""Maximum lease, in seconds, requested by a probe: a repeated acquire that finds out whether an
+interrupted acquire was granted."""
 
 
 class LockSpec(Struct, frozen=True, kw_only=True):
@@ -130,12 +133,12 @@ class LockSpec(Struct, frozen=True, kw_only=True):
 
     @property
     def timeout_s(self) -> float | None:
-        """The requested timeout; None (only in a session) means as long as the session lasts."""
+        """The requested timeout; None if the lock is to last as long as its session."""
         return None if self.body.timeout is UNSET else cast("float", self.body.timeout)
 
     @property
     def label(self) -> str | None:
-        """The label, or the schedule from which the node derives a label."""
+        """The run-once label, or the schedule from which the node derives that label."""
         return self.body.once_for or self.body.schedule or None
 
     @property
@@ -199,8 +202,8 @@ class Acquisition:
             if self.undo is not None and is_interruption(error):
                 self.registry.cleanup.start(self.undo(), self.keys)
         finally:
-            # Closing the client waits for this, so that a lock that it releases is not granted to
-            # this acquisition.
+            # ``close()`` waits for this reservation to end, so that the locks it releases are not
+            # granted to this acquisition.
             self.registry.unreserve(self.keys, self)
 
 
@@ -215,7 +218,7 @@ class LockAcquirer:
         instance: str,
         reserve_more: "Callable[[], tuple[str, ...]] | None" = None,
     ) -> None:
-        """Prepare the acquire; ``reserve_more`` returns the candidate locks if they can grow."""
+        """``reserve_more`` returns the current candidate locks, if that set can still grow."""
         self._acquisition = acquisition
         self._requester = acquisition.requester
         self._cleanup = acquisition.registry.cleanup
@@ -299,7 +302,7 @@ class LockAcquirer:
         )
 
     def _on_send(self, call: Call[Any]) -> None:
-        """Record how to undo a request that is about to be sent; earlier, no undo is needed."""
+        """Record how to undo the request that is about to be sent."""
         if self._acquisition.registry.is_closing:
             raise ClosedError
         self._acquisition.undo = partial(self._undo, call, self._requester.now_s())
@@ -334,7 +337,7 @@ class LockAcquirer:
             raise
 
     async def _release_conflicting(self, error: ModeConflict) -> None:
-        """Release the owner's leftover hold, after re-acquiring it with the same mode and limit."""
+        """Release the owner's leftover hold; re-acquiring it in its mode yields the token."""
         conflict = error.conflict
         assert conflict is not None
         left = self._single_lock_spec(conflict.resource, conflict.mode, conflict.limit)
@@ -410,8 +413,8 @@ class LockAcquirer:
         report that, only this client knows whether it has held the grant before.
         """
         spec, kind = self._spec, make_hold_kind(body)
-        # If the earlier grant had a label, the success of unrelated work would mark that label as
-        # done.
+        # An earlier grant may carry a run-once label. Reusing that grant would mark the label as
+        # done when this unrelated work succeeds.
         may_inherit = body.repeated is True and spec.label is None and spec.is_private
         has_label = may_inherit and self._cleanup.uncertain_acquires.has_label(
             self._acquisition.keys
@@ -456,7 +459,8 @@ class LockAcquirer:
         if timeout_s is not None:
             short_grants = self._acquisition.registry.short_grants
             short_grants.check(hold.resource, timeout_s, left_s, granted)
-        # A heartbeat may have come since the grant, and the session does not know this lock yet.
+        # The session may have been extended since the grant, before this lock was registered with
+        # it.
         is_behind = timeout_s is None and not hold.ends_with_session
         if is_behind or now_s() - hold.sent_s > REFRESH_AFTER_SHARE * left_s:
             await extension.refresh()
@@ -470,7 +474,7 @@ class LockAcquirer:
                 raise OutcomeUnknown(f"{detail}: {hold.trouble}", hold.trouble.refusal)
             # The lock was granted, but its lease ended before the response arrived.
             if spec.is_private:
-                with suppress(GorillaError):  # the program must see the loss instead
+                with suppress(GorillaError):  # raise the loss instead
                     await extension.release(uncertain)
             raise lost
         for lock in granted:

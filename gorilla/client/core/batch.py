@@ -146,7 +146,8 @@ class BatchSender:
         if response.status != HTTPStatus.OK:
             outcome = _classify_error(response, endpoint)
             if not is_retryable(outcome):
-                # A node of 0.1.0, or a proxy that forwards only known paths.
+                # The endpoint has no batch API: it is a 0.1.0 node, or a proxy that forwards only
+                # known paths.
                 self._unbatched_until_s[endpoint] = self._requester.now_s() + UNBATCHED_S
                 outcome = None
             return [outcome] * len(batch.calls)
@@ -181,8 +182,8 @@ def _classify_error(response: HttpResponse, endpoint: str) -> Outcome:
         if refusal.problem is not None and refusal.problem.bound in KEY_BOUNDS:
             return None
         return _attempt_error(endpoint, format_refusal(refusal), refusal, is_definite=True)
-    # The cluster stores these refusals under the idempotency key, so they also apply to all earlier
-    # attempts.
+    # The cluster stores these refusals under the idempotency key, so they are final for all earlier
+    # attempts of the call too.
     error = make_error(refusal)
     return error if isinstance(error, NotFound | TimeoutTooShort) else None
 

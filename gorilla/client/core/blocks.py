@@ -28,7 +28,8 @@ H = TypeVar("H", bound=HoldBase)
 R = TypeVar("R")
 
 LOST_ROWS_MAX: Final = 64
-"""Table size above which the lost, unreleased holds of all threads and tasks are pruned."""
+"""Number of rows in a hold table above which lost holds are pruned for all threads and tasks, not
+just for the caller."""
 
 
 class AcquiredVia(enum.Enum):
@@ -103,7 +104,7 @@ class HoldTable(Generic[H]):
             return acquired
         if blocks := self.holds(AcquiredVia.WITH, AcquiredVia.ENTER, actor=actor):
             return min(blocks, key=lambda held: held._is_over)
-        everything = self.holds()  # perhaps of a block whose halves run in two threads
+        everything = self.holds()  # a block may be entered and exited in different threads
         return everything[0] if len(everything) == 1 else None
 
     def pop_entered(self, actor: str) -> list[H]:
@@ -123,7 +124,8 @@ class HoldTable(Generic[H]):
                 raise RuntimeError(
                     "this object has no open block that was entered by calling __enter__()"
                 )
-            # The same thread may have entered the last block, and be exiting an earlier block here.
+            # This thread may have entered the newest block, and yet be exiting an earlier block
+            # now.
             is_clear = own and not (self._is_exclusive and own[-1] is entered[-1])
             ended = entered if len(entered) == 1 else own[-1:] if is_clear else []
             self._unmatched += not ended
@@ -212,8 +214,8 @@ class _ExitDescriptor(Generic[R]):
         block: Block[Any] = Block(target)
         end: partial[R]
         if target is None:
-            # An ``ExitStack`` loads ``__exit__`` from the class, and may be dropped while the block
-            # continues.
+            # An ``ExitStack`` loads ``__exit__`` from the class. The stack may be garbage-collected
+            # while the block is still running, so its lifetime is not watched.
             end = partial(_exit_unbound, self._method, block)
         else:
             end = partial(self._method, target, block)

@@ -1,4 +1,4 @@
-"""Releases locks that interrupted calls leave in the cluster, and tracks possible leftovers.
+"""Releases the locks that interrupted calls leave behind, and tracks those that may remain.
 
 A cancelled request may still take effect, and its unread response may grant a lock. So an
 interrupted call is cleaned up: the client finds out whether a lock was granted, and releases it.
@@ -141,7 +141,7 @@ class Cleanup:
             _thread.start_new_thread(lambda: run_now(run_and_log_errors(make())), ())
 
     async def wait(self, _keys: LockKeys | None = None, /) -> None:
-        """Wait for all cleanups, or those of the given locks, which could undo a new acquire."""
+        """Wait for pending cleanups (of the given locks only), which could undo a new acquire."""
 
 
 async def run_and_log_errors(work: Work) -> None:

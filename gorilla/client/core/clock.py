@@ -18,7 +18,8 @@ COMPARE_EVERY_S: Final = 0.001
 """Minimum interval between two comparisons of the system clocks (seconds)."""
 
 SLEW_SHARE_MAX: Final = 1 / 8
-"""Maximum fraction by which a system sleep may overrun; Linux slews by 10 %."""
+"""Maximum fraction by which a sleep may run long while NTP slews the clock; Linux slews by up to 10
+%."""
 
 SHORT_SLEEP_S: Final = 0.01
 """Sleeps of up to this many seconds are not shortened to compensate for clock slew."""
@@ -68,8 +69,8 @@ class LeaseClock:
         self._clocks = clocks
         self._read = read
         slewed_s, steady_s = read(clocks.slewed), read(clocks.steady)
-        # The time of the next comparison; the steady clock's lead at the last comparison; and its
-        # total gain over the slewed clock.
+        # Three values: when to compare the clocks next; how far the raw clock was ahead of the
+        # slewed clock at the last comparison; and how much time the raw clock has gained in total.
         self._seen = (0.0, steady_s - slewed_s, 0.0)
 
     def now_s(self) -> float:
@@ -79,7 +80,7 @@ class LeaseClock:
         return shown_s + (gained_s if shown_s < again_s else self._compare_clocks(shown_s)[1])
 
     def _compare_clocks(self, shown_s: float) -> tuple[float, float]:
-        """Compare the clocks; return the steady clock's current lead, and its total gain."""
+        """Return the raw clock's current lead over the slewed clock, and its total gain so far."""
         _, ahead_s, gained_s = self._seen
         before_s = self._read(self._clocks.slewed)
         steady_s = self._read(self._clocks.steady)
@@ -100,7 +101,7 @@ class LeaseClock:
         return Moment(at_s - gained_s, ahead_s)
 
     def own(self, moment: Moment) -> float:
-        """Convert another process's :class:`Moment` to this clock, erring towards earlier."""
+        """Convert another process's :class:`Moment` to this clock; the result is never late."""
         ahead_s, gained_s = self._compare_clocks(self._read(self._clocks.awake_and_asleep))
         return moment.shown_s + gained_s - max(0.0, ahead_s - moment.ahead_s)
 

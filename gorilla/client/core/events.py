@@ -106,7 +106,7 @@ class EventWatch:
         *,
         positions: bool = False,
     ) -> None:
-        """Watch the events after the number ``after``, or from now on if ``after`` is None.
+        """Watch the events that follow event number ``after``; None starts with the next event.
 
         With ``positions``, position events are returned too, which only advance the event number.
         """
@@ -214,7 +214,7 @@ def watch(
     types: Sequence[str] | None = None,
     after: int | None = None,
 ) -> Call[None]:
-    """Request the stream of events after the number ``after``, or from now on if it is None."""
+    """Request the event stream, starting after event number ``after``, or now if it is None."""
     kinds = types if types is None or isinstance(types, str) else ",".join(types)
     query = {"prefix": prefix, "owner": owner, "types": kinds}
     return Call(

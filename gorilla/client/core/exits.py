@@ -1,4 +1,4 @@
-"""Reads the exit code of a program that exits from inside a block."""
+"""Finds the exit code of a program that exits from inside a lock's ``with`` block."""
 
 from types import FrameType
 from typing import Final
@@ -8,7 +8,7 @@ _EXIT_CODE_MODULUS: Final = 256
 
 
 def find_exit_code(error: BaseException) -> int | None:
-    """Return the exit code that ``error`` exits with; None if it is not a deliberate exit.
+    """Return the exit code that ``error`` carries; None if it is not a deliberate exit.
 
     An exit with 0 from a signal handler does not count, because the signal interrupted the work.
     """
@@ -32,7 +32,7 @@ def find_exit_code(error: BaseException) -> int | None:
 
 
 def _is_signal_handler(caller: FrameType, frame: FrameType) -> bool:
-    """Return whether ``frame`` is an installed signal handler, or was passed ``caller``'s frame."""
+    """Return whether ``frame`` runs a signal handler: an installed one, or one given ``caller``."""
     import signal  # noqa: PLC0415  not for a plain lock
 
     handlers = map(signal.getsignal, signal.valid_signals())

@@ -45,7 +45,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 ATTEMPTS_PER_LEASE: Final = 3
-"""Number of attempts that must fit into the remaining lease, each at another node."""
+"""Number of extension attempts, each at a different node, that must fit into the remaining
+lease."""
 
 DEADLINE_S_MIN: Final = 0.05
 
@@ -296,13 +297,15 @@ class Extension:
         self, call: Call[Any], deadline_s: float, *, is_background: bool = False
     ) -> bool:
         """Send an extension outside of a batch; return whether it extended the hold."""
-        # After a loss or release, the extension only finds out what is left of the hold.
+        # Once the hold is lost or released, the extension serves only to learn the current token,
+        # so the lease does not limit its deadline.
         until_s = self.hold.until_s if self.hold.is_held else inf
         left_s = max(DEADLINE_S_MIN, min(deadline_s, until_s - self.requester.now_s()))
         requester, attempt_s = self.requester, self.attempt_s(left_s)
         try:
             if is_background:
-                # The keeper bounds its own requests, which must not queue behind any others.
+                # Bypass the client's concurrency limits: background extensions must not queue
+                # behind other requests, and the keeper limits their number itself.
                 result = await send_with_retries(
                     requester.io, requester.endpoints, call, left_s, attempt_s
                 )
@@ -334,8 +337,8 @@ class Extension:
         if isinstance(outcome, RequestRefused):
             self.unanswered = None
         if isinstance(outcome, TimeoutTooShort) and self._size > 1:
-            # The reported time is that of one lock, and confirms nothing: the others may expire
-            # earlier.
+            # The refusal reports the remaining time of only one lock of the group. That confirms
+            # nothing, because the other locks may expire earlier.
             named_s = (outcome.remaining_s or 0.0) + ROUNDING_S
             if named_s > self.group_timeout_s_min:
                 self.group_timeout_s_min = named_s
@@ -388,7 +391,8 @@ class Extension:
         request_briefly = partial(self.requester.request, deadline_s=max(0.1, self.kind.left_s / 3))
         try:
             if hold.session is not None and self._size > 1:
-                # The grant does not show which lock is the shortest if the session is shorter.
+                # Read the session instead: if it expires before the locks, the grant does not show
+                # which lock of the group expires first.
                 state = await request_briefly(sessions.show(hold.session.secret))
                 self.confirm_by_session(lock_timeouts(state.value), state.sent_s)
             else:
@@ -400,7 +404,7 @@ class Extension:
             hold.trouble = error
 
     def confirm_by_session(self, timeouts_s: Mapping[int, float], sent_s: float) -> None:
-        """Confirm the lease from the lock timeouts in its session's state, read at ``sent_s``."""
+        """Confirm the lease from the lock timeouts that a session read at ``sent_s`` reported."""
         left_s = min(timeouts_s.get(lock.fencing_token, -inf) for lock in self.kind.locks)
         if left_s == -inf:
             self.hold.lose(LossReason.NOT_FOUND)
@@ -416,7 +420,8 @@ class Extension:
         """
         requester = self.requester
         left_s = max(DEADLINE_S_MIN, self.hold.remaining_s(requester.now_s()))
-        # Extensions are blocked meanwhile, and need some of the lease afterwards.
+        # No extension can be sent during the save, so leave part of the lease for extending
+        # afterwards.
         deadline_s = min(requester.settings.deadline_s, left_s * CHECKPOINT_LEASE_SHARE)
         try:
             result = await requester.request(
@@ -476,7 +481,7 @@ class Extension:
             raise
 
     async def _check_group(self, until_s: float) -> None:
-        """Extend a group once more to detect a lost lock, which the group's release would hide."""
+        """Extend a group once more to detect a lost lock, which a release would not report."""
         while not self._is_group_checked:
             timeout_s = max(self.kind.left_s, self.group_timeout_s_min, ROUNDING_S)
             call = self.unanswered = self.kind.extend(timeout_s)
@@ -494,7 +499,7 @@ class Extension:
     async def _send_release(self, until_s: float) -> None:
         call, earlier = replace(self.release_call(), retries_until_deadline=True), self._release
         if earlier is not None and (earlier.path, earlier.body) == (call.path, call.body):
-            call = earlier  # the same key reveals whether the earlier release took effect
+            call = earlier  # reuse the idempotency key, to get the first release's result
         self._release = call
         try:
             await self.requester.request(
@@ -508,7 +513,7 @@ class Extension:
             self.checkpoint = None
             if self.has_succeeded:
                 self.outcome = {"outcome": FAILED, "failed": True}
-            with suppress(GorillaError):  # the program must see the refusal instead
+            with suppress(GorillaError):  # raise the original refusal instead
                 await self._send_release(
                     max(until_s, self.requester.now_s() + PENDING_EXTENSION_WAIT_S)
                 )

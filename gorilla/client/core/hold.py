@@ -38,13 +38,14 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 MUTEX_WAIT_S: Final = 2.0
-"""Seconds that a call waits for an extension in flight, in addition to one attempt's timeout. After
-that timeout, an extension without a response moves on to another node."""
+"""Seconds that a call waits for an extension in flight, on top of one attempt's timeout (after
+which an unanswered extension is retried at another node)."""
 
 _REASONS_WITH_LEFTOVERS: Final = frozenset(
     {LossReason.EXPIRED, LossReason.LIFETIME, LossReason.NOT_FOUND}
 )
-"""Loss reasons after which the cluster may still hold part of a group, or briefly all of it."""
+"""Loss reasons after which the cluster may still regard some locks of the hold as held, so the
+client still sends a release."""
 
 OnLost = Callable[[LockLost], object]
 OnExtended = Callable[[Any], object]
@@ -126,8 +127,8 @@ class HeldView:
         self.owner = owner
         """The owner name under which the lock or session is held."""
         self._pinned_in: ref[set[object]] | None = None
-        """A weak reference to the hold table's set that keeps this object alive until the program
-        uses it; weak, to avoid a cycle."""
+        """A reference to the hold table's set that keeps this object alive until the program first
+        uses it. The reference is weak, to avoid a cycle."""
 
     @property
     def resource(self) -> str:
@@ -213,7 +214,7 @@ class LockView(HeldView):
 
     @property
     def fencing_token(self) -> int:
-        """The grant's number; a protected system refuses numbers below the highest it has seen.
+        """The grant's number; a protected system rejects numbers below the highest it has seen.
 
         Raises:
             LockLost: The lock is lost.
@@ -372,7 +373,7 @@ class HoldBase(HeldView):
 
     @property
     def _is_kept_by_session(self) -> bool:
-        """Whether the hold has no timeout of its own, and lives by its session's heartbeats."""
+        """Whether the hold has no timeout of its own, and is kept alive by session heartbeats."""
         return self._hold.timeout_s == inf
 
     # Start
@@ -387,7 +388,7 @@ class HoldBase(HeldView):
         """
         self._registry.add(self._keys, self)
         if self._kept.is_timed and not self._is_kept_by_session:
-            # A hold that the program forgot to release is not extended for ever.
+            # Stop extending a hold that the program drops without releasing it.
             self._finalizer = finalize(
                 self, _abandon_collected_hold, self._keeper, self._kept, self._pid
             )
@@ -438,8 +439,8 @@ class HoldBase(HeldView):
             await extension.resend_unconfirmed(self._requester.settings.deadline_s)
             self._check()
             lock = next(one for one in self._kind.locks if composed(one.resource) == wanted)
-            # Based on the clock, so that the sequence also grows if another program had the same
-            # hold.
+            # Derive the sequence number from the clock, so that it also increases if another
+            # program had the same hold before.
             self._sequence = max(self._sequence + 1, time.time_ns() // 1_000)
             saved = await extension.save(
                 results.save(lock.resource, lock.token, raw, self._sequence)
@@ -466,7 +467,7 @@ class HoldBase(HeldView):
 
     @asynccontextmanager
     async def _exclusive_request(self) -> AsyncIterator[None]:
-        """Serialise the hold's requests; notify the program at once if the hold turns out lost."""
+        """Serialise the hold's requests; if one finds the lock lost, notify the program at once."""
         self._check()
         extension, caller = self._extension, object()
         until_s = self._requester.now_s() + self._requester.settings.attempt_s + MUTEX_WAIT_S
@@ -502,7 +503,7 @@ class HoldBase(HeldView):
             self._request_review()
 
     def _note_ended(self, endpoint: str, numbers: set[int]) -> None:
-        """For tests: mark the hold as lost if ``endpoint`` ended one of its fencing tokens."""
+        """For tests: mark the hold as lost if ``endpoint`` revoked one of its fencing tokens."""
         is_meant = any(lock.fencing_token in numbers for lock in self._kind.locks)
         if is_meant and not self._is_over and endpoint in self._requester.settings.endpoints:
             self._hold.lose(LossReason.NOT_FOUND)
@@ -624,7 +625,7 @@ class HoldBase(HeldView):
         return lost.reason in _REASONS_WITH_LEFTOVERS or (session is not None and session.is_held)
 
     def _release_deadline_s(self) -> float:
-        """Return the release's time limit; it is longer if a failure would repeat the work."""
+        """Return the release's time limit; longer if a failed release means redoing the work."""
         extension = self._extension
         if extension.checkpoint is None and not (self._label and extension.has_succeeded):
             return RELEASE_S
@@ -682,7 +683,7 @@ class HoldBase(HeldView):
         return error
 
     def _retry_interrupted_release(self, error: BaseException) -> None:
-        """Retry the release if ``error`` interrupted it; the client's own errors don't count."""
+        """Retry the release if ``error`` is an interruption rather than a client error."""
         if not isinstance(error, GorillaError | WrongEventLoop) and os.getpid() == self._pid:
             self._end_as(EndReason.INTERRUPTED)
 
@@ -700,10 +701,10 @@ class HoldBase(HeldView):
             stacklevel=3,
         )
 
-    if not TYPE_CHECKING:  # a type checker would accept every name
+    if not TYPE_CHECKING:  # with ``__getattr__``, a type checker would accept any name
 
         def __getattr__(self, name: str) -> object:
-            """Resolve the internal members that had no underscore up to 0.3.0, with a warning."""
+            """Resolve the internal member names of 0.3.0 and earlier, with a warning."""
             former = _FORMER_MEMBERS.get(name)
             if former is None:
                 return object.__getattribute__(self, name)

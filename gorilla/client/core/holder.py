@@ -60,7 +60,7 @@ class Binding(Struct, Generic[H], eq=False):
 
 
 class HolderBase(Generic[H]):
-    """Base of lock and session objects, which blocks can enter repeatedly and concurrently."""
+    """Base of lock and session objects; ``with`` blocks may enter one object concurrently."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class HolderBase(Generic[H]):
         *,
         is_exclusive: bool,
     ) -> None:
-        """Bind to a runtime; without ``runtimes``, as in a session, the object never rebinds."""
+        """Bind to the current runtime; without ``runtimes`` (in a session), bind permanently."""
         self._runtimes = runtimes
         self._is_exclusive = is_exclusive
         table: HoldTable[H] = HoldTable(is_exclusive=is_exclusive)

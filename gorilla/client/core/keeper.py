@@ -39,7 +39,8 @@ if TYPE_CHECKING:
 
 TICK_S_MIN: Final = 0.001
 TICK_S_MAX: Final = 2.0
-"""Maximum sleep between two clock readings, because a sleep does not count suspend time."""
+"""Maximum seconds that the keeper's timer sleeps before it reads the clock again, because a sleep
+does not count the time that the machine is suspended."""
 
 RETRY_S_MIN: Final = 0.05
 RETRY_S_MAX: Final = 1.0
@@ -53,7 +54,8 @@ BATCHING_STEP_SHARE: Final = 1 / 12
 """Fraction of its timeout by which a hold may be extended early, to share a batch with others."""
 
 LATE_SHARE: Final = 1 / 8
-"""How late a hold may be extended, as a fraction of one batching step (``BATCHING_STEP_SHARE``)."""
+"""How much later than due a hold may be extended in order to share a batch, as a fraction of the
+batching interval (``BATCHING_STEP_SHARE``)."""
 
 BATCHING_PHASES: Final = 1_000
 
@@ -149,8 +151,8 @@ class ScheduledHold(Struct, eq=False):
 class _Lane(Struct):
     """A queue of due holds with similar remaining time, and their requests in flight.
 
-    A request's timeout follows its most urgent hold, and a request waits only for others of its
-    lane.
+    Holds are grouped by urgency because a request's timeout is that of its most urgent hold. A
+    request waits only for other requests of the same lane.
     """
 
     waiting: deque[ScheduledHold] = field(default_factory=deque)
@@ -188,7 +190,7 @@ class Keeper(ABC):
     def can_batch(self) -> bool:
         try:
             return self.batches.is_supported
-        except (ImportError, OSError):  # see load_late_modules; single calls need no module
+        except (ImportError, OSError):  # import failed; single calls need no import
             return False
 
     # Provided by subclasses
@@ -265,7 +267,7 @@ class Keeper(ABC):
             done = partial(self.remove, kept)
             kept.on_lost = self._start(work, done, kept.context, is_callback=True)
 
-    # The tick
+    # The timer tick
 
     def _tick(self) -> float | None:
         """Start all due work; return the seconds until the next tick, or None if none is needed."""
@@ -302,16 +304,16 @@ class Keeper(ABC):
         try:
             due_s = inf if kept.is_queued else max(self._due_s(kept), kept.retry_at_s)
         except Exception:
-            # The timeout is unchecked input of the program, and all other holds depend on this
-            # tick.
+            # The timeout comes unchecked from the program, and an error here must not stop the
+            # extensions of all other holds.
             log.exception("%r can't be extended any more", hold.resource)
             kept.extends, due_s = False, inf
         if due_s <= now_s and kept.is_handed_over:
             self._enqueue(kept, now_s)
             due_s = inf
         elif due_s <= now_s:
-            # The hold is about to be handed to the program, or that was interrupted and will never
-            # happen.
+            # The program has not received the hold yet, and never will if the acquire was
+            # interrupted. Check again later.
             due_s = now_s + _retry_delay_s(kept, now_s)
         timer = self._timers[kept] = (min(due_s, hold.until_s), next(self._numbers), kept)
         heapq.heappush(self._heap, timer)
@@ -321,13 +323,14 @@ class Keeper(ABC):
         hold = kept.extension.hold
         due_s = hold.next_extension_s() if kept.extends else inf
         if due_s == inf or hold.expires_s - hold.sent_s < hold.timeout_s / 2:
-            # A lease that is much shorter than requested has no time to wait for a shared batch.
+            # If the granted lease is much shorter than requested, extend it on time instead of
+            # aligning it with a batch.
             return due_s
         step_s = hold.timeout_s * BATCHING_STEP_SHARE
         return (floor(due_s / step_s - self._phase + LATE_SHARE) + self._phase) * step_s
 
     def _report_extension(self, kept: ScheduledHold) -> None:
-        """Notify the listener of an extension; later extensions meanwhile cause one more call."""
+        """Notify the listener of an extension; extensions during the callback are coalesced."""
 
         def done() -> None:
             kept.is_reporting = False
@@ -367,8 +370,8 @@ class Keeper(ABC):
         calls = {}
         for kept in holds:
             extension = kept.extension
-            # This retry time applies unless a response arrives: also after a cancellation, or while
-            # the program's own call holds the mutex.
+            # Set the retry time in advance. It applies if no response arrives, if the job is
+            # cancelled, or if one of the program's own calls holds the mutex.
             kept.retry_at_s = now_s + _retry_delay_s(kept, now_s)
             if (
                 kept.is_removed

@@ -15,11 +15,11 @@ from msgspec import Struct
 from gorilla.client.errors import LockLost, LossReason, SessionLost
 
 EXTEND_AFTER: Final = 1 / 3
-"""Fraction of the lease after which a hold is extended, which leaves two more chances."""
+"""Fraction of the lease after which a hold is extended; this leaves time for two more attempts."""
 
 SESSION_SLACK: Final = 0.1
-"""A lock counts as expiring with its session if its lease is shorter than the session's by less
-than this fraction."""
+"""A lock counts as expiring together with its session if its lease ends earlier by less than this
+fraction of the session's lease."""
 
 
 class LeaseState(enum.Enum):

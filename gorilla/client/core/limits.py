@@ -25,7 +25,7 @@ _BATCH: Final = "/api/v1/batch"
 
 
 class Permit:
-    """One call's claim to a slot of a :class:`Limit`; it expires at ``until_s``."""
+    """A call's claim to one slot of a concurrency :class:`Limit`; it expires at ``until_s``."""
 
     __slots__ = ("is_wanted", "until_s", "wakeup")
 
@@ -38,8 +38,8 @@ class Permit:
 class Limit:
     """A fair semaphore, for threads or for tasks.
 
-    A signal handler may raise, or use the client, at any line. So there is no mutex, at the price
-    that a few threads too many may pass; and a permit that is never released expires.
+    A signal handler may raise, or use the client, at any line. So there is no mutex, which means
+    that the limit may be exceeded slightly, and a permit that is never released expires.
     """
 
     def __init__(self, io: Io, size: int) -> None:
@@ -103,7 +103,7 @@ class Limit:
             self._granted.add(permit)
             if permit.is_wanted:
                 wakeup.set()
-            else:  # its thread gave up just now
+            else:  # the waiting thread has just given up
                 self._granted.discard(permit)
 
     def _drop_expired(self) -> None:

@@ -31,7 +31,7 @@ from gorilla.wire.names import ELECTIONS, composed
 H = TypeVar("H", bound=HoldBase)
 
 RESERVE_AGAIN_S: Final = 0.05
-"""Seconds between retries while another local hold of the same owner blocks the lock."""
+"""Seconds between retries while this client already holds the lock under the same owner name."""
 
 
 class LockOptions(TypedDict, total=False):
@@ -113,7 +113,7 @@ def lock_of_election(name: str) -> str:
     """Return the name of the lock behind an election.
 
     Raises:
-        ValueError: The name begins with white space, so it would look like the name without it.
+        ValueError: The name begins with white space, which is invisible when it is displayed.
 
     """
     if not isinstance(name, str):
@@ -189,7 +189,8 @@ def parse_options(
     wait_s, extends = given.pop("wait", None if is_once else 0.0), given.pop("extend", True)
     max_lifetime_s = given.pop("max_lifetime", None)
     if session is not None and given.get("timeout") is None and max_lifetime_s is not None:
-        # Heartbeats would keep the lock alive for ever. With a timeout, only its own extensions do.
+        # Without a timeout, session heartbeats would keep the lock alive for ever. With a timeout,
+        # only the lock's own extensions do, and those stop at ``max_lifetime``.
         given["timeout"], extends = max_lifetime_s, True
     reuse, mode = given.pop("reuse", None), given.pop("mode", EXCLUSIVE)
     if mode not in {EXCLUSIVE, SHARED}:
@@ -199,8 +200,9 @@ def parse_options(
     given["owner"] = given.get("owner") or ""
     given["mode"] = SHARED if mode == SHARED else None
     if is_once and reuse is None:
-        # A generated owner is unique anyway. Without reuse, its labelled hold would count as
-        # another holder's, and the cluster would miss a deadlock through it.
+        # Allow reuse only for a generated owner name, which is unique anyway. Without reuse, the
+        # cluster would treat the owner's run-once hold as another holder's, and miss a deadlock
+        # that involves it.
         reuse = not given["owner"] and session is None
     given["reuse"] = reuse if is_once or reuse is False else None
     given["reason"] = tidy_reason(given.get("reason"))
@@ -236,7 +238,7 @@ class LockBase(HolderBase[H]):
         within: SessionBase | None = None,
         runtimes: Runtimes[Any] | None = None,
     ) -> None:
-        # The arguments keep the names that they have in the releases.
+        # The parameter names are those of earlier releases, for compatibility.
         super().__init__(asker, owners, registered, runtimes, is_exclusive=wanted.is_exclusive)
         self._spec = wanted
         self._callbacks = wishes
@@ -259,7 +261,7 @@ class LockBase(HolderBase[H]):
         return is_locked
 
     def _caller(self) -> str | None:
-        """Return the calling task's owner name; None for threads, which run their own calls."""
+        """Return the calling task's owner name; None in the blocking client, which needs none."""
         return None
 
     @abstractmethod
@@ -277,8 +279,8 @@ class LockBase(HolderBase[H]):
         owner = holder = named or actor
         instance = extract_instance_id(actor)
         if named is not None and spec.body.reuse is False:
-            # The cluster distinguishes this request from others of the same owner, so the client
-            # need not.
+            # With ``reuse=False``, the cluster treats this request as a separate holder, so the
+            # client need not make it wait for other local requests of the same owner.
             instance += "-rival"
             holder = f"{owner} ({instance})"
         try:
@@ -329,7 +331,7 @@ class LockBase(HolderBase[H]):
         return is_inside(acquisition.keys)
 
     async def _reserve_under_new_owner(self, acquisition: Acquisition, error: AlreadyHeld) -> str:
-        """Reserve the locks under a new owner name, which can wait for the caller's existing hold.
+        """Reserve the locks under a new owner name, to queue behind the caller's own hold.
 
         A thread or task may serve several requests, and begin one in the middle of another.
         """

@@ -46,7 +46,7 @@ class Owners:
 
 
 def extract_instance_id(actor: str) -> str:
-    """Return the instance id of a generated owner name: its unique suffix, short and ASCII."""
+    """Return the unique suffix of a generated owner name, for use as a short ASCII instance id."""
     return actor.rpartition("/")[2]
 
 

@@ -62,8 +62,8 @@ T = TypeVar("T")
 
 LAST_S: Final = 0.5
 LAST_ATTEMPT_SHARE: Final = 0.1
-"""Maximum fraction of the deadline that is reserved for a final attempt; ``LAST_S`` is the absolute
-maximum in seconds."""
+"""Maximum fraction of the deadline that is reserved for a final attempt; the reserve is also capped
+at ``LAST_S`` seconds."""
 
 BACKOFF_S_FLOOR: Final = 0.001
 """Minimum backoff; without it, virtual time would not advance when nodes refuse at once."""
@@ -75,14 +75,16 @@ INTERNAL_ERRORS_MAX: Final = 3
 """Number of internal errors of nodes (``internal``) after which a call gives up."""
 
 DENIALS_MIN: Final = 3
-"""Minimum number of 401s before a call gives up, since one endpoint may balance several nodes."""
+"""Minimum number of 401 responses before a call gives up, because one endpoint may be a load
+balancer in front of several nodes."""
 
 DENIALS_HEADER: Final = "Gorilla-Denials"
-"""Header with the number of 401s so far, by which a load balancer can choose another node."""
+"""Request header with the number of 401 responses so far; a load balancer can use it to choose
+another node."""
 
 WAIT_S_MIN: Final = 0.001
-"""The wait, in seconds, to request once the caller's wait has elapsed, so that the call still ends
-with a wait timeout."""
+"""Minimum wait of an acquire request (seconds). It is requested once the caller's wait has elapsed,
+so that the call still fails with ``WaitTimeout``."""
 
 STORED_REFUSALS: Final = frozenset({
     ProblemCode.LOCK_NOT_FOUND,
@@ -102,7 +104,8 @@ STORED_REFUSALS: Final = frozenset({
 """Refusals that the lock table stores under the idempotency key; they apply to all attempts."""
 
 KEY_BOUNDS: Final = frozenset({"idempotency_keys_max", "idempotency_keys_bytes_max"})
-"""Limits on idempotency keys only; a cluster that has reached them accepts writes without a key."""
+"""Cluster quotas on idempotency keys; when they are reached, writes without a key are still
+accepted."""
 
 PERMANENT_BOUNDS: Final = frozenset({
     "checkpoints_max",
@@ -110,21 +113,22 @@ PERMANENT_BOUNDS: Final = frozenset({
     "access.max_checkpoints",
     "labelled_locks_max",
 })  # fmt: skip
-"""Limits under which only an operator can free capacity, so a call is not retried."""
+"""Cluster quotas where only an operator can free capacity, so a refused call is not retried."""
 
 PERMANENT_REFUSALS: Final = frozenset({ProblemCode.ARCHIVE_UNAVAILABLE, ProblemCode.NOT_LEADER})
 """Node-specific refusals that a retry would not change, so every node is tried only once."""
 
 RESPONSE_TIME_FACTOR: Final = 1.5
-"""A retry needs this multiple of the time that the node took for an earlier attempt."""
+"""A node is retried only if the time left is at least this multiple of its earlier response
+time."""
 
 SEND_RESERVE_SHARE: Final = 0.2
 """A call stops queueing in the client when only this fraction of its deadline is left."""
 
 POLL_S: Final = 1.0
 POLLS_PER_S: Final = 100
-"""Total polls per second for the lock waits that exceed the concurrency limit; ``POLL_S`` is the
-minimum interval for each wait."""
+"""Total rate at which lock waits beyond the concurrency limit poll the cluster; each wait polls at
+most once every ``POLL_S`` seconds."""
 
 PAUSE_S_MIN: Final = 0.05
 PAUSE_S_MAX: Final = 1.0
@@ -186,14 +190,15 @@ class Endpoints:
         self.warn: Callable[[str], object] | None = None
         """If set, receives the outage warnings instead of the log."""
         self.hold_off = ""
-        """The detail of the latest refusal that was caused by the hold-off after a restore."""
+        """The message of the latest refusal due to the hold-off (the pause in granting after a
+        restore)."""
 
     def __len__(self) -> int:
         """Return the number of endpoints."""
         return len(self._urls)
 
     def order(self) -> list[str]:
-        """Return all endpoints: the last to respond first, the last to fail at the end."""
+        """Return all endpoints, with the latest to respond first and the latest to fail last."""
         return list(self._urls)  # the list is replaced, never mutated
 
     def mark_good(self, url: str) -> None:
@@ -229,7 +234,7 @@ class Endpoints:
         self._places_again_s = now_s + OMIT_KEEP_PLACE_S
 
     def note_outage(self, now_s: float, cause: str) -> None:
-        """Warn, with a rate limit, that a wait for a lock continues although no node serves it."""
+        """Log a rate-limited warning that a wait for a lock continues during an outage."""
         if now_s >= self._warns_again_s:
             self._warns_again_s = now_s + OUTAGE_WARNINGS_S
             message = f"still trying to acquire the lock, but the cluster does not serve: {cause}"
@@ -260,7 +265,7 @@ class Requester:
         settings: ClientSettings,
         watch: Callable[[float], AbstractContextManager[object]] = nullcontext,
     ) -> None:
-        """``watch`` is a context manager around each call, and gets the call's wait (seconds)."""
+        """``watch`` gets a call's wait (seconds), and returns a context manager to wrap it."""
         self.io = io
         self.now_s = io.now_s
         """Returns the current time on the client's own clock (seconds)."""
@@ -356,7 +361,7 @@ class Requester:
             if self._limits.take_place(call.waiter, permit) or waits.granted < limits.REQUESTS_MAX:
                 waits.force(permit)
                 return await send_unchanged()
-            if call.with_wait is None:  # the caller's key is bound to this exact body
+            if call.with_wait is None:  # with the caller's own key, the body must not change
                 return await send_unchanged(limit=waits)
             while True:
                 try:
@@ -492,10 +497,11 @@ class _Attempts(Generic[T]):
         if now_s >= self.until_s and self._attempts:
             self.give_up()
         if self.until_s - now_s < (self._time_needed_s([endpoint]) if self._attempts else 0.0):
-            return None  # too little time: the outcome would end up unknown
+            return None  # the attempt would time out, leaving the outcome unknown
         wait_left_s = max(0.0, self._wait_s - (now_s - self._started_s))
         if self._attempts and not self._uncertain and self._wait_s:
-            # No node has the request, so it may be replaced by one that waits for the time left.
+            # No node has received the request, so it is safe to shorten its wait to the time that
+            # is left.
             self._call = self._call.shortened(max(WAIT_S_MIN, wait_left_s))
         self._attempts += 1
         # A retry may restart the wait at the node, and is then answered only after the full wait.
@@ -510,7 +516,8 @@ class _Attempts(Generic[T]):
             self._last = None
             self._record_uncertain(endpoint, self._describe_failure(endpoint, error))
             return None
-        # A slower response has waited in a queue, and says nothing about the node's speed.
+        # Ignore a slower response: it was delayed in a queue, and says nothing about the node's
+        # speed.
         if response.status == 503 and (took_s := self._io.now_s() - now_s) <= self._attempt_s:  # noqa: PLR2004
             self._times.note(endpoint, took_s)
         return self._handle_response(endpoint, response, now_s)
@@ -535,8 +542,8 @@ class _Attempts(Generic[T]):
         """Back off after a round of all endpoints, honouring Retry-After and the deadline."""
         last_s = max(self._last_s, self._time_needed_s(self._endpoints.order()))
         now_s, is_for_lock = self._io.now_s(), self._call.waiter is not None
-        # The wait for a lock may be spent on an outage. Any other wait is reserved for the node's
-        # work.
+        # The wait for a lock may be used for retries during an outage. The wait of any other call
+        # is reserved for the node to do the work.
         left_s = self.until_s - now_s - last_s - (0.0 if is_for_lock else self._wait_s)
         if left_s < BACKOFF_S_FLOOR:
             self.give_up()
@@ -696,12 +703,12 @@ class _Attempts(Generic[T]):
         )
 
     def _is_refusal(self, refusal: Refusal) -> bool:
-        """Return whether a call without effect should fail with this refusal, not as an outage."""
+        """Return whether giving up should raise this refusal, rather than ``Unavailable``."""
         return refusal.status == 429 or refusal.code == ProblemCode.INTERNAL  # noqa: PLR2004
 
 
 class ResponseTimes:
-    """How quickly each node responded to the attempts of one call with a 503.
+    """The fastest 503 response time of each node during the attempts of one call.
 
     An attempt with less time left is not worth making: it would time out before its response, and
     the outcome of the call would become unknown.

@@ -60,11 +60,12 @@ class Runtime(Generic[T]):
 
 
 MakeRuntime = Callable[[ClientSettings, str, Watch], Runtime[T]]
-"""A factory that takes the settings, the prefix of owner names, and the client's ``_watch``."""
+"""A factory for a ``Runtime``; it takes the settings, the prefix of owner names, and the client's
+hook that wraps each call."""
 
 
 class Runtimes(Generic[T]):
-    """Provides a client's current runtime, and replaces it after a fork or a loop's end."""
+    """Provides a client's current runtime; a fork or a closed event loop starts a new one."""
 
     def __init__(self, settings: ClientSettings, make: MakeRuntime[T], watch: Watch) -> None:
         is_named = settings.name != default_client_name()
@@ -79,8 +80,8 @@ class Runtimes(Generic[T]):
         last = self._last
         while last.transport.is_outdated:
             if last.registry.is_forked:
-                # If it were garbage-collected, it would unregister its sockets from the parent's
-                # event loop.
+                # Keep the old runtime alive: garbage-collecting it would unregister its sockets
+                # from the parent's event loop.
                 self._inherited.append(last)
             # ``setdefault`` lets threads agree without a mutex, which a fork could leave locked.
             last = self._last = last.successors.setdefault(os.getpid(), self._make())
@@ -95,7 +96,8 @@ class ClientBase(Generic[T]):
     """The base class of ``Client`` and ``AsyncClient``."""
 
     _watch: Watch = nullcontext
-    """For subclasses: a context manager around each call, which gets the call's wait (seconds)."""
+    """For subclasses: takes a call's wait (seconds), and returns a context manager to wrap the
+    call."""
 
     def __init__(self, settings: ClientSettings, make_runtime: MakeRuntime[T]) -> None:
         if not isinstance(settings, ClientSettings):

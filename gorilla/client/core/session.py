@@ -187,7 +187,7 @@ class SessionHolder(HolderBase[S]):
         on_lost: OnLost | None,
         runtimes: Runtimes[Any] | None = None,
     ) -> None:
-        # The arguments keep the names that they have in the releases.
+        # The parameter names are those of earlier releases, for compatibility.
         super().__init__(asker, owners, registered, runtimes, is_exclusive=False)
         if on_lost is not None and not callable(on_lost):
             raise wrong_type("on_lost", "a function", on_lost)

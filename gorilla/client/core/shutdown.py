@@ -52,11 +52,11 @@ async def release_all(requester: Requester, registry: HoldRegistry) -> None:
     # Sessions come last, because ending a session releases its locks.
     for holds in (registry.locks(), registry.sessions()):
         await releases.run(holds)
-    await registry.cleanup.wait()  # cleanups of grants that came too late
+    await registry.cleanup.wait()  # these release locks that were granted during shutdown
 
 
 async def _wait_for_acquires(requester: Requester, registry: HoldRegistry) -> None:
-    # Each of these threads or tasks finishes within one attempt, and can't be stopped sooner.
+    # An acquire in flight can't be stopped, but finishes within one attempt.
     until_s = requester.now_s() + ACQUIRE_WAIT_S
     try:
         while registry.is_acquiring and requester.now_s() < until_s:
@@ -150,7 +150,7 @@ class _BulkRelease:
                     del self._pending[one]
                     self._registry.cleanup.uncertain.discard(one.kind.secrets)
                 else:
-                    one.apply_outcome(outcome)  # this learns the new secret
+                    one.apply_outcome(outcome)  # records the extension's new token
                     queue.append(one)
             failures = 0 if failure is None else failures + 1
             if failure is not None:

@@ -53,7 +53,7 @@ WAIT_ELAPSED_S: Final = 0.1
 """A wait with at most this many seconds left counts as elapsed."""
 
 LONG_POLL_S_MIN: Final = 1.0
-"""Lower bound for the length of long polls when early timeouts shorten them (seconds)."""
+"""Minimum length of a long poll (seconds), even if the cluster times out waits sooner."""
 
 
 class LongPoll(Struct, frozen=True):
@@ -142,7 +142,8 @@ class LongPolls:
             if took_s < self._slice.wait_s - WAIT_ELAPSED_S:
                 # The cluster, or a policy, has a lower limit for waits.
                 self._most_s = min(self._most_s, max(LONG_POLL_S_MIN, took_s))
-            # A kept place is given up by one more long poll, without ``keepPlace``.
+            # If the cluster still reserves this waiter's place in the queue, send one more long
+            # poll without ``keepPlace`` to give it up.
             return self.until_s - now_s > WAIT_ELAPSED_S or self._slice.keep_s > 0
         if isinstance(error, WaitReplaced) and self._lost:
             # An abandoned attempt of an earlier long poll arrived late.
@@ -199,8 +200,8 @@ async def refuse_endless_wait(
     """Refuse to wait for locks that can't become free until this program exits.
 
     Raises:
-        HeldOutside: An enclosing hold, as of ``gorilla run``, blocks one of the locks; with
-            ``is_any``, every lock.
+        HeldOutside: An enclosing process, such as ``gorilla run``, holds one of the locks; with
+            ``is_any``, all of them.
 
     """
     token, endless = exported_token(), []

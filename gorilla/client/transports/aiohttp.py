@@ -100,7 +100,8 @@ class AsyncIo(Io):
         self._streams: WeakSet[_AsyncStream] = WeakSet()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._sessions: dict[ssl.SSLContext | None, ClientSession] = {}
-        """One session per TLS context; those of old certificates may have requests in flight."""
+        """One aiohttp session per TLS context; a session with outdated certificates may still have
+        requests in flight."""
         self._in_flight = 0
         self._loop_end: AsyncGenerator[None, None] | None = None
         self._is_loop_ending = False
@@ -326,7 +327,8 @@ class _AsyncStream(Stream):
         self._io = io
         self._response = response
         self._attempt = attempt
-        # A program that leaves a loop over events by an exception does not close the stream.
+        # Close the response on garbage collection: an exception in a loop over the events leaves
+        # the stream open.
         self._dropped = finalize(self, _close_later, asyncio.get_running_loop(), response)
         self._dropped.atexit = False
 
@@ -354,7 +356,8 @@ def _close_later(loop: asyncio.AbstractEventLoop, response: ClientResponse) -> N
 def _make_session(tls: ssl.SSLContext | None) -> ClientSession:
     tracing = TraceConfig()
     tracing.on_request_headers_sent.append(_on_sending)
-    # No limit here, where extensions would queue behind waits: see gorilla.client.core.limits.
+    # Set no connection limit, because extensions would then queue behind waits for locks.
+    # gorilla.client.core.limits limits the requests instead.
     connector = TCPConnector(
         limit=0, keepalive_timeout=IDLE_TIMEOUT_S, ssl=tls or True, socket_factory=_make_socket
     )

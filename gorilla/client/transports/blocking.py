@@ -81,7 +81,7 @@ class Attempt:
                 self._connection.shut_down()
 
     def hang_up(self) -> None:
-        """Close the connection, so that a node still handling the request sees the client leave."""
+        """Close the connection, so that a node still handling the request sees the disconnect."""
         if (connection := self.detach()) is not None:
             connection.shut_down()
             connection.close()

@@ -158,7 +158,7 @@ async def probe_until_dead(
 
 
 def describe_failure(error: BaseException, *, is_sent: bool) -> str:
-    """Describe why an attempt failed; the result is a :class:`Silence` if one applies.
+    """Describe why an attempt failed; for common failures, return a :class:`Silence` member.
 
     Args:
         error: The caught error; its causes are examined too.

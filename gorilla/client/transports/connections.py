@@ -38,7 +38,8 @@ class Connection:
         self._until_s = 0.0
         self._idle_since_s = 0.0
         self._unread = b""
-        # A program may drop a stream without closing it.
+        # Close the socket on garbage collection, since a program may drop a stream without closing
+        # it.
         self._dropped = finalize(self, raw.close)
         self._dropped.atexit = False
 
@@ -106,7 +107,8 @@ class Connection:
             return
         with contextlib.suppress(OSError):
             if issubclass(type(self._socket), _socket.socket):
-                # Not the method of the TLS socket, which would change the socket under its reader.
+                # Bypass the TLS socket's method, which would alter the socket while another thread
+                # reads it.
                 _socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
             else:  # eventlet and gevent wrap the real socket
                 self._socket.shutdown(socket.SHUT_RDWR)

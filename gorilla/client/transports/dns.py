@@ -42,7 +42,7 @@ class Resolver:
         self._demoted: deque[object] = deque(maxlen=DEMOTED_ADDRESSES_MAX)
 
     def demote(self, address: object) -> None:
-        """List this IP address and port last from now on: one name may resolve to all nodes."""
+        """Try this address last from now on; one host name may resolve to several nodes."""
         self._demoted.append(address)
 
     def addresses(self, host: str, port: int, timeout_s: float) -> list[Address]:

@@ -1,8 +1,8 @@
-"""Finds access tokens in a file or at a CI runner, renews them, and adds them to requests.
+"""Gets access tokens from a file or a CI runner, renews them, and adds them to requests.
 
-A runner's token that was not configured explicitly is sent only after a node has demanded a
-credential. Discovered tokens go only to the client's own endpoints. After a 401 nothing was done,
-so the call is resent.
+A CI runner's token that was not configured explicitly is sent only after a node has demanded a
+credential. Discovered tokens go only to the client's own endpoints. A request that got a 401 had no
+effect, so it is resent.
 """
 
 # ruff: noqa: PLC0415  what only one source of tokens needs is loaded by it
@@ -59,8 +59,8 @@ RESENDS_MAX: Final = 2
 """Maximum resends of one attempt with a new token; the first token may expire during a wait."""
 
 NEW_ATTEMPT_AFTER_S: Final = 1.0
-"""A call that has waited longer than this many seconds when its token is refused starts a new
-attempt for the rest of its wait."""
+"""If a call has already waited this many seconds when its token is rejected, it is not resent as
+is, but retried with the rest of its wait."""
 
 
 class TokenUnavailable(Exception):  # noqa: N818 - it says what is the case
