@@ -1,4 +1,4 @@
-"""Use cases, and the ports that adapters implement. No HTTP, no SQL, no PySyncObj here.
+"""The service layer: use cases and their ports, independent of HTTP, SQL and PySyncObj.
 
 Each folder imports only those below it:
 

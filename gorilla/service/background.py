@@ -1,10 +1,10 @@
 """Recurring background work that reports an exception and continues after it.
 
-On a bare event loop an exception would stop such work permanently, and the node would run on
-without it. So every chain of timers is a :class:`RecurringTimer`, and every long-running task runs
-in :func:`run_with_restarts`; ``tests/test_tidy.py`` checks that. Errors go to the loop's exception
-handler, which on a node logs and counts them. Only consensus and the proposals differ: an error
-there stops the node.
+On a bare event loop an exception would stop such work permanently, and the node would keep running
+without it. So every periodic callback is a :class:`RecurringTimer`, and every long-running task
+runs in :func:`run_with_restarts`; ``tests/test_tidy.py`` checks that. Errors go to the loop's
+exception handler, which on a node logs and counts them. The exceptions are consensus and proposals,
+where an error stops the node.
 """
 
 import asyncio
@@ -126,7 +126,7 @@ async def run_with_stop_grace(
 
 
 async def is_set_within(event: asyncio.Event, timeout_s: float) -> bool:
-    """Pause for ``timeout_s`` seconds, or until ``event`` is set; return whether it is."""
+    """Wait up to ``timeout_s`` seconds for ``event``; return whether it is set."""
     with contextlib.suppress(TimeoutError):
         await asyncio.wait_for(event.wait(), timeout_s)
     return event.is_set()
@@ -218,7 +218,7 @@ class FailureAlarm:
         self.reset()
 
     def reset(self) -> None:
-        """Clear the alarm without logging, because this node no longer does the work."""
+        """Clear the alarm without logging, for when this node no longer runs the task."""
         self.count = 0
         self.last_failed = False
         self.since = None

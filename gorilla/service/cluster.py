@@ -28,7 +28,7 @@ _NO_HISTORY: Final = HistoryHealth(configured=False)
 
 
 class CertificateHealth(msgspec.Struct, frozen=True, kw_only=True):
-    """Status of the TLS certificate in use. ``refused_since`` is set while there is an alarm."""
+    """Status of the TLS certificate in use. ``refused_since`` is set while reloading fails."""
 
     ends_at: datetime
     left_s: float
@@ -39,7 +39,7 @@ class CertificateHealth(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Readiness(msgspec.Struct, frozen=True):
-    """The readiness of a node: whether it should get requests, and the checks behind that."""
+    """Whether a node is ready to receive requests, with the results of the individual checks."""
 
     ready: bool
     is_leader: bool
@@ -142,7 +142,7 @@ class ClusterService:
         """Describe the node's startup progress in loading and applying its committed log.
 
         Returns:
-            None when everything is applied, and always once the node has caught up with a leader.
+            Return None once everything is applied, or once the node has caught up with a leader.
 
         """
         if self._has_started:

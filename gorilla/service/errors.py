@@ -1,7 +1,7 @@
-"""Errors of the service. Refusals are values (``domain.outcomes``) and not among them.
+"""Errors raised by the service layer. Refusals are return values (``domain.outcomes``).
 
-*Definite* failures promise that nothing was done and never will be; the one *indefinite* failure
-is :class:`OutcomeUnknownError` (the distinction is Maelstrom's).
+A *definite* failure guarantees that the operation did not and never will take effect. The only
+*indefinite* failure is :class:`OutcomeUnknownError`. The terms come from Maelstrom.
 """
 
 from enum import StrEnum
@@ -117,7 +117,7 @@ class SchemaOutdatedError(ArchiveError, SharedCauseError):
 
 
 class ForeignDatabaseError(ArchiveError):
-    """The database has another program's migrations, so Gorilla leaves it alone."""
+    """The database contains another program's migrations, so Gorilla does not modify it."""
 
 
 class ArchiveNotConfiguredError(ArchiveError):

@@ -25,7 +25,8 @@ from gorilla.service.replication.replica import LockReplica
 _log = logging.getLogger("gorilla.service.member_events")
 
 RETAINED_EVENTS_MAX: Final = 65_536
-"""Maximum number of events retained: seconds' worth at full load, hours' at ordinary load."""
+"""Maximum number of events retained: a few seconds of events at full load, and hours at ordinary
+load."""
 
 RETAINED_BYTES_MAX: Final = 32 * 1024 * 1024
 """Maximum estimated memory of the retained events."""
@@ -52,7 +53,7 @@ class EventLog:
         events_max: int = RETAINED_EVENTS_MAX,
         bytes_max: int = RETAINED_BYTES_MAX,
     ) -> None:
-        """Retain up to ``events_max`` events in about ``bytes_max`` bytes; the newest stays."""
+        """Retain up to ``events_max`` events in about ``bytes_max`` bytes, but at least one."""
         self._replica = replica
         self._bytes_max = bytes_max
         # Event numbers are consecutive, so an event's slot is its number modulo the length.
@@ -134,7 +135,7 @@ class EventLog:
             self._first += 1
 
     def _reset_to(self, number: int) -> None:
-        """Drop all events; the next one is ``number``."""
+        """Drop all events, and expect the next event to have ``number``."""
         self._drop_before(self._last + 1)
         self._first = number
         self._last = number - 1
@@ -214,7 +215,7 @@ class MemberRecorder:
             try:
                 await self.step()
             except GorillaError as error:
-                # Nothing depends on this record, and it is retried in a second.
+                # Nothing depends on this record, and the next step retries in a second.
                 _log.debug("the members could not be recorded: %s", error)
             await is_set_within(stop, MEMBERS_CHECK_INTERVAL_S)
 

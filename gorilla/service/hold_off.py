@@ -1,4 +1,4 @@
-"""Describes the hold-off (the time without grants after a restore) for views and refusals."""
+"""Describes the hold-off, the period after a restore in which no locks are granted."""
 
 from typing import Final
 
@@ -20,7 +20,7 @@ _AFTER_HOLD_OFF_MESSAGE: Final = (
 def describe_hold_off(
     replica: LockReplica, lock: str = "", refused_ms: int = 0
 ) -> HoldOffBody | None:
-    """Return the active hold-off, or the delay that a restore still imposes on one request.
+    """Describe the active hold-off, or the delay that a restore still imposes on a request.
 
     Args:
         replica: The replica whose state is read.

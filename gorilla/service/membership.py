@@ -1,8 +1,7 @@
 """Changes to the cluster itself: membership, leadership and draining.
 
-The leader enforces the rules, behind the port. This service guarantees a response in time, a
-bounded number of pending changes per node, and an honest report of a change whose outcome is
-unknown.
+The leader enforces the rules for these changes. This service guarantees a timely response, limits
+the pending changes per node, and reports when the outcome of a change is unknown.
 """
 
 import asyncio
@@ -23,7 +22,7 @@ PENDING_CHANGES_MAX: Final = 8
 """Maximum number of pending changes on a node; the leader makes one at a time anyway."""
 
 RESULT_GRACE_S: Final = 1.0
-"""Grace period after a change's deadline in which the port may still report its result."""
+"""Time after a change's deadline during which its result is still awaited."""
 
 
 class MembershipService:

@@ -1,4 +1,4 @@
-"""Splitting of large jobs into small steps, so that they don't delay requests."""
+"""Splits long-running work into small steps, so that it does not delay requests."""
 
 import asyncio
 from collections import OrderedDict
@@ -92,7 +92,7 @@ class ScanScheduler:
                 await self._pause()
 
     async def run_iterator(self, work: Iterator[int]) -> int:
-        """Run ``work`` in steps and return their number; ``work`` yields its cost in leases."""
+        """Run the iterator ``work``, which yields its costs, in steps; return the step count."""
         steps = 0
 
         def step() -> bool:

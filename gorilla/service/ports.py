@@ -1,4 +1,4 @@
-"""The ports that the use cases depend on. The ``daemon`` package wires in their adapters."""
+"""The interfaces (ports) that the services depend on; ``daemon`` supplies the implementations."""
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
@@ -37,7 +37,7 @@ class FrozenState(Protocol):
 class EventSource(Protocol):
     """The latest events of the lock table, as this node has applied them.
 
-    Numbers are the same on every node and rise by one; a node that is behind has the smaller
+    Event numbers are consecutive and the same on every node; a node that lags behind has a smaller
     ``last_number``.
     """
 
@@ -59,7 +59,7 @@ class EventSource(Protocol):
         ...
 
     def wakeup(self) -> asyncio.Future[None]:
-        """Return a future that is done once there is an event after the present ``last_number``.
+        """Return a future that resolves when the next event is applied.
 
         All waiting callers share the future. Await it with ``asyncio.wait``, which does not cancel
         it; a cancelled future is replaced at the next call.
@@ -68,7 +68,8 @@ class EventSource(Protocol):
 
 
 EARLY_BATCH_DELAY_S_MAX: Final = 0.02
-"""Maximum time for which the leader delays appending an early batch (seconds)."""
+"""Maximum time for which the leader delays a batch so that it can share a log entry with a later
+one (seconds)."""
 
 
 class BatchUrgency(Enum):
@@ -78,26 +79,26 @@ class BatchUrgency(Enum):
     WITH_NEXT = auto()
     """The batch can wait for the next entry, but must stay ahead of later batches."""
     AFTER_LATER_BATCH = auto()
-    """The batch is useful only if it follows another batch that has not arrived yet."""
+    """The batch is useful only after another batch, which has not arrived yet."""
 
 
 class Replica(Protocol):
-    """The replicated state as consensus drives it. All calls come from one event loop.
+    """The replicated state machine that consensus drives. All calls come from one event loop.
 
-    An exception out of any of these methods stops the node (fail-stop).
+    An exception from any of these methods stops the node (fail-stop).
     """
 
     def lead(self, term: int) -> None:
-        """Start cluster time: this node leads ``term`` and has applied everything before it."""
+        """Start the cluster clock: this node leads ``term`` and has applied all earlier terms."""
         ...
 
     def follow(self) -> None:
-        """Stop cluster time: this node does not lead (any more)."""
+        """Stop the cluster clock, because this node is not the leader."""
         ...
 
     @property
     def decided_remote_waits(self) -> bool:
-        """Whether the last applied entry ended a wait at another node, or gave it its turn."""
+        """Whether the last applied entry ended a wait at another node or gave a waiter its turn."""
         ...
 
     @property
@@ -107,12 +108,12 @@ class Replica(Protocol):
 
     @property
     def allows_fast_paths(self) -> bool:
-        """Whether the cluster version allows the fast paths: follower commits and early claims."""
+        """Whether the cluster version allows the optimisations: follower commits, early claims."""
         ...
 
     @property
     def wants_previews(self) -> bool:
-        """Whether the replica wants to preview uncommitted entries, because callers wait here."""
+        """Whether the replica needs uncommitted entries, because callers wait at this node."""
         ...
 
     def preview_entry(self, payload: bytes) -> None:
@@ -120,7 +121,7 @@ class Replica(Protocol):
         ...
 
     def compose(self, batches: Sequence[bytes]) -> bytes | None:
-        """Stamp and join batches into one log entry; None when there is nothing to write.
+        """Join batches into one timestamped log entry; return None if there is nothing to write.
 
         Called on the leader only, after :meth:`lead`, with as many batches as fit one entry, or
         with none to check whether a pulse (an entry that only advances cluster time) is due. A
@@ -137,7 +138,7 @@ class Replica(Protocol):
         ...
 
     def apply(self, index: int, payload: bytes) -> int:
-        """Apply one committed entry. Deterministic; resolves this node's own callers.
+        """Apply one committed entry deterministically, and complete this node's commands in it.
 
         Returns:
             The amount of work, in commands.
@@ -146,7 +147,7 @@ class Replica(Protocol):
         ...
 
     def pulse_due(self) -> bool:
-        """Return whether the leader's clock has passed an expiry that is not applied yet."""
+        """Return whether something has expired by the leader's clock but not yet in the state."""
         ...
 
     def next_pulse_in_s(self) -> float | None:
@@ -181,7 +182,7 @@ class Replica(Protocol):
         ...
 
     def adopt(self, index: int, state: object) -> Callable[[], None] | None:
-        """Replace the state by a decoded one of log index ``index``, in one short step.
+        """Install a decoded state that was taken at log index ``index``; this is fast.
 
         Returns:
             A function that frees the old state, to be run in another thread; None if freeing it
@@ -230,14 +231,14 @@ class MemberProgress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ConsensusView(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of this node's consensus; cheap enough to read for every request."""
+    """This node's view of the Raft state; cheap enough to read for every request."""
 
     cluster_id: str
     me: Member
     role: Role
     term: int
     leader: Member | None
-    """None while no leader is known, or the known one has lost its majority."""
+    """The leader, or None if no leader is known or the known leader has lost its majority."""
     commit_index: int
     applied_index: int
     last_index: int
@@ -254,7 +255,8 @@ class ConsensusView(msgspec.Struct, frozen=True, kw_only=True):
     """Percentage of its data that this node has loaded from disk; None once loading is complete.
     The node takes no part in consensus until then."""
     unformed: str | None = None
-    """What a node without a cluster is waiting for; safe to show to unauthenticated callers."""
+    """If this node has no cluster yet, a description of what it is waiting for; safe to show to
+    unauthenticated callers."""
 
 
 class ReadPoint(msgspec.Struct, frozen=True):
@@ -269,7 +271,7 @@ class Consensus(Protocol):
     def view(self) -> ConsensusView: ...
 
     def offer(self, offer: int, batch: bytes) -> bool:
-        """Hand one encoded ``Batch`` to the leader, here or over the peer link.
+        """Send one encoded ``Batch`` to the leader, which may be this node or a peer.
 
         Returns:
             False if the batch was not sent (no known leader, or no connection to it). True if it
@@ -292,7 +294,7 @@ class Consensus(Protocol):
 
 
 class AddMember(msgspec.Struct, frozen=True, kw_only=True, tag="add"):
-    """Add the node that waits at ``peer`` to the cluster."""
+    """Add the node that listens at the address ``peer`` to the cluster."""
 
     name: str
     peer: str
@@ -329,7 +331,7 @@ class DrainMember(msgspec.Struct, frozen=True, kw_only=True, tag="drain"):
 
 
 class FinaliseUpgrade(msgspec.Struct, frozen=True, kw_only=True, tag="finalise"):
-    """Raise the cluster version to ``level``. A leader of 0.3.0 or earlier refuses this."""
+    """Raise the cluster version to ``level``. A leader on release 0.3.0 or older refuses this."""
 
     level: int
 
@@ -353,7 +355,7 @@ class ChangeReport(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class UpgradePort(Protocol):
-    """The port through which the leader raises the cluster version."""
+    """The interface through which the leader raises the cluster version."""
 
     @property
     def is_active_leader(self) -> bool:
@@ -369,7 +371,7 @@ class UpgradePort(Protocol):
 
 
 class MembershipPort(Protocol):
-    """The port for membership and leadership changes. Any node accepts a request."""
+    """The interface for membership and leadership changes; any node accepts such a request."""
 
     async def change(
         self, change: Change, *, force: bool, dry_run: bool, deadline_s: float

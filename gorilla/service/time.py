@@ -1,4 +1,4 @@
-"""Time for the use cases: the machine's clocks, cluster time, and the event loop's timers."""
+"""Time sources for the services: the machine's clocks, cluster time, and event loop timers."""
 
 import time
 from collections.abc import Callable
@@ -13,7 +13,7 @@ they run up to 10 % fast for minutes, and a lease would expire while its holder 
 it."""
 
 CLOCK_SLEW_MAX: Final = 1 / 8
-"""Fraction by which the event loop's clock may run slow; Linux slews by up to 10 %."""
+"""Maximum fraction by which the event loop's clock may run slow; Linux slews it by up to 10 %."""
 
 
 class SystemClock:

@@ -169,7 +169,7 @@ class CertificateRules:
     """Maps the names in a client certificate to an identity and its rights."""
 
     def __init__(self, rules: Sequence[CertificateRule]) -> None:
-        """A certificate gets the combined rights of all rules that match it."""
+        """Store the rules; a certificate gets the combined rights of all rules that match it."""
         self._rules = tuple(rules)
 
     def authenticate(self, certificate: ClientCertificate) -> VerifiedCredential:
@@ -202,7 +202,7 @@ class AccessControl:
     """Authenticates the requests to one node, and caches the verified identities.
 
     Attributes:
-        mode: The mode in the settings. No state of the node or the cluster changes it.
+        mode: The configured access mode; it never changes while the node runs.
         is_public: Whether other machines can reach the API.
         configured_rules: All rules in the settings that give rights.
 
@@ -227,8 +227,8 @@ class AccessControl:
         """Authenticate callers by the tokens in ``replica``, ``verifiers`` and ``certificates``.
 
         Args:
-            confirm: Waits until the replica has everything that was acknowledged before; raises a
-                ``NotServedError`` if that is not possible.
+            confirm: Waits until the replica has applied every write acknowledged before the call;
+                raises a ``NotServedError`` if that is not possible.
             note: Proposes a command that records token use, without waiting for its outcome.
             certificates: Authenticates a client certificate, or is None if none are accepted.
 
@@ -265,7 +265,7 @@ class AccessControl:
         return table.cluster_version < ACCESS_LEVEL and not table.is_new
 
     def require_identities(self) -> None:
-        """Raise unless the cluster version is known to support holders with identities.
+        """Raise unless the cluster version is known to support recording each holder's identity.
 
         Without its identity, a holder could not be distinguished from others or held to its quotas.
 
@@ -290,8 +290,8 @@ class AccessControl:
         """Authenticate a credential and return its identity.
 
         Args:
-            credential: The token of the request, or without one the certificate of its connection;
-                None if it has neither.
+            credential: The request's token, or else its connection's client certificate; None if
+                there is neither.
 
         Raises:
             UnauthenticatedError: The credential is missing or invalid.
@@ -378,10 +378,10 @@ class AccessControl:
         return _CachedIdentity(_make_token_identity(token, digest), token)
 
     async def _wait_until_up_to_date(self) -> None:
-        """Wait until the replica is up to date; concurrent callers share the confirmations."""
+        """Wait until the replica is up to date; concurrent callers share one read barrier."""
         earlier = self._confirming
         if earlier is not None:
-            # That confirmation may have started before the caller's token was created.
+            # That read barrier may have started before the caller's token was created.
             await asyncio.wait((earlier,))
         if self._confirming in {None, earlier}:
             self._confirming = asyncio.ensure_future(self._confirm())
@@ -459,12 +459,12 @@ def _make_cache_entry(found: VerifiedCredential) -> _CachedIdentity:
 
 
 def hash_token(token: str) -> bytes:
-    """Return the SHA-256 of a token; it has enough random bits that nothing slower is needed."""
+    """Return the SHA-256 digest of a token; tokens are random, so no slow hash is needed."""
     return sha256(token.encode()).digest()
 
 
 def _make_token_identity(token: AccessToken, digest: bytes) -> Identity:
-    """Return the identity for the secret of ``token`` that has this digest.
+    """Return the identity that ``token`` authenticates when its secret has this ``digest``.
 
     Raises:
         TokenEndedError: The secret has been replaced by a rotation.

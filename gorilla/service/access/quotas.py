@@ -19,8 +19,9 @@ from gorilla.service.time import EventLoop
 T = TypeVar("T")
 
 IsRepeat = Callable[[], Awaitable[bool]]
-"""A callback that returns whether a request is a retry under its idempotency key. A retry needs no
-quota, and refusing it would claim that nothing was done although the first attempt took effect."""
+"""A callback that returns whether a request is a retry with the same idempotency key. A retry needs
+no quota: refusing it would wrongly report that nothing was done although the first attempt took
+effect."""
 
 BURST_S: Final = 1.0
 """Burst size of the rate limit, in seconds' worth of requests."""
@@ -129,7 +130,7 @@ class Quotas:
     async def _wait_for_quota(
         self, key: tuple[UsageKind, str], more: Callable[[], int], is_repeat: IsRepeat
     ) -> int:
-        """Wait until the request certainly fits the quota; return the amount to reserve."""
+        """Wait until the request is certain to fit the quota; return the amount to reserve."""
         most, until_s = self._limits[key[0]], self._loop.time() + IN_FLIGHT_WAIT_S_MAX
         while wanted := more():
             has, asked = self._usage().of(*key), self._in_flight[key]

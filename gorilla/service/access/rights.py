@@ -43,7 +43,7 @@ class UnauthenticatedError(AccessError):
     """The request has no valid credential."""
 
     def __init__(self, message: str, identity: str = "") -> None:
-        """``identity`` names the credential's owner if the credential is genuine but expired."""
+        """Create the error; ``identity`` names the owner of a genuine but expired credential."""
         super().__init__(message)
         self.identity = identity
 
@@ -107,7 +107,7 @@ class _PrefixRule(msgspec.Struct, frozen=True):
 
 
 class Permissions:
-    """The union of several grants. Every right implies the right ``look`` on the same locks."""
+    """The union of several grants. Every right implies ``look`` (read access) on the same locks."""
 
     __slots__ = ("_rules", "grants", "may_see")
 
@@ -176,7 +176,7 @@ class Permissions:
         return self.includes_grants(to_operate_grants(grants)) or self.includes_grants(grants)
 
     def missing(self, grants: Iterable[AccessGrant]) -> tuple[Right, str, tuple[str, ...]] | None:
-        """Return the first right in ``grants`` not held, with its prefix and owners, or None."""
+        """Return the first right in ``grants`` that is missing, with prefix and owners, or None."""
         for grant in grants:
             for right in reversed(Right):
                 if not grant.rights & right:
@@ -294,7 +294,7 @@ class Caller:
         return self.identity.on_end(end) if self._is_enforced else _noop
 
     def resolve_when_invalid(self, ended: "asyncio.Future[None]") -> "asyncio.Future[None]":
-        """Also resolve the future ``ended`` when the credential becomes invalid, and return it."""
+        """Return the future ``ended``, set up to resolve when the credential becomes invalid."""
         if self._is_enforced:
 
             def end() -> None:
@@ -407,7 +407,7 @@ class Caller:
         return self._quotas.within_quota(kind, self.identity.name, more, request, is_repeat)
 
     def require_grants(self, grants: tuple[AccessGrant, ...], *, are_stored: bool = False) -> None:
-        """Check that the caller may do everything that ``grants`` allow, and so may pass them on.
+        """Check that the caller has every right in ``grants``, and so may delegate them.
 
         Args:
             are_stored: Whether the grants come from the state or the settings, not from the caller.
@@ -434,7 +434,7 @@ class Caller:
         """Check that the credential is still valid, after a slow operation.
 
         Raises:
-            UnauthenticatedError: The credential has since expired or been revoked.
+            UnauthenticatedError: The credential has expired or been revoked in the meantime.
 
         """
         if self.is_over:
@@ -485,7 +485,7 @@ def resolve_holder_name(
     Args:
         owner: The owner that the caller names, with the request's instance if it has one.
         identity: The caller's identity; empty while access is not enforced.
-        session: The secret of its session, if it has one.
+        session: The secret of the caller's session, if it has one.
 
     """
     owner, instance = (owner_of(owner), instance_of(owner)) if SEPARATOR in owner else (owner, "")
@@ -529,7 +529,7 @@ def intersect_prefixes(prefixes: Iterable[str], seen: Sequence[str] | None) -> l
 
 
 def to_operate_grants(grants: Iterable[AccessGrant]) -> tuple[AccessGrant, ...]:
-    """Return grants of ``operate`` for the same locks and owners."""
+    """Return a copy of ``grants`` in which each grant has only the ``operate`` right."""
     return tuple(AccessGrant(Right.OPERATE, one.prefixes, one.owners) for one in grants)
 
 

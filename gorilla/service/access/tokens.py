@@ -1,4 +1,4 @@
-"""The service for access tokens: create, list, rotate, revoke."""
+"""The service that creates, lists, rotates and revokes access tokens."""
 
 import secrets
 from collections.abc import Callable

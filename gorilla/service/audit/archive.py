@@ -1,4 +1,4 @@
-"""The copy of the audit trail in the database: its writer, and queries of all nodes' records."""
+"""Writes the audit trail to the database, and queries the records of all nodes."""
 
 import asyncio
 import logging
@@ -42,7 +42,8 @@ NO_DATABASE: Final = "there is no database with a history, so each node knows on
 class AuditResult(msgspec.Struct, frozen=True, kw_only=True):
     page: AuditPage
     local_only_reason: str = ""
-    """Why the page has only this node's records since it started; empty if it covers all nodes."""
+    """The reason why the page contains only this node's records since its start; empty if the page
+    covers all nodes."""
 
 
 class AuditArchive:

@@ -1,6 +1,6 @@
 """Incidents: elections, members that were lost and came back, and waits refused as deadlocks.
 
-They are records beside the audit trail, and are stored with it:
+Incidents are audit records and are stored with the audit trail. Their fields are:
 
 =============  ============================  ====================  ==============================
 kind           ``target``                    ``by``                from ``first_ms`` to ``last_ms``
@@ -43,7 +43,7 @@ class Incidents:
     """The most recent incidents that this node has observed, retained in memory."""
 
     def __init__(self, node: str, clock: Clock, store: Callable[[AuditRecord], object]) -> None:
-        """``store`` writes a new record, or a record's updated count, to the database."""
+        """Start empty; ``store`` writes a new or updated record to the database."""
         self._node = node
         self._clock = clock
         self._records: dict[AuditKind, dict[_Key, AuditRecord]] = {}
@@ -73,7 +73,7 @@ class Incidents:
         """Record an incident and return its record; None if the hourly limit is reached.
 
         Args:
-            kind: One of ``INCIDENTS``; the module docstring explains the next three arguments.
+            kind: One of ``INCIDENT_KINDS``; the module docstring explains the next three arguments.
             since_ms: When the incident began, if before now; it then gets a record of its own.
 
         """

@@ -1,4 +1,4 @@
-"""The record types of the audit trail, and the port of their store."""
+"""The record types of the audit trail, and the interface of their store."""
 
 import re
 import secrets
@@ -29,7 +29,7 @@ TEXT_CHARS_MAX: Final = 512
 
 class AuditKind(StrEnum):
     ACT = "act"
-    """A caller used the right ``break`` or ``operate``, or tried to."""
+    """A caller performed or attempted an action that needs the ``break`` or ``operate`` right."""
     REFUSED = "refused"
     """Requests were refused for lack of permission."""
     WARNED = "warned"

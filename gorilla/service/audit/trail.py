@@ -1,4 +1,4 @@
-"""The audit trail of a node: who used ``break`` and ``operate``, and who was refused.
+"""A node's audit trail: privileged actions (``break``, ``operate``) and refused requests.
 
 Every audited action is logged immediately. The node retains the latest records in memory, and a
 writer copies them into the database, if there is one. No request waits for that.
@@ -31,10 +31,10 @@ REFUSAL_GROUPS_MAX: Final = 1_000
 """Maximum number of distinct refusals in memory; the least recently seen is evicted."""
 
 LOCKS_PER_CALLER_MAX: Final = 16
-"""Maximum number of locks counted separately in the refusals of one caller and operation.
+"""Maximum number of lock names counted separately in one caller's refusals per operation.
 
-Further locks are counted by their prefix up to the last slash, and finally all together. So a job
-with one lock per order does not evict the other refusals."""
+Further locks are grouped by their prefix up to the last slash, and eventually into a single group.
+So a job that uses one lock per order does not evict the other refusals."""
 
 REFUSAL_LOG_INTERVAL_MS: Final = 60_000
 
@@ -84,7 +84,7 @@ class Refusals:
     def __init__(
         self, clock: Clock, on_add: Callable[[], object], on_forget: Callable[[Refusal], object]
     ) -> None:
-        """``on_forget`` is called with each refusal that is evicted to make room."""
+        """Start empty; ``on_forget`` is called with each refusal that is evicted."""
         self._clock = clock
         self._on_add = on_add
         self._on_forget = on_forget
@@ -181,8 +181,8 @@ class AuditTrail:
 
     Attributes:
         acts: Number of audited actions by operation, and by whether they succeeded.
-        lost: Number of records that were dropped to make room: before they could be stored, or
-            from memory, if there is no database.
+        lost: Number of records dropped to make room before they were stored; without a database,
+            all records evicted from memory.
         began_ms: Wall time at which the node started.
         incidents: The cluster incidents, which are stored with the audit trail.
 

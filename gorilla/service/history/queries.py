@@ -58,7 +58,7 @@ class HistoryService:
         *,
         why_none: str = NOT_CONFIGURED,
     ) -> None:
-        """If ``history`` is None, every query fails with the error message ``why_none``."""
+        """Create the service; without a ``history``, queries fail with ``why_none``."""
         self._history = history
         self._events = events
         self._source = source
@@ -101,8 +101,8 @@ def _completeness(found: HistoryPage, number: int, at_ms: int) -> Completeness |
     state = found.state
     if state is None:
         return None
-    # With nothing left to write, nothing happened until the last entry that this node applied. A
-    # leader whose clock is behind may have stamped that entry, and may yet stamp times after it.
+    # If every event is written, the history is complete up to this node's last applied entry. But a
+    # leader with a slow clock may have stamped that entry, and may still stamp later times.
     until_ms = at_ms if number == state.number else state.at_ms
     if state.unsettled_ms is not None:
         until_ms = min(until_ms, state.unsettled_ms)

@@ -1,8 +1,8 @@
-"""The history's record types, their derivation from events, and the port of their store.
+"""The history's record types, how they are derived from events, and their store's interface.
 
 There is one row for each *hold*, from its grant to its end, and one for each *wait* that ended
-without a grant. They are made of the events of the lock table, whose numbers have no holes. So the
-history needs only its *cursor* to go on: the number of the last event that is in it.
+without a grant. Rows are derived from the lock table's events, which are numbered consecutively. So
+to resume writing, the history needs only its *cursor*: the number of the last event written.
 """
 
 from collections.abc import Sequence
@@ -72,7 +72,8 @@ class Hold(msgspec.Struct, kw_only=True, omit_defaults=True):
     owner: str
     identity: str | None = None
     granted_ms: int
-    """The time of the grant; if that was missed, the earliest time at which the hold is known."""
+    """The time of the grant or, if the grant event was missed, the earliest time at which the hold
+    is known to have existed."""
     is_grant_known: bool
     """Whether the grant event was recorded. If so, ``granted_ms`` is exact, and ``slots``,
     ``session``, ``waited_ms`` and ``reason`` are set."""
@@ -152,14 +153,14 @@ class HistoryChanges(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WriterTerm(msgspec.Struct, frozen=True):
-    """A history writer's cluster and term; a write in a later term fences the writer off."""
+    """A history writer's cluster and Raft term; a write in a later term fences it off."""
 
     cluster_id: str
     term: int
 
 
 class HistoryState(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of a cluster's history: how far it reaches, and where it began."""
+    """The state of a cluster's history: its first and last events, and its last write."""
 
     number: int
     """Number of the last event that is in the history or in one of its gaps."""
@@ -174,8 +175,9 @@ class HistoryState(msgspec.Struct, frozen=True, kw_only=True):
     predecessor: str | None = None
     """The cluster that this one was restored from, if the database has its history."""
     unsettled_ms: int | None = None
-    """Wall time of the last event before a gap, until the holds have been reconciled with the lock
-    table. Meanwhile later events may be added, and holds that ended in the gap may show as open."""
+    """After a gap, the wall time of the last event before it; None once the holds have been
+    reconciled with the lock table. Until then, later events may be added, and holds that ended
+    during the gap may appear open."""
     hold_count: int = 0
     wait_count: int = 0
     written_ms: int = 0
@@ -247,8 +249,8 @@ class HistoryPage(msgspec.Struct, frozen=True, kw_only=True):
     gaps: tuple[HistoryGap, ...]
     """The gaps within the query's time range, newest first; at most ``GAPS_MAX``."""
     began_ms: int | None
-    """The time since which the history is complete, also across restores, or None if it is complete
-    from the first event. This is when it was switched on, or how far it was pruned."""
+    """The time since which the history is complete, including across restores: when it was enabled,
+    or up to when it was pruned. None if it is complete from the first event."""
     missing_migration: str | None = None
     """A description of the data that is not recorded because a migration is missing."""
 
@@ -264,9 +266,9 @@ class Retention(msgspec.Struct, frozen=True, kw_only=True):
 class History(Protocol):
     """The store of the history. Every method is bounded in time and raises ``ArchiveError``.
 
-    All nodes may call concurrently, even one that does not know yet that its term is over. Each
-    write is atomic, and does nothing if there has been a write in a later term. The returned state
-    is the history's current position, whichever node wrote it.
+    All nodes may call it concurrently, even a node that does not know yet that its term is over.
+    Each write is atomic, and does nothing if there has been a write in a later term. The returned
+    state is the history's current position, whichever node wrote it.
     """
 
     async def state(self, cluster_id: str) -> HistoryState | None:
@@ -274,7 +276,7 @@ class History(Protocol):
         ...
 
     async def begin(self, writer: WriterTerm, start: HistoryStart) -> HistoryState:
-        """Begin the history of a cluster, unless it has begun.
+        """Create the history of a cluster, unless it already exists.
 
         A history that lacks the first events starts *unsettled*: its holds must be reconciled with
         the lock table.
@@ -292,7 +294,7 @@ class History(Protocol):
     async def open_holds(
         self, cluster_id: str, after: int, limit: int
     ) -> Sequence[tuple[int, str]]:
-        """Return fencing token and resource of open holds with tokens above ``after``, in order."""
+        """Return (fencing token, resource) of the open holds above token ``after``, in order."""
         ...
 
     async def settle(
@@ -428,7 +430,7 @@ def _hold_from_grant(event: Acquired) -> Hold:
 
 
 def _hold_from_gap_lift(event: GapLifted) -> Hold:
-    """Return a zero-length hold that records an operator waiving a policy's gap."""
+    """Return a zero-length hold recording that an operator waived the gap between grants."""
     owner = _replace_nulls(event.holder)
     return Hold(
         fencing_token=event.fencing_token,
@@ -457,7 +459,7 @@ def _apply_extension(hold: Hold, event: Extended) -> None:
 
 
 def _apply_end(hold: Hold, event: _HoldEndEvent) -> None:
-    # Two leaders' wall clocks may differ; nothing ends before it began.
+    # Two leaders' wall clocks may differ, but a hold must not end before it began.
     hold.ended_ms = max(event.wall_ms, hold.granted_ms)
     hold.held_ms = event.held_ms
     if type(event) is Finished:

@@ -1,4 +1,4 @@
-"""Which node writes the history: the followers in order of their names, and the leader last.
+"""Chooses the node that writes the history: followers in name order, and the leader last.
 
 Safety does not depend on the order, because the database admits one writer at a time. The order
 moves the work off the leader, and lets a node that still has the next events write before one that
@@ -28,8 +28,8 @@ class WriterRank(msgspec.Struct, frozen=True, kw_only=True):
     ahead: int = 0
     """Number of nodes with priority over this one."""
     ahead_with_gap: int = 0
-    """The value used instead of ``ahead`` if this node has dropped unwritten events, which other
-    nodes may still have."""
+    """Replaces ``ahead`` when this node has dropped unwritten events, so that nodes which may still
+    have them write first."""
 
 
 def compute_writer_rank(view: ConsensusView, cluster_version: int) -> WriterRank | None:
@@ -66,7 +66,7 @@ def compute_writer_rank(view: ConsensusView, cluster_version: int) -> WriterRank
 class WriterSchedule:
     """Decides whether this node writes the history, or leaves that to a higher-priority node.
 
-    A node that took over continues until another node writes, and checks for that before each
+    A node that took over continues to write until another node does, which it checks before each
     write.
     """
 
@@ -89,7 +89,7 @@ class WriterSchedule:
         return self._events.last_number < state.number
 
     def note_idle(self) -> None:
-        """Record that there was nothing to write, so no writer is overdue."""
+        """Record that there was nothing to write, which restarts the takeover timer."""
         self._progress_s = self._clock.monotonic()
 
     def note_read(self, rank: WriterRank, state: HistoryState | None) -> None:

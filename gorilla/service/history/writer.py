@@ -59,8 +59,8 @@ FLUSH_TIMEOUT_S: Final = 2.0
 """How long a stopping node continues to write; another node writes the rest."""
 
 URGENT_FRACTION_DIVISOR: Final = 4
-"""The divisor N that defines the oldest 1/N of the event log. Unwritten events there are about to
-be dropped, so writing them takes priority over reconciling holds."""
+"""Events in the oldest 1/N of the event log are about to be dropped, where N is this value. Writing
+them takes priority over reconciling holds."""
 
 RECONCILED_HOLDS_MAX: Final = 1_000
 """Maximum number of holds reconciled in one step after a gap."""
@@ -124,7 +124,7 @@ class _ReconcileProgress(msgspec.Struct):
     """Fencing token of the last open hold in the history that was reconciled."""
     is_past_open: bool = False
     name: str = ""
-    """In the second phase, the name of the last lock in the table that was reconciled."""
+    """The name of the last reconciled lock in the second phase, which scans the lock table."""
 
 
 class HistoryWriter:
@@ -167,7 +167,7 @@ class HistoryWriter:
         self._rank: WriterRank | None = None
         self._state: HistoryState | None = None
         self._is_confirmed = False
-        """Whether the last step confirmed ``_state``, and no later term has written."""
+        """Whether the last step confirmed ``_state`` and found no write from a later term."""
         self._read_at_number = 0
         self._settling: _ReconcileProgress | None = None
         self._prune_at_s = 0.0
@@ -263,7 +263,7 @@ class HistoryWriter:
         )
 
     def _is_behind(self) -> bool:
-        """Return whether the last confirmed state leaves this node events or holds to write."""
+        """Return whether this node has events or holds to write, by the last confirmed state."""
         is_known = self._is_confirmed and not self._schedule.is_idle(self._state)
         return is_known and not self._defers_to_other_writer()
 
@@ -398,7 +398,7 @@ class HistoryWriter:
         holds = await history.open_holds(at.writer.cluster_id, at.token, RECONCILED_HOLDS_MAX)
         leases = [(token, self._source.lease(name, token)) for token, name in holds]
         held = [hold_from_lease(lease) for _, lease in leases if lease is not None]
-        # Another node may have written holds that this one has yet to apply.
+        # Another node may have written holds whose grants this node has not applied yet.
         newest = self._source.fencing_counter()
         lost = [token for token, lease in leases if lease is None and token <= newest]
         now_ms = self._source.stamped_wall_ms()
@@ -450,7 +450,7 @@ class HistoryWriter:
 
 
 class _EventLossLogger:
-    """Warns when the history loses events, with the cause: a failure, or too slow a database."""
+    """Logs a warning when the history loses events, naming the cause (failure or slow database)."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

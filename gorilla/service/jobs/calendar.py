@@ -1,4 +1,4 @@
-"""The due times of a cron expression, and the due time that a job's start belongs to.
+"""Computes the due times of a cron expression, and maps a job's start to its due time.
 
 The node evaluates the calendar before it proposes a command, so the lock table depends neither on a
 calendar nor on a time zone database (docs/adr/0030-scheduled-jobs.md).
@@ -23,11 +23,12 @@ from gorilla.wire.times import LAST_WALL_MS, datetime_to_ms, timestamp
 
 EARLY_START_MS_MAX: Final = 30_000
 EARLY_START_FRACTION_MAX: Final = 0.1
-"""How early a start may be and still belong to the next due time: at most ``EARLY_START_MS_MAX``,
-and at most this fraction of the interval."""
+"""A job that starts early counts for the next due time if it is early by at most
+``EARLY_START_MS_MAX`` and at most this fraction of the schedule's interval."""
 
 START_AHEAD_MS_MAX: Final = 3_600_000
-"""How far a start time may be ahead of the node's clock; more would use up a future run."""
+"""How far a job's start time may be ahead of the node's clock; a later start would use up a future
+run."""
 
 GRACE_MS: Final = 3_600_000
 GRACE_FRACTION_MAX: Final = 0.5
@@ -37,7 +38,8 @@ every missed due time is reported."""
 _CLOCK_CHANGES_MAX: Final = 20
 """Maximum number of UTC offset changes that the search for a due time crosses: about ten years."""
 _OFFSET_PROBE_INTERVAL_S: Final = 14 * 24 * 3600
-"""No zone changes its offset and changes it back within this time."""
+"""Interval at which UTC offsets are sampled; no time zone changes its offset and changes it back
+within this time."""
 
 _CALENDAR_CACHE_SIZE: Final = 4_096
 _DUE_TIME_CACHE_SIZE: Final = 32_768
@@ -103,7 +105,8 @@ class Calendar:
         if len(self.expression) > EXPRESSION_CHARS_MAX:  # upper case can be longer
             raise ScheduleError("schedule", _FORMAT_MESSAGE)
         minute, hour, *others = self.expression.split()
-        # Such a day may be decades away or never come, and the search for it would stall a node.
+        # The next matching day may be decades away or never come; searching for it would stall the
+        # node.
         if re.search("#0*5" if others[-3] == "*" else "[#L]", others[-1]):
             message = "may have L or #1 to #4 after its weekday, and only with * as its day"
             raise ScheduleError("schedule", message)
@@ -114,7 +117,7 @@ class Calendar:
 
     @cached_property
     def description(self) -> str:
-        """The schedule in English."""
+        """An English description of the schedule."""
         return self._parsed.explain()
 
     def after(self, wall_ms: int) -> int:
@@ -171,7 +174,7 @@ def _first_due_after(calendar: Calendar, second: int) -> int:
     if calendar.is_wildcard:
         return _nearest_due_across_offsets(calendar, second + 1, 1) or LAST_WALL_MS
     times = CronSim(calendar.expression, datetime.fromtimestamp(second, calendar.zone))
-    # In the hour that is repeated, the library may begin with a time of its first pass.
+    # In the repeated hour when daylight saving ends, the library may return a time that is past.
     later = (due_ms for due_ms in map(datetime_to_ms, times) if due_ms > second * 1_000)
     return next(later, LAST_WALL_MS)
 
@@ -183,7 +186,7 @@ def _last_due_up_to(calendar: Calendar, second: int) -> int:
     moment = datetime.fromtimestamp(second + 1, calendar.zone)
     times = map(datetime_to_ms, CronSim(calendar.expression, moment, reverse=True))
     due_ms = next((due_ms for due_ms in times if due_ms <= second * 1_000), 0)
-    # Going backwards through the hour that is repeated, the library leaves out its first pass.
+    # Searching backwards through a repeated hour, the library skips the hour's first occurrence.
     while due_ms > 0 and (next_ms := calendar.after(due_ms)) <= second * 1_000:
         due_ms = next_ms
     return max(0, due_ms)
@@ -192,8 +195,8 @@ def _last_due_up_to(calendar: Calendar, second: int) -> int:
 def _nearest_due_across_offsets(calendar: Calendar, second: int, step: int) -> int:
     """Return the first due time from ``second`` in the direction ``step`` (±1), or 0 if none.
 
-    The library searches under one fixed offset at a time. Given the zone, it never returns from a
-    change of the clock that is not on the hour, as in Pacific/Chatham.
+    The cron library is given one fixed UTC offset at a time. Given the time zone itself, it loops
+    forever at a clock change that is not on the hour, as in Pacific/Chatham.
     """
 
     def offset_at(at: int) -> timedelta:
@@ -219,7 +222,7 @@ def _nearest_due_across_offsets(calendar: Calendar, second: int, step: int) -> i
 
 
 class JobStart(msgspec.Struct, frozen=True):
-    """The start of a scheduled job as given in an acquire request: its schedule and start time."""
+    """The schedule and start time of a scheduled job, as given in an acquire request."""
 
     expression: str
     zone: str = "UTC"

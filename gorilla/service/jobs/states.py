@@ -1,7 +1,7 @@
-"""Derives a job's state, identically for the API, dashboard, command line and metrics.
+"""Derives the state of a job, which the API, dashboard, command line and metrics all show.
 
-The table records only starts and runs. Whether a due time was missed follows from those, the
-calendar and the time of day, so nothing has to be written when nothing happens.
+The lock table records only starts and runs. Missed due times are derived from these records, the
+calendar and the current time, so a job that does not run causes no writes.
 """
 
 from collections.abc import Iterator
@@ -34,7 +34,8 @@ class JobState(StrEnum):
 
 _RANKS: Final = {state: 2 * place for place, state in enumerate(JobState)}
 _LAST_PROBLEM_RANK: Final = _RANKS[JobState.RUNNING] - 1
-"""The rank of an overrunning job, the mildest condition that counts as a problem."""
+"""The sort rank of a job that is still running at its next due time, which is the least severe
+problem."""
 _FAILURES: Final = (RunEnd.FAILED, RunEnd.LOST)
 
 
@@ -60,12 +61,12 @@ class ScheduleStatus(msgspec.Struct, frozen=True, kw_only=True):
     due_wall_ms: int
     """The due time that ``state`` refers to."""
     until_wall_ms: int
-    """The time until which ``state`` stays valid if no run starts or ends."""
+    """The time until which ``state`` stays valid, provided that no run starts or ends."""
     replaced_by: Schedule | None = None
 
 
 class JobStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The computed state of a job; outdated once the table has a newer ``runs`` for it."""
+    """The computed state of a job; it is outdated as soon as the table's ``runs`` change."""
 
     runs: Runs
     active: ActiveRun | None
@@ -106,7 +107,7 @@ def compute_job_status(table: TableReader, runs: Runs, now_ms: int) -> JobStatus
         key=lambda one: (bool(one.replaced_by), _rank(one.state, is_overrun=one.is_overrun))
     )
     states = [one.state for one in schedules if one.replaced_by is None]
-    # The schedules report their own failures; of other runs, only the latest counts.
+    # Scheduled runs fail through their schedules; among other runs, only the latest counts.
     last = runs.last
     if active is not None:
         states.append(JobState.RUNNING)
@@ -189,7 +190,7 @@ def _latest_run(runs: Runs, schedule: Schedule, active: ActiveRun | None) -> Job
     latest = max(ended, key=lambda run: run.due_wall_ms, default=None)
     if active is None:
         return latest
-    # A machine in another zone has the same label for another moment.
+    # A machine in another time zone uses the same label for a different instant.
     is_later = latest and latest.due_wall_ms > active.work.due_wall_ms
     return latest if latest and is_later and latest.label != active.work.label else active.work
 
@@ -232,7 +233,7 @@ def _run_sort_key(entry: RunListEntry) -> tuple[int, int]:
 
 
 def _successes_known_from_ms(status: ScheduleStatus, runs: Runs, *, is_full: bool) -> int:
-    """Return the time from which the retained successes are complete, so a miss can be inferred."""
+    """Return the time since which all successful runs are retained, so misses can be detected."""
     schedule = status.schedule
     own = (run for run in runs.done if parse_label_expression(run.label) == schedule.expression)
     oldest_ms = next((run.wall_ms for run in own), 0) if is_full else 0
@@ -240,7 +241,7 @@ def _successes_known_from_ms(status: ScheduleStatus, runs: Runs, *, is_full: boo
 
 
 def _iter_overdue_runs(status: ScheduleStatus, from_ms: int, now_ms: int) -> Iterator[MissedRun]:
-    """Yield the due times from ``from_ms`` on whose grace has passed, the latest first."""
+    """Yield the due times since ``from_ms`` whose grace period has passed, latest first."""
     calendar, stated_ms = status.calendar, status.schedule.grace_ms
     due_ms = calendar.at_or_before(now_ms - stated_ms)
     while due_ms >= from_ms:

@@ -1,4 +1,4 @@
-"""The states of all jobs, for lists, overviews and metrics.
+"""Monitors the states of all jobs, for lists, overviews and metrics.
 
 A state is recomputed only when its job has changed or the state's validity has expired. Every pass
 over the jobs runs in short steps, so it delays no request.
@@ -31,7 +31,8 @@ RUNS_PER_JOB_IN_LIST: Final = 10
 RUNS_PER_JOB_IN_DETAIL: Final = 50
 
 SWEEP_PAUSE_PER_STEP_S: Final = 0.2
-"""Seconds of pause after a sweep for each step of the sweep; limits sweeps to about 1 % CPU."""
+"""Pause after a sweep, in seconds per step that the sweep took; this limits sweeps to about 1 % of
+a CPU."""
 
 SWEEP_PAUSE_S_MAX: Final = 10.0
 
@@ -45,7 +46,7 @@ JobSortKey = tuple[int, str]
 
 
 class JobView(msgspec.Struct, frozen=True):
-    """A job as a response shows it."""
+    """A job's status, recent runs and number of waiters, as needed for an API response."""
 
     status: JobStatus
     runs: list[RunListEntry]
@@ -88,7 +89,7 @@ class JobMonitor:
         loop: EventLoop,
         is_up_to_date: Callable[[], bool],
     ) -> None:
-        """``is_up_to_date`` returns whether this node's replica is up to date."""
+        """Create the monitor; ``is_up_to_date`` returns whether the replica has caught up."""
         self._replica = replica
         self._reads = reads
         self._is_up_to_date = is_up_to_date
@@ -191,7 +192,7 @@ class JobMonitor:
         return JobPage(views, len(found) > limit, counts, now_ms)
 
     async def present(self, page: JobPage, body_of: Callable[[JobView], T]) -> tuple[T, ...]:
-        """Build the response body of each job on ``page``, pausing in between for requests."""
+        """Build the response body of each job on ``page``, yielding to other requests."""
         bodies: list[T] = []
 
         def make() -> Iterator[int]:

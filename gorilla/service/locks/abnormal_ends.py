@@ -1,6 +1,6 @@
 """The latest holds that ended abnormally, from the events that this node has seen.
 
-The history knows more of them, but needs a database, and a query for each kind.
+The history goes back further, but it needs a database and one query per kind of end.
 """
 
 from collections import deque
@@ -25,7 +25,7 @@ _KINDS: Final = (Forced, Expired, Finished)
 
 
 class RecentAbnormalEnds:
-    """Recent forced, expired and failed holds. Call ``catch_up`` before events are dropped."""
+    """Recent holds that were force-released, expired or failed, collected by ``catch_up``."""
 
     def __init__(self, events: EventSource) -> None:
         self._since_wall_ms = 0
@@ -34,7 +34,7 @@ class RecentAbnormalEnds:
         self._events_by_key: dict[tuple[type, str], deque[AbnormalEnd]] = {}
 
     def catch_up(self) -> None:
-        """Consume the events since the last call."""
+        """Consume the new events; call this before the event log drops them."""
         events = self._events.after(self._number, self._events.last_number - self._number)
         if not events:
             return

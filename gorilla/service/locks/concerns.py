@@ -1,4 +1,4 @@
-"""Detects locks that need attention, identically for the dashboard, command line and alert.
+"""Detects locks that need attention, for the dashboard, the command line and alerts.
 
 Only locks that have waiters, or whose last run failed, are examined, so the cost does not depend on
 how many are held. Durations use the cluster time of the last entry, which does not advance without
@@ -31,26 +31,26 @@ PAST_HOLDS_MIN: Final = 3
 """Minimum number of past holds needed to estimate a lock's usual hold duration."""
 
 TRIM_OUTLIERS_FROM: Final = 5
-"""The number of past holds at which the longest and the shortest start to be ignored as outliers,
-so that one hung hold does not mask the next."""
+"""Minimum number of past holds for discarding the longest and the shortest as outliers, so that one
+hung hold does not mask the next."""
 
 OVERDUE_FACTOR: Final = 3
 """A hold is overdue once it lasts this many times the longest usual duration."""
 
 SILENT_TTL_FRACTION: Final = 0.5
-"""The fraction of a lease's timeout without an extension after which its holder counts as silent.
-Clients normally extend after a third of the timeout."""
+"""A holder counts as silent once this fraction of its lease's timeout has passed without an
+extension. Clients normally extend after a third of the timeout."""
 
 SWEEP_PAUSE_S: Final = 2.0
 SWEEP_PAUSE_PER_STEP_S: Final = 0.2
-"""Seconds of pause after a sweep for each step of the sweep, which limits sweeps to about 1 % of a
-CPU. The pause is at least ``SWEEP_PAUSE_S``."""
+"""Pause after a sweep, in seconds per step that the sweep took; this limits sweeps to about 1 % of
+a CPU. The pause is at least ``SWEEP_PAUSE_S``."""
 
 CONCERNS_PER_SWEEP_MAX: Final = 10_000
-"""Maximum number of silent and overdue locks per sweep. Failed runs are not limited."""
+"""Maximum number of silent or overdue locks that one sweep reports. Failed runs are not limited."""
 
 WAITERS_CHECKED_MAX: Final = 64
-"""Number of waiters at the head of a queue that are checked to see whether any of them needs this
+"""Maximum number of waiters at the head of a queue that are examined to find one that needs this
 specific lock, rather than any lock of a pool."""
 
 HISTORY_LOOKUPS_MAX: Final = 4
@@ -126,7 +126,7 @@ def find_concern(
         if run is None:
             return None
         return Concern(kind=ConcernKind.FAILED, lock=lock, since_wall_ms=run.wall_ms, hold=run)
-    # Holding a lock takes a device out of a pool; that blocks no waiter that accepts any device.
+    # Waiters that accept any lock of a pool are not blocked by the holder of one of its locks.
     if all(waiter.is_any for waiter in islice(waiters.values(), WAITERS_CHECKED_MAX)):
         return None
     found = partial(Concern, lock=lock, usual=usual, queue=summarise_queue(table, lock))
@@ -149,7 +149,7 @@ def find_concern(
 def _silent_ms(
     table: TableReader, lease: Lease, usual: UsualDuration | None, settings: ConcernSettings
 ) -> int:
-    """Return how long a holder has been silent; 0 if that is no cause for concern."""
+    """Return the time since a holder's last extension, or 0 if it is no cause for concern."""
     kept = table.session_of(lease) or lease
     silent_ms = table.now_ms - (kept.expires_at_ms - deadline_ms(0, kept.ttl_ms))
     if silent_ms < max(settings.after_ms, SILENT_TTL_FRACTION * kept.ttl_ms):
@@ -175,7 +175,7 @@ class ConcernMonitor:
         settings: ConcernSettings,
         history: HistoryService | None = None,
     ) -> None:
-        """``history`` supplies the past holds that this node has not seen or has evicted."""
+        """Create the monitor; ``history`` supplies past holds that are not in memory."""
         self.settings = settings
         self._locks = locks
         self._consensus = consensus
@@ -183,12 +183,12 @@ class ConcernMonitor:
         self._history = history
         self._steps = ScanScheduler(loop)
         self._found: dict[str, ConcernKind] | None = None
-        """The silent and overdue locks, longest wait first, or None until a sweep has run on
-        up-to-date state."""
+        """The locks with a silent or overdue holder, longest wait first; None until a sweep has run
+        on up-to-date state."""
         self._failed = SortedNames([])
         self._recorded: dict[str, tuple[int, list[int]]] = {}
-        """For each lock, its oldest holder's fencing token and the past hold durations that were
-        read from the history during that hold."""
+        """For each lock, the fencing token of its oldest current hold, and the past hold durations
+        that were loaded from the history during that hold."""
         self._look_up_from_s = 0.0
 
     @property
@@ -262,7 +262,7 @@ class ConcernMonitor:
                 failed.append(lock)
 
     def _candidates(self) -> Iterator[str]:
-        """Yield each lock that has waiters once, and "" for each repeat or any-of wait."""
+        """Yield each lock with waiters once, and "" for a duplicate or a wait for any lock."""
         table = self._locks.replica.table
         seen: set[str] = set()
         for waiter in table.waiters.copy_waiters():
@@ -278,7 +278,7 @@ class ConcernMonitor:
         )
 
     async def _load_past_holds(self, old: dict[str, int]) -> None:
-        """Read earlier holds from the history, once for each hold that may be overdue."""
+        """Load past hold durations from the history, once for each hold that may be overdue."""
         self._recorded = {
             lock: known for lock, known in self._recorded.items() if old.get(lock) == known[0]
         }
@@ -295,7 +295,8 @@ class ConcernMonitor:
             try:
                 holds = (await self._history.run_query(query)).found.entries
             except GorillaError:
-                # The history has its own alarm, and the rule works with what this node has seen.
+                # The history has its own alarm; detection falls back to the holds that this node
+                # has seen.
                 self._look_up_from_s = self._loop.time() + LOOKUP_RETRY_S
                 return
             lengths_ms = (

@@ -29,9 +29,9 @@ _INVISIBLE: Final = (
     "\u2800\u3164\ufe00-\ufe0f\ufeff\uffa0\ufff0-\ufffc"
     "\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff"
 )
-"""Default ignorable characters of Unicode, which include changes of direction, and blank letters.
+"""Unicode's default ignorable characters, including direction controls, and blank letters.
 
-They are written out, so that the rules do not depend on the Python that a node runs on.
+They are listed explicitly, so that the rules do not depend on a node's Python version.
 """
 
 _SUSPECT_CHARACTERS: Final = re.compile(rf"\A | \Z|[^\S ]|[{_INVISIBLE}]")
@@ -41,7 +41,7 @@ _JOINER: Final = "\u200d"
 _EMOJI_STYLE: Final = "\ufe0f"
 _KEYCAP: Final = "\u20e3"
 _EMOJI_LETTERS: Final = "\u203c\u2049\u2139\u3030\u303d"
-"""Emoji that Unicode does not class as symbols."""
+"""Emoji that Unicode does not classify as symbols."""
 
 _VIRAMA: Final = 9
 """Combining class of the sign that removes the vowel of a letter in Indian scripts."""
@@ -63,7 +63,7 @@ def find_name_error(name: str) -> str | None:
 
 
 def find_new_prefix_error(prefix: str) -> str | None:
-    """Return why a new policy or grant can't have this prefix, or None; it may end with a space."""
+    """Return why ``prefix`` is invalid in a new policy or grant, or None; it may end in a space."""
     return find_name_error(prefix.rstrip(" ") or prefix) or find_prefix_error(prefix)
 
 
@@ -118,7 +118,7 @@ def name_for_new_leases(table: TableReader, lock: str) -> str:
 
 
 def stored_name(table: TableReader, lock: str) -> str:
-    """Return the name under which ``lock`` is in use, or else the one for new leases."""
+    """Return the spelling of ``lock`` that is in use, or else the spelling for new leases."""
     if lock.isascii():
         return lock
     used = (name for name in spellings(lock) if _is_used(table, name))
@@ -179,6 +179,6 @@ def _normalise_if_it_fits(name: str) -> str:
 
 
 def _is_used(table: TableReader, name: str) -> bool:
-    """Return whether ``name`` has a holder or a waiter, or is in a policy's gap or lock delay."""
+    """Return whether ``name`` has a holder or a waiter, or a policy delays its next grant."""
     is_cooling = table.cooling_until_ms(name) > table.now_ms
     return bool(table.holders(name) or table.waiters.queue(name)) or is_cooling

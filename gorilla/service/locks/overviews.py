@@ -1,4 +1,4 @@
-"""The overview of held locks, and text search among them.
+"""Statistics of the held locks, and text search among them.
 
 Both read the node's own state, so they also work without a majority.
 """
@@ -53,7 +53,7 @@ Rank = tuple[int, str]
 """A unique sort key in a ranking; smaller ranks come first."""
 
 RANKING_LIMIT_MAX: Final = 100
-"""Maximum number of entries of a ranking that a caller can request."""
+"""Maximum number of entries that a caller can request from a ranking (a top-N list)."""
 
 RANKING_SIZE_MIN: Final = 4_000
 """Minimum number of entries that each ranking retains: enough to absorb many removals."""
@@ -91,17 +91,18 @@ class Overview(msgspec.Struct, frozen=True, kw_only=True):
     """Number of waiting requests; a request for several locks counts once."""
     as_of_wall_ms: int
     most_waited: tuple[LeaseView, ...]
-    """The oldest hold of each of the locks with the most waiters."""
+    """The oldest hold of each lock in the ranking by number of waiters."""
     held_longest: tuple[LeaseView, ...]
     prefixes: tuple[tuple[str, int], ...]
     """Top-level prefixes, each with its number of held locks."""
     queues: tuple[QueueSummary, ...]
-    """The wait queues of the locks in ``most_waited``, with each any-of wait listed only once."""
+    """The wait queues of the locks in ``most_waited``. A wait for any one of several locks is
+    listed only once."""
     leaders: tuple[tuple[str, int], ...]
     """The leader-election prefixes, each with its number of held locks."""
     concerns: tuple[list[Concern], int] | None
-    """The listed locks that need attention and their total number, or None if this node is not up
-    to date."""
+    """The first locks that need attention and the total number of such locks, or None if this node
+    is not up to date."""
     abnormal_ends: list[AbnormalEnd]
     abnormal_ends_since_wall_ms: int | None
 
@@ -114,13 +115,13 @@ class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FreeLocks:
-    """An incremental count of the recently used locks in a scope that can be acquired now.
+    """Incrementally counts the recently used locks under some prefixes that can be acquired now.
 
     Attributes:
         first_names: The first ``limit`` free locks, sorted by name.
         by_prefix: Number of free locks per prefix one level down; locks without such a prefix are
             counted under "".
-        reserved: Number of unheld locks that a new request would not be granted.
+        reserved: Number of locks that have no holder but would not be granted to a new request.
 
     """
 
@@ -166,7 +167,7 @@ class FreeLocks:
 
 
 class Ranking(Generic[K]):
-    """The keys with the smallest ranks; the caller must report every change of a rank.
+    """A top-N list of the keys with the smallest ranks; callers must report each rank change.
 
     The ranking retains more entries than any caller requests, so it rarely needs a rebuild.
     """
@@ -180,7 +181,7 @@ class Ranking(Generic[K]):
 
     @property
     def is_complete(self) -> bool:
-        """Whether no key was left out."""
+        """Whether the ranking contains every key, because it was never truncated."""
         return self._end is None
 
     @property
@@ -295,7 +296,7 @@ class OverviewStatistics:
         return self._scope == ("",)
 
     def _needs_rebuild(self) -> bool:
-        """Return whether a rebuild is needed: events were missed, or a ranking ran short."""
+        """Return whether a rebuild is needed: events were missed, or a ranking is too short."""
         if self._events.first_number > self._number + 1:
             return True
         rankings = (self.locks_waited_for, self.holds, self.prefixes)
@@ -316,7 +317,7 @@ class OverviewStatistics:
     def _scan_names(self) -> bool:
         if not self._scopes:
             return True
-        # Names alone take less time.
+        # A step can cover more names if it does not also scan their leases.
         most = 4 * LEASES_PER_STEP if self._covers_all_locks else LEASES_PER_STEP
         names = self._table.names(self._scopes[0], self._after, most)
         self._scan_top_prefixes(names)
@@ -532,7 +533,8 @@ class OverviewService:
     ) -> Overview:
         """Return the overview of the locks that start with ``prefix``.
 
-        The first call after a long time scans all of these locks.
+        If no statistics are cached for these locks, or they are outdated, this scans all of the
+        locks.
 
         Args:
             prefix: The prefix of the lock names.
@@ -584,7 +586,7 @@ class OverviewService:
     async def prefixes(
         self, prefix: str, *, after: str, limit: int, seen: tuple[str, ...] | None
     ) -> tuple[list[tuple[str, int]], str | None]:
-        """Return a sorted page of the prefixes one level down, with lock counts, and a cursor.
+        """Return a page of the child prefixes of ``prefix`` with their lock counts, and a cursor.
 
         This jumps from one prefix to the next, so it does not matter how many locks each has.
 
@@ -676,7 +678,7 @@ class OverviewService:
 
 
 def _pop_chunk(items: list[Scanned]) -> list[Scanned]:
-    """Pop and return one step's worth of holds or waits from the end of ``items``.
+    """Pop and return as many holds or waits from the end of ``items`` as fit in one scan step.
 
     A wait costs one unit per lock, and text that may need normalising costs by its length.
     """
@@ -692,7 +694,7 @@ def _pop_chunk(items: list[Scanned]) -> list[Scanned]:
 def _distinct_queues(
     table: TableReader, locks: Iterable[str], seen: tuple[str, ...] | None
 ) -> Iterator[QueueSummary]:
-    """Yield the queues of ``locks``, listing each any-of wait in only one of them.
+    """Yield the queues of ``locks``; a wait for any of several locks appears in only one queue.
 
     Any-of waits for the same set of locks form their own queue, at the first such lock in
     ``locks``.

@@ -17,7 +17,8 @@ SAMPLE_SIZE: Final = 500
 PREFIX_DEPTH_MAX: Final = 6
 
 LONGER_PREFIX_FRACTION_MIN: Final = 0.8
-"""The fraction of the largest prefix's total size that a longer prefix needs to be preferred."""
+"""A longer prefix is preferred if its total size is at least this fraction of the largest prefix's
+size."""
 
 
 def top_level_prefix(lock: str) -> str:

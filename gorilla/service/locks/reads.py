@@ -34,8 +34,8 @@ LEASES_EXAMINED_MAX: Final = 10_000
 few milliseconds, however many leases exist."""
 
 WALL_CLOCK_TOLERANCE_MS: Final = 1_000
-"""The shift of the wall clock against cluster time up to which displayed expiry times are left
-unchanged."""
+"""Displayed expiry times stay unchanged unless the wall clock has shifted against cluster time by
+more than this."""
 
 
 class LeaseView(msgspec.Struct, frozen=True):
@@ -73,7 +73,8 @@ class LockView(msgspec.Struct, frozen=True, kw_only=True):
     more_waiters: int = 0
     """Number of further waiters that ``waiters`` omits."""
     fencing_token: int | None = None
-    """The largest fencing token ever granted for the lock; None if none is remembered."""
+    """The largest fencing token ever granted for the lock; None if the table has no record of
+    one."""
     checkpoint: Checkpoint | None = None
     last_run: Run | None = None
     age_ms: int | None = None
@@ -201,8 +202,8 @@ class LockReader:
     ) -> Explanation:
         """Like :meth:`explain`, but from this node's current state, for use right after a refusal.
 
-        The owner's own holds outside ``session`` (if it is empty, in any session) count as
-        blocking.
+        Holds of the same owner count as blocking if they are outside ``session`` or, without a
+        ``session``, in any session.
         """
         table = self.replica.table
         known = table.session(session) if session else None
@@ -279,8 +280,8 @@ class LockReader:
         return msgspec.structs.replace(view, holders=len(holders), waiting=len(queue))
 
     def _view(self, lease: Lease, now_ms: int) -> LeaseView:
-        # A lease counts for as long as the state has it. The next leader's clock starts where the
-        # state stands, so it may still show a lease whose time is over by the clock alone.
+        # A lease is valid as long as it is in the state. The next leader's clock resumes from the
+        # state's time, so that leader may still show a lease that has expired by the clock alone.
         table = self.replica.table
         ends_ms, offset_ms = table.ends_ms(lease), table.wall_offset_ms
         left_ms = remaining_ms(now_ms, ends_ms)
@@ -337,7 +338,7 @@ class HoldTimes:
         for holder in found.holders:
             longer = [held_ms for held_ms in known if held_ms > holder.held_ms]
             if not longer:
-                # This hold is longer than all remembered ones.
+                # This hold has already lasted longer than all recorded ones.
                 return None
             left.append(min(holder.remaining_ms, median(longer) - holder.held_ms))
         wait_ms = (min(left) if slots > 1 else max(left)) if left else 0

@@ -1,4 +1,4 @@
-"""The lock service: commands go through the log, reads come from the node's own state.
+"""The lock service: commands go through the Raft log, reads use the node's own state.
 
 Refusals are return values; a request that can't be served raises (:mod:`~gorilla.service.errors`).
 """
@@ -78,7 +78,7 @@ class FencingCheck(msgspec.Struct, frozen=True):
     """Whether the token belongs to a current holder."""
     is_held: bool
     largest: int | None
-    """The largest token ever granted for the lock; None when none is remembered."""
+    """The largest token ever granted for the lock; None if the table has no record of one."""
     age_ms: int | None = None
     """For a stale read, the approximate age of the state; None for a linearizable one."""
 
@@ -115,7 +115,7 @@ class LockService(LockReader):
         """Return ``owner`` with a suffix that is unique to this request and its retries.
 
         Raises:
-            UpgradeUnfinishedError: The cluster version has no instances.
+            UpgradeUnfinishedError: The cluster version does not support owner instances.
             NotServedError: No leader confirmed the cluster version.
 
         """
@@ -143,14 +143,14 @@ class LockService(LockReader):
         return self.replica.table.knows_request(key.key, key.fingerprint)
 
     def has_queue_position(self, holder: str, session: str, locks: tuple[str, ...]) -> bool:
-        """Return whether a wait for ``locks`` would continue or replace a wait of this holder."""
+        """Return whether the holder has a wait that a new wait for ``locks`` would take over."""
         known = self.replica.table.session(session)
         party = (holder, 0 if known is None else known.number)
         waits = self.replica.table.waiters.of_party_at(party, locks)
         return any(set(wait.locks) <= set(locks) for wait in waits)
 
     def count_unheld(self, holder: str, locks: tuple[str, ...]) -> int:
-        """Return how many of ``locks`` the holder does not have yet."""
+        """Return how many of ``locks`` the holder does not hold yet."""
         held = self.replica.table.holders
         return sum(all(lease.holder != holder for lease in held(lock)) for lock in locks)
 
@@ -192,7 +192,8 @@ class LockService(LockReader):
             keep_ms: How long the queue position is reserved for the owner's next request.
             session: Id of the session that the lease belongs to.
             reason: Shown to others who wait for the lock.
-            is_any: Whether any one of the named locks is granted (``Granted``), and not the group.
+            is_any: Whether to grant any one of the named locks (``Granted``) instead of all of
+                them.
             once_for: A label; once a run for it has succeeded, the outcome is ``AlreadyDone``.
             period_s: The period from which the label was derived; ignored if the cluster version
                 has no periods.
@@ -207,7 +208,7 @@ class LockService(LockReader):
         Raises:
             NotServedError: Nothing was done, and nothing will be.
             OutcomeUnknownError: The lock may have been granted. The same holder can safely retry.
-            UpgradeUnfinishedError: The cluster version has no choice of locks, or no labels.
+            UpgradeUnfinishedError: The cluster version does not support ``is_any`` or ``once_for``.
 
         """
         terms = (
@@ -243,7 +244,7 @@ class LockService(LockReader):
         return await acquire(command, keep_ms, key, hung_up, is_gone)
 
     async def _reuse_delay_ms(self, command: AcquireCommand) -> int:
-        """Return how long to refuse an acquire that would reuse a restored lease, or 0."""
+        """Return how long to refuse an acquire that would reuse a lease from a restore, or 0."""
         # A lagging replica is safe to read: no lease becomes a restored lease later.
         names = [name for lock in requested_locks(command) for name in spellings(lock)]
         request = (names, command.holder, command.session)
@@ -253,7 +254,7 @@ class LockService(LockReader):
         return reuse_delay_ms(self.replica.table, *request, now_ms)
 
     def _queue_time_ms(self, wait_ms: int, keep_ms: int) -> int:
-        """Return the total queue time: the capped wait plus the reservation of the position."""
+        """Return the total queue time: the capped wait plus the position's reservation time."""
         capped_ms = min(wait_ms, self._settings.max_wait_ms, limits.WAIT_MS_MAX - keep_ms)
         return capped_ms + keep_ms if capped_ms else 0
 
@@ -289,10 +290,10 @@ class LockService(LockReader):
     ) -> Outcome | WaitEnded:
         """Like :meth:`_acquire`, for locks that may be in use under another Unicode spelling.
 
-        The other spellings are requested first. Their holder gets its lease again; other callers
-        are refused or queue there. A new grant under another spelling is released at once, and the
-        lock is acquired under its current name. So no caller gets a new lease under another
-        spelling, and a spelling that this node sees free stays free.
+        The other spellings are requested first. The holder of such a spelling gets its lease again;
+        other callers are refused or join its queue. A new grant under another spelling is released
+        at once, and the lock is then acquired under its current name. So no caller gets a new lease
+        under another spelling, and a spelling that is free on this node stays free.
         """
         table, locks = self.replica.table, requested_locks(command)
         if not is_for_group(command):
@@ -306,7 +307,7 @@ class LockService(LockReader):
         for names in others:
             passing = _with_lock_names(command, names, PROBE_LEASE_PREFIX + self._make_secret())
             if isinstance(passing, AcquireV4):
-                # Under the other spelling, the schedule would be that of a job that never runs.
+                # Under the other spelling, the schedule would register a job that never runs.
                 passing = replace(passing, due=None)
             outcome = await self._acquire(passing, keep_ms, None, hung_up, is_gone)
             release = make_probe_release(outcome)
@@ -452,14 +453,14 @@ class LockService(LockReader):
         )
 
     def _can_record_failures(self) -> bool:
-        """Return whether the cluster can record failed work; until then, no policy needs that."""
+        """Return whether the cluster version can record failed work (older ones need not)."""
         return self.replica.table.cluster_version >= REPAIR_LEVEL
 
 
 def _with_lock_names(
     command: AcquireCommand, names: tuple[str, ...], secret: str
 ) -> AcquireCommand:
-    """Return ``command`` for the same locks under other names, with another secret."""
+    """Return a copy of ``command`` with the lock names ``names`` and the secret ``secret``."""
     if isinstance(command, Acquire):
         return replace(command, lock=names[0], secret=secret)
     return replace(command, locks=names, secret=secret)

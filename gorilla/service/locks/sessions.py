@@ -1,4 +1,4 @@
-"""The session service: one heartbeat keeps everything in a session alive."""
+"""The session service: a single heartbeat keeps all locks and waits of a session alive."""
 
 import msgspec
 
@@ -24,7 +24,7 @@ class SessionWait(msgspec.Struct, frozen=True):
 
     locks: tuple[str, ...]
     position: int
-    """Place in the queue, from 1; see ``Waiters.place``."""
+    """Position in the queue, counted from 1; see ``Waiters.place``."""
     since_wall_ms: int
     reason: str
     is_any: bool = False
@@ -83,10 +83,11 @@ class SessionService:
         return await self._commands.submit(command, key, is_gone)
 
     async def keep(self, session_id: str, *, key: IdempotencyKey | None = None) -> Outcome:
-        """Extend a session, and everything in it, by its ttl from now on.
+        """Extend a session and all its locks, so that they expire one TTL from now.
 
-        A restored session is not extended beyond the hold-off: its owner may rely on locks that it
-        took after the snapshot, which can be granted to others from then on.
+        A restored session is not extended beyond the hold-off (the period without grants after a
+        restore). Its owner may rely on locks acquired after the snapshot, and those can be granted
+        to others once the hold-off ends.
         """
         if not has_secret_length(session_id):
             return SessionNotFound()

@@ -5,13 +5,15 @@ The table queues a call. When its turn comes, the table notifies this node
 Only the claim grants the lock. So a lock is never granted to a caller that disconnected or to a
 node that died, and a node that never claimed can report with certainty that nothing was done.
 
-The node of the first waiter claims as soon as it sees the holder's release in its log, before that
-is committed. After a short hold it claims *ahead*, before the release, and the leader writes both
-in one entry. The table refuses a claim whose turn did not come, and the call waits on.
+The node of the first waiter claims as soon as it sees the holder's release in its log, before the
+release is committed. After a short hold it claims *ahead*, even before the release, and the leader
+writes both in one entry. The table refuses a claim whose turn has not come, and the call continues
+to wait.
 
-A caller may want its queue position to be *kept* for a while after its wait. The node then requests
-a wait that is longer by that time, and stands in for the caller: it claims nothing, and gives up
-the position if the owner sends no further request (docs/adr/0017-places-kept-between-requests.md).
+A caller may ask for its queue position to be *kept* (reserved) for a while after its wait. The node
+then requests a wait that is longer by that time, and holds the position on the caller's behalf. It
+does not claim the lock, and gives up the position if the owner sends no further request
+(docs/adr/0017-places-kept-between-requests.md).
 """
 
 import asyncio
@@ -54,18 +56,18 @@ HEARTBEAT_S: Final = 1.0
 node that is silent for ``WAITER_ORIGIN_IDLE_MS_MAX``."""
 
 CLAIM_RETRY_DELAY_S: Final = 0.1
-"""Delay before retrying a claim that could not be sent to a leader. The turn does not expire
-meanwhile, because cluster time is paused."""
+"""Delay before retrying a claim that could not be sent to a leader. The waiter's turn does not
+expire meanwhile, because cluster time is paused."""
 
 CLAIM_AHEAD_EVENTS_MAX: Final = 8
-"""Maximum number of events in a log entry that may trigger an early claim, which is sent before the
-holder's release. A busier cluster already batches many callers into each entry."""
+"""Only log entries with at most this many events trigger an early claim (one sent before the
+holder's release). A busier cluster already batches many callers into each entry."""
 
 _POSSIBLY_DONE_END_REASONS: Final = (WaitEndReason.ALREADY_DONE, WaitEndReason.REFUSED)
 
 
 class QueuePosition(msgspec.Struct, frozen=True):
-    """The position in the queue at the end of a wait."""
+    """A caller's position in the queue when its wait ended."""
 
     position: int
     """The position, counted from 1; see ``Waiters.place``."""
@@ -193,8 +195,8 @@ class Waits:
         """Throttles ``Leave`` commands: thousands of callers may disconnect at once, and each
         command costs every node some work."""
         self._heavy = create_heavy_queue(loop, "heavy waits", replica, proposals)
-        """Throttles the claims and ``Leave`` commands of waits for many locks: one release can give
-        a thousand sharers their turn."""
+        """Throttles the ``Claim`` and ``Leave`` commands of waits for many locks, because one
+        release can give a thousand shared waiters their turn."""
         self._heartbeat = RecurringTimer(
             loop, "heartbeat of waits", self._send_heartbeat, HEARTBEAT_S, self._is_queued
         )
@@ -248,7 +250,7 @@ class Waits:
             if not future.done():
                 self._leave(call)
             elif not future.cancelled():
-                # Retrieved, so that asyncio does not log an error that nobody waits for.
+                # Retrieve the exception, so that asyncio does not log it as unhandled.
                 future.exception()
             self._forget(call)
 
@@ -276,7 +278,7 @@ class Waits:
         self._end(call, WaitEndReason.HUNG_UP if gone else WaitEndReason.TIMEOUT)
 
     def _call_deadline_s(self, call: WaitingCall) -> float:
-        """Return the loop time at which this node fails a call that the table has not ended."""
+        """Return the loop time at which this node times out a call if the table has not done so."""
         return call.ends_s + self._deadline_s
 
     def drain(self) -> None:
@@ -329,7 +331,7 @@ class Waits:
         now_s, table = self._loop.time(), self._replica.table
         waiter = table.wait(call.ticket, call.secret)
         if waiter is None:
-            return  # _check handles it in a moment.
+            return  # _check handles this case shortly
         call.queued(waiter, table.now_ms, now_s)
         if call.keep_ms and call.timer is None:
             call.timer = self._loop.call_at(
@@ -344,7 +346,7 @@ class Waits:
         for turn in turns:
             call = self._calls.get(turn.secret)
             if call is None:
-                # A kept place is claimed only by the owner's next request.
+                # A reserved position is claimed only by the owner's next request.
                 if turn.left is not None:
                     self._kept.pop(turn.secret, None)
                 elif turn.secret not in self._kept:
@@ -363,7 +365,7 @@ class Waits:
                     self._throttle(call, partial(self._check, call))
 
     def _on_release(self, release: ReleaseCommand) -> None:
-        """Claim early if a release that is not committed yet would give a call its turn."""
+        """Claim the lock early if an uncommitted release will give a waiting call its turn."""
         table = self._replica.table
         first = next(iter(table.waiters.queue(release.lock).values()), None)
         if first is None or first.secret not in self._calls:
@@ -459,12 +461,12 @@ class Waits:
             elif self._is_closed:
                 self._end_for_drain(call)  # ``drain`` has left it to its claim
             else:
-                # Another turn may have come in the meantime, with an adopted state.
+                # A snapshot installed in the meantime may have given the call another turn.
                 self._loop.call_soon(partial(self._check, call))
         elif isinstance(outcome, NotServedError):
             self._retry_claim(call, outcome)
         elif isinstance(outcome, Gone) and not call.has_turn:
-            # The wait has ended before its turn; this very entry may yet say why.
+            # The wait ended before its turn; the current entry may still report the reason.
             call.is_claiming = False
             self._loop.call_soon(partial(self._check, call))
         elif isinstance(outcome, Gone):
@@ -480,7 +482,7 @@ class Waits:
         self._loop.call_at(until_s, partial(self._on_reservation_expired, call))
 
     def _on_reservation_expired(self, call: WaitingCall) -> None:
-        """Leave the queue if an expired position has the turn; the table expires the others."""
+        """Leave the queue if the expired reservation has its turn; else the table expires it."""
         waiter = self._replica.table.wait(call.ticket or 0, call.secret)
         if waiter is not None and waiter.claim_by_ms:
             self._give_up_queue_position(call)
@@ -495,7 +497,7 @@ class Waits:
         if call.is_left:
             return
         call.is_left = True
-        # A claim without a turn may still be held back at the leader, and is then overtaken.
+        # The leader may still be delaying an early claim, in which case the Leave overtakes it.
         if call.ticket is not None and not (call.is_claiming and call.has_turn):
             leave = Leave(call.ticket, call.secret)
             if len(call.locks) <= LIGHT_WEIGHT_MAX:
@@ -504,7 +506,7 @@ class Waits:
                 self._throttle(call, partial(self._propose_best_effort, leave))
 
     def _throttle(self, call: WaitingCall, propose: Callable[[], None]) -> None:
-        """Queue the ``Claim`` or ``Leave`` of a wait for many locks; both cost the same."""
+        """Rate-limit the ``Claim`` or ``Leave`` of a wait for many locks; both weigh the same."""
         claim = Claim(call.ticket or 0, call.secret)
         self._heavy.add(propose, estimate_weight(self._replica.table, claim))
 
@@ -569,9 +571,10 @@ class Waits:
 def make_undo_command(outcome: object, *, has_key: bool) -> TakeBack | None:
     """Return the command that undoes an undelivered grant, or None if the grant must stay.
 
-    The grant may be in use even without this response: another node may have replayed it under its
-    idempotency key, or listed it in its session. The table records neither. It does record that the
-    owner acquired the lock again or extended it, and :class:`TakeBack` then does nothing.
+    The grant may be in use even though this response was lost: another node may have replayed it
+    under its idempotency key, or listed it in its session. The table records neither. It does
+    record that the owner acquired the lock again or extended it, and :class:`TakeBack` then does
+    nothing.
     """
     if has_key or not (isinstance(outcome, Granted | GrantedAll) and outcome.is_new):
         return None

@@ -1,10 +1,10 @@
 """Admission control: an adaptive limit on new acquires, based on recent command latency.
 
 Commands queue in many places: in the event loop, in the batch to the leader, at the leader and on
-its disk. All these queues show in one measure, the time from a command to its outcome. As in CoDel,
-the minimum latency of an interval counts: after a burst some commands are fast again, but behind a
-standing queue none is. While there is a standing queue, no more commands may be in flight than
-complete within the target latency.
+its disk. One measure reflects all these queues: the time from a command to its outcome. As in
+CoDel, the minimum latency of an interval is used, because after a burst some commands are fast
+again, whereas behind a standing queue none is. While there is a standing queue, the number of
+commands in flight is limited to what completes within the target latency.
 
 Only new acquires are ever refused. A holder must always be able to extend and release its lock.
 """
@@ -35,8 +35,9 @@ LIMIT_MIN: Final = 16
 """Lowest value of the admission limit, however slow the commands are."""
 
 OVERRUN_DURATION_S: Final = 1.0
-"""How long a node counts as overrun after ``DISCONNECTS_THRESHOLD`` clients disconnected at once
-before their requests were read. Such requests never became commands, so latency misses them."""
+"""How long a node counts as overloaded after ``DISCONNECTS_THRESHOLD`` clients disconnected at once
+before their requests were read. Such requests never become commands, so the measured latency does
+not reflect them."""
 
 OVERRUN_INITIAL_LIMIT: Final = 64
 """Initial admission limit of an overloaded node; the limit grows while latency stays low."""
@@ -52,7 +53,7 @@ class AdmissionControl:
     """The adaptive limit on in-flight commands, above which new acquires are refused.
 
     Attributes:
-        most: The limit without a standing queue. The node's remaining capacity is for other
+        most: The limit when there is no overload. The remaining capacity is reserved for other
             commands.
         limit: The current limit.
         reserved: Slots reserved for acquires that have arrived but are not proposed yet.

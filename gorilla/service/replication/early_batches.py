@@ -1,9 +1,9 @@
 """Detects batches that reach the leader before the release on which they depend.
 
-At a lock with short holds, the next waiter claims before the holder has released, and the previous
-holder requests the lock again. An entry for either would let no caller proceed. So the leader
-delays these batches and writes them in the release's entry. To the lock table and to their nodes,
-they look like batches delayed by the network (docs/adr/0014-turns-and-claims.md).
+When a lock is held only briefly, the next waiter claims it before the holder has released it, and
+the previous holder requests it again. A separate log entry for either command would let no caller
+proceed. So the leader delays these batches and writes them in the release's entry. To the lock
+table and to the sending nodes, this looks like network delay (docs/adr/0014-turns-and-claims.md).
 """
 
 from typing import Final
@@ -24,8 +24,8 @@ from gorilla.domain.table import LockTable
 from gorilla.service.ports import EARLY_BATCH_DELAY_S_MAX, BatchUrgency
 
 SHORT_HOLD_MS: Final = int(EARLY_BATCH_DELAY_S_MAX * 1_000) // 2
-"""A hold shorter than this suggests that the lock's next hold will end within the time for which
-the leader can delay an early claim."""
+"""A hold shorter than this counts as short: the lock's next hold will probably end while the leader
+can still delay an early claim."""
 
 EXAMINED_BYTES_MAX: Final = 2_048
 """Maximum size of a batch or entry that is decoded before its commit. Larger ones mean that the

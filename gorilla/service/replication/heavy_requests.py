@@ -20,7 +20,7 @@ from gorilla.service.replication.submission import Submitter
 from gorilla.service.time import EventLoop
 
 LIGHT_WEIGHT_MAX: Final = 16
-"""Maximum weight of a request that bypasses this queue."""
+"""Requests with at most this weight (estimated cost) bypass the queue."""
 
 IN_FLIGHT_WEIGHT_MAX: Final = limits.ENTRY_WEIGHT_MAX // 2
 """Total weight of a node's in-flight heavy commands at which further requests are queued."""
@@ -34,7 +34,7 @@ QUEUE_TIME_S_MAX: Final = 30.0
 def create_heavy_queue(
     loop: EventLoop, name: str, replica: LockReplica, proposals: Proposals
 ) -> ThrottledQueue[Callable[[], None]]:
-    """Return a queue that calls its items while the node has few heavy commands in flight."""
+    """Return a queue of callbacks that run only while few heavy commands are in flight."""
 
     def available_weight() -> int:
         weights = (estimate_weight(replica.table, each) for each in proposals.pending_commands())

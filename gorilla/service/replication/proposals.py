@@ -1,8 +1,8 @@
 """This node's proposals: commands are numbered, batched and resent until they are resolved.
 
-Exactly-once is ensured at both ends. The lock table applies each command number of an origin
-(proposing process) at most once, and never a number that the origin has *confirmed*. This module
-ensures that
+The proposer and the lock table together ensure exactly-once semantics. The table applies each
+command number of an origin (proposing process) at most once, and never a number that the origin has
+*confirmed*. This module ensures that
 
 * a command retains its number while a copy of it may be in flight, so resending it is safe,
   whatever happened to the first copy;
@@ -51,9 +51,9 @@ from gorilla.service.replication.admission import AdmissionControl
 from gorilla.service.time import EventLoop, TimerHandle
 
 REOPEN_AFTER_S: Final = limits.ORIGIN_IDLE_MS_MAX / 2_000
-"""Seconds without an outcome after which this origin (proposing process) registers with the lock
-table again, before the table forgets it. This is half of the table's idle limit, because the two
-use different clocks."""
+"""Seconds without an outcome after which this process registers with the lock table again, before
+the table drops its record of the process. This is only half of the table's idle limit, because the
+two use different clocks."""
 
 OnOutcome = Callable[[Outcome | GorillaError], None]
 """Completion callback of a command, called once with either its outcome or an error."""
@@ -79,10 +79,10 @@ class ProposalLimits(msgspec.Struct, frozen=True, kw_only=True):
     pending_max: int = 10_000
     """Maximum number of pending commands; further ones are refused immediately."""
     ahead_max: int = limits.OUTCOMES_PER_ORIGIN_MAX
-    """How far command numbers may run ahead of the oldest pending command. The lock table retains
-    only this many outcomes per origin (proposing process)."""
+    """Maximum difference between the numbers of the newest and the oldest pending command. The lock
+    table retains only this many outcomes per origin (proposing process)."""
     leader_grace_s: float = 2.0
-    """How long a command waits for a leader before it fails definitely."""
+    """How long a command waits for a leader before it fails without effect."""
     retry_s: float = 0.05
     """Retry interval for commands that could not be sent to the leader."""
     resend_after_s: float = 1.0
@@ -127,7 +127,7 @@ class Proposal(msgspec.Struct, eq=False):
     is_gone: IsGone | None
     offers: tuple[int, ...] = ()
     """The numbers of the offers (batches sent to the leader) that carried the command and were not
-    refused. While there is any, the command may still be applied."""
+    refused. Unless this is empty, the command may still be applied."""
     sent_to: LeaderKey | None = None
 
     def leave(self, offer: int) -> None:
@@ -164,7 +164,7 @@ class Proposals:
         origin: str,
         bounds: ProposalLimits | None = None,
     ) -> None:
-        """Propose under the name ``origin``, which must be unique to this process for all time."""
+        """Propose commands under the name ``origin``, which no other process may ever use."""
         self.origin = origin
         self.counts = ProposalCounts()
         self._consensus = consensus
@@ -259,7 +259,8 @@ class Proposals:
     def send_heartbeat(self) -> None:
         """Send the lock table a best-effort heartbeat from this process.
 
-        A heartbeat never opens the origin, so it is safe however long the origin has been idle.
+        A heartbeat never registers the process with the table, so it is safe however long the
+        process has been idle.
         """
         if self._draining or self._forgotten:
             return
@@ -400,7 +401,7 @@ class Proposals:
             silence_s = bounds.resend_after_s
             if pending.offers:
                 self.counts.offered_again += 1
-                # Doubled with each copy that may be in flight.
+                # The resend delay doubles with each copy that may be in flight.
                 silence_s = min(silence_s * 2 ** len(pending.offers), bounds.resend_after_s_max)
             else:
                 self._in_flight += 1
@@ -516,7 +517,7 @@ class Proposals:
             pending.done(_make_definite_error(self._consensus.view()))
 
     def _forget(self, pending: Proposal) -> None:
-        """Forget a command that nobody waits for; its number may be confirmed from now on."""
+        """Stop tracking a command that no caller awaits, so that its number can be confirmed."""
         self._remove_from_offers(pending)
         del self._pending[pending.number]
         if pending.number in self._queue:

@@ -51,9 +51,9 @@ class ReadPoints:
 def _age_ms(view: ConsensusView, replica: LockReplica) -> int:
     """Return the approximate age of this node's state, for display only.
 
-    For a leader, it is the time since its latest contact with a majority; for a follower that has
-    applied all it heard of, since its latest contact with the leader. Otherwise it is the time
-    since the latest stamp.
+    On a leader, it is the time since the last contact with a majority. On a follower that has
+    applied all known commits, it is the time since the last contact with the leader. Otherwise it
+    is the age of the last applied entry.
     """
     if view.role is Role.LEADER:
         contact_s = _majority_contact_s(view)

@@ -1,4 +1,4 @@
-"""The replica of the lock table on this node, as consensus drives it."""
+"""This node's replica of the lock table: the state machine that consensus drives."""
 
 import logging
 from collections import deque
@@ -49,7 +49,8 @@ a linearizable read waits for the pulse."""
 WATCHERS_MAX: Final = 16
 
 LOCKS_FREED_AT_ONCE_MAX: Final = 2_000
-"""Maximum number of locks in a state that is freed in one step; 100,000 would take 50 ms."""
+"""Maximum number of locks in a replaced state that is deallocated in one step; 100,000 would take
+50 ms."""
 
 Watcher = Callable[[int, Sequence[Event]], None]
 """Callback with the log index of an entry and the events that it caused; it must not raise."""
@@ -125,7 +126,7 @@ class LockReplica:
     # Leading
 
     def lead(self, term: int) -> None:
-        """Continue cluster time from that of the state, and stamp entries with ``term``."""
+        """Start the cluster clock at the state's time, and stamp new entries with ``term``."""
         assert term >= max(self._term, self.table.term)
         self._term = term
         self._early = EarlyBatches(self.table)
@@ -137,24 +138,24 @@ class LockReplica:
             self.raise_to(min(self.first_version, self.supported))
 
     def follow(self) -> None:
-        """Stop cluster time on this node: only a leader's entries move it."""
+        """Stop the cluster clock; on a follower, only the leader's entries advance cluster time."""
         self._cluster_clock.stop()
         self._early = self._composed_ms = None
         self._raises_to = 0
 
     @property
     def is_founding(self) -> bool:
-        """Whether this is a new cluster whose first entry is yet to raise its version."""
+        """Whether this is a new cluster whose version-setting first entry is not yet applied."""
         table = self.table
         return table.is_new and table.cluster_version < min(self.first_version, self.supported)
 
     @property
     def is_leading(self) -> bool:
-        """Whether cluster time runs on this node's clock."""
+        """Whether this node is the leader and runs the cluster clock."""
         return self._cluster_clock.is_running
 
     def compose(self, batches: Sequence[bytes]) -> bytes | None:
-        """Stamp and join batches into one entry; None when there is nothing to write.
+        """Join batches into one timestamped log entry; return None if there is nothing to write.
 
         The entry is in flight until it is applied or the leadership ends.
         """
@@ -197,7 +198,7 @@ class LockReplica:
         self._raises_to = max(self._raises_to, cluster_version)
 
     def pulse_due(self) -> bool:
-        """Return whether the leader's clock has passed an expiry that is not applied yet.
+        """Return whether something has expired by the leader's clock but not yet in the state.
 
         This stays true while the entry for that expiry is in flight: until then the state shows an
         expired lease, so it must not serve a linearizable read. A call implies that a read is
@@ -225,7 +226,8 @@ class LockReplica:
         table, composed_ms = self.table, self._composed_ms or 0
         expiry_ms = table.next_expiry_ms()
         if table.was_restored and table.now_ms < table.hold_until_ms:
-            # Without time marks, each new leader of an idle cluster would restart the hold-off.
+            # Without entries that record the time, each new leader of an idle cluster would restart
+            # the hold-off.
             expiry_ms = min(expiry_ms or table.hold_until_ms, table.hold_until_ms)
         # An entry in flight also does a chunk of the cleanup.
         cleanup_ms = table.next_cleanup_ms() if self._composed_ms is None else None
@@ -309,13 +311,13 @@ class LockReplica:
                     self._on_release(plain)
 
     def _delay_next_pulse(self) -> None:
-        """Delay the next time-advancing entry if the last entry left some expiries unprocessed."""
+        """Delay the next expiry entry if the last entry could not process all due expiries."""
         expiry_ms = self.table.next_expiry_ms()
         if expiry_ms is not None and expiry_ms <= self.table.now_ms:
             self._rests_until_ms = self._cluster_clock.now_ms() + PULSE_PAUSE_MS
 
     def _deliver_turns(self, turns: Sequence[Turn]) -> bool:
-        """Notify this process's waiters of their turns; return whether any turn was for another."""
+        """Notify this process's waiters of their turns; return whether other processes had any."""
         mine = [turn for turn in turns if turn.origin == self._origin]
         if mine and self._on_turns is not None:
             self._on_turns(mine)
@@ -367,7 +369,7 @@ class LockReplica:
         on_release: Callable[[ReleaseCommand], None] | None = None,
         on_events: Callable[[Sequence[Event]], None] | None = None,
     ) -> None:
-        """Call ``on_turns`` whenever a wait of this process gets its turn or ends.
+        """Call ``on_turns`` whenever a waiter of this process may claim its lock or stops waiting.
 
         Args:
             on_turns: Called after the outcomes of the same entry; it must not raise.

@@ -62,7 +62,7 @@ def has_secret_length(secret: str) -> bool:
 
 
 class Submitter:
-    """Submits commands with the request deadline, and bundles the services' shared dependencies."""
+    """Submits commands with the request deadline, and holds the services' shared dependencies."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The end of a rolling upgrade: the leader raises the cluster version.
+"""Finalises a rolling upgrade: the leader raises the cluster version.
 
 ``gorilla.domain.versions`` explains cluster versions; docs/operations/upgrading.md is for
 operators.
@@ -36,7 +36,7 @@ class UpgradeFinaliser:
     """Raises the cluster version, automatically or on request, once all members support it."""
 
     def __init__(self, consensus: Consensus, replica: LockReplica, allowed: int) -> None:
-        """Raise the cluster version automatically up to ``allowed``, further only on request."""
+        """Raise the cluster version automatically up to ``allowed``, and further on request."""
         self._consensus = consensus
         self._replica = replica
         self._allowed = allowed
@@ -84,7 +84,7 @@ class UpgradeFinaliser:
 
 
 def _find_obstacle(view: ConsensusView, supported: int, target: int) -> str | None:
-    """Return which member prevents raising the cluster version to ``target``, or None."""
+    """Describe the member that prevents raising the cluster version to ``target``, or None."""
     if supported < target:
         return f"{view.me.name} supports feature level {supported}"
     for other in view.progress:

@@ -1,4 +1,4 @@
-"""The snapshot archive: its record types, its port, and the lookup of clusters by name or id.
+"""The snapshot archive: its record types, its interface, and cluster lookup by name or id.
 
 The archive is used only for restores; no request depends on it. A cluster gets a new id whenever it
 is formed, so only its ``cluster.name`` links it to its predecessors.
@@ -30,8 +30,7 @@ RETIRE_JOB: Final = "retireJob"
 """The audit trail's operation id for retiring a job."""
 
 CLOCK_SKEW_MS: Final = 10 * 60 * 1000
-"""The clock skew between nodes that is allowed for when searching for records made after a
-snapshot."""
+"""Clock skew between nodes that is tolerated when searching for records made after a snapshot."""
 
 
 class MaybeStoredError(ArchiveError):
@@ -39,7 +38,7 @@ class MaybeStoredError(ArchiveError):
 
 
 class SnapshotNotFoundError(ArchiveError):
-    """There is no snapshot of that id, or none at all."""
+    """No snapshot has the requested id, or the archive has no snapshots."""
 
 
 class SnapshotCorruptError(ArchiveError):
@@ -47,7 +46,7 @@ class SnapshotCorruptError(ArchiveError):
 
 
 class SnapshotFromLaterReleaseError(ArchiveError):
-    """A later release stored the snapshot, or used features that this one does not have."""
+    """The snapshot was stored by a later release, or uses features that this release lacks."""
 
 
 class SeveralClustersError(ArchiveError):
@@ -69,8 +68,8 @@ class SnapshotInfo(msgspec.Struct, frozen=True, kw_only=True):
     lock_count: int
     fencing_counter: int
     chain: str
-    """Running digest of the state. It changes with every change of a lock or an access token, and
-    not with time alone."""
+    """Running digest of the state. It changes whenever a lock or an access token changes, but not
+    when only time passes."""
     format_version: int
     digest: str
     """SHA-256 of the packed bytes, hexadecimal."""
@@ -144,7 +143,8 @@ class PostSnapshotHistory(msgspec.Struct, frozen=True, kw_only=True):
     """Whether no record since the snapshot is missing because of a gap, pruning or the row
     limit."""
     runs: Sequence[Hold]
-    """The labelled holds that had not ended at the snapshot, in the order of their grants."""
+    """The holds of job runs (holds with a label) that had not ended when the snapshot was taken, in
+    grant order."""
     run_removals: Sequence[RunRemoval]
     """Removals of runs since ``CLOCK_SKEW_MS`` before the snapshot, oldest first."""
     hold_count: int
@@ -179,7 +179,7 @@ class SnapshotArchive(Protocol):
         ...
 
     async def latest(self, cluster_id: str | None = None) -> StoredSnapshot | None:
-        """Return a cluster's newest snapshot; by default, that of the cluster that stored last."""
+        """Return a cluster's newest snapshot; the default cluster is the one that stored last."""
         ...
 
     async def register(self, cluster_id: str, name: str) -> bool:
@@ -215,7 +215,7 @@ class SnapshotArchive(Protocol):
         """Read a snapshot and verify its digest.
 
         Raises:
-            SnapshotNotFoundError: There is none of that id.
+            SnapshotNotFoundError: No snapshot has that id.
             SnapshotCorruptError: Its bytes differ from those that were stored.
 
         """
@@ -251,7 +251,7 @@ class SnapshotArchive(Protocol):
             snapshot_id: None for a cluster that starts empty; may be ``SURVIVOR_ID``.
             node: The name of the node being prepared; only recorded.
             hold_ms: The hold-off; only recorded.
-            below: The cluster's tokens must have room below this number.
+            below: An upper bound; enough fencing tokens must remain below it.
             given_up: The id of the cluster that is replaced, if no stored snapshot names it.
             at_least: A number that the counter must exceed.
 
@@ -269,7 +269,7 @@ def clusters_by_name(known: Sequence[KnownCluster], name: str | None) -> list[Kn
     replaced = {
         cluster.replaces
         for cluster in known
-        # A copy under another name replaces nothing.
+        # A cluster restored under another name does not replace the original.
         if cluster.name is None or names.get(cluster.replaces or "") in (None, cluster.name)
     }
     left = [cluster for cluster in known if cluster.id not in replaced]

@@ -1,4 +1,4 @@
-"""The logic of a restore drill: a scratch cluster's state, and what a real restore would miss.
+"""Support for restore drills: a scratch cluster's state, and what a real restore would miss.
 
 Nothing here changes the archive or the history.
 """
@@ -38,8 +38,8 @@ class GrantedSince(msgspec.Struct, frozen=True, kw_only=True):
 def scratch_state(table: LockTable, hold_ms: int, wall_ms: int) -> tuple[bytes, ...]:
     """Return the first state of a scratch cluster, encoded as by ``FrozenState.chunks``.
 
-    It is that of a real restore, except that no fencing tokens are reserved in the archive, and
-    that the locks last longer.
+    It equals the state of a real restore, except that no fencing tokens are reserved in the archive
+    and the locks last longer.
     """
     made = build_restored_state(
         table, table.fencing_counter, hold_ms, wall_ms, spare_ms=SCRATCH_TTL_MARGIN_MS
@@ -48,7 +48,7 @@ def scratch_state(table: LockTable, hold_ms: int, wall_ms: int) -> tuple[bytes, 
 
 
 def find_changed_part(taken: FrozenTable, found: FrozenTable) -> str:
-    """Return the name of the first non-lock part of the state that a restore changed, or "".
+    """Name the first part of the state, other than locks, that a restore changed; "" if none.
 
     Args:
         taken: The state in the snapshot.
@@ -98,7 +98,8 @@ async def granted_since(
         if not found.has_more or len(holds) >= MISSING_LOCKS_MAX:
             break
         query = msgspec.structs.replace(query, before=page[-1].sort_key())
-    # A history that other clusters have begun to prune is unsettled, and lacks open holds too.
+    # A history that other clusters have begun to prune is marked unsettled, and also lacks open
+    # holds.
     has_gap = found.state.unsettled_ms is not None or any(
         gap.last_number > last_event for gap in found.gaps
     )

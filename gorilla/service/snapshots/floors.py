@@ -1,8 +1,8 @@
 """A new cluster's initial fencing counter, which exceeds every token of earlier clusters.
 
-No cluster issues a fencing token every microsecond. So a counter that starts at the time in
-microseconds since 1970 stays behind that time, and a later restore starts higher, even if its
-database came from a dump and knows nothing of the earlier restore
+No cluster issues fencing tokens as fast as one per microsecond. So a counter that starts at the
+current time in microseconds since 1970 never overtakes the clock, and a later restore always starts
+higher, even if its database came from a dump that predates the earlier restore
 (docs/adr/0008-postgresql-restores-never-answers.md).
 """
 
@@ -24,16 +24,16 @@ def fencing_floor(
     at_least: int = 0,
     below: int = FENCING_TOKEN_MAX,
 ) -> int:
-    """Return a fencing counter above the time in microseconds and all earlier clusters' tokens.
+    """Return a fencing counter above both the time in microseconds and all earlier tokens.
 
-    There is no fixed margin: it would put a restore ahead of the clock, where a later restore from
-    an older dump could not follow.
+    No fixed margin is added: it would put the counter ahead of the clock, and a later restore from
+    an older dump might then start lower.
 
     Args:
         known: Fencing counters, each with the wall time at which a cluster had it.
         now_ms: The present time, by the same clock.
         at_least: A number that the result must exceed.
-        below: The new cluster's tokens must have room below this number.
+        below: An upper bound; enough fencing tokens must remain below it.
 
     Raises:
         ArchiveError: No fencing tokens are left under ``below``.
@@ -54,5 +54,5 @@ def fencing_floor(
 def _tokens_issued_bound(at_ms: int, now_ms: int) -> int:
     if at_ms <= now_ms:
         return (now_ms - at_ms) * TOKENS_PER_MS
-    # A clock was wrong, so the elapsed time is unknown. This bound still rises with the time.
+    # A clock was wrong, so the elapsed time is unknown. This bound still increases over time.
     return FENCING_EPOCH + max(0, now_ms - _EARLIEST_PLAUSIBLE_MS) * TOKENS_PER_MS

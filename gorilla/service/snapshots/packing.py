@@ -1,4 +1,4 @@
-"""The bytes of an archived snapshot: the state's chunks, framed and compressed.
+"""The byte format of an archived snapshot: the state's chunks, framed and compressed.
 
 Format 1: one zlib stream of records, each a chunk's length (4 bytes, big-endian) and the chunk.
 Unpacking gives the same chunks. The stream is cut into pieces of a size that suits a database row.
@@ -79,9 +79,9 @@ class _Packer:
 async def pack(state: FrozenState) -> PackedState:
     """Pack a frozen state without blocking the event loop.
 
-    A worker thread encodes and compresses one chunk (milliseconds) a call, so a cancelled caller
-    leaves no long work behind. The state is frozen, so the thread may read it while entries are
-    applied.
+    Each call to the worker thread encodes and compresses only one chunk, which takes milliseconds,
+    so cancellation leaves no long-running work behind. The state is frozen, so the thread may read
+    it while entries are applied.
     """
     packer = _Packer()
     chunks = state.chunks()

@@ -1,4 +1,4 @@
-"""Restore of a new cluster from a snapshot: its initial state, and the report to the operator.
+"""Restores a new cluster from a snapshot: builds its initial state and the operator's report.
 
 Planning a restore only reads. Preparing it adds one row to the archive: the fencing floor.
 """
@@ -64,7 +64,7 @@ _MISSED_CHANGES_MESSAGE: Final = (
 
 
 class VerifiedSnapshot(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot that was read in full: its digest is right, and it decodes to a lock table."""
+    """A snapshot that was read in full, has the correct digest and decodes to a lock table."""
 
     meta: StoredSnapshot
     table: LockTable
@@ -105,7 +105,7 @@ class RestorePlan(msgspec.Struct, frozen=True, kw_only=True):
     """A paragraph that explains the proposed hold-off."""
 
     def hold(self, hold_s: float | None) -> HoldOff:
-        """Return the hold-off for ``--hold``; by default, as long as a lost lock may last.
+        """Return the hold-off for ``--hold``; by default, the longest time a lost lock may be held.
 
         Raises:
             ValueError: ``hold_s`` is out of range.
@@ -187,7 +187,7 @@ async def load_and_verify(archive: SnapshotArchive, snapshot_id: int) -> Verifie
     """Load a snapshot, and check it against its metadata.
 
     Raises:
-        SnapshotNotFoundError: There is none of that id.
+        SnapshotNotFoundError: No snapshot has that id.
         SnapshotCorruptError: It is damaged; use another one.
         SnapshotFromLaterReleaseError: This release can't read it.
         ArchiveError: The archive query failed.
@@ -462,8 +462,9 @@ def hold_off_for_restore(chosen_ms: int | None, longest_ms: int, left_ms: int = 
     Args:
         chosen_ms: The operator's choice, or None (milliseconds).
         longest_ms: The longest timeout that the lost cluster granted (milliseconds).
-        left_ms: Rest of an earlier restore's hold-off, if the snapshot was taken during it. It is
-            never cut short: it protects holders of a cluster that was lost before.
+        left_ms: The remainder of an earlier restore's hold-off, if the snapshot was taken during
+            it. It is never shortened, because it protects the holders of the cluster that was lost
+            earlier.
 
     """
     if chosen_ms is None:
@@ -520,7 +521,7 @@ def _validate_hold_ms(hold_s: float) -> int:
 def withdraw_tokens(
     tokens: AccessTokens, changes: Sequence[TokenChange], taken_ms: int
 ) -> list[str]:
-    """Invalidate the secrets revoked or rotated after a snapshot; return an explanation.
+    """Invalidate the access tokens revoked or rotated after a snapshot; return an explanation.
 
     Args:
         tokens: The snapshot's tokens; modified in place.
@@ -554,7 +555,8 @@ def _find_withdrawn_tokens(
         if change.act is TokenOperation.ROTATE:
             (rotated if is_later else maybe_rotated).add(change.name)
         elif is_later or change.at_ms > token.created_wall_ms:
-            # Whatever the clocks say: the snapshot would not have it after its revocation.
+            # Regardless of clock skew: a snapshot taken after the revocation would not contain the
+            # token.
             revoked.add(change.name)
     return revoked, rotated - revoked, maybe_rotated - rotated - revoked
 
@@ -568,7 +570,7 @@ def _without_secret(token: AccessToken) -> AccessToken:
 def _find_created_tokens(
     tokens: AccessTokens, changes: Sequence[TokenChange], taken_ms: int
 ) -> list[str]:
-    """Return the tokens that were created after the snapshot, and not revoked again."""
+    """Return the names of the tokens created after the snapshot and not revoked since."""
     last = {
         change.name: change.act
         for change in changes

@@ -183,7 +183,7 @@ def _make_removal_command(removal: RunRemoval, runs: Runs) -> ForgetRuns | None:
         return RetireJob(runs.lock, canonical_expression(schedule[1]) if schedule else "")
     if not removal.reason.startswith("[label "):
         return ForgetRuns(runs.lock, "")
-    # A label may contain brackets, so the record alone does not say where the label ends.
+    # A label may contain brackets, so the record alone does not show where the label ends.
     reason = f"{composed(removal.reason)} "
     named = [run.label for run in _all_runs(runs) if reason.startswith(f"[label {run.label}] ")]
     return ForgetRuns(runs.lock, max(named, key=len)) if named else None

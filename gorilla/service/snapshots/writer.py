@@ -1,4 +1,4 @@
-"""The writer of snapshots, which outlive the cluster.
+"""Stores snapshots in the database, where they survive the loss of the cluster.
 
 While the database is down, locks keep working, an alarm is raised, and snapshots resume later.
 """
@@ -52,7 +52,7 @@ class CapturedState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SnapshotSource(Protocol):
-    """The port to the state of the node. It is called on the event loop and must not block it."""
+    """Access to the node's state. Its methods run on the event loop and must not block it."""
 
     def cluster_id(self) -> str:
         """Return the cluster's id; empty while it has not been formed."""
@@ -76,7 +76,8 @@ class SnapshotHealth(msgspec.Struct, frozen=True, kw_only=True):
 
     configured: bool
     last_stored: StoredSnapshot | None = None
-    """The newest snapshot of this cluster that this node has seen, whichever node stored it."""
+    """The newest snapshot of this cluster that this node knows of, regardless of which node stored
+    it."""
     age_s: float | None = None
     """Seconds since ``last_stored`` was taken, by the wall clocks of two nodes; it keeps growing in
     an idle cluster."""
@@ -91,10 +92,11 @@ class SnapshotHealth(msgspec.Struct, frozen=True, kw_only=True):
 class SnapshotWriter:
     """Stores snapshots in the archive: the leader at intervals, any node on demand.
 
-    Every node reads the archive once an interval, so each shows a true age and alarm. Only the
-    leader stores by itself, and only if a lock changed. On demand a follower stores its own applied
-    state: it is a prefix of the same history, and its applied index says which. For the same
-    reason, a leader that is deposed while it stores does no harm.
+    Every node reads the archive once per interval, so each reports the correct snapshot age and
+    alarm. Only the leader stores snapshots automatically, and only if a lock changed. On demand, a
+    follower stores its own applied state, which is a prefix of the same log and is identified by
+    its applied index. For the same reason, a leader that is deposed while storing a snapshot does
+    no harm.
 
     Args:
         archive: None when no database is configured: the writer then does nothing.
@@ -169,7 +171,8 @@ class SnapshotWriter:
     async def take(self) -> StoredSnapshot:
         """Store this node's applied state now, and return the stored snapshot.
 
-        Calls that arrive during a store share the next one, so at most two are ever pending.
+        Calls that arrive while a snapshot is being stored share the next snapshot, so at most two
+        are ever pending.
 
         Raises:
             StartingError: This node belongs to no cluster yet; nothing was done.
