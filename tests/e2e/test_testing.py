@@ -32,7 +32,7 @@ def test_reset_removes_all_locks_policies_jobs_labels_and_checkpoints(gorilla_no
         assert again.checkpoint is None
 
 
-def test_a_reset_lifts_the_delays_of_lost_and_expired_locks(gorilla_node, gorilla_client):
+def test_reset_clears_the_lock_delay_of_lost_and_expired_locks(gorilla_node, gorilla_client):
     client = gorilla_client
     client.policies.set("", lock_delay=600)
     client.acquire("lost", owner="careless", timeout=600)

@@ -98,7 +98,7 @@ def test_a_write_at_one_node_is_visible_at_every_node_at_once(writer, nodes):
         assert (refused.status, refused.body["holder"]["fencingToken"]) == (409, lock["id"])
 
 
-def test_a_token_works_on_every_node_until_another_node_replaced_it(nodes):
+def test_lock_token_is_valid_on_every_node_until_an_extension_replaces_it(nodes):
     path = "/api/v1/locks/handed-round"
     tokens = [acquire(nodes.url("n1"), "handed-round")["token"]]
 

@@ -81,7 +81,9 @@ class Workers:
             call(url, "DELETE", f"{path}/{token}")
 
 
-def test_every_event_is_in_the_history_once_whatever_fails(tmp_path, server):
+def test_history_records_each_event_once_despite_leader_kills_and_a_database_outage(
+    tmp_path, server
+):
     with running_nodes(tmp_path, GORILLA_DATABASE_URL=server.url()) as nodes:
         with Workers(nodes):
             for number in range(KILLS):

@@ -21,7 +21,9 @@ def incidents(url, query=""):
     return list(reversed(body["incidents"]))
 
 
-def test_every_node_says_who_led_and_which_member_was_lost_and_came_back(tmp_path, database):
+def test_every_node_reports_elections_and_lost_and_returning_members_as_incidents(
+    tmp_path, database
+):
     with running_nodes(tmp_path, GORILLA_DATABASE_URL=database) as nodes:
         killed = nodes.leader()
         others = [name for name in nodes.names if name != killed]

@@ -123,7 +123,7 @@ def test_bench_on_a_cluster_in_use_requires_confirmation(url):
 
 
 @pytest.mark.parametrize("columns", [80, 120])
-def test_the_table_fits_the_terminal(url, columns):
+def test_bench_result_table_fits_the_terminal_width(url, columns):
     text = at_terminal(
         "bench", "--seconds", "0.5", "--connections", "2", columns=columns, GORILLA_ENDPOINTS=url
     )

@@ -104,7 +104,7 @@ def test_doctor_output_fits_the_terminal(columns):
     assert "No node answers at" in text
 
 
-def test_single_endpoint_finds_every_member_and_is_a_warning(nodes):
+def test_doctor_finds_every_member_through_a_single_endpoint_but_warns_about_it(nodes):
     told = doctor(nodes.url("n2"))
 
     assert {one["about"] for one in told.of("reachable", "ok")} == {"n1", "n2", "n3"}
@@ -113,7 +113,7 @@ def test_single_endpoint_finds_every_member_and_is_a_warning(nodes):
     assert doctor(nodes.url("n2"), "--strict").ran.code == 3
 
 
-def test_killed_node_is_bad_and_has_a_remedy(nodes):
+def test_doctor_reports_a_killed_node_as_a_problem_with_a_remedy(nodes):
     nodes.kill("n3")
     until(lambda: nodes.leader() in {"n1", "n2"}, "another one leads")
 
@@ -127,7 +127,7 @@ def test_killed_node_is_bad_and_has_a_remedy(nodes):
     assert "no more may fail" in told.of("quorum")[0]["text"]
 
 
-def test_stopped_node_is_bad(nodes):
+def test_doctor_reports_a_suspended_node_as_unreachable(nodes):
     still = next(name for name in nodes.names if name != nodes.leader())
     nodes.signal(still, signal.SIGSTOP)
 
@@ -138,7 +138,7 @@ def test_stopped_node_is_bad(nodes):
     assert "2 of 3 members are up" in told.of("quorum")[0]["text"]
 
 
-def test_a_drained_node_is_a_warning(nodes):
+def test_doctor_warns_about_a_drained_node(nodes):
     call(nodes.url("n1"), "POST", "/api/v1/cluster/members/n2/drain")
     told = doctor(all_endpoints(nodes))
     call(nodes.url("n1"), "DELETE", "/api/v1/cluster/members/n2/drain")
@@ -158,7 +158,7 @@ def test_load_balancer_is_detected_and_passes_the_wait_check(nodes):
     assert {one["about"] for one in told.of("reachable", "ok")} >= {"n1", "n2", "n3"}
 
 
-def test_expiring_certificate_and_a_wait_cut_short_are_bad(nodes, tmp_path):
+def test_doctor_reports_an_expiring_certificate_and_a_balancer_that_cuts_off_waits(nodes, tmp_path):
     certificate = make_certificate(tmp_path, "server", 3)
     own = make_certificate(tmp_path, "client", 20)
     with TlsBalancer(nodes, certificate) as balancer:
@@ -189,7 +189,7 @@ def test_each_dead_endpoint_is_reported_and_the_verdict_is_unreachable():
     assert "No node answers." in told.ran.err
 
 
-def test_database_outage_is_bad_while_locks_still_work(nodes, server):
+def test_doctor_reports_a_database_outage_and_that_locks_still_work(nodes, server):
     server.stop()
     try:
         call(nodes.url("n1"), "POST", "/api/v1/locks/x", {"owner": "anna", "timeout": 1})

@@ -11,7 +11,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
-def test_commands_say_what_was_pruned_and_what_was_not_migrated(tmp_path, database):
+def test_commands_warn_about_pruned_history_and_missing_migrations(tmp_path, database):
     migrating.downgrade(database, "0003")
     with running_nodes(tmp_path, count=1, GORILLA_DATABASE_URL=database) as nodes:
         url = nodes.url("n1")

@@ -38,7 +38,7 @@ def gauge(url):
     return next(float(x.split()[1]) for x in lines if x.startswith("gorilla_hold_off_remaining"))
 
 
-async def test_every_command_names_the_hold_off_until_an_operator_ends_it(nodes, tmp_path):
+async def test_commands_report_the_post_restore_hold_off_until_an_operator_ends_it(nodes, tmp_path):
     urls = await start_restored(nodes, raised(3))
     with Gorilla(urls, tmp_path) as gorilla:
         waiting = gorilla.start("run", "nightly", "--wait", "10m", "--", "true")
@@ -70,7 +70,9 @@ async def test_every_command_names_the_hold_off_until_an_operator_ends_it(nodes,
         assert [gauge(url) for url in urls] == [0] * 3
 
 
-async def test_a_missed_job_is_shown_with_the_hold_off_that_keeps_it_from_running(nodes, tmp_path):
+async def test_job_commands_explain_that_the_post_restore_hold_off_blocks_a_missed_job(
+    nodes, tmp_path
+):
     lost = Node()
     request = {"owner": "a", "timeout": 60, "schedule": "@daily", "startedAt": "2020-01-01T00:00Z"}
     held = await request_json(lost, "POST", "locks/backup", **request)

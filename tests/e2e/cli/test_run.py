@@ -88,7 +88,7 @@ SLOW_TO_LOAD = {
 }  # fmt: skip
 
 
-def test_a_short_command_loads_only_what_it_runs_and_needs_one_connection(gorilla):
+def test_short_run_imports_few_modules_and_opens_one_connection(gorilla):
     ran = process(python=("-c", COUNTING_SCRIPT), GORILLA_ENDPOINTS=gorilla.urls[0])
 
     events, modules = (line.split() for line in ran.out.splitlines())
@@ -98,7 +98,7 @@ def test_a_short_command_loads_only_what_it_runs_and_needs_one_connection(gorill
     assert len(own) <= OWN_MODULES_MAX, own
 
 
-def test_the_command_finds_the_lock_in_its_environment_and_no_secret(gorilla):
+def test_command_environment_has_the_lock_details_but_no_secret(gorilla):
     facts = gorilla_variables(
         gorilla("run", "facts", "--", sys.executable, "-S", "-c", PRINT_ENVIRONMENT)
     )
@@ -152,7 +152,7 @@ def test_runs_of_one_lock_wait_for_each_other_without_a_time_limit(gorilla):
     assert [ended(run).returncode for run in runs] == [0] * 5
 
 
-def test_runs_under_one_owner_exclude_each_other_too(gorilla):
+def test_runs_with_the_same_owner_are_mutually_exclusive(gorilla):
     first = gorilla.start("run", "mine", "--owner", "cron", "--", "sh", "-c", "read x < pipe")
     os.mkfifo(gorilla.directory / "pipe")
     gorilla.until_held("mine")
@@ -381,7 +381,7 @@ def test_elect_restarts_an_exited_command_only_with_restart(gorilla):
     assert done.returncode in {5, 130}
 
 
-def test_a_candidate_waits_for_a_cluster_that_is_not_there_yet(nodes, gorilla):
+def test_election_candidate_waits_until_the_cluster_is_reachable(nodes, gorilla):
     tunnels = Lines(nodes.http)
     tunnels.set(State.SHUT)
     run = gorilla.start("elect", "early", "--deadline", "1", "--", "true", urls=tunnels.urls)

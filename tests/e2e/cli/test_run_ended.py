@@ -60,7 +60,7 @@ def terminate_every_process(run):
 @pytest.mark.parametrize("cancel", [terminate_wrapper, terminate_every_process])
 @pytest.mark.parametrize("script", ["{apply}; echo no", "trap 'exit 0' TERM; {apply} & wait"])
 @pytest.mark.in_turn("cancel")
-def test_a_deployment_begins_when_the_last_process_of_a_cancelled_one_has_ended(
+def test_next_run_starts_only_after_all_processes_of_a_cancelled_run_have_exited(
     script, cancel, gorilla
 ):
     log = gorilla.directory / "log"

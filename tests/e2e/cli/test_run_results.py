@@ -78,7 +78,7 @@ def test_a_long_job_that_is_killed_at_random_finishes_from_its_checkpoints(goril
     assert len(saved) == len(set(saved))
 
 
-def test_nested_runs_have_a_checkpoint_each_also_after_an_extension(gorilla, url, ask):
+def test_nested_runs_have_separate_checkpoints_even_after_an_extension(gorilla, url, ask):
     ask("checkpoint", "save", "1.10", "--lock", "outer", "--lock-token",
         acquire(url, "outer")["token"], "--release")  # fmt: skip
     inner = (
@@ -170,7 +170,7 @@ def test_morning_retry_resumes_the_failed_nightly_run_and_the_next_night_still_r
     assert "has done the run due 2025-05-04 22:00;" in ran[2].stderr
 
 
-def test_a_scheduled_job_keeps_its_due_time_and_checkpoint_in_a_run_for_any_lock(gorilla, ask):
+def test_nested_run_on_a_lock_pool_inherits_the_jobs_due_time_and_checkpoint(gorilla, ask):
     token = ask("lock", "acquire", "dev/0", "--timeout", "60", "--quiet").out.strip()
     ask("checkpoint", "save", "1", "--lock", "dev/0", f"--lock-token={token}", "--release")
     said = 'echo "$GORILLA_DUE_AT|$GORILLA_CHECKPOINT"'
@@ -242,7 +242,7 @@ def test_once_for_job_started_on_several_machines_succeeds_only_once(gorilla, ur
         (["--max-runtime", "0.5"], f"trap 'exit 0' TERM; {AWAIT_GO}", "failed with exit code 124"),
     ],
 )
-def test_the_release_says_how_the_command_ended(options, job, told, gorilla, ask):
+def test_commands_exit_status_is_recorded_with_the_release(options, job, told, gorilla, ask):
     name = told.split()[-1]
     gorilla("run", name, "--once-per", "1d", *options, "--", "sh", "-c", job)
 
@@ -254,7 +254,9 @@ def test_the_release_says_how_the_command_ended(options, job, told, gorilla, ask
 # -- several locks
 
 
-def test_run_waits_for_any_of_its_locks_and_passes_on_which_it_got(gorilla, url, ask):
+def test_run_waits_for_any_of_its_locks_and_passes_the_granted_name_to_the_command(
+    gorilla, url, ask
+):
     acquire(url, "gpu-0")
     second = acquire(url, "gpu-1")
     job = 'echo "$GORILLA_LOCK_RESOURCE $GORILLA_FENCING_TOKEN"'

@@ -37,7 +37,7 @@ def waiters(shell: Shell, lock: str) -> list[tuple[str, str]]:
 @pytest.mark.parametrize(
     ("lock", "commands"), [("job", LOCK_WAIT_COMMANDS), ("elections/billing", ELECTION_COMMANDS)]
 )
-def test_every_command_that_waits_keeps_its_place_over_many_requests(
+def test_every_waiting_command_retains_its_queue_position_across_long_polls(
     shell: Shell, lock: str, commands: tuple[tuple[str, ...], ...]
 ):
     token = shell.token(lock, timeout="60")

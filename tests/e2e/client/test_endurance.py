@@ -81,7 +81,7 @@ async def test_hundreds_of_holds_leak_no_resources(face: str, place: Place):
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-async def test_ten_thousand_locks_are_kept_by_a_few_threads_and_released_by_closing(
+async def test_ten_thousand_locks_are_kept_alive_by_few_threads_and_released_on_close(
     face: str, tmp_path: Path
 ):
     def acquire(client, number: int):

@@ -98,7 +98,7 @@ async def test_the_body_of_an_async_block_is_cancelled_when_its_lock_is_lost(pla
         assert now_s() - began_s < 1 + 6.0
 
 
-async def test_delayed_attempt_does_not_end_the_wait_of_its_own_call(
+async def test_delayed_first_attempt_does_not_cancel_the_wait_of_its_retry(
     program: Program, place: Place, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr(common, "PROBE_EVERY_S", 0.3)
@@ -124,7 +124,9 @@ async def test_delayed_attempt_does_not_end_the_wait_of_its_own_call(
         await program.do(held.release)
 
 
-async def test_a_request_of_an_earlier_call_does_not_end_a_later_wait(face: str, place: Place):
+async def test_delayed_request_of_an_earlier_acquire_does_not_cancel_a_later_wait(
+    face: str, place: Place
+):
     lock = new_name()
     async with (
         running_program("async", place, endpoints=[place.nodes.url("n2")]) as other,

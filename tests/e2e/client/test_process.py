@@ -301,7 +301,7 @@ async def test_program_holding_a_lock_exits_promptly_and_the_lock_expires(face: 
     await place.until_free(f"{lock}-inside", 2 + PROMPT_S_MAX)
 
 
-async def test_the_locks_of_a_program_that_was_killed_are_free_in_time(face: str, place: Place):
+async def test_locks_of_a_killed_program_expire_after_their_timeout(face: str, place: Place):
     lock = new_name("stay")
     with running(HOLDS[face], lock, place) as script:
         assert await asyncio.to_thread(script.line) == "held"

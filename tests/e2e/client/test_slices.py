@@ -74,7 +74,7 @@ async def order_of_service(
     return order
 
 
-async def test_a_long_wait_keeps_its_place_over_many_requests(face: str, place: Place):
+async def test_long_wait_retains_its_queue_position_across_long_polls(face: str, place: Place):
     lock = new_name()
     async with (
         long_polling_program(face, place) as one,

@@ -22,7 +22,7 @@ def closed():
 
 @pytest.mark.long
 @pytest.mark.e2e
-def test_embedded_database_for_a_private_directory_is_created_reported_and_found(closed):
+def test_embedded_database_works_when_the_data_directory_is_private(closed):
     link = closed / "data" / "postgresql"
 
     with running_cluster(closed) as cluster:

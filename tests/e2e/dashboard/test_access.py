@@ -74,7 +74,7 @@ def console_errors(page: Page) -> list[str]:
 
 
 @pytest.mark.long
-async def test_every_view_shows_the_hold_off_to_a_prefix_limited_user(tmp_path):
+async def test_every_view_shows_the_post_restore_hold_off_to_a_user_limited_to_a_prefix(tmp_path):
     nodes = Nodes(tmp_path, GORILLA_HISTORY_ENABLED="false", GORILLA_ACCESS_MODE="enforce")
     prepare_hold_off(nodes, raised())
     try:

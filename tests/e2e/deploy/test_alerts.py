@@ -343,7 +343,7 @@ def test_cluster_in_another_namespace_neither_masks_nor_triggers_alerts(
     assert_alerts_fired(tmp_path, staging | in_kubernetes("production", production), 30, fired)
 
 
-def test_gone_alert_fires_if_no_node_was_ever_scraped(tmp_path):
+def test_alert_for_a_missing_cluster_fires_if_no_node_was_ever_scraped(tmp_path):
     assert_alerts_fired(tmp_path, {'up{job="other"}': "1x10"}, 10, {"GorillaGone"})
 
 

@@ -55,7 +55,7 @@ def test_relay_delays_and_counts_traffic_in_both_directions(relay):
     assert traffic.held_ms >= 20
 
 
-def test_the_probe_measures_the_delay(program):
+def test_latency_probe_measures_the_delay_that_the_relay_adds(program):
     assert 1.5 < added_delay_ms(program, 2) < 10
 
 
@@ -83,7 +83,7 @@ def test_relay_closes_and_frees_connections_to_a_target_that_is_not_listening(re
             assert client.recv(1) == b""
 
 
-def test_followers_first_puts_the_leaders_port_last():
+def test_benchmark_ports_list_the_followers_before_the_leader():
     assert SERVICE.followers_first() == [2, 3, 1]
 
 

@@ -107,7 +107,7 @@ def test_a_secured_cluster_is_compared_with_an_open_one_and_plotted(tmp_path):
 
 
 @pytest.mark.long
-def test_caller_benchmark_compares_with_another_checkout():
+def test_client_latency_benchmark_compares_results_with_another_checkout():
     _, _, headings, *rows = run_benchmark("benchmarks.caller", "--rounds=1", f"--before={ROOT}")
 
     assert headings.split() == ["milliseconds", "now", "before", "ratio"]
@@ -138,7 +138,7 @@ def test_batches_benchmark_prints_a_ratio_for_each_workload():
 
 
 @pytest.mark.long
-def test_calm_benchmark_prints_a_row_for_the_load():
+def test_pause_benchmark_prints_a_result_row_without_elections_or_failures():
     lines = run_benchmark("benchmarks.calm", "--locks", "1000", "--loads", "restart")
 
     _, _, headings, row, _, remark = lines
@@ -150,7 +150,7 @@ def test_calm_benchmark_prints_a_row_for_the_load():
 
 
 @pytest.mark.long
-def test_pages_benchmark_shows_load_only_while_pages_are_open():
+def test_dashboard_benchmark_measures_more_load_with_more_open_pages():
     needs.program("chromium")
 
     lines = run_benchmark("benchmarks.pages", "--locks=1000", "--pages=3")

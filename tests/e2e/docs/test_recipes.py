@@ -78,7 +78,9 @@ def zone_at(hour: int) -> ZoneInfo:
 
 
 @pytest.mark.long
-def test_two_late_celery_beats_run_the_missed_report_once(project, gorilla_client):
+def test_two_celery_beat_schedulers_that_start_late_run_the_missed_report_once(
+    project, gorilla_client
+):
     """Both beats missed yesterday's 03:00, and start soon after midnight. One attempt fails."""
     zone = zone_at(0)
     yesterday = datetime.now(zone).replace(hour=3, minute=0, second=0, microsecond=0) - timedelta(1)
@@ -130,7 +132,7 @@ for name in "ab":
     assert job.schedules[0].next_due_at_ms == (yesterday + timedelta(1)).timestamp() * 1_000
 
 
-def test_the_celery_task_runs_once_for_the_due_time_of_its_send_time(project):
+def test_celery_task_derives_its_due_time_from_its_send_time_and_runs_once(project):
     zone = zone_at(12)
     save_recipe("celery-beat")
     Path("reports.py").write_text(f"{NOTE}\ndef make_report(day, _): note('made', day)")
@@ -148,7 +150,7 @@ report.run()
     assert read_lines("made") == [str(datetime.now(zone).date()), "2020-05-04"]
 
 
-def test_the_late_calls_of_three_schedulers_run_a_job_once_for_its_due_time(
+def test_overdue_job_runs_once_although_three_schedulers_start_it(
     project, gorilla_client, monkeypatch
 ):
     zone = zone_at(9)

@@ -91,7 +91,9 @@ def rival(cluster: Cluster) -> Iterator[Client]:
 
 
 @pytest.mark.parametrize("page", TASKS)
-def test_a_task_page_works_with_the_token_that_it_names(page, cluster, tmp_path):
+def test_examples_on_each_task_page_work_with_the_access_token_that_it_documents(
+    page, cluster, tmp_path
+):
     follow(examples_of(page), cluster.job_environment_for_page(page), tmp_path, cluster.operator)
 
 
@@ -222,7 +224,7 @@ def test_cron_mails_a_warning_even_when_the_job_succeeds(server):
     assert "still run without the lock" in done.stderr
 
 
-def test_the_systemd_service_runs_the_job_once_and_succeeds_both_times(server):
+def test_systemd_service_started_twice_succeeds_twice_but_runs_the_job_once(server):
     unit, timer = (block.code for block in blocks_of(CRON, "ini"))
     parsed = configparser.ConfigParser(interpolation=None)
     parsed.read_string(server.adapted(unit))
@@ -237,7 +239,7 @@ def test_the_systemd_service_runs_the_job_once_and_succeeds_both_times(server):
     assert server.ran == ["backup.sh "]
 
 
-def test_the_retry_of_a_kubernetes_job_runs_and_a_second_pod_does_not(server):
+def test_kubernetes_job_reruns_after_a_failure_but_not_after_a_success(server):
     [block] = blocks_of(CRON, "yaml")
     spec = yaml.safe_load(server.adapted(block.code))["spec"]
     [container] = spec["jobTemplate"]["spec"]["template"]["spec"]["containers"]

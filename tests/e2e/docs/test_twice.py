@@ -173,7 +173,7 @@ def run_in_two_terminals(
 
 
 @pytest.mark.parametrize("page", PAGES)
-def test_two_terminals_never_get_the_same_hold(page, node, tmp_path):
+def test_examples_run_in_two_terminals_at_once_never_share_a_lock_hold(page, node, tmp_path):
     with contextlib.ExitStack() as stack:
         variables = {}
         if page == "guides/fencing":
@@ -190,7 +190,7 @@ def test_two_terminals_never_get_the_same_hold(page, node, tmp_path):
     assert not left & right
 
 
-def test_the_check_detects_an_example_that_allows_reuse(node, tmp_path):
+def test_two_terminal_check_detects_an_example_that_shares_a_lock_hold(node, tmp_path):
     code = read_examples("../README")[0].code
     careless = code.replace(', "reuse": false', "").replace("/report", "/careless")
 

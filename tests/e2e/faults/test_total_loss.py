@@ -230,7 +230,7 @@ def single(tmp_path, database):
     made.close()
 
 
-def test_begin_anew_forms_an_empty_cluster_with_higher_fencing_tokens(single, database):
+def test_begin_anew_command_forms_an_empty_cluster_with_higher_fencing_tokens(single, database):
     first = start_recorded_cluster(single, database)
     lose_everything(single)
 
@@ -279,7 +279,7 @@ def test_first_start_of_a_cluster_waits_until_the_database_is_reachable(
 
 
 @pytest.mark.long
-def test_empty_first_member_waits_to_be_added_to_the_running_cluster(nodes, database):
+def test_wiped_first_member_waits_to_be_added_to_the_running_cluster(nodes, database):
     nodes.environment["GORILLA_CLUSTER_DISPOSABLE"] = "true"
     held = start_recorded_cluster(nodes, database)
     nodes.kill("n1")

@@ -66,7 +66,7 @@ async def test_enforcing_access_during_a_rolling_upgrade_refuses_callers_until_f
     await follow_remedy(nodes)
 
 
-async def test_enforcing_access_after_restoring_an_old_snapshot_refuses_until_finalised(nodes):
+async def test_cluster_restored_from_an_old_snapshot_refuses_callers_until_it_is_finalised(nodes):
     assert call(nodes.url("n1"), "POST", "/api/v1/snapshots").status == 201
     nodes.kill(*nodes.names)
     nodes.forget()

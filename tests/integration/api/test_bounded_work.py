@@ -215,7 +215,7 @@ async def test_maximum_number_of_maximum_length_names_takes_bounded_work(name_of
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["acquireAnyLock", "acquireLocks"])
-async def test_burst_of_requests_for_64_held_locks_and_all_its_views_take_bounded_work(name):
+async def test_burst_of_waits_for_64_held_locks_and_later_reads_take_bounded_work(name):
     jobs, pool = 300, [f"gpu/{number}" for number in range(RESOURCES_MAX)]
     async with probing() as probe, contextlib.AsyncExitStack() as stack:
         guarded, waiters = probe.guarded, probe.guarded.node.replica.table.waiters
@@ -248,7 +248,7 @@ async def test_search_in_heavily_accented_owners_and_reasons_runs_in_bounded_ste
         assert (await probe.send(probe.samples["searchLocks"], "accents")).status == 200
 
 
-async def test_a_batch_of_rare_schedules_is_spread_over_iterations_of_the_loop():
+async def test_batch_of_rarely_due_schedules_is_processed_over_several_loop_iterations():
     async with probing() as probe:
         single = probe.samples["acquireLock"].having(("body", "timeZone"), "Europe/Berlin")
         operations = [
@@ -264,7 +264,7 @@ async def test_a_batch_of_rare_schedules_is_spread_over_iterations_of_the_loop()
 
 @pytest.mark.long
 @pytest.mark.parametrize("days", ["1 29 2 */7", "1 29 2 *", "* 29 2 *"])
-async def test_a_job_that_has_missed_the_rarest_schedules_is_shown_with_bounded_work(days):
+async def test_showing_a_job_with_rarely_due_missed_schedules_takes_bounded_work(days):
     async with probing() as probe:
         single = probe.samples["acquireLock"].having(("body", "timeZone"), "Europe/Berlin")
         for minute in range(SCHEDULES_PER_LOCK_MAX):
@@ -281,7 +281,7 @@ async def test_a_job_that_has_missed_the_rarest_schedules_is_shown_with_bounded_
 
 
 @pytest.mark.long
-async def test_the_largest_token_creates_another_with_bounded_work():
+async def test_creating_a_token_with_the_maximum_number_of_grants_takes_bounded_work():
     owners = tuple(f"o{number}*" for number in range(PATTERNS_MAX))
     prefixes = [tuple(f"é{n}/{m}/" for m in range(PATTERNS_MAX)) for n in range(GRANTS_MAX)]
     may = [right.name.lower() for right in Right]
@@ -295,7 +295,7 @@ async def test_the_largest_token_creates_another_with_bounded_work():
         assert (await probe.send(sample, "valid", "team")).status == 201
 
 
-def test_a_label_that_only_fits_in_nfc_is_accepted():
+def test_label_length_is_checked_after_nfc_normalisation():
     label = "\u1f82" * NAME_CHARS_MAX
     decomposed = unicodedata.normalize("NFD", label)
 

@@ -104,7 +104,7 @@ async def test_a_write_without_an_outcome_returns_outcome_unknown(
     assert answered.headers["connection"] == "close"
 
 
-async def test_a_batch_closes_the_connection_if_another_node_may_serve_an_operation() -> None:
+async def test_batch_response_closes_the_connection_if_an_operation_found_no_leader() -> None:
     node = _node_with_short_deadlines()
     invalid = {"method": "POST", "path": LOCK, "body": {}}
     batch = {"operations": [{"method": "DELETE", "path": f"{LOCK}/token"}, invalid]}
@@ -165,7 +165,7 @@ class _StubLockService(LockService):
         return self._end
 
 
-async def test_a_recovering_response_has_retry_after() -> None:
+async def test_refusal_during_recovery_from_a_restore_has_a_retry_after_header() -> None:
     node = Node()
     async with running_api(node, locks=_StubLockService(node, Recovering(2_001))) as api:
         answered = await api.ask("POST", LOCK, json=BODY)
@@ -350,7 +350,7 @@ async def test_the_lock_list_counts_holders_and_waiters() -> None:
 # Snapshots
 
 
-async def test_without_a_database_there_are_no_snapshots() -> None:
+async def test_snapshot_routes_report_that_no_database_is_configured() -> None:
     async with running_api() as api:
         for method in ("GET", "POST"):
             answered = await api.ask(method, "/api/v1/snapshots")

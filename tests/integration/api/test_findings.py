@@ -24,7 +24,7 @@ def grades_by_check(diagnosis):
     return {(one.check.value, one.about): one.grade.value for one in diagnosis.findings}
 
 
-def test_a_node_reports_the_doctors_findings_that_it_can_observe_itself():
+def test_node_diagnoses_the_problems_that_it_can_observe_locally():
     access = AccessHealthBody(mode="open", setting="open", exposed=True)
     seen = view(node="n2", down=("n3",), access=access, certificate=certificate(6))
     report = NodeReport(
@@ -52,7 +52,7 @@ def test_a_node_reports_the_doctors_findings_that_it_can_observe_itself():
     assert all(one.remedy for one in found.findings if one.grade is not Grade.OK)
 
 
-def test_a_node_that_is_cut_off_says_nothing_about_the_others():
+def test_partitioned_node_reports_problems_only_about_itself():
     alone = view(node="n1", leader=None, down=("n2", "n3"), caught_up=False)
 
     found = diagnose_node(NodeReport(about="n1", view=alone, ready=False, unready="no leader."))

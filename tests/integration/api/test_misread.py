@@ -78,7 +78,7 @@ async def test_null_in_the_body_of_a_forced_release_equals_an_absent_field() -> 
     assert (forced.status, without.status) == (200, 404)
 
 
-async def test_a_release_accepts_any_body_and_finds_an_outcome_in_it() -> None:
+async def test_release_accepts_any_body_and_reads_the_job_outcome_from_it_if_present() -> None:
     form = {"Content-Type": "application/x-www-form-urlencoded"}  # as curl -d sends it
     bodies = [b'{"outcome": "succeeded"}', b"exitCode=0", b"{\xff", b"[1]", b"x" * 70_000]
     seen = []

@@ -9,7 +9,7 @@ from tests.support.api.history import running_history_api
 from tests.support.api.server import until
 
 
-async def test_a_standby_gets_already_done_and_is_not_recorded_as_a_failed_wait():
+async def test_waiter_for_a_finished_job_gets_already_done_and_is_not_recorded_as_failed():
     async with running_history_api() as past:
         api = past.api
 

@@ -95,7 +95,7 @@ def test_a_lock_delay_follows_a_forced_release_and_is_explained(shell):
     shell.token("a", "--owner", "bob")
 
 
-def test_failed_command_starts_no_gap_if_the_policy_excludes_failed_runs(shell):
+def test_failed_command_does_not_delay_the_next_grant_if_the_policy_ignores_failures(shell):
     run = ("run", "bill", "--no-wait", "--")
     shell.done("policy", "set", "bill", "--min-gap", "30d", "--failed-runs-do-not-count")
 

@@ -91,7 +91,7 @@ def test_job_list_shows_the_worst_first_and_summarizes_all_jobs(shell, monkeypat
 
 
 @pytest.mark.usefixtures("night")
-def test_check_needs_a_scheduled_job_and_covers_unlisted_jobs(shell):
+def test_job_list_check_requires_a_scheduled_job_and_includes_filtered_out_jobs(shell):
     def check(*options):
         return shell("job", "list", "--check", *options).code
 
@@ -172,7 +172,7 @@ def test_retiring_a_missed_schedule_leaves_the_jobs_active_schedule(shell, jobs)
     assert re.search("remembered until +it is retired", shell.done("label", "show", "backup"))
 
 
-def test_a_replaced_schedule_is_shown_as_such(shell, jobs):
+def test_job_show_marks_a_replaced_schedule(shell, jobs):
     jobs.run("2027-03-01 21:00", "backup", **NIGHTLY)
     jobs.run("2027-03-07 03:00", "backup", **WEEKLY)
 
@@ -236,7 +236,7 @@ def doctor_on_jobs(shell):
 
 
 @pytest.mark.usefixtures("night")
-def test_the_other_commands_report_each_job_with_a_problem_once(shell):
+def test_top_doctor_and_lock_show_report_each_problem_job_once(shell):
     missed = "missed the run due at 2027-03-02 21:00:00 UTC (0 22 * * *)"
 
     top = shell.done("lock", "top", "--once")
@@ -268,7 +268,7 @@ def test_the_doctor_says_when_it_can_not_tell_whether_jobs_ran(shell, served, jo
     ]
 
 
-async def test_the_doctor_names_the_prefix_that_fills_a_limit():
+async def test_doctor_names_the_lock_prefix_that_uses_most_of_a_limit():
     node = Node(table=LockTable(raised().freeze(), Bounds(labelled_locks=5)))
     async with guarded_api(node=node) as api:
         for number in range(4):

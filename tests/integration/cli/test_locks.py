@@ -227,7 +227,7 @@ def kept_alive(lines, keep_alive, *arguments):
     return started(*words, "--endpoint", lines.urls[0])
 
 
-def test_a_wait_outlasts_an_outage_and_warns_of_a_lifetime_below_keep_alive(shell, lines):
+def test_acquire_waits_through_an_outage_and_warns_if_a_policy_shortens_keep_alive(shell, lines):
     shell.done("policy", "set", "", "--max-lifetime", "1h")
     shell.done("policy", "set", "a", "--max-lifetime", "4")
     lines.set(State.DEAD, "n1")
@@ -247,7 +247,7 @@ def test_a_wait_outlasts_an_outage_and_warns_of_a_lifetime_below_keep_alive(shel
     ["lock acquire a --timeout 60 --keep-alive 60 --wait 2", "run a --wait 2 -- true"],
     ids=["lock acquire", "run"],
 )
-def test_an_outage_after_an_unanswered_request_ends_as_unknown(command):
+def test_command_exits_with_outcome_unknown_if_the_node_dies_before_responding(command):
     with socket.create_server(("127.0.0.1", 0)) as server:
         endpoint = f"http://127.0.0.1:{server.getsockname()[1]}"
         waiter = started("--deadline", "0.5", "--endpoint", endpoint, *command.split())
@@ -259,7 +259,7 @@ def test_an_outage_after_an_unanswered_request_ends_as_unknown(command):
     assert waiter.returncode == Exit.UNKNOWN
 
 
-def test_a_wait_with_keep_alive_replaces_a_session_that_an_outage_has_ended(shell, lines):
+def test_acquire_with_keep_alive_replaces_a_session_that_expired_during_an_outage(shell, lines):
     token = shell.token("a")
 
     with kept_alive(lines, "60", "--timeout", "3", "--deadline", "60") as waiter:
@@ -277,7 +277,7 @@ def test_a_wait_with_keep_alive_replaces_a_session_that_an_outage_has_ended(shel
     until(lambda: not shell.json("session", "list")["count"], "the keeper has ended the session")
 
 
-def test_a_wait_for_the_lock_of_the_exported_token_is_refused_at_once(shell):
+def test_wait_for_a_lock_whose_token_is_in_the_environment_is_refused_at_once(shell):
     wait = ("--timeout", "60", "--wait", "1")
     token = shell.token("a")
     shell.token("other")
@@ -355,7 +355,7 @@ def test_possibly_shared_lock_stays_held_if_its_token_cannot_be_printed(shell, s
     assert "is not released" in done.stderr
 
 
-def test_a_checkpoint_save_with_a_token_is_ordered_by_the_clock(shell, served):
+def test_checkpoint_save_with_a_lock_token_uses_the_time_as_its_sequence_number(shell, served):
     token = shell.token("a")
     save = ("checkpoint", "save", "--lock", "a", "--lock-token", token)
     earlier = time.time_ns() // 1_000
@@ -390,7 +390,7 @@ def test_a_new_policy_names_the_holds_that_it_ends_or_shortens(shell):
     assert re.fullmatch(r"ends within (4m \d+s|5m 0\ds)", short_end)
 
 
-def test_a_new_policy_checks_every_page_of_holds_and_names_a_bounded_number(shell, monkeypatch):
+def test_policy_set_checks_every_page_of_holds_and_lists_a_limited_number(shell, monkeypatch):
     monkeypatch.setattr("gorilla.cli.policy.PAGE_SIZE", 2)
     monkeypatch.setattr("gorilla.cli.policy.LOCKS_LISTED_MAX", 3)
     shell.token(*(f"job/{number}" for number in range(7)))
@@ -404,7 +404,7 @@ def test_a_new_policy_checks_every_page_of_holds_and_names_a_bounded_number(shel
     assert "Only the first 6 held locks were checked" in partly.err
 
 
-def test_dropping_an_exemption_names_the_holds_that_a_shorter_prefix_ends(shell):
+def test_policy_drop_lists_the_holds_that_the_parent_prefix_policy_will_end(shell):
     shell.done("policy", "set", "job/", "--max-lifetime", "5m")
     for prefix in ("job/free/", "job/free/still/"):
         shell.done("policy", "set", prefix, "--no-rules")

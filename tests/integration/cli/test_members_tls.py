@@ -63,7 +63,7 @@ async def test_a_token_for_https_is_not_sent_to_a_member_without_tls():
         assert await query_member(guarded.api, PLAIN, token=token) == "gorilla-1"
 
 
-async def test_a_token_goes_to_a_member_over_tls_although_the_endpoint_has_none(secured):
+async def test_token_is_sent_to_a_member_over_tls_even_if_the_endpoint_is_plaintext(secured):
     async with running_api(tls=secured.tls) as moved:
         await query_member(moved, PLAIN, ca_file=str(secured.made.ca), token="gorilla_secret")
 

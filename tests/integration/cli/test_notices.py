@@ -101,7 +101,9 @@ def test_reason_for_a_wait_is_logged_unless_quiet(shell):
     assert "waiting for" not in run(shell, "a", "--wait", "2", "-q", "--", "true").err
 
 
-def test_long_wait_is_logged_repeatedly_but_a_campaign_only_on_changes(shell, served, monkeypatch):
+def test_long_wait_is_logged_repeatedly_but_an_election_wait_only_on_changes(
+    shell, served, monkeypatch
+):
     monkeypatch.setattr(notices, "FIRST_LOG_DELAY_S", 0.01)
     monkeypatch.setattr(notices, "LOG_INTERVAL_S", 0.05)
     shell.token("a", "--owner", "anna")

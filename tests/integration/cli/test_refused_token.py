@@ -46,7 +46,7 @@ async def test_the_doctor_blames_a_token_that_is_refused_and_not_the_network():
     assert "Give a valid token" in refused["remedy"]
 
 
-async def test_the_doctor_names_the_node_that_refuses_what_others_accept():
+async def test_doctor_names_the_node_that_rejects_a_token_that_other_nodes_accept():
     async with guarded_api() as api, guarded_api() as other:
         code, findings = await run_doctor(api.tokens["root"], api, other)
 
@@ -80,7 +80,7 @@ async def test_doctor_warns_of_tokens_that_expire_soon():
     ("left_days", "ttl_days", "grades"),
     [(8, 90, []), (6, 90, ["warning"]), (1, 2, ["note"]), (0.4, 2, ["warning"]), (-1, 90, [])],
 )
-def test_token_is_a_warning_if_under_a_week_and_a_quarter_of_its_ttl_remain(
+def test_doctor_warns_if_a_token_has_less_than_a_week_and_a_quarter_of_its_ttl_left(
     left_days, ttl_days, grades
 ):
     token = TokenBody(

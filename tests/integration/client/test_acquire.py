@@ -137,7 +137,7 @@ async def test_lock_release_does_not_release_the_hold_of_another_thread():
         await asyncio.to_thread(client.close)
 
 
-async def test_lock_extend_applies_to_the_callers_own_block():
+async def test_lock_extend_extends_the_hold_of_the_callers_own_with_block():
     async with running_api() as api, AsyncClient(api.base_url) as client:
         places = client.semaphore("db", limit=2, timeout=30)
         lock = client.lock("other", timeout=30, owner="anna", wait=5)

@@ -87,7 +87,7 @@ async def test_block_with_a_lost_lock_does_not_release_the_next_holder():
         assert holders(api) == []
 
 
-async def test_ambiguous_exit_keeps_all_holds_until_all_blocks_have_exited():
+async def test_exit_from_an_unrelated_thread_releases_nothing_until_all_blocks_have_exited():
     async with running_api() as api, threads(3) as (one, two, three), blocking(api) as client:
         places = client.semaphore("db", limit=2, timeout=1)
         await one(places.__enter__)
@@ -102,7 +102,7 @@ async def test_ambiguous_exit_keeps_all_holds_until_all_blocks_have_exited():
         assert holders(api) == []
 
 
-async def test_exception_at_an_ambiguous_exit_gets_a_note():
+async def test_exception_gets_a_note_if_it_is_unclear_which_with_block_exited():
     async with running_api() as api, threads(3) as (one, two, three), blocking(api) as client:
         places = client.semaphore("db", limit=2, timeout=30)
         await one(places.__enter__)

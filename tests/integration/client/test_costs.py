@@ -107,7 +107,7 @@ async def test_holder_imports_no_more_modules_to_extend_save_lose_or_release_a_l
     assert [line[:3] for line in done.stderr.splitlines()] == ["'c'"], done.stderr
 
 
-async def test_holder_works_even_if_imports_fail_before_the_late_modules_are_loaded():
+async def test_holder_works_even_if_its_lazy_imports_fail():
     async with running_api() as api:
         await run(EARLY_PROGRAM, api.base_url)
 

@@ -40,7 +40,7 @@ async def test_block_that_raises_is_released_as_failed(is_async: bool):
 
 
 @pytest.mark.parametrize("kind", FACES)
-async def test_gap_can_be_lifted_and_force_release_matches_the_fencing_token(kind: str):
+async def test_minimum_gap_can_be_waived_and_force_release_checks_the_fencing_token(kind: str):
     async with running_api() as api, open_client(kind, api.base_url) as face:
         await face(lambda c: c.policies.set("job", min_gap=3_000))
         first = await face(lambda c: c.acquire("job", owner="anna", timeout=10))

@@ -146,7 +146,7 @@ async def test_jobs_are_listed_shown_and_retired(kind):
                 await face(call)
 
 
-async def test_runs_with_different_periods_do_not_satisfy_each_other(kind):
+async def test_successful_daily_run_does_not_count_as_the_weekly_run(kind):
     monday = {"owner": "o", "timeout": 9, "started_at": datetime(2020, 5, 4, 12, tzinfo=UTC)}
 
     def run_both(client: Client) -> None:
@@ -162,7 +162,7 @@ async def test_runs_with_different_periods_do_not_satisfy_each_other(kind):
             await asyncio.to_thread(run_both, client)
 
 
-async def test_a_scheduled_acquire_can_be_repeated_under_the_key_of_the_caller(kind):
+async def test_scheduled_acquire_with_the_same_idempotency_key_returns_the_same_lock(kind):
     options = {"owner": "o", "timeout": 9, "schedule": "0 0 29 2 *", "idempotency_key": "k" * 24}
     async with running_api() as api, open_client(kind, api.base_url) as face:
         first, again = [await face(lambda c: c.acquire("a", **options)) for _ in range(2)]

@@ -37,7 +37,7 @@ async def test_many_locks_are_extended_and_released_by_few_requests(kind):
 
 
 @pytest.mark.parametrize("kind", FACES)
-async def test_locks_are_extended_and_released_at_a_node_without_batches(kind):
+async def test_locks_are_extended_and_released_at_a_node_without_the_batch_route(kind):
     async with running_api() as api, open_client(kind, api.base_url) as face:
         routes = api.api.router.routes
         api.api.router = Router([one for one in routes if one.template != "/api/v1/batch"])

@@ -192,7 +192,9 @@ async def test_waiters_keep_their_queue_order_across_long_polls(kind):
 
 
 @pytest.mark.parametrize("key", [None, "own"])
-async def test_slot_reserved_by_keep_place_is_not_given_to_another_wait(kind, key):
+async def test_client_wait_slot_of_a_reserved_queue_position_is_not_given_to_another_wait(
+    kind, key
+):
     async with (
         running_api() as api,
         AsyncClient(api.base_url) as other,
@@ -256,7 +258,7 @@ async def test_acquires_still_queued_in_the_client_are_not_sent_after_cancel_or_
 
 @pytest.mark.long
 @pytest.mark.parametrize("wait", [0, 60])
-async def test_five_thousand_free_locks_are_granted_to_one_gather(wait):
+async def test_five_thousand_concurrent_async_acquires_of_free_locks_all_succeed(wait):
     async with running_api() as api, AsyncClient(api.base_url, deadline_s=120) as client:
         recorder = RequestRecorder(client)
         locks = (client.lock(f"a/{n}", timeout=600, wait=wait) for n in range(5_000))

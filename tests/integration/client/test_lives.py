@@ -261,7 +261,7 @@ async def test_a_module_level_client_works_after_a_fork_and_in_every_asyncio_run
     assert len(set(owners)) == 14  # only the parent's thread asks twice
 
 
-async def test_hold_from_an_earlier_asyncio_run_raises_that_it_will_expire(caplog):
+async def test_using_a_hold_from_an_earlier_event_loop_raises_a_runtime_error(caplog):
     def program(client):
         held = asyncio.run(client.lock("a", timeout=600).acquire())
         for call in (held.extend, held.release):

@@ -74,7 +74,7 @@ async def test_token_is_not_fetched_unless_the_cluster_requires_authentication(k
     assert issuer.asked == []
 
 
-async def test_with_an_audience_the_token_is_sent_from_the_beginning(kind, monkeypatch):
+async def test_token_is_sent_with_the_first_request_if_an_audience_is_configured(kind, monkeypatch):
     async with job(monkeypatch, AccessMode.WARN) as (issuer, api, url):
         async with open_client(kind, url, token_audience="gorilla") as face:
             await face(lambda c: c.acquire("deploy/a", owner="job", timeout=30))
@@ -84,7 +84,7 @@ async def test_with_an_audience_the_token_is_sent_from_the_beginning(kind, monke
     assert refusals == []
 
 
-async def test_a_lock_outlives_the_tokens_of_its_job(kind, monkeypatch):
+async def test_lock_stays_held_while_short_lived_oidc_tokens_are_renewed(kind, monkeypatch):
     async with job(monkeypatch) as (issuer, _api, url), open_client(kind, url) as face:
         issuer.lifetime_s = 2.0
         lost = []
@@ -108,7 +108,7 @@ async def test_a_lock_outlives_the_tokens_of_its_job(kind, monkeypatch):
     assert lost == []
 
 
-async def test_a_wait_outlives_the_tokens_of_its_job(kind, monkeypatch):
+async def test_wait_continues_while_short_lived_oidc_tokens_are_renewed(kind, monkeypatch):
     async with job(monkeypatch) as (issuer, api, url), open_client(kind, url) as face:
         issuer.lifetime_s = 2.0
         taken = await api.acquire("root", "deploy%2Fa")

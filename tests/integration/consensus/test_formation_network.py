@@ -162,7 +162,7 @@ async def test_member_that_missed_the_end_of_formation_joins_when_it_returns():
 
 
 @on_both_loops
-async def test_a_node_with_another_secret_is_waited_for_and_the_reason_is_shown():
+async def test_formation_waits_for_a_node_with_a_different_secret_and_reports_why():
     async with forming_cluster("n1", "n2") as cluster:
         n1, n2 = cluster.machine("n1"), cluster.machine("n2")
         await asyncio.gather(n1.start(), n2.start(secret=Secret("something else entirely")))
@@ -300,7 +300,7 @@ async def test_new_node_is_reached_by_dialing_even_if_it_does_not_list_the_leade
         assert founders[2].network.find_non_member("n0") is not None
 
 
-def test_only_the_addresses_of_members_follow_the_configuration():
+def test_configuration_changes_the_addresses_of_initial_members_but_not_the_member_set():
     fixed = (
         Member(id="one", name="n1", peer="old:1", http="old:2"),
         Member(id="two", name="n2", peer="old:3", http="old:4"),

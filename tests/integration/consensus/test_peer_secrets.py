@@ -63,7 +63,7 @@ class FirstRelease:
     ("secret", "expected"), [(OLD, [Established]), (NEW, [LinkRefused, Established])]
 )
 @on_both_loops
-async def test_dialer_finds_the_right_secret_for_an_old_release(secret, expected):
+async def test_dialer_tries_both_cluster_secrets_with_a_peer_of_an_old_release(secret, expected):
     old = FirstRelease(secret)
     async with serving(old.serve) as port, cluster_of("n1", "n2", started=[]) as cluster:
         cluster.membership["n1"] = msgspec.structs.replace(

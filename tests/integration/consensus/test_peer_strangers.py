@@ -61,7 +61,7 @@ async def test_a_node_with_another_secret_is_told_only_that_authentication_faile
 
 
 @on_both_loops
-async def test_a_wiped_directory_under_a_members_name_is_linked_for_formation_only():
+async def test_wiped_node_with_a_members_name_connects_only_for_cluster_formation():
     async with cluster_of("n1", "n2", started=["n1"]) as cluster:
         formation = Recorder()
         cluster.networks["n1"].serve_formation(formation)
@@ -94,7 +94,7 @@ async def test_every_peer_disconnects_a_removed_member_and_sends_the_reason():
 
 
 @on_both_loops
-async def test_refusal_as_removed_is_reported_once_a_handler_is_attached():
+async def test_removed_node_reports_its_rejection_once_a_handler_is_attached():
     async with cluster_of("n1", "n2", started=["n1"]) as cluster:
         cluster.networks["n1"].follow_membership(lambda: (), {"id-n2"}.__contains__)
         late = PeerNetwork(

@@ -68,7 +68,9 @@ def test_read_only_command_does_not_create_an_embedded_database(config):
     assert not embedded_directory(config).exists()
 
 
-def test_location_note_is_given_only_for_a_symlinked_database_directory(config, tmp_path):
+def test_embedded_database_location_is_reported_only_if_its_directory_is_a_symlink(
+    config, tmp_path
+):
     link = embedded_directory(config)
     link.mkdir(parents=True)
     here = embedded_location_note(config)

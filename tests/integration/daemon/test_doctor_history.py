@@ -68,7 +68,7 @@ def history_lines(capsys):
     return lines[first:-1]
 
 
-def test_missing_database_is_only_a_note(capsys, node):
+def test_doctor_reports_an_unconfigured_database_as_a_note_and_succeeds(capsys, node):
     assert main(["doctor"]) == 0
 
     [line] = history_lines(capsys)

@@ -110,7 +110,7 @@ def test_run_and_migrate_install_only_the_runtime_dependencies(tree, target):
     assert re.findall(r"deploy/lock/\S+", told) == ["deploy/lock/runtime.txt"]
 
 
-def test_make_migrate_runs_the_postgresql_installer_with_settings_and_bytecode(tree):
+def test_make_migrate_runs_the_postgresql_installer_with_the_config_and_env_files(tree):
     (tree / ".env").touch()
 
     make(tree, "migrate", "CONFIG=other.toml", PYTHONDONTWRITEBYTECODE="1")
@@ -121,7 +121,7 @@ def test_make_migrate_runs_the_postgresql_installer_with_settings_and_bytecode(t
 
 
 @pytest.mark.parametrize("target", ["ci", "ci-long", "test-integration", "test-e2e", "test-chaos"])
-def test_programs_are_installed_before_anything_else(tree, target):
+def test_make_installs_external_programs_before_any_other_step(tree, target):
     told = make(tree, "--dry-run", target).stdout
 
     more = " --long" if target == "ci-long" else ""

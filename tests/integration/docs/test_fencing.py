@@ -107,7 +107,7 @@ RECIPES = pytest.mark.parametrize("write", [by_column, by_upsert, by_fences])
 
 
 @RECIPES
-def test_a_stale_token_writes_nothing_and_an_equal_token_writes_again(orders: str, write: Write):
+def test_fenced_write_rejects_an_older_token_and_accepts_an_equal_one(orders: str, write: Write):
     with psycopg.connect(orders, autocommit=True) as connection:
         assert write(connection, "paid", OLD)
         assert write(connection, "packed", OLD)
@@ -364,7 +364,7 @@ def http_block(kind: str) -> Block:
     return aiohttp if kind == "aiohttp" else wsgi
 
 
-def test_every_block_of_python_on_the_page_is_run_here():
+def test_every_python_example_in_the_fencing_guide_has_a_test():
     assert [block.heading for block in PYTHON] == [
         "A table of fences",
         "In a program's memory",

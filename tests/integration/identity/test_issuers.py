@@ -312,7 +312,7 @@ async def test_verification_is_unavailable_until_keys_have_been_loaded():
         assert (await issuers.verify(issuer.token())).identity
 
 
-async def test_a_token_of_an_unknown_key_is_not_refused_while_the_issuer_is_down():
+async def test_token_with_an_unknown_key_gets_a_retryable_error_while_the_issuer_is_down():
     async with running_issuer() as issuer:
         clock = OffsetClock()
         issuers = trusting(issuer, clock=clock)

@@ -131,7 +131,7 @@ async def written(history):
     return {(one.resource, one.owner, one.identity, one.ended_ms is None) for one in found.entries}
 
 
-async def test_the_history_has_the_identity_of_a_holder(history):
+async def test_history_records_the_identity_of_each_holder(history):
     assert await written(history) == {("db", "ci", "ops", True), ("other", "ci", "dev", False)}
 
 

@@ -140,7 +140,7 @@ async def test_forgotten_labels_and_retired_jobs_stay_removed_after_a_restore(lo
     assert await api.run(at, "again", **NIGHTLY) == DONE
 
 
-async def test_unfinished_runs_are_reported_and_the_longest_timeout_is_proposed(lost):
+async def test_restore_reports_unfinished_runs_and_proposes_to_wait_for_the_longest_timeout(lost):
     await lost.start("before", onceFor="a", timeout=5)
     await lost.snapshot()
     for number in range(25):

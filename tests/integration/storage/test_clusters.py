@@ -72,7 +72,7 @@ async def test_renamed_copy_or_disposable_cluster_does_not_replace_the_original(
         ({"first": "gorilla", "second": "gorilla"}, ["anew", "second", "first"]),
     ],
 )
-async def test_manual_empty_start_replaces_only_a_unique_cluster_of_that_name(
+async def test_new_empty_cluster_replaces_an_earlier_one_only_if_the_name_is_unambiguous(
     archive, database, earlier, left
 ):
     for cluster, name in earlier.items():
@@ -88,7 +88,7 @@ async def test_manual_empty_start_replaces_only_a_unique_cluster_of_that_name(
     assert inherited is None, "the history is not taken over"
 
 
-async def test_disposable_clusters_leave_fencing_tokens_for_a_restore(archive):
+async def test_disposable_clusters_cannot_use_up_the_fencing_tokens_that_a_restore_needs(archive):
     snapshot = await run(archive, "c1", "tests", FENCING_TOKEN_MAX // 2)
 
     with pytest.raises(ArchiveError, match="no fencing tokens are left"):
@@ -111,7 +111,7 @@ async def test_cluster_name_is_recorded_again_after_loading_an_older_database_du
     assert [one.name for one in await archive.clusters()] == ["shop"]
 
 
-async def test_cluster_keeps_its_predecessor_when_its_tokens_pass_another_restores_floor(
+async def test_recorded_predecessor_is_unaffected_by_the_fencing_tokens_of_another_restore(
     archive, database
 ):
     lost, other = await run(archive, "lost", "shop"), await run(archive, "other", "staging")
@@ -128,7 +128,7 @@ async def test_cluster_keeps_its_predecessor_when_its_tokens_pass_another_restor
     assert await ids(archive, "shop") == ["restored"]
 
 
-async def test_a_cluster_restored_without_the_database_takes_over_no_other_history(
+async def test_cluster_restored_without_the_database_inherits_no_other_clusters_history(
     archive, database
 ):
     snapshot = await run(archive, "other", "staging")
@@ -147,7 +147,9 @@ async def test_a_cluster_restored_without_the_database_takes_over_no_other_histo
         assert await predecessor(connection, "restored again", again) == "other"
 
 
-async def test_older_schemas_can_be_queried_and_get_the_name_after_migration(empty_database):
+async def test_older_schema_can_be_queried_and_records_the_cluster_name_once_migrated(
+    empty_database,
+):
     archive = PostgresSnapshots(empty_database)
     keeper = SnapshotWriter(archive, NodeState(), ManualClock(), name="shop")
     try:

@@ -295,7 +295,9 @@ async def test_history_without_its_cursor_restarts_and_adopts_the_existing_rows(
     assert len((await history.find("c1", HistoryQuery())).entries) == 3
 
 
-async def test_cluster_that_returns_during_pruning_recovers_its_open_holds(history, database):
+async def test_inactive_cluster_that_resumes_during_pruning_recovers_its_open_holds(
+    history, database
+):
     maker = EventMaker()
     maker.acquired("held")
     maker.many(4)
@@ -454,7 +456,7 @@ async def test_concurrent_writes_give_the_same_result_as_sequential_ones(two, da
         assert kept(database, clusters[1]) == kept(database, clusters[0]), (first, second)
 
 
-async def test_only_one_of_two_concurrent_begins_takes_effect(two, database):
+async def test_only_one_of_two_concurrent_history_initialisations_takes_effect(two, database):
     async def begin(history: PostgresHistory, cluster: str) -> object:
         number = next(numbers)
         beginning = HistoryStart(number=number, at_ms=at(number), is_whole=True, fencing_floor=0)

@@ -49,7 +49,9 @@ async def since_ms(history, cluster="c1"):
     return (await history.find(cluster, HistoryQuery())).began_ms
 
 
-async def test_pruning_moves_the_horizon_and_spares_a_long_hold_that_just_ended(history, database):
+async def test_pruning_advances_the_history_start_time_and_retains_a_recently_ended_hold(
+    history, database
+):
     fill(database)
     execute(
         database,
@@ -67,7 +69,7 @@ async def test_pruning_moves_the_horizon_and_spares_a_long_hold_that_just_ended(
     assert execute(database, "SELECT min(number) FROM history_waits") == [(4000,)]
 
 
-async def test_pruning_by_an_earlier_release_moves_the_horizon(history, database):
+async def test_pruning_by_an_earlier_release_advances_the_history_start_time(history, database):
     fill(database)
     add_acts(database)
     audit = PostgresAudit(history)
@@ -82,7 +84,9 @@ async def test_pruning_by_an_earlier_release_moves_the_horizon(history, database
 
 
 @pytest.mark.parametrize("is_migrated", [False, True])
-async def test_horizon_covers_rows_deleted_before_the_migration(history, database, is_migrated):
+async def test_history_start_time_accounts_for_rows_deleted_before_the_migration(
+    history, database, is_migrated
+):
     migrating.downgrade(database, "0004")
     fill(database)
     add_acts(database)
@@ -102,7 +106,7 @@ async def test_horizon_covers_rows_deleted_before_the_migration(history, databas
     assert await since_ms(history) == never_ms
 
 
-async def test_the_horizon_of_a_restored_cluster_includes_its_predecessor(history, database):
+async def test_history_start_time_of_a_restored_cluster_includes_its_predecessor(history, database):
     fill(database, "lost")
     execute(
         database,

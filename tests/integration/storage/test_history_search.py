@@ -96,7 +96,7 @@ async def test_page_reads_few_rows_after_a_restore_and_under_any_collation(histo
     assert history.read < ROWS * 0.6
 
 
-async def test_prefixes_are_found_in_the_tables_of_the_previous_release(history, database):
+async def test_prefix_search_works_on_the_schema_of_the_previous_release(history, database):
     migrating.downgrade(database, "0003")
     fill(database, 10)
 
@@ -140,7 +140,7 @@ async def test_time_queries_and_pruning_read_few_more_rows_than_they_return(hist
         assert history.read <= 6 * deleted + 2_200, keep
 
 
-async def test_rows_of_every_duration_class_are_found_from_start_to_end(history, database):
+async def test_time_queries_find_holds_and_waits_of_any_duration(history, database):
     end_ms = 10**12
     lengths_ms = [10**power + more for power in range(3, 11) for more in (-1, 0, 1)]
     execute(

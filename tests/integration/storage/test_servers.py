@@ -80,7 +80,7 @@ async def opened():
         await one.close()
 
 
-async def test_a_database_in_sql_ascii_keeps_any_name(plain_database, opened):
+async def test_sql_ascii_database_stores_every_valid_lock_name(plain_database, opened):
     migrating.upgrade(plain_database)
 
     await every_valid_lock_name_can_be_stored(opened(PostgresHistory, plain_database))

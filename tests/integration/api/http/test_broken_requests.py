@@ -260,13 +260,13 @@ async def test_absolute_and_asterisk_form_targets_are_handled(target: bytes, sta
         assert answer.status == status
 
 
-async def test_a_tunnel_is_refused() -> None:
+async def test_connect_request_gets_404() -> None:
     async with running_api() as api:
         request = b"CONNECT elsewhere:443 HTTP/1.1\r\n" + HOST + b"\r\n"
         assert (await send_raw(api.port, request)).status == 404
 
 
-async def test_an_upgrade_is_ignored() -> None:
+async def test_websocket_upgrade_header_is_ignored() -> None:
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         upgrade = b"Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
         health = b"GET /_health HTTP/1.1\r\n" + HOST

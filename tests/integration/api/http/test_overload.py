@@ -111,7 +111,7 @@ async def test_an_acquire_is_refused_unparsed_and_nothing_is_proposed() -> None:
     assert f"{told} 3.0" in metrics
 
 
-def test_a_parked_socket_stays_open_after_a_refusal_and_is_served_later(on_loop) -> None:
+def test_connection_stays_open_after_an_overload_refusal_and_is_served_later(on_loop) -> None:
     async def test() -> None:
         async with running_api() as api:
             simulate_overload(api)
@@ -130,7 +130,7 @@ def test_a_parked_socket_stays_open_after_a_refusal_and_is_served_later(on_loop)
     on_loop(test)
 
 
-async def test_a_health_probe_is_served_on_a_parked_socket() -> None:
+async def test_health_probe_is_served_on_a_new_connection_under_overload() -> None:
     async with running_api() as api:
         simulate_overload(api)
         async with raw_connection(api.port) as (reader, writer):

@@ -174,9 +174,7 @@ AIOHTTP_REQUESTS = {
 
 @pytest.mark.parametrize("pieces", [1, 7])
 @pytest.mark.parametrize("name", AIOHTTP_REQUESTS)
-async def test_an_aiohttp_request_consumes_exactly_its_bytes_and_the_next_is_plain_again(
-    name, pieces
-):
+async def test_fast_path_resumes_right_after_a_request_that_aiohttp_parsed(name, pieces):
     other, status = AIOHTTP_REQUESTS[name]
     async with running_api() as api, raw_connection(api.port) as (reader, writer):
         parsers, new_parser = [], api.connections.new_parser
