@@ -1,8 +1,8 @@
-"""The encoding of log entries, in place of PySyncObj's pickle: nothing is ever unpickled.
+"""The encoding of log entries. It replaces PySyncObj's use of pickle, so nothing is unpickled.
 
-The first byte of an entry is the library's command type. Gorilla writes two kinds: payloads, which
-the library never inspects, and membership changes. The library unpickles membership changes through
-one module-level name, which ``library`` replaces with :class:`LogCodec`.
+The first byte of an entry is PySyncObj's command type. Gorilla writes two kinds: payloads, which
+PySyncObj never inspects, and membership changes. PySyncObj decodes membership changes through its
+module-level name ``pickle``, which ``raft/library.py`` replaces with :class:`LogCodec`.
 """
 
 from typing import Final
@@ -36,12 +36,12 @@ class UnreadableEntryError(Exception):
 class MemberNode(int, Node):
     """A cluster member, represented as a PySyncObj ``Node``.
 
-    The library looks nodes up several times per message. Being an integer derived from its id, a
+    PySyncObj looks nodes up several times per message. Being an integer derived from its id, a
     node is hashed and compared without running Python code, and identically in every process, so
     sets of nodes have the same order everywhere.
     """
 
-    id = ""  # in place of the library's property
+    id = ""  # in place of PySyncObj's property
     member: Member
 
     def __new__(cls, member: Member) -> "MemberNode":
@@ -84,7 +84,7 @@ class LogCodec:
 
     @staticmethod
     def loads(data: bytes) -> object:
-        """Decode the output of :meth:`dumps` into the shape that the library expects."""
+        """Decode the output of :meth:`dumps` into the shape that PySyncObj expects."""
         if data[:1] == _MEMBERSHIP_TAG:
             change = _decode_change(data[1:])
             return [change.kind, change.member.id, MemberNode(change.member)]

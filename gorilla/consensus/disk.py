@@ -87,7 +87,7 @@ _datasync: Final = with_drive_flush(getattr(os, "fdatasync", os.fsync))
 
 
 class DiskInUseError(Exception):
-    """Another process uses the data directory: two would destroy each other's journal."""
+    """Another process is using the data directory; sharing it would corrupt the journal."""
 
 
 @contextlib.contextmanager
@@ -138,7 +138,7 @@ class _DirectoryFile:
         return self._size
 
     def close(self) -> None:
-        """Close; a second call does nothing."""
+        """Close the file; a second call does nothing."""
         # A closed descriptor may be reassigned to another file, so it must not be used again.
         fd, self._fd = self._fd, -1
         if fd >= 0:
@@ -150,7 +150,7 @@ def _bad_descriptor_error() -> OSError:
 
 
 class DirectoryDisk:
-    """A ``Disk`` on a directory that only this process uses.
+    """A ``Disk`` backed by a directory that this process locks for exclusive use.
 
     Files are created with mode 0600, the directory with 0700. The file ``lock`` stays locked until
     :meth:`close` is called or the process exits for any reason.
@@ -287,7 +287,7 @@ def validate_file_name(name: str) -> None:
 
 
 def is_in_use(directory: Path) -> bool:
-    """Return whether a node runs on a directory. Nothing is written, so it may be read-only.
+    """Return whether a running node has locked the directory. Works on a read-only directory.
 
     Raises:
         OSError: The lock file can't be read.

@@ -18,7 +18,7 @@ from gorilla.service.ports import ConsensusView, ReadPoint, Role
 log = logging.getLogger(__name__)
 
 READ_GRACE_S: Final = 0.1
-"""How long past its deadline a read waits for the engine to time it out (seconds)."""
+"""Extra time after a read's deadline in which the engine can still time it out (seconds)."""
 
 REMOVED_EXIT_DELAY_S: Final = 0.5
 """Delay before a removed node exits, so that in-flight responses can be sent (seconds)."""
@@ -147,7 +147,7 @@ class Driver:
             self._fail(error)
 
     def _set_timer(self, due_s: float) -> None:
-        """Set the timer. Iterations only move it earlier; if it fires too early, it is reset."""
+        """Set the timer for the next iteration; it re-arms if that iteration is postponed."""
         if self._timer is not None:
             self._timer.cancel()
         if not self._is_stopped:
@@ -278,11 +278,11 @@ class Driver:
         self._on_unlinked(peer_id)
 
     def unreachable(self, peer_id: str) -> None:
-        """Note that a member's process is dead."""
+        """Report to the engine that a member's process is dead."""
         self._call_engine(lambda: self.engine.unreachable(peer_id))
 
     def refused(self, peer_name: str, reason: str, text: str) -> None:
-        """Stop this node if a peer refuses it as a removed member. The network logs refusals."""
+        """Stop this node if a peer refused it because it was removed from the cluster."""
         if reason == Reason.REMOVED and not self._is_stopped:
             self._fail(RemovedError(f"{peer_name} refuses this node: {text}"))
 

@@ -247,7 +247,7 @@ class DirectoryExamination:
     def _check_snapshots(
         self, names: list[str], identity: DirectoryIdentity | None
     ) -> SnapshotMeta | DirectoryFinding | None:
-        """Check every snapshot; return the newest one's metadata, or its finding if it is bad."""
+        """Check every snapshot; return the newest one's metadata, or a finding if it is invalid."""
         newest: SnapshotMeta | DirectoryFinding | None = None
         for name in sorted(filter(_SNAPSHOT_NAME.fullmatch, names)):
             newest = self._check_snapshot(name, identity)

@@ -32,7 +32,7 @@ class ConsensusGate:
         self._unformed = unformed
 
     def read(self, cluster_id: str, percent: Callable[[], int]) -> None:
-        """Set the cluster id (empty if none yet) and a function that gives the loading progress."""
+        """Set the cluster id (empty if none yet) and a function that reports start-up progress."""
         self._cluster_id, self._percent = cluster_id, percent
 
     def open(self, consensus: Consensus) -> None:
@@ -40,7 +40,7 @@ class ConsensusGate:
         self._inner = consensus
 
     def view(self) -> ConsensusView:
-        """Return the state of the node; before the start, a follower without a leader."""
+        """Return the node's consensus state; while starting, report a follower with no leader."""
         if self._inner is not None:
             return self._inner.view()
         return ConsensusView(
@@ -67,7 +67,7 @@ class ConsensusGate:
         """Wait until a linearizable read may be served.
 
         Raises:
-            StartingError: The cluster is not formed yet, or the node still reads its journal.
+            StartingError: The cluster is not formed yet, or the node is still reading its journal.
 
         """
         if self._inner is None:
@@ -95,7 +95,7 @@ class MembershipGate:
         """Make a membership change.
 
         Raises:
-            StartingError: The cluster is not formed yet, or the node still reads its journal.
+            StartingError: The cluster is not formed yet, or the node is still reading its journal.
 
         """
         if self._inner is None:

@@ -35,7 +35,7 @@ _FILES_ALLOWED_WITHOUT_IDENTITY: Final = frozenset(
 
 
 class IdentityError(Exception):
-    """The data directory must not be used as it is; the message says what to do.
+    """The data directory can't be used in its current state; the message says what to do.
 
     Attributes:
         problem: What is wrong.
@@ -100,7 +100,7 @@ def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> Dir
     Raises:
         IdentityError: The identity is unreadable, belongs to a node with another name, or is
             missing although the directory holds other files.
-        OSError: The disk fails.
+        OSError: A disk operation failed.
 
     """
     names = disk.names()
@@ -121,11 +121,11 @@ def load_or_create(disk: Disk, name: str, harmless: Collection[str] = ()) -> Dir
 
 
 def load(disk: Readable) -> DirectoryIdentity:
-    """Read the identity.
+    """Read the data directory's identity from ``identity.json``.
 
     Raises:
         IdentityError: The file is damaged or has an unknown format.
-        OSError: The disk fails.
+        OSError: A disk operation failed.
 
     """
     try:
@@ -151,7 +151,7 @@ def save(disk: Disk, identity: DirectoryIdentity) -> None:
 
     Raises:
         IdentityError: A field that was already set would change.
-        OSError: The disk fails; what is on it is then unknown, and the node must stop.
+        OSError: A disk operation failed. The file's contents are unknown, and the node must stop.
 
     """
     if IDENTITY_FILE in disk.names():

@@ -20,11 +20,11 @@ class AppendFile(Protocol):
         ...
 
     def size(self) -> int:
-        """Return the bytes written so far, durable or not."""
+        """Return the number of bytes written so far, whether or not they are synced."""
         ...
 
     def close(self) -> None:
-        """Close without syncing."""
+        """Close the file without syncing it."""
         ...
 
 
@@ -36,15 +36,15 @@ class Readable(Protocol):
         ...
 
     def read(self, name: str, offset: int = 0, size: int = -1) -> bytes:
-        """Return ``size`` bytes from ``offset`` (all that is left when negative)."""
+        """Read ``size`` bytes from ``offset``; a negative size reads to the end of the file."""
         ...
 
 
 class Disk(Readable, Protocol):
-    """A directory to read and write."""
+    """A readable and writable directory."""
 
     def append(self, name: str) -> AppendFile:
-        """Open a file for appending; a missing one is created (its directory entry not durable)."""
+        """Open a file for appending, or create it; a new file needs :meth:`sync_directory`."""
         ...
 
     def truncate(self, name: str, size: int) -> None:
@@ -52,7 +52,7 @@ class Disk(Readable, Protocol):
         ...
 
     def rename(self, old: str, new: str) -> None:
-        """Rename, replacing ``new``; durable after :meth:`sync_directory`."""
+        """Rename a file, replacing ``new``. The change is durable after :meth:`sync_directory`."""
         ...
 
     def remove(self, name: str) -> None:

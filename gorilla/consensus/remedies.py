@@ -47,12 +47,12 @@ _DISK_FAILURE_ADVICE: Final = (
 
 
 def is_full(error: OSError) -> bool:
-    """Return whether the error only means that the disk is full, so that no data is in doubt."""
+    """Return whether the error only means that the disk is full, so that stored data is intact."""
     return error.errno in _DISK_FULL_ERRNOS
 
 
 def remedy_for(error: OSError) -> str:
-    """Return the advice for an error of the operating system on the data directory."""
+    """Return advice for the operator about an operating system error in the data directory."""
     if is_full(error):
         return _FREE_SPACE_ADVICE
     known = {
@@ -65,6 +65,6 @@ def remedy_for(error: OSError) -> str:
 
 
 def describe_disk_error(error: OSError) -> str:
-    """Format a disk error as its file (if known), the problem and the advice."""
+    """Format a disk error with the file name (if known), the problem and advice on fixing it."""
     place = "" if error.filename is None else f"{os.fspath(error.filename)}: "
     return f"{place}{error.strerror or error}. {remedy_for(error)}"

@@ -44,7 +44,7 @@ def write_genesis(data_dir: Path, name: str, chunks: Iterable[bytes]) -> None:
 
     Raises:
         IdentityError: The directory has been used already.
-        OSError: The disk fails.
+        OSError: A disk operation failed.
 
     """
     try:
@@ -71,20 +71,20 @@ def write_genesis_file(disk: Disk, chunks: Iterable[bytes]) -> None:
     """Atomically write the genesis file, a new cluster's initial state. This blocks.
 
     Raises:
-        OSError: The disk fails.
+        OSError: A disk operation failed.
 
     """
     write_atomically(disk, GENESIS_FILE, [_MAGIC, *pack_chunks(chunks).pieces])
 
 
 def seed_snapshot(disk: Disk, store: SnapshotStore, identity: DirectoryIdentity) -> bool:
-    """Turn the genesis into the first local snapshot, if needed; return whether it did.
+    """Create the first local snapshot from the restored state, if needed; return whether it did.
 
     It is safe to interrupt: the log does not exist until the snapshot is published.
 
     Raises:
         IdentityError: The genesis that the cluster was formed with can't be read.
-        OSError: The disk fails.
+        OSError: A disk operation failed.
 
     """
     assert identity.cluster_id is not None

@@ -1,1 +1,1 @@
-"""All SQL of Gorilla: snapshots, history, their schema, and the embedded PostgreSQL."""
+"""Gorilla's SQL layer: snapshots, history, their schema, and the embedded PostgreSQL."""

@@ -34,10 +34,10 @@ from gorilla.storage.tables import (
 from gorilla.wire.problems import ProblemCode
 
 REPLAYED_ROWS_MAX: Final = 100_000
-"""Maximum number of runs, and of run removals, that a restore replays; the newest are used."""
+"""Maximum number of job runs, and of their removals, that a restore replays (the newest)."""
 
 HOLDS_SEARCHED_MAX: Final = 1_000_000
-"""Maximum number of recent holds that are searched for the longest timeout."""
+"""Maximum number of recent lock holds that are searched for the longest lease timeout."""
 
 _POSSIBLY_APPLIED_OUTCOMES: Final = (
     DONE,
@@ -49,7 +49,7 @@ _POSSIBLY_APPLIED_OUTCOMES: Final = (
 async def read_token_changes(
     connection: AsyncConnection, cluster_id: str, from_ms: int
 ) -> Sequence[TokenChange] | None:
-    """Return the access token changes of a cluster and of those restored from it, in order.
+    """Return the access token changes of a cluster and of clusters restored from it, in order.
 
     Return None if the cluster has no audit trail.
     """
@@ -66,7 +66,7 @@ async def read_token_changes(
 async def read_aftermath(
     connection: AsyncConnection, snapshot: StoredSnapshot, last_event: int, tokens: Collection[int]
 ) -> PostSnapshotHistory | None:
-    """Read the runs and run removals recorded after ``snapshot``; None if they are unavailable."""
+    """Read the job runs, and their removals, recorded after ``snapshot``; None if unavailable."""
     revision = (await connection.execute(select(REVISION))).scalar_one()
     connection.info[REVISION.name] = revision
     if revision < OUTCOMES_REVISION:
@@ -74,7 +74,7 @@ async def read_aftermath(
     ids = await _read_successor_ids(connection, snapshot.cluster_id)
     if not ids:
         return None
-    # The runs of a copy under another name did not do the work of this cluster.
+    # Ignore runs in a restored copy with another name: they did not do this cluster's work.
     named = await connection.execute(select(clusters).where(clusters.c.cluster_id.in_(ids)))
     names = {row.cluster_id: row.name for row in named}
     own = names.get(snapshot.cluster_id)
@@ -125,7 +125,7 @@ async def _is_pruned_since(
 
 
 async def _read_successor_ids(connection: AsyncConnection, cluster_id: str) -> list[str]:
-    """Return the ids of a cluster and of those restored from it; empty if it has no history."""
+    """Return the ids of a cluster and all clusters restored from it; empty if it has no history."""
     line = select(cursors.c.cluster_id).where(cursors.c.cluster_id == cluster_id)
     later = line.cte(recursive=True)
     later = later.union(
@@ -141,7 +141,7 @@ async def _read_actions(
     operations: Sequence[str],
     limit: int | None = None,
 ) -> Sequence["Row[Any]"]:
-    """Return the latest audited actions that took effect or may have, oldest first."""
+    """Return the latest audited actions that did or may have taken effect, oldest first."""
     wanted = (
         select(audit)
         .where(
@@ -165,7 +165,7 @@ async def _read_runs(
     after: int,
     tokens: Collection[int],
 ) -> Sequence["Row[Any]"]:
-    """Return the labelled holds with a fencing token above ``after`` or among ``tokens``."""
+    """Return the holds of job runs whose fencing token is above ``after`` or in ``tokens``."""
     token = holds.c.fencing_token
     wanted = (
         select(*hold_columns(revision))

@@ -1,6 +1,6 @@
 """The audit trail in PostgreSQL: implements ``service.audit.records.AuditStore``.
 
-It shares the connections of the history.
+It shares its connection pool with the history store.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-"""Connections to PostgreSQL: the URL, a timeout for every wait, and errors with a remedy."""
+"""PostgreSQL connections: URL parsing, timeouts, and error messages with advice."""
 
 import asyncio
 import ssl
@@ -41,8 +41,8 @@ CA_BUNDLE_PATHS: Final = (
 )
 """Locations of the system's CA bundle on common platforms."""
 
-# Failures to connect have no SQLSTATE, only libpq's words. The server's language is C or English
-# in every deployment we ship; for other words, the driver's own line is shown.
+# Connection failures have no SQLSTATE, only libpq's message. The server's language is C or English
+# in every deployment we ship; for any other message, the driver's own text is shown.
 _REASONS_BY_MESSAGE: Final = (
     ("password authentication failed", "refuses the user or password: check GORILLA_DATABASE_URL"),
     ("no password supplied", "requires a password: set it in GORILLA_DATABASE_URL"),
@@ -91,10 +91,10 @@ _HAS_FOREIGN_MIGRATIONS: Final = sql(
 
 
 class Database:
-    """A small pool of connections. It connects at first use, and again after an outage."""
+    """A small PostgreSQL connection pool that connects on first use and after an outage."""
 
     def __init__(self, url: str) -> None:
-        """Use the PostgreSQL at ``url``; raises as :func:`parse_url`."""
+        """Configure the pool for ``url``; raises the same errors as :func:`parse_url`."""
         self._url = parse_url(url)
         self._engine = create_async_engine(
             self._url,
@@ -126,7 +126,7 @@ def refuse_foreign_database(connection: Connection) -> None:
     """Raise :class:`ForeignDatabaseError` if ``alembic_version`` belongs to another program."""
     if not connection.scalar(_HAS_FOREIGN_MIGRATIONS):
         return
-    # Without a revision, it is what remains after all migrations were undone.
+    # An empty ``alembic_version`` table is what remains after all migrations were undone.
     if revision := connection.scalar(sql("SELECT max(version_num) FROM alembic_version")):
         raise make_foreign_database_error(connection, revision)
 
@@ -139,7 +139,7 @@ def make_foreign_database_error(connection: Connection, revision: str) -> Foreig
 
 
 def engine_options(url: URL) -> dict[str, Any]:
-    """Return the options of an engine, with a timeout for every wait.
+    """Return the options for an SQLAlchemy engine, with a timeout on every blocking operation.
 
     Options in the URL itself (``?connect_timeout=10``) take precedence.
     """
@@ -174,7 +174,7 @@ def transaction_settings(**values: str | int) -> "Select[Any]":
 
 
 def _disconnect_if_read_only(context: ExceptionContext) -> None:
-    """Drop the connections to a read-only server; a new one may reach a writable server."""
+    """Drop connections to a read-only server, as a new connection may reach a writable server."""
     if getattr(context.original_exception, "sqlstate", None) == READ_ONLY_SQLSTATE:
         context.is_disconnect = True
 
@@ -196,8 +196,8 @@ def parse_url(text: str) -> URL:
     """Parse a PostgreSQL URL with any of the usual schemes; psycopg is always the driver.
 
     Raises:
-        StorageUnavailableError: The URL can't be read. The message repeats nothing of it, since
-            any part may belong to a password that was not escaped.
+        StorageUnavailableError: The URL is invalid. The message quotes no part of it, because any
+            part may belong to an unescaped password.
 
     """
     try:

@@ -1,8 +1,8 @@
-"""An embedded PostgreSQL for development and tests, run by an installed server or one from a wheel.
+"""An embedded PostgreSQL for development and tests, from an installation or a Python wheel.
 
-Only the server's programs are used (``embedded_programs`` selects them), never an installed
-server's data or settings. No permissions are changed, unlike by the Python side of the wheel: run
-as root, that creates a system account and opens every directory above the data to everybody.
+Only the server's executables are used (``embedded_programs`` selects them), never an installed
+server's data or settings. No permissions are changed. By contrast, the wheel's own Python code, run
+as root, creates a system account and opens every directory above the data to all users.
 
 PostgreSQL refuses to run as root, so root runs it under an existing unprivileged account. That
 account may be unable to enter the requested directory, such as one below ``/root``. The data then
@@ -156,7 +156,7 @@ class EmbeddedPostgres:
         self.log = directory / "server.log"
 
     def _initialise(self) -> None:
-        """Create the data directory atomically: a killed initdb leaves only ``data.new``."""
+        """Run initdb in ``data.new`` and rename the result, so that an interruption is harmless."""
         if (self.data / "PG_VERSION").exists():
             return
         fresh = self.directory / "data.new"
@@ -201,7 +201,7 @@ class EmbeddedPostgres:
             link.mkdir(mode=0o700)
             set_owner(link, self._account)
             return link
-        # mkdtemp makes it private from the first moment, with a name that nobody can take before.
+        # mkdtemp creates a private directory atomically, under an unpredictable name.
         made = Path(tempfile.mkdtemp(prefix="gorilla-", dir="/tmp"))
         set_owner(made, self._account)
         link.symlink_to(made)
@@ -348,8 +348,8 @@ def choose_directory(
         parents: Where a fallback directory can be created, such as :data:`FALLBACK_PARENTS`.
 
     Raises:
-        EmbeddedPostgresError: The account can't enter ``wanted``, and either this has contents
-            already, or none of ``parents`` is suitable.
+        EmbeddedPostgresError: The account can't enter ``wanted``, and either ``wanted`` is not
+            empty or none of ``parents`` is suitable.
         OSError: The file system refuses an operation.
 
     """
@@ -370,7 +370,7 @@ def choose_directory(
 
 
 def _remove_stale_link(link: Path) -> None:
-    """Remove ``link`` if its fallback directory is gone or belongs to another checkout."""
+    """Remove ``link`` if its fallback data directory is gone or belongs to another checkout."""
     place = link.resolve()
     if not place.name.startswith(FALLBACK_PREFIX):
         return  # not made here
@@ -384,7 +384,7 @@ def _remove_stale_link(link: Path) -> None:
 
 
 def _read_link_path(place: Path) -> Path | None:
-    """Return the link that a fallback directory belongs to; None if the directory is not ours."""
+    """Return the symlink recorded in a fallback data directory; None if it is not ours."""
     with contextlib.suppress(OSError):
         if place.stat().st_uid == os.geteuid():
             return Path((place / LINK_FILE).read_text())
@@ -394,7 +394,7 @@ def _read_link_path(place: Path) -> Path | None:
 def _make_fallback_directory(account: pwd.struct_passwd, parents: Sequence[Path]) -> Path:
     for parent in parents:
         with contextlib.suppress(OSError):  # missing or read-only: the next one is tried
-            # mkdtemp: private from the first moment, and with a name that nobody can take before.
+            # mkdtemp creates a private directory atomically, under an unpredictable name.
             made = Path(tempfile.mkdtemp(prefix=FALLBACK_PREFIX, dir=parent))
             made.chmod(0o711)
             # The programs of the server may have to be copied there too.

@@ -49,7 +49,7 @@ class PostgresNotInstalledError(EmbeddedPostgresError):
 
 
 class EmbeddedPostgresInUseError(EmbeddedPostgresError):
-    """Another process holds the directory; its server may be running already."""
+    """Another process has locked the database directory; its server may already be running."""
 
 
 # The account
@@ -93,7 +93,7 @@ def find_account(names: Sequence[str]) -> pwd.struct_passwd | None:
 
 
 def popen_arguments(account: pwd.struct_passwd | None, directory: Path) -> dict[str, Any]:
-    """Return the arguments that run a child as ``account``, without any PG variables."""
+    """Return the ``Popen`` arguments that run a child as ``account``, with no ``PG*`` variables."""
     environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C", "TZ": "UTC"}
     arguments: dict[str, Any] = {"cwd": directory, "env": environment, "umask": 0o077}
     if account is not None:
@@ -194,12 +194,12 @@ def _read_output(program: str | Path, option: str) -> str:
 
 
 def find_programs(data: Path, account: pwd.struct_passwd | None) -> Path:
-    """Return the directory of the programs for ``data``, as selected by :func:`choose_programs`."""
+    """Return the PostgreSQL ``bin`` directory to use for the data directory ``data``."""
     return choose_programs(data, installed(account), wheel_versions())
 
 
 def choose_programs(data: Path, here: Mapping[int, Path], wheel: Mapping[int, Path]) -> Path:
-    """Choose the ``bin`` directory for ``data`` among the installed and the wheel's versions.
+    """Choose the ``bin`` directory for ``data`` from the installed and the bundled versions.
 
     Existing data needs the version that created it, from either source. New data is created by the
     newest installed version, and by the wheel only if none is installed.
@@ -278,7 +278,7 @@ def _files_to_skip(folder: str, names: list[str]) -> set[str]:
 
 
 def _copy_file(source: str, target: str) -> None:
-    """Copy a file so that everybody may read or run it, whatever umask it was installed with."""
+    """Copy a file, making it readable (or executable) by all users regardless of the umask."""
     shutil.copyfile(source, target)
     Path(target).chmod(0o755 if os.access(source, os.X_OK) else 0o644)
 

@@ -1,4 +1,4 @@
-"""The history in PostgreSQL: implements the port ``service.history.records.History``."""
+"""The lock history in PostgreSQL: implements ``service.history.records.History``."""
 
 import logging
 from collections.abc import AsyncIterator, Sequence
@@ -102,7 +102,7 @@ _ADD_WAITS: Final = text(
 
 
 class _HoldStatements:
-    """The statements that write holds. Each can be repeated safely within its transaction.
+    """The SQL statements that write lock holds. Each is idempotent within its transaction.
 
     Attributes:
         add: Adds holds whose grants are known. A row exists already if the hold was seen before its
@@ -176,7 +176,7 @@ class PostgresHistory(Database):
     """
 
     def __init__(self, url: str, keep_rows: int = KEEP_ROWS) -> None:
-        """Use the PostgreSQL at ``url``; ``keep_rows`` is the row limit of the nodes."""
+        """Use the database at ``url``; ``keep_rows`` is the configured limit on history rows."""
         super().__init__(url)
         self.keep_rows = keep_rows
         self._has_warned = False
@@ -384,7 +384,7 @@ async def _move_cursor(
 async def _apply_holds(
     connection: AsyncConnection, writer: WriterTerm, state: HistoryState, holds: Sequence[Hold]
 ) -> int:
-    """Write the changes of holds; return the number of new rows."""
+    """Write new and changed lock holds; return the number of rows inserted."""
     granted = [hold for hold in holds if hold.is_grant_known]
     others = [hold for hold in holds if not hold.is_grant_known]
     statements = _HOLD_STATEMENTS[schema_revision(connection)]
@@ -402,7 +402,7 @@ async def _execute_bulk(
     rows: Sequence[msgspec.Struct],
     **more: bool,
 ) -> int:
-    """Run a statement on ``rows``, if there are any; return how many rows it added."""
+    """Execute a bulk statement for ``rows``, if any; return the number of rows inserted."""
     if not rows:
         return 0
     values = {
@@ -415,7 +415,7 @@ async def _execute_bulk(
 
 
 async def _time_if_being_written(connection: AsyncConnection, cluster_id: str) -> int | None:
-    """Return the database's time if a write to the cluster's history is in progress, else None."""
+    """Return the database's time if the cluster's history is being written right now, else None."""
     if (
         await connection.execute(_SELECT_CURSOR_IF_UNLOCKED, {"cluster": cluster_id})
     ).one_or_none() is not None:

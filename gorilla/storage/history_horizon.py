@@ -1,7 +1,7 @@
-"""The pruning horizon: since when a cluster's history and audit trail are complete.
+"""The pruning horizon: the time since which a cluster's history and audit trail are complete.
 
-Triggers record the latest end of the deleted rows. For the time before the migration that added
-them, the horizon is derived from the remaining rows, and errs on the late side.
+Triggers record the latest end time of the deleted rows. For the period before the migration that
+added the triggers, the horizon is estimated from the remaining rows, and may be too late.
 """
 
 from collections.abc import Sequence
@@ -23,7 +23,7 @@ from gorilla.storage.tables import (
 )
 
 KEEP_ROWS: Final = HistorySection().keep_rows
-"""The row limit to assume when the nodes' configuration is not available."""
+"""The limit on history rows to assume when the nodes' configuration is not available."""
 
 _ENTRIES_SUBJECT: Final = "entries"
 _UNRECORDED_SUBJECT: Final = "unrecorded"
@@ -45,7 +45,7 @@ async def horizon_ms(
     """Return the pruning horizon (all pruned rows ended before it), or 0 if none were pruned.
 
     Args:
-        keep_rows: The row limit of the nodes.
+        keep_rows: The configured limit on history rows.
         kinds: The kinds of audit records to consider; if empty, holds and waits are considered.
 
     """

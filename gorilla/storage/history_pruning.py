@@ -45,9 +45,9 @@ async def prune(
     keep: Retention,
     rows_max: int,
 ) -> tuple[int, int]:
-    """Delete rows of a cluster; return the numbers of deleted holds and waits.
+    """Delete a cluster's old history rows; return the numbers of holds and waits deleted.
 
-    Rows that are too old are deleted first, then the oldest of those beyond the limit.
+    Rows past the retention period are deleted first, then the oldest rows above the row limit.
     """
     oldest = days_ago(keep.days)
     holds_too_old, waits_too_old = (
@@ -82,7 +82,7 @@ def pruning_order(connection: AsyncConnection, table: Table) -> "ColumnElement[A
 
 
 async def _count_waits_among_oldest(connection: AsyncConnection, cluster_id: str, rows: int) -> int:
-    """Count the waits among the ``rows`` oldest ended rows, to prune both tables evenly."""
+    """Count the waits among the ``rows`` oldest finished holds and waits, to prune both evenly."""
     of_each = (
         select(pruning_order(connection, table).label("at"), literal(table is waits).label("wait"))
         .where(table.c.cluster_id == cluster_id, table.c.ended_at.is_not(None))
@@ -182,7 +182,7 @@ async def _prune_kinds(
 async def _mark_partly_deleted(
     connection: AsyncConnection, cluster_id: str, gone_holds: int, gone_waits: int
 ) -> None:
-    """Mark a partly pruned history for reconciliation, in case its cluster resumes writing."""
+    """Flag a partly pruned history as needing reconciliation, in case its cluster writes again."""
     changing = (
         update(cursors)
         .where(cursors.c.cluster_id == cluster_id)
@@ -196,7 +196,7 @@ async def _mark_partly_deleted(
 
 
 async def adopt_old_rows(connection: AsyncConnection, cluster_id: str, number: int) -> None:
-    """Reconcile a new history cursor with the rows left from a cursor that was deleted.
+    """Make a new history cursor account for rows left behind when the previous one was deleted.
 
     The history will be rewritten after event ``number``.
     """

@@ -1,4 +1,4 @@
-"""Searches the history of a cluster and of those from which it was restored."""
+"""Searches the history of a cluster and of the clusters from which it was restored."""
 
 import sys
 from collections.abc import Iterable, Sequence
@@ -163,7 +163,7 @@ async def complete_since_ms(
     keep_rows: int,
     kinds: Sequence[AuditKind] = (),
 ) -> int | None:
-    """Return the time since which no row is missing; None if complete from the first event.
+    """Return the time since which the history is complete, or None if nothing is missing.
 
     Call this after reading the rows, so that it covers what was deleted in the meantime. The last
     two arguments are those of :func:`horizon_ms`.
@@ -182,7 +182,7 @@ async def complete_since_ms(
 async def read_lineage(
     connection: AsyncConnection, cluster_id: str, fencing_counter: int
 ) -> list[_LineageMember]:
-    """Return a cluster and its predecessors, omitting the cluster if it has no history yet."""
+    """Return a cluster, unless it has no history yet, and the clusters it was restored from."""
     lineage = await _lineage(connection, cluster_id)
     lost = None if lineage else await predecessor(connection, cluster_id, fencing_counter)
     return lineage if lost is None else await _lineage(connection, lost)
@@ -212,7 +212,7 @@ async def predecessor(
 
 
 async def _lineage(connection: AsyncConnection, cluster_id: str) -> list[_LineageMember]:
-    """Return the cluster and its predecessors, the latest first."""
+    """Return a cluster and the clusters it was restored from, the newest first."""
     lineage: list[_LineageMember] = []
     wanted: str | None = cluster_id
     until_ms = 0
@@ -226,7 +226,7 @@ async def _lineage(connection: AsyncConnection, cluster_id: str) -> list[_Lineag
 
 
 def _began_ms(state: HistoryState) -> int:
-    """Return the wall time at which a history began, or else the time of its last event."""
+    """Return the wall time at which a cluster's history began or, if unknown, of its last event."""
     return state.at_ms if state.began_ms is None else state.began_ms
 
 
@@ -279,7 +279,7 @@ async def _read_rows(
 
 
 def _select_long_lasting_rows(wanted: "Select[Any]", table: Table, at_ms: int) -> "Select[Any]":
-    """Return a query for long holds or waits, searching each duration class's own time range."""
+    """Return a query for long holds or waits, with a separate time range per duration bucket."""
     began, number = _sort_key(table)
     earliest = [as_datetime(at_ms - length_s * 1_000) for length_s in DURATION_CLASSES_S[1:]]
     classes = values(
@@ -302,12 +302,12 @@ def _sort_key(table: Table) -> "tuple[ColumnElement[Any], ColumnElement[Any]]":
 def _cluster_conditions(
     table: Table, part: _LineageMember, after: Sequence[_LineageMember]
 ) -> "list[ColumnElement[bool]]":
-    """Return conditions for a cluster's rows, except those that a successor supersedes."""
+    """Return SQL conditions for a cluster's rows, excluding rows continued after a restore."""
     conditions = [table.c.cluster_id == part.cluster_id]
     if after:
         conditions.append(_sort_key(table)[0] < as_datetime(part.until_ms))
     if after and table is holds:
-        # The hold returned with the restore, and its row continues in the later cluster.
+        # The restore brought the hold back, and its row continues in the later cluster.
         later = holds.alias("later")
         conditions.append(
             ~exists().where(
@@ -424,7 +424,7 @@ def _end_hold_if_cluster_lost(hold: Hold, part: _LineageMember) -> Hold:
 
 
 def _indexed_prefixes(connection: AsyncConnection, query: HistoryQuery, encoding: str) -> list[str]:
-    """Return the prefixes that contain all results; empty if the name index can't be used."""
+    """Return lock name prefixes that cover all results; empty if the name index can't be used."""
     if query.resource is not None or encoding not in UNRESTRICTED_ENCODINGS:
         return []
     wanted = {
@@ -441,7 +441,7 @@ def _indexed_prefixes(connection: AsyncConnection, query: HistoryQuery, encoding
 async def _find_by_name_index(
     connection: AsyncConnection, table: Table, cluster_id: str, prefixes: Sequence[str]
 ) -> list[int] | None:
-    """Return the keys of a cluster's rows under the prefixes; None if there are too many."""
+    """Return the keys of the rows whose lock names have these prefixes; None if too many match."""
     number = table.primary_key.columns[1].name
     # Only constants are inserted into this text. With the order, and a limit that it does not know,
     # PostgreSQL follows the index and stops early.
@@ -464,7 +464,7 @@ async def _find_by_name_index(
 
 
 def _prefix_upper_bound(prefix: str) -> str:
-    """Return the smallest string above all that begin with ``prefix``; empty if there is none."""
+    """Return the smallest string greater than all that begin with ``prefix``; empty if none."""
     stem = prefix.rstrip(chr(sys.maxunicode))
     if not stem:
         return ""

@@ -44,8 +44,8 @@ def upgrade(url: str, revision: str = "head") -> None:
     """Migrate the schema up to ``revision``. Concurrent and repeated calls are safe.
 
     Raises:
-        ArchiveError: The database can't be reached, is unsuitable, belongs to another program, or
-            is of a later release.
+        ArchiveError: The database is unreachable or unsuitable, belongs to another program, or has
+            the schema of a later release.
 
     """
     with _migration_connection(url) as connection:
@@ -63,7 +63,7 @@ def upgrade(url: str, revision: str = "head") -> None:
 
 
 def downgrade(url: str, revision: str) -> None:
-    """Migrate the schema down to ``revision``; ``base`` removes everything, snapshots included.
+    """Migrate the schema down to ``revision``; ``base`` removes everything, including snapshots.
 
     Raises:
         ArchiveError: The database can't be reached, or does not know the revision.
@@ -74,7 +74,7 @@ def downgrade(url: str, revision: str) -> None:
 
 
 def current(url: str) -> str | None:
-    """Return the revision of the database, or None if it was never migrated.
+    """Return the database's schema revision, or None if it was never migrated.
 
     Raises:
         ArchiveError: The database can't be reached.
@@ -123,7 +123,7 @@ def configuration(connection: Connection | None = None) -> Config:
 
 @contextmanager
 def _migration_connection(url: str) -> Iterator[Connection]:
-    """Open a connection with one transaction, in which no other migration runs."""
+    """Open a connection and a transaction that holds the lock against concurrent migrations."""
     parsed = parse_url(url)
     engine = create_engine(parsed, poolclass=NullPool, **engine_options(parsed))
     with translate_errors(parsed), engine.begin() as connection:
@@ -156,7 +156,7 @@ def _scripts() -> ScriptDirectory:
 
 
 def _require_suitable(connection: Connection, url: URL, *, is_new: bool) -> None:
-    """Raise unless the user can create tables and a new database can encode every lock name."""
+    """Check that the user can create tables, and that a new database can store any lock name."""
     found = connection.execute(_SUITABILITY_QUERY).one()
     if is_new and found.encoding not in UNRESTRICTED_ENCODINGS:
         raise ArchiveError(

@@ -1,4 +1,4 @@
-"""The schema revisions of the history that a node supports, and what the older ones lack."""
+"""The history schema revisions that a node supports, and the data that older ones can't store."""
 
 from typing import Final
 
@@ -15,7 +15,7 @@ REVISION: Final = case(
     (func.to_regclass("history_audit").is_not(None), AUDIT_REVISION),
     else_=2,
 ).label("gorilla_revision")
-"""SQL that detects the schema revision by the table that each revision created."""
+"""An SQL expression that detects the schema revision from the tables that exist."""
 
 _MISSING_BEFORE_REVISION: Final = {
     AUDIT_REVISION: "identities and the audit trail are not stored",
@@ -26,7 +26,7 @@ _MISSING_BEFORE_REVISION: Final = {
 
 
 def schema_revision(connection: AsyncConnection) -> int:
-    """Return the schema revision that the connection's transaction found when it began."""
+    """Return the schema revision that was detected at the start of the current transaction."""
     return int(connection.info[REVISION.name])
 
 

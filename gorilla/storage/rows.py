@@ -33,7 +33,7 @@ _MILLISECOND: Final = timedelta(milliseconds=1)
 _LAST_MS: Final = (datetime.max.replace(tzinfo=UTC) - _EPOCH) // _MILLISECOND
 
 UNRESTRICTED_ENCODINGS: Final = frozenset({"UTF8", "SQL_ASCII"})
-"""Encodings that can hold the name of every lock. With SQL_ASCII, the server accepts any bytes."""
+"""Database encodings that can store any lock name. With SQL_ASCII, the server accepts any bytes."""
 
 _CODEC_ALIASES: Final = {"EUC_CN": "gb2312", "KOI8R": "koi8-r", "KOI8U": "koi8-u"}
 _ESCAPE_PATTERN: Final = re.compile(r"\\u([0-9a-f]{4})|\\U([0-9a-f]{8})")
@@ -95,7 +95,7 @@ def _field_name(column: str) -> str:
 
 
 def as_datetime(wall_ms: int) -> datetime:
-    """Return milliseconds since 1970 as a datetime, limited to the range of the type."""
+    """Convert milliseconds since 1970 to a datetime, clamped to the supported range."""
     return _EPOCH + min(max(0, wall_ms), _LAST_MS) * _MILLISECOND
 
 
@@ -104,7 +104,7 @@ def as_ms(at: datetime) -> int:
 
 
 def escape_for_encoding(text: str, encoding: str, *, backslash: str = "\\") -> str:
-    """Return ``text`` with escapes for all characters that the encoding lacks.
+    """Escape the characters of ``text`` that the database's encoding can't represent.
 
     Args:
         encoding: PostgreSQL's name of the server's encoding.
@@ -138,7 +138,7 @@ def _escape_sequence(character: str) -> str:
 
 
 def _codec(encoding: str) -> str:
-    """Return Python's name of an encoding, or ASCII if Python does not know it."""
+    """Return the Python codec for a PostgreSQL encoding, or ASCII if there is none."""
     name = _CODEC_ALIASES.get(encoding, re.sub("^WIN", "cp", encoding))
     try:
         return codecs.lookup(name).name

@@ -62,9 +62,9 @@ class PostgresSnapshots(Database):
     """The snapshots of any number of clusters, stored by any number of nodes at once."""
 
     async def store(self, meta: SnapshotInfo, pieces: Sequence[bytes]) -> StoredSnapshot:
-        """Store a snapshot, after comparing the server's SHA-256 of every row with the local one.
+        """Store a snapshot, committing only if the server's SHA-256 of every row matches ours.
 
-        So neither a proxy nor a wrong encoding can corrupt a committed snapshot.
+        This ensures that neither a proxy nor a wrong encoding can corrupt a committed snapshot.
         """
         assert all(len(piece) <= PIECE_BYTES_MAX for piece in pieces)
         is_complete = False
@@ -89,7 +89,7 @@ class PostgresSnapshots(Database):
             return [_row_to_snapshot(row) for row in await connection.execute(wanted)]
 
     async def latest(self, cluster_id: str | None = None) -> StoredSnapshot | None:
-        """Return a cluster's newest snapshot; by default, that of the cluster that stored last.
+        """Return a cluster's newest snapshot; the default cluster is the last to have stored one.
 
         The newest state has the largest applied index, whatever the nodes' wall clocks said: a
         lagging follower may have stored an older state later.

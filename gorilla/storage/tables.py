@@ -34,12 +34,12 @@ _BYTEWISE_INDEX_OPS = {"resource": "text_pattern_ops"}
 adjacent under any collation."""
 
 DURATION_CLASSES_S = (1, 10, 100, 1_000, 10_000, 100_000, 1_000_000)
-"""Boundaries of the duration classes of holds and waits (seconds). Class 0 is shorter than the
-first; the last class has no upper bound, and includes open holds."""
+"""Boundaries of the duration buckets by which holds and waits are indexed (seconds). Bucket 0 is
+below the first boundary; the last bucket has no upper bound, and includes open holds."""
 
 
 def duration_class_sql(began: str) -> str:
-    """Return SQL for the duration class of a row whose start time is in the column ``began``."""
+    """Return SQL for the duration bucket of a row whose start time is in the given column."""
     lengths = f"'{{{','.join(map(str, DURATION_CLASSES_S))}}}'::double precision[]"
     length = f"date_part('epoch', ended_at - {began})"
     return f"COALESCE(width_bucket({length}, {lengths}), {len(DURATION_CLASSES_S)})"
@@ -50,7 +50,7 @@ def _partial_index(name: str, where: str, *columns: str) -> Index:
 
 
 def _duration_class_index(name: str, began: str, number: str) -> Index:
-    """Return the index that finds long rows in progress at a given time, by duration class."""
+    """Build the index, by duration bucket, that finds long holds or waits active at some time."""
     return _partial_index(
         name, f"{duration_class_sql(began)} > 0", duration_class_sql(began), began, number
     )

@@ -19,7 +19,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 CA_DAYS: Final = 3_650
 CERTIFICATE_DAYS: Final = 825
-"""Longest lifetime that all TLS libraries accept."""
+"""The longest certificate lifetime that all TLS libraries accept (days)."""
 
 _BACKDATING: Final = timedelta(hours=1)
 """How far certificates are backdated, to allow for machines whose clocks are behind."""
@@ -104,12 +104,12 @@ class CertificateAuthority:
     def issue(
         self, name: str, hosts: tuple[str, ...], now: datetime, days: int = CERTIFICATE_DAYS
     ) -> tuple[bytes, bytes]:
-        """Issue a certificate for servers and clients.
+        """Issue a certificate that is valid for both server and client authentication.
 
         Args:
             name: Its common name; for a node the member's name.
             hosts: DNS names and IP addresses at which others reach the server.
-            now: The present time (UTC).
+            now: The current time (UTC).
             days: Its lifetime.
 
         Returns:
@@ -156,10 +156,10 @@ def request(name: str, hosts: tuple[str, ...]) -> tuple[bytes, bytes]:
 
 
 def roots(certificates: bytes) -> bytes:
-    """Return the root certificates of a PEM file.
+    """Return the self-signed root certificates in a PEM file.
 
     Raises:
-        ValueError: There are none.
+        ValueError: The file has no root certificate.
 
     """
     found = x509.load_pem_x509_certificates(certificates)
@@ -196,7 +196,7 @@ def _build_chain(
 def _build_alternative_names(
     name: str, hosts: tuple[str, ...]
 ) -> x509.SubjectAlternativeName | None:
-    """Build the subject alternative names, if any, skipping non-ASCII names such as a person's."""
+    """Build the subject alternative name extension from the ASCII names; None if there are none."""
     names = dict.fromkeys(one for one in (name, *hosts) if one.isascii())
     return x509.SubjectAlternativeName(map(_build_general_name, names)) if names else None
 

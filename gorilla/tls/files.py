@@ -1,4 +1,4 @@
-"""The certificate files of a node, which are read again when they change.
+"""A node's certificate files, which are reloaded when they change.
 
 New connections use the current files; existing connections keep their certificates. If the new
 files are unusable, expired or not valid yet, the previous certificates stay in use, and
@@ -36,7 +36,7 @@ class CertificateError(ValueError):
 Certificates: TypeAlias = list[x509.Certificate]
 
 Check: TypeAlias = Callable[[x509.Certificate], None]
-"""Raises :class:`CertificateError` if a node can't use a certificate."""
+"""A function that raises :class:`CertificateError` if the node can't use a certificate."""
 
 
 def _utc_now() -> datetime:
@@ -65,7 +65,7 @@ class CertificateFiles:
         now: Callable[[], datetime] = _utc_now,
         is_quiet: bool = False,
     ) -> None:
-        """Read the files.
+        """Read the certificate files and build the SSL contexts.
 
         Args:
             cert_file: The certificate, followed by any intermediate certificates (PEM).
@@ -78,7 +78,7 @@ class CertificateFiles:
             is_quiet: Suppress logging, because another instance logs changes to the same files.
 
         Raises:
-            CertificateError: They can't be used.
+            CertificateError: The files can't be used.
 
         """
         self._cert_file = cert_file
@@ -140,7 +140,7 @@ class CertificateFiles:
         return [certificate], read_certificates(self._ca_file) if self._ca_file else []
 
     def _check_validity_period(self, found: tuple[Certificates, Certificates]) -> None:
-        """Reject new certificates that are not currently valid, if those in use are valid."""
+        """Reject new certificates outside their validity period if those in use are valid."""
         now, names = self._now(), (self._cert_file, self._ca_file)
         for name, new, used in zip(names, found, self._used, strict=True):
             fault = find_validity_error(name, new, now)
@@ -170,7 +170,7 @@ def read_certificates(name: str) -> Certificates:
     """Read the certificates of a PEM file.
 
     Raises:
-        CertificateError: There are none, or they can't be read.
+        CertificateError: The file is unreadable or contains no certificates.
 
     """
     try:

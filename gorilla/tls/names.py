@@ -23,7 +23,7 @@ _EXTENSION_ERRORS: Final = (
 
 
 def member_names(certificate: x509.Certificate) -> frozenset[str]:
-    """Return the names of members that a certificate is for: common names and DNS names."""
+    """Return the member names that a certificate is valid for: its common names and DNS names."""
     names = {
         str(attribute.value)
         for attribute in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
@@ -71,5 +71,5 @@ def _read_names(certificate: x509.Certificate) -> list[str]:
 
 
 def _is_valid_identity_name(name: str) -> bool:
-    """Return whether a name can be part of an identity."""
+    """Return whether a name from a certificate can be used in a client's identity."""
     return 0 < len(name) <= NAME_CHARS_MAX and name.isprintable()

@@ -41,7 +41,7 @@ def find_strictness_warnings_for_cas(pem: bytes) -> Iterator[str]:
 
 
 def _has_issued(authority: x509.Certificate, chain: Sequence[x509.Certificate]) -> bool:
-    """Return whether ``authority`` is next in the chain, by signature, as names may be reused."""
+    """Return whether ``authority`` extends ``chain``. Checks signatures, as names may be reused."""
     try:
         chain[-1].verify_directly_issued_by(authority)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):

@@ -1,4 +1,4 @@
-"""The actions that the formation rules return, and their messages to the operator."""
+"""The actions that the cluster bootstrap state machine returns, and its messages to operators."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ class Save:
 
 @dataclass(frozen=True)
 class StoreChunk:
-    """Action: append a chunk to the partial genesis file; ``offset`` 0 starts a new file."""
+    """Action: append a chunk to the initial state (genesis) file; ``offset`` 0 restarts it."""
 
     offset: int
     data: bytes
@@ -32,12 +32,12 @@ class StoreChunk:
 
 @dataclass(frozen=True)
 class CommitGenesis:
-    """Action: durably give the complete and verified genesis file its final name."""
+    """Action: durably rename the verified initial state (genesis) file to its final name."""
 
 
 @dataclass(frozen=True)
 class ServeChunk:
-    """Action: read a chunk of the genesis file and send it to the peer."""
+    """Action: read a chunk of the initial state (genesis) file and send it to the peer."""
 
     peer: str
     offset: int
@@ -50,14 +50,14 @@ class Close:
 
 @dataclass(frozen=True)
 class Join:
-    """Action: finish formation, because this node is now a member."""
+    """Action: finish the cluster bootstrap, because this node is now a member."""
 
     identity: DirectoryIdentity
 
 
 @dataclass(frozen=True)
 class Fail:
-    """Action: abort formation. ``text`` tells the operator how to fix the problem."""
+    """Action: abort the cluster bootstrap. ``text`` tells the operator how to fix the problem."""
 
     text: str
 
@@ -77,7 +77,7 @@ Action = (
 
 @dataclass(frozen=True)
 class AwaitedMember:
-    """A member that formation waits for, and why."""
+    """A member that the cluster bootstrap is waiting for, and the reason."""
 
     name: str
     reason: str
@@ -87,7 +87,7 @@ class AwaitedMember:
 
 
 def describe_waiting_publicly(waiting: Sequence[AwaitedMember]) -> str | None:
-    """Describe what formation is waiting for, without addresses or ids; None if not waiting."""
+    """Describe what the bootstrap is waiting for, without addresses or ids; None if nothing."""
     if not waiting:
         return None
     names = " and ".join(awaited.name for awaited in waiting)
@@ -95,7 +95,7 @@ def describe_waiting_publicly(waiting: Sequence[AwaitedMember]) -> str | None:
 
 
 def explain_promise_to_other_directory(name: str, coordinator: str) -> str:
-    """Explain that a member gave its promise to another data directory of the coordinator."""
+    """Explain that a member promised to form a cluster with another copy of the coordinator."""
     return (
         f"{name} has agreed to form a cluster with another data directory of {coordinator}. Start "
         f"{coordinator} with that directory; if it is lost, empty the data directory of {name} (it "
@@ -104,7 +104,7 @@ def explain_promise_to_other_directory(name: str, coordinator: str) -> str:
 
 
 def explain_promise_to_other_coordinator(identity: DirectoryIdentity) -> str:
-    """Explain that this coordinator has already given its promise to another coordinator."""
+    """Explain that this coordinator already promised to form a cluster with another coordinator."""
     return (
         f"it has agreed to form a cluster with another coordinator ({identity.promised_to}) under "
         "an earlier configuration; empty its data directory (it holds no data yet) and start it "

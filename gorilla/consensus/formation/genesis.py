@@ -12,7 +12,7 @@ from gorilla.consensus.ports import Disk
 
 
 class GenesisFile:
-    """The genesis file of one data directory, received and served in chunks."""
+    """The file with a restored cluster's initial state, received and served in chunks."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -43,7 +43,7 @@ class GenesisFile:
 
 
 def describe_genesis(disk: Disk) -> GenesisRef | None:
-    """Return the genesis file's size and digest, if any. This reads all of it: use a thread."""
+    """Return the genesis file's size and digest, or None. Blocks while reading the whole file."""
     if GENESIS_FILE not in disk.names():
         return None
     digest, size = hashlib.sha256(), 0

@@ -1,8 +1,8 @@
 """Joining an existing cluster: the node receives an invitation and records it on disk.
 
-An empty node that connects to members of a cluster waits. The member that was told to add it sends
-an invitation. Before accepting, the node durably records that it belongs to that cluster, and from
-then on it follows no other. It is not a voter until the log lists it as a member.
+A node without data that connects to an existing cluster waits until the member that is adding it
+sends an invitation. Before accepting, the node durably records that it belongs to that cluster, and
+from then on it follows no other cluster. It is not a voter until the log lists it as a member.
 """
 
 from collections.abc import Iterable

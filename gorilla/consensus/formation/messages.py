@@ -1,4 +1,4 @@
-"""Formation messages, exchanged while at least one of two nodes belongs to no cluster yet."""
+"""Cluster bootstrap messages, exchanged while either of two nodes has no cluster yet."""
 
 from typing import Annotated, Any, Final
 
@@ -16,7 +16,7 @@ Names = Annotated[tuple[Annotated[str, Meta(max_length=255)], ...], Meta(max_len
 
 
 class State(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="formation.state"):
-    """The state of a node without a cluster: its configured members, in order, and its promise."""
+    """A node's bootstrap state: its configured members, and the coordinator it is promised to."""
 
     names: Names
     promised_to: str | None
@@ -25,7 +25,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag="
 
 
 class PromiseRequest(msgspec.Struct, frozen=True, kw_only=True, tag="formation.ask"):
-    """The coordinator asks the receiver to promise to form this cluster with no other node."""
+    """Asks the receiver to promise that it will form a cluster only with this coordinator."""
 
     names: Names
 
@@ -35,13 +35,13 @@ class Promise(msgspec.Struct, frozen=True, tag="formation.promise"):
 
 
 class Objection(msgspec.Struct, frozen=True, tag="formation.objection"):
-    """A refusal of a promise or of an invitation, with the reason."""
+    """The rejection of a promise request or of an invitation, with the reason."""
 
     text: Annotated[str, Meta(max_length=16_384)]
 
 
 class Formed(msgspec.Struct, frozen=True, tag="formation.formed"):
-    """The sender's cluster, and the members that it was formed with, the coordinator first."""
+    """Announces the sender's cluster and its initial members, with the coordinator first."""
 
     cluster_id: str
     members: Annotated[tuple[Member, ...], Meta(min_length=1, max_length=MEMBERS_MAX)]

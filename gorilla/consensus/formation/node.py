@@ -57,7 +57,7 @@ class FormationNetwork(Protocol):
         ...
 
     def serve_formation(self, formation: FormationLinks) -> None:
-        """Route to ``formation`` all links on which either side belongs to no cluster yet."""
+        """Send ``formation`` the events of every link where either node has no cluster yet."""
         ...
 
 
@@ -181,7 +181,7 @@ def _validate_member_list(identity: DirectoryIdentity, members: Sequence[Member]
 
 
 class _FormationRunner:
-    """Executes the actions of the formation rules on a real disk and network."""
+    """Executes the actions of the cluster bootstrap state machine on a real disk and network."""
 
     def __init__(
         self,
@@ -212,7 +212,7 @@ class _FormationRunner:
         self._execute_actions(self._rules.approve(genesis))
 
     async def wait_for_progress(self, timeout_s: float) -> None:
-        """Wait until this node has joined or only lacks approval to form, up to ``timeout_s``."""
+        """Wait up to ``timeout_s`` until this node joins or needs approval to form a cluster."""
         due: list[asyncio.Future[Any]] = [self.joined, self._complete]
         await asyncio.wait(due, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
         if self._complete.done():

@@ -72,7 +72,7 @@ from gorilla.service.ports import Member
 
 @dataclass
 class FormationPeer:
-    """What formation has learned about one peer over the current link."""
+    """The cluster bootstrap state of one peer, as learned over the current connection."""
 
     info: PeerInfo
     state: State | None = None
@@ -83,12 +83,12 @@ class FormationPeer:
     """The cluster that the peer announced, if this node may adopt it."""
     formed: bool = False
     elsewhere: Formed | None = None
-    """The cluster of the peer, if this node is no member of it."""
+    """The peer's cluster, if this node is not a member of it."""
 
 
 @dataclass
 class GenesisDownload:
-    """A download of the genesis file in progress, and the peer that serves it."""
+    """A download of the cluster's initial state in progress, and the peer that serves it."""
 
     source: str
     offer: Formed
@@ -104,7 +104,7 @@ GENESIS_BYTES_MAX: Final = 16 * 1024**3
 
 
 class Formation:
-    """One node's formation state machine. Once a member, it responds to nodes that are not."""
+    """One node's cluster bootstrap state machine. After joining, it still responds to new nodes."""
 
     def __init__(
         self,
@@ -155,7 +155,7 @@ class Formation:
         return self._is_held and self._can_request_promises()
 
     def approve(self, genesis: GenesisRef | None) -> list[Action]:
-        """Allow the cluster to be formed, with ``genesis`` as its initial state."""
+        """Allow the cluster to be formed, with the snapshot ``genesis`` as its initial state."""
         self._is_held, self._genesis = False, genesis
         return self._advance()
 
@@ -205,7 +205,7 @@ class Formation:
         return self._dispatch(link, body)
 
     def waiting(self) -> tuple[AwaitedMember, ...]:
-        """Return the members that formation is waiting for, each with the reason."""
+        """Return the members that the cluster bootstrap is waiting for, each with the reason."""
         if self.identity.formed or self.awaits_approval:
             return ()
         links = self._links.values()
@@ -300,7 +300,7 @@ class Formation:
         return [Save(self.identity), *map(self._announce_to, self._links), Join(self.identity)]
 
     def _find_promise_obstacle(self, name: str) -> str | None:
-        """Return why the coordinator can't ask this member for its promise."""
+        """Return why the coordinator can't ask this member to join the new cluster yet, or None."""
         links = self._links_named(name)
         if not links:
             return self._connection_errors.get(name, "not heard from yet")
@@ -363,7 +363,7 @@ class Formation:
         return self._adopt_or_fetch_genesis()
 
     def _took_no_part_in(self, formed: Formed) -> bool:
-        """Return whether this node took no part in forming that cluster."""
+        """Return whether the announced cluster was formed without this node."""
         ids = {member.id for member in formed.members}
         return self.identity.promised_to is None and self.identity.node_id not in ids
 
@@ -419,7 +419,7 @@ class Formation:
         return [Save(self.identity), *self._announce_cluster(), Join(self.identity)]
 
     def _announce_cluster(self, but: str | None = None) -> Iterable[Action]:
-        """Announce the cluster to unformed peers; disconnect formed ones to relink as members."""
+        """Announce the cluster to peers that have none; make the others reconnect as members."""
         for peer, link in self._links.items():
             if peer != but:
                 yield Close(peer) if link.formed else self._announce_to(peer)

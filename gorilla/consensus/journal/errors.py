@@ -1,10 +1,10 @@
-"""Errors of the journal. Each one stops the node, which never continues without its journal."""
+"""Journal errors. Each of them stops the node, which can't run without its journal."""
 
 from gorilla.consensus.remedies import SET_ASIDE_ADVICE
 
 
 class JournalError(Exception):
-    """Base class of the errors of the journal."""
+    """Base class of journal errors."""
 
 
 class CorruptJournalError(JournalError):

@@ -1,8 +1,8 @@
 """The durable storage of PySyncObj's log. Nothing is acknowledged before it is on disk.
 
-The library adds and drops entries freely within an engine iteration. :meth:`Journal.sync` makes all
+PySyncObj adds and drops entries freely within an engine iteration. :meth:`Journal.sync` makes all
 changes durable at once, before any message or response that depends on them leaves the process.
-This closes the library's hazards H2 to H9, H23, H37, H47 and H50.
+This closes PySyncObj's hazards H2 to H9, H23, H37, H47 and H50.
 """
 
 from collections.abc import Callable
@@ -36,16 +36,16 @@ from gorilla.consensus.remedies import describe_disk_error
 
 
 class Journal(LibraryJournal):
-    """Log entries, term, vote and commit hint of one member.
+    """One member's durable Raft state: log entries, term, vote and last known commit index.
 
-    The *view* is the list of entries that the library sees; positions count from its first. Once
+    The *view* is the list of entries that PySyncObj sees; positions count from its first. Once
     the journal is closed or has failed, every method but ``close`` raises JournalFailedError.
 
     Attributes:
         before_forget: Called before entries are dropped in favour of a snapshot, which must be
             durable by then.
         log: The in-memory log. Read-only; it stays readable after a failure.
-        recovered: Report of what was found at opening.
+        recovered: Report of the recovery that ran when the journal was opened.
         frames: Tracks the last synced frame, and any synced data that the disk lost.
         retain_bytes: Maximum bytes of commands that stay in the view behind a snapshot.
     """
@@ -92,10 +92,10 @@ class Journal(LibraryJournal):
         Args:
             disk: The data directory.
             node: Id of this member; another member's journal is rejected.
-            retain_entries: Entries kept in the view although a snapshot has them, so that a
-                follower a little behind needs no snapshot.
-            retain_bytes: Maximum bytes of the commands kept for that.
-            segment_bytes: A segment file larger than this is followed by a new one.
+            retain_entries: Number of entries kept although a snapshot covers them, so that a
+                slightly lagging follower needs no snapshot.
+            retain_bytes: Maximum total size of the commands in those entries.
+            segment_bytes: Size above which a segment file is rotated.
             must_exist: Whether the node is already a member, so that a missing journal is data
                 loss.
             on_sync: Called with the duration of each sync (seconds).
@@ -126,10 +126,10 @@ class Journal(LibraryJournal):
             retain_bytes=retain_bytes,
         )
 
-    # -- called by the library: the view
+    # -- called by PySyncObj: the view
 
     def add(self, command: bytes, idx: int, term: int) -> None:
-        """Add an entry at the end."""
+        """Append an entry to the log."""
         if self._failure is not None:
             self._raise_unusable()
         record = encode_entry(command, idx, term)
@@ -174,7 +174,7 @@ class Journal(LibraryJournal):
     @overload
     def __getitem__(self, item: slice) -> list[JournalEntry]: ...
     def __getitem__(self, item: int | slice) -> JournalEntry | list[JournalEntry]:
-        """Return the entry at a position, or those of a slice."""
+        """Return the entry at a position, or the entries in a slice."""
         if self._failure is not None:
             self._raise_unusable()
         return self._entries[item]
@@ -185,7 +185,7 @@ class Journal(LibraryJournal):
         return len(self._entries)
 
     def close(self) -> None:
-        """Sync and close; after a failure only close."""
+        """Sync and close the journal; if it has failed, close it without syncing."""
         try:
             if self._failure is None:
                 self.sync()
@@ -193,19 +193,19 @@ class Journal(LibraryJournal):
             self._failure = self._failure or "it is closed"
             self._segments.close()
 
-    _destroy = close  # the library's name for it
+    _destroy = close  # PySyncObj's name for it
 
-    # -- called by the library: term, vote, commit index
+    # -- called by PySyncObj: term, vote, commit index
 
     def setRaftCommitIndex(self, index: int) -> None:
-        """Record the commit index. It is written with the next frame and triggers no sync."""
+        """Record the commit index. It is written with the next sync, but does not cause one."""
         if self._failure is not None:
             self._raise_unusable()
         if index != self.log.commit:
             self.log.set_commit(index)
 
     def getRaftCommitIndex(self) -> int:
-        """Return the recorded commit index: within the log, and at least 1 for the library."""
+        """Return the recorded commit index, but at least 1, as PySyncObj requires."""
         return max(1, self._usable_log.commit)
 
     def setCurrentTerm(self, term: int, vote: str | None) -> None:
@@ -218,7 +218,7 @@ class Journal(LibraryJournal):
             self._record(SetTerm(term, vote))
 
     def getCurrentTerm(self) -> int:
-        """Return the term; 0 before the first."""
+        """Return the current term, or 0 before the first election."""
         return self._usable_log.term
 
     def getVotedForNodeId(self) -> str | None:
@@ -226,7 +226,7 @@ class Journal(LibraryJournal):
         return self._usable_log.vote
 
     def onOneSecondTimer(self) -> None:
-        """Queue the commit index for the next sync, if it changed: restarts catch up sooner."""
+        """Queue a changed commit index for the next sync, to speed up catch-up after a restart."""
         self._check_usable()
         self._record_commit()
 
@@ -266,7 +266,7 @@ class Journal(LibraryJournal):
 
     @property
     def bytes_on_disk(self) -> int:
-        """Bytes of all segment files."""
+        """Total size of all segment files (bytes)."""
         self._check_usable()
         return self._segments.size
 
@@ -286,7 +286,7 @@ class Journal(LibraryJournal):
         return self._entries[max(0, position) :]
 
     def sync(self) -> None:
-        """Make everything so far durable: one frame, one write, one fdatasync.
+        """Make all pending changes durable with a single write and a single fdatasync.
 
         Raises:
             JournalFailedError: The write or sync failed. Nothing since the last sync may be
@@ -316,8 +316,8 @@ class Journal(LibraryJournal):
         """At start-up, make the log begin exactly with the snapshot's last two entries.
 
         Later entries are kept if they follow these two. A log that is older or conflicts is
-        replaced, because a snapshot holds only committed entries. Without this alignment, the
-        library would drop the whole log.
+        replaced, because a snapshot holds only committed entries. Without this alignment,
+        PySyncObj would drop the whole log.
 
         Raises:
             CorruptJournalError: The log starts after the snapshot, or has a different command at
@@ -336,14 +336,15 @@ class Journal(LibraryJournal):
         if self.log.commit < last[1]:
             self.log.set_commit(last[1])
         if self.log.term < last[2]:
-            # Only a power loss between snapshot and term leaves this; no vote was given then.
+            # This happens only if power was lost between writing a snapshot and its term. No vote
+            # was cast in that term.
             self.setCurrentTerm(last[2], None)
 
     def expect_no_snapshot(self) -> None:
         """Check at start-up that a member without a snapshot has its whole log.
 
         Raises:
-            CorruptJournalError: The log starts later: the snapshot with the rest is missing.
+            CorruptJournalError: The log starts after entry 1, so a snapshot is missing.
         """
         self._require_matching_snapshot(None)
 

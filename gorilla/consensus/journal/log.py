@@ -1,4 +1,4 @@
-"""The in-memory log: entries, term, vote and commit hint, with their invariants.
+"""The in-memory log: entries, term, vote and last known commit index, with their invariants.
 
 The journal changes the log and records each change; recovery replays the records on an empty log.
 Both use the same code, so a restart restores the same state.
@@ -22,7 +22,7 @@ from gorilla.consensus.journal.records import (
 
 
 class Entries(list[JournalEntry]):
-    """The entry list that PySyncObj reads directly; subclassed so that methods can be added."""
+    """The list of log entries that PySyncObj reads; a subclass, so that methods can be attached."""
 
 
 class Log:
@@ -81,7 +81,7 @@ class Log:
         return self.entries[position : position + 2] if position >= 0 else []
 
     def log_state(self) -> LogState:
-        """Return the log's bounds, term, vote and commit hint, for the next segment's header."""
+        """Return the log's bounds, term, vote and commit index, for the next segment's header."""
         return LogState(self.first_index, self.last_index, self.term, self.vote, self.commit)
 
     def restart(self, log_state: LogState) -> None:
@@ -142,7 +142,7 @@ class Log:
         del entries[:count]
 
     def reset(self) -> None:
-        """Drop all entries and the commit hint that refers to them; keep the term and vote."""
+        """Drop all entries and reset the commit index; keep the term and vote."""
         del self.entries[:]
         self.last_index = self.last_term = 0
         self.first_index = self.missing_to = self.commit = self.bytes_held = 0
@@ -160,9 +160,9 @@ class Log:
         return changed
 
     def set_commit(self, index: int) -> None:
-        """Set the commit hint, capped at the last index.
+        """Set the last known commit index, capped at the last index of the log.
 
-        With a larger hint, entries appended later would look committed after a restart.
+        Without the cap, entries appended later would look committed after a restart.
         """
         self.commit = min(self.last_index, index)
 

@@ -39,7 +39,7 @@ _MARKS_BYTES_MAX: Final = 64 * 1024
 
 
 class Losses(msgspec.Struct, frozen=True, kw_only=True):
-    """The stored record of how often this data directory lost synced journal frames."""
+    """The stored record of how often this node's disk has lost synced journal data."""
 
     format: int = FORMAT
     life: int = 0
@@ -52,16 +52,16 @@ class Losses(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def count(self) -> int:
-        """Number of times that synced frames were found missing."""
+        """Number of times that the disk was found to have lost synced journal data."""
         return (self.life + 1) // 2
 
 
 def load_losses(disk: Readable) -> Losses:
-    """Read the record of earlier losses on ``disk``.
+    """Read the record of how often ``disk`` has lost synced journal data.
 
     Raises:
         CorruptJournalError: The record is damaged or has a newer format.
-        OSError: The disk fails.
+        OSError: A disk operation failed.
 
     """
     if LOSSES_FILE not in disk.names():
@@ -77,17 +77,17 @@ def load_losses(disk: Readable) -> Losses:
 
 
 def is_missing_data(life: int) -> bool:
-    """Return whether a journal incarnation number means that synced data is still missing."""
+    """Return whether a journal with this incarnation number has lost data and not yet recovered."""
     return life % 2 == 1
 
 
 def life_of(stamp: int) -> int:
-    """Extract the journal's incarnation from a durability stamp (incarnation and frame number)."""
+    """Return the journal's incarnation number, the upper bits of a synced position (stamp)."""
     return stamp >> _INCARNATION_SHIFT
 
 
 def read_last_mark(disk: Readable, node: str) -> int:
-    """Return the last synced journal position (stamp) in the marks file of ``node``, or 0."""
+    """Return the last synced journal position that ``node`` recorded in its marks file, or 0."""
     if MARKS_FILE not in disk.names():
         return 0
     data, seed = disk.read(MARKS_FILE), _checksum_seed(node)
@@ -97,7 +97,7 @@ def read_last_mark(disk: Readable, node: str) -> int:
 
 
 def count_missing_frames(losses: Losses, mark: int, frame: int) -> int:
-    """Return how many frames after ``frame`` were synced, going by the recorded stamp ``mark``."""
+    """Return how many frames were synced after ``frame``, according to the position ``mark``."""
     return max(0, mark - (losses.life << _INCARNATION_SHIFT | frame))
 
 
@@ -109,7 +109,7 @@ class SyncedFrames:
 
         Raises:
             CorruptJournalError: The record of losses can't be read.
-            OSError: The disk fails.
+            OSError: A disk operation failed.
 
         """
         self._disk = disk
@@ -146,8 +146,8 @@ class SyncedFrames:
     def mark(self) -> None:
         """Append the last synced journal position (stamp) to the marks file, without syncing.
 
-        Called after an iteration's acknowledgements are sent, so nobody waits for it. A lost or
-        stale mark only makes the detection less sensitive.
+        This is called after an iteration's acknowledgements are sent, so it delays no request. A
+        lost or stale mark only makes the detection less sensitive.
         """
         if self._marks_disk is None or self.frame == self._marked:
             return
@@ -175,7 +175,7 @@ class SyncedFrames:
         return is_missing_data(self.losses.life)
 
     def count_losses(self, member: str) -> int:
-        """Return how often the disk of another member lost frames, as far as known."""
+        """Return how often another member's disk is known to have lost synced journal data."""
         return (self.life_of(member) + 1) // 2
 
     def life_of(self, member: str) -> int:
@@ -196,7 +196,7 @@ class SyncedFrames:
                 others[member] = stamp
 
     def record_stamp(self, member: str, stamp: int) -> int | None:
-        """Record a member's synced position; return its journal's incarnation, or None if stale."""
+        """Record a member's synced position; return its incarnation number, or None if stale."""
         known = self._others.get(member, 0)
         if stamp > known:
             self._others[member] = stamp
@@ -204,7 +204,7 @@ class SyncedFrames:
         return life if life >= known >> _INCARNATION_SHIFT else None
 
     def retain_members(self, members: Collection[str]) -> None:
-        """Discard the stamps of all nodes that are not in ``members``."""
+        """Discard the synced journal positions of all nodes that are not in ``members``."""
         for member in self._others.keys() - set(members):
             del self._others[member]
 
@@ -215,7 +215,7 @@ class SyncedFrames:
     # -- internals
 
     def _check_for_loss(self, stamp: int) -> None:
-        """Record a loss, durably, if ``stamp`` is beyond the end of this member's journal."""
+        """Durably record a data loss if the position ``stamp`` is beyond this journal's end."""
         if stamp <= self.stamp:
             return
         life, had = life_of(stamp), stamp & ((1 << _INCARNATION_SHIFT) - 1)
@@ -244,7 +244,7 @@ class SyncedFrames:
         return disk.append(MARKS_FILE)
 
     def close(self) -> None:
-        """Write a final mark, if any was written before, and close the marks file."""
+        """If the marks file is open, append the last synced position to it and close it."""
         if self._marks is not None:
             self.mark()
         self._close_marks()

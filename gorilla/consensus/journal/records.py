@@ -141,7 +141,7 @@ def encode_frame(magic: bytes, sequence: int, payload: bytes | bytearray, seed: 
 
 
 def decode_frame(magic: bytes, data: bytes, offset: int, seed: int = 0) -> Frame | None:
-    """Return the frame at ``offset``, or None when there is no intact one of this magic."""
+    """Return the frame at ``offset``, or None if it is damaged or lacks the prefix ``magic``."""
     start = offset + FRAME.size
     if start > len(data):
         return None
@@ -190,7 +190,7 @@ def decode_header(payload: bytes) -> Header:
     """Decode a segment header from a payload whose checksum was verified.
 
     Raises:
-        MalformedRecordError: It is too short or its text is not UTF-8.
+        MalformedRecordError: The payload is too short, or its text is not UTF-8.
     """
     try:
         version, segment, first, last, term, commit, voted, votes, nodes = _HEADER.unpack_from(
@@ -205,7 +205,7 @@ def decode_header(payload: bytes) -> Header:
 
 
 def encode_entry(command: bytes, index: int, term: int) -> bytes:
-    """Encode an append record directly. This is a fast path: nearly every frame has one."""
+    """Encode a log entry's record without building an ``Append``, as a fast path."""
     return _ENTRY_HEAD.pack(len(command) + _TWO_U64.size, _KIND_ENTRY, index, term) + command
 
 

@@ -77,7 +77,7 @@ class TornFrame(NamedTuple):
 
 @dataclass(slots=True)
 class RecoveredJournal:
-    """A journal as read from disk. ``number`` is its last segment's, or 0 if there is none."""
+    """A journal as read from disk. ``number`` identifies its last segment, or is 0 if none."""
 
     log: Log
     found: list[SegmentSummary] = field(default_factory=list)
@@ -96,7 +96,7 @@ class RecoveredJournal:
 
 @dataclass(slots=True)
 class _ScannedSegment:
-    """A segment as read: its header, its records, and where intact frames end."""
+    """A segment file as read from disk: its header, its records, and where intact frames end."""
 
     name: str
     header: Header
@@ -110,7 +110,7 @@ class _ScannedSegment:
 
 
 def recover(disk: Disk, node: str, *, must_exist: bool) -> RecoveredJournal:
-    """Read the journal of ``node`` in ``disk``, and repair what a crash may leave.
+    """Read the journal of ``node`` from ``disk``, and repair any effects of a crash.
 
     Args:
         disk: The data directory.
@@ -156,7 +156,7 @@ def read_journal(disk: Readable, node: str, *, must_exist: bool) -> RecoveredJou
 
 
 def _split_newest_run(numbers: list[int]) -> tuple[list[int], list[str]]:
-    """Split segments into the newest consecutive run and the file names before it.
+    """Return the newest consecutively numbered segments, and the file names of the older ones.
 
     Segments before a gap are leftovers of a removal that a power loss partly undid. If they are in
     fact needed, the replay detects that.
@@ -187,12 +187,12 @@ def _scan_segments(
 
 
 def _requires_next_segment(scan: _ScannedSegment) -> bool:
-    """Return whether ``scan`` shows that the next segment once had a header, or is damaged."""
+    """Return whether a segment is closed or torn, so that its successor must have a header."""
     return scan.is_closed or scan.end < scan.size
 
 
 def _scan_segment(disk: Readable, node: str, number: int) -> _ScannedSegment | None:
-    """Read a segment; None when it has no intact header and nothing else that is intact."""
+    """Read a segment; return None if it has neither an intact header nor an intact frame."""
     name, seed = segment_name(number), frame_seed(node)
     data = disk.read(name)
     first = decode_frame(HEADER_MAGIC, data, 0)

@@ -69,7 +69,7 @@ class Segments:
         Args:
             disk: The data directory.
             node: Id of this member, written into every segment.
-            segment_bytes: A segment larger than this is followed by a new one.
+            segment_bytes: Size above which a segment is rotated.
             on_sync: Called with the duration of each frame's sync (seconds).
             frames: Notified of each synced frame; defaults to a tracker that writes nothing to
                 disk.
@@ -89,16 +89,16 @@ class Segments:
         self._active: AppendFile | None = None
 
     def create(self) -> None:
-        """Make the first segment of a new journal."""
+        """Create the first segment of a new journal."""
         self._start_segment(1, 1, LogState(0, 0, 0, None, 0))
         self.frames.opened(self._sequence)
 
     def resume(
         self, number: int, sequence: int, closed: list[ClosedSegment], close_sequence: int | None
     ) -> None:
-        """Continue after recovery.
+        """Reopen the last segment for writing after recovery.
 
-        What a killed process had written may not be durable yet, so it is synced first.
+        Data that a killed process wrote may not be durable yet, so the segment is synced first.
 
         Args:
             number: The segment to write to.
@@ -117,12 +117,12 @@ class Segments:
 
     @property
     def oldest(self) -> str:
-        """Name of the oldest file."""
+        """Name of the oldest segment file."""
         return segment_name(self.closed[0].number if self.closed else self._number)
 
     @property
     def size(self) -> int:
-        """Bytes of all segments."""
+        """Total size of all segment files (bytes)."""
         return sum(segment.size for segment in self.closed) + self._file.size()
 
     @property

@@ -22,7 +22,7 @@ class Draining:
         others: set[str],
         on_change: Callable[[bool], None],
     ) -> None:
-        """Start in the undrained state.
+        """Create the tracker; initially this node is not draining.
 
         Args:
             send: Sends a message to a member.

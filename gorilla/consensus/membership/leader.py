@@ -56,7 +56,7 @@ HAND_OVER_S_MAX: Final = 3.0
 """Timeout of a leadership transfer (seconds); no commands are accepted during it."""
 
 SILENT_S_MAX: Final = 1.5
-"""Silence after which a member does not count as reachable (seconds)."""
+"""Time without a message after which a member counts as unreachable (seconds)."""
 
 
 class ChangeExecutor:
@@ -103,7 +103,7 @@ class ChangeExecutor:
             log.error("a change of the cluster failed", exc_info=task.exception())
 
     async def step_down(self) -> None:
-        """Hand leadership over if this node is drained and leads, and another member can lead."""
+        """Transfer leadership if this node is a draining leader and another member is eligible."""
         busy = self._current is not None or not self._engine.membership.leads
         if busy or not self._draining.is_draining or not self._engine.membership.members[1:]:
             return
@@ -337,7 +337,7 @@ class ChangeExecutor:
 
 
 def _has_leader_changed(request: ChangeRequest, cluster: LeaderView) -> bool:
-    """Return whether a leadership transfer without a target is done: the leader has changed."""
+    """Return whether a leadership transfer with no specific target has produced a new leader."""
     wants_any = getattr(request.change, "to", "") is None
     return wants_any and request.led_by is not None and request.led_by != cluster.leader
 

@@ -157,7 +157,7 @@ def plan(cluster: LeaderView, change: Change, *, force: bool) -> Plan:
 
 
 def pin_replaced_member(change: Change, members: Iterable[Member]) -> Change:
-    """Resolve the name of a member to be replaced to its id, as the name may be reused."""
+    """Identify the member being replaced by its id rather than its name, which may be reused."""
     match change:
         case AddMember(replaces=str() as key):
             ids = (member.id for member in members if key in (member.id, member.name))
@@ -336,7 +336,7 @@ def _choose_successor(cluster: LeaderView, target: MemberState | None, *, force:
 def _check_addresses_unused(
     members: tuple[MemberState, ...], *, peer: str, http: str, before: Member | None = None
 ) -> None:
-    """Reject new addresses that are in use; unchanged ones may be an old release's duplicates."""
+    """Reject changed addresses that are in use. Old releases allowed duplicates, which may stay."""
     new = {peer, http} - ({before.peer, before.http} if before else set())
     if peer == http or (new and is_same_address(peer, http)):
         _refuse(Why.EXISTS, f"peer and http are both {peer}: a member needs an address for each")

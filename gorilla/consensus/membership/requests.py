@@ -99,7 +99,7 @@ class ClusterChanges:
         )
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Transfer leadership away whenever this node is a draining leader, until ``stop``."""
+        """Until ``stop`` is set, transfer leadership whenever this node is a draining leader."""
         while not stop.is_set():
             await self._leading.step_down()
             await is_set_within(stop, STEP_DOWN_INTERVAL_S)

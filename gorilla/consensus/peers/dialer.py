@@ -46,7 +46,7 @@ class Dialer:
         """Configure the dialer; :meth:`run` starts dialing.
 
         Args:
-            address: Returns the member's present address; None when it is no longer a member.
+            address: Returns the member's current address, or None if it is no longer a member.
             is_linked: Returns whether a link to the member exists, whichever side dialled.
             connect: Connects to an IP address and port, and returns the link in its handshake.
             failed: Called with the error of each failed attempt.
@@ -140,7 +140,7 @@ class Dialer:
         raise failures[0]
 
     async def _resolve(self, address: Address) -> list[tuple[str, int]]:
-        """Resolve the address afresh, one lookup at a time so that none pile up if DNS is down."""
+        """Resolve the address again, one lookup at a time, so that a DNS outage piles none up."""
         if self._lookup is None or self._lookup.done() or self._looked_up != address:
             if self._lookup is not None:
                 self._lookup.cancel()

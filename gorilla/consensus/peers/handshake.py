@@ -270,7 +270,7 @@ class DialerHandshake(Handshake):
         self._protocol = 0
 
     def start(self) -> Message:
-        """Return the message that opens the handshake."""
+        """Return the first message of the handshake."""
         self._awaited = "challenge"
         return self._build_greeting("hello")
 
@@ -313,7 +313,7 @@ class AcceptorHandshake(Handshake):
     def __init__(
         self, me: NodeDescription, secret: Secret, admit: Admit, other: Secret = _NO_SECRET
     ) -> None:
-        """Wait for the dialer's hello. The arguments are as for :class:`DialerHandshake`."""
+        """Prepare for the dialer's hello. Takes the same arguments as :class:`DialerHandshake`."""
         super().__init__(me, secret, admit, other)
         self._awaited = "hello"
         self._info: PeerInfo | None = None

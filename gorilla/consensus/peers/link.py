@@ -43,10 +43,10 @@ class FrameError(Exception):
 
 
 def encode_frame(message: Message) -> bytes:
-    """Return the frame of one message (tuples in it arrive as lists).
+    """Encode one message as a frame. Tuples in the message are decoded as lists.
 
     Raises:
-        FrameError: Its body would exceed :data:`FRAME_BYTES_MAX`.
+        FrameError: The encoded message would exceed :data:`FRAME_BYTES_MAX`.
 
     """
     body = _encoder.encode(message)
@@ -109,7 +109,7 @@ PING: Final[Message] = {"type": "peer.ping"}
 _PING_FRAME: Final = encode_frame(PING)
 
 CLOSE_S_MAX: Final = 1.0
-"""Maximum time for a closing link to send what was written (seconds)."""
+"""Maximum time for a closing link to send its buffered data (seconds)."""
 
 
 class LinkOwner(Protocol):
@@ -137,7 +137,7 @@ class LinkOwner(Protocol):
 
 
 class Link(asyncio.Protocol):
-    """A connection, its handshake, its frames and its heartbeat."""
+    """One connection to a peer, including its handshake, message framing and heartbeats."""
 
     def __init__(
         self,
@@ -233,7 +233,7 @@ class Link(asyncio.Protocol):
     # The owner's side.
 
     def write_to(self, transport: asyncio.Transport) -> None:
-        """Switch to another transport, which wraps the connection in TLS."""
+        """Send all further data through ``transport``, which wraps the connection in TLS."""
         self._transport = transport
 
     def refuse(self, refused: LinkRefused) -> None:
@@ -246,7 +246,7 @@ class Link(asyncio.Protocol):
         """Queue a message for the next :meth:`flush`.
 
         Raises:
-            FrameError: It is too big for a frame; nothing is sent.
+            FrameError: The message is too large for a frame; nothing is sent.
 
         """
         self._outbox += encode_frame(message)
@@ -340,7 +340,7 @@ def _close_transport(transport: asyncio.Transport, *, abort: bool) -> None:
 def _disable_nagle(transport: asyncio.Transport) -> None:
     sock = transport.get_extra_info("socket")
     if sock is not None and sock.family in (socket.AF_INET, socket.AF_INET6):
-        with contextlib.suppress(OSError):  # it may be gone already
+        with contextlib.suppress(OSError):  # the connection may already be closed
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 

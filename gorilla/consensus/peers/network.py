@@ -34,10 +34,10 @@ from gorilla.values.addresses import Address, describe_listen_error, listening_h
 logger = logging.getLogger("gorilla.consensus.peers.registry")
 
 UNAUTHENTICATED_LINKS_MAX: Final = 32
-"""Maximum number of unauthenticated connections. One more closes the oldest."""
+"""Maximum number of unauthenticated connections. Beyond this limit, the oldest is closed."""
 
 DROPPED: Final = "dropped"
-"""The reason for closing a link that formation no longer needs."""
+"""The reason for closing a link that the cluster bootstrap no longer needs."""
 
 _REFUSAL_LOG_INTERVAL_S: Final = 30.0
 _UNSIGNED_REASONS: Final = frozenset({Reason.AUTHENTICATION_FAILED, Reason.PROTOCOL})
@@ -52,7 +52,7 @@ RECONNECT_WAIT_S: Final = 5.0
 
 
 class PeerHandler(Protocol):
-    """Callbacks about the other members. All calls come from the event loop.
+    """Callbacks for events and messages from the other members, all called on the event loop.
 
     The callbacks must not raise: asyncio would close the link and call the loop's exception
     handler.
@@ -80,7 +80,7 @@ class PeerHandler(Protocol):
 
 
 class FormationLinks(Protocol):
-    """Callbacks about links on which at least one side belongs to no cluster yet."""
+    """Callbacks for links on which at least one of the two nodes has no cluster yet."""
 
     def linked(self, info: PeerInfo) -> None:
         """Handle a new link to a peer."""
@@ -95,7 +95,7 @@ class FormationLinks(Protocol):
         ...
 
     def invite(self, joiner: Member, members: Sequence[Member]) -> asyncio.Future[str | None]:
-        """Invite a connected node without a cluster; resolves to its objection, or to None.
+        """Invite a connected node that has no cluster; resolves to its refusal reason, or None.
 
         Repeated calls return the same future until the node responds. A lost link counts as an
         objection, although the node may have accepted.
@@ -239,11 +239,11 @@ class PeerNetwork:
     # Start and stop.
 
     async def start(self) -> None:
-        """Listen, and begin to dial.
+        """Start listening for peers and connecting to them.
 
         Raises:
             ValueError: There is no secret and the address is not on the loopback interface.
-            OSError: The address can't be listened at.
+            OSError: The address can't be bound.
 
         """
         options = self._options
@@ -300,7 +300,7 @@ class PeerNetwork:
         self._wake_all_dialers()
 
     def serve_formation(self, formation: FormationLinks) -> None:
-        """Route to ``formation`` all links on which either side belongs to no cluster yet."""
+        """Send ``formation`` the events of every link where either node has no cluster yet."""
         self._formation = formation
         self._wake_all_dialers()
 
@@ -342,7 +342,7 @@ class PeerNetwork:
         """Queue a message for :meth:`flush`, or drop it if there is no link to the peer.
 
         Raises:
-            FrameError: It is too big for a frame.
+            FrameError: The message is too large for a frame.
 
         """
         link = self._current.get(peer)
@@ -357,7 +357,7 @@ class PeerNetwork:
             link.flush()
 
     def drop(self, peer: str) -> None:
-        """Close the link to this peer, if there is one; what was flushed still goes out."""
+        """Close the link to this peer, if any. Data that was already flushed is still sent."""
         link = self._current.get(peer)
         if link is not None:
             link.close(DROPPED)
@@ -365,7 +365,7 @@ class PeerNetwork:
     # Status of the others.
 
     def linked(self) -> tuple[str, ...]:
-        """Return the ids of the connected members, excluding links used for formation."""
+        """Return the ids of the connected members, excluding links used for cluster bootstrap."""
         links = self._current.items()
         return tuple(peer for peer, link in links if not link.formation)
 
@@ -413,7 +413,7 @@ class PeerNetwork:
     async def _invite(
         self, formation: FormationLinks, joiner: Member, members: Sequence[Member]
     ) -> str | None:
-        """Send one invitation; return the node's objection, or None if it accepts."""
+        """Send one invitation; return the node's reason for refusing, or None if it accepts."""
         link = self._current.get(joiner.id)
         if link is None:
             return LINK_LOST  # the new link was lost again before this task resumed
@@ -422,7 +422,7 @@ class PeerNetwork:
         return await asyncio.shield(formation.invite(joiner, members))
 
     async def _wait_for_reconnection(self, peer: str) -> bool:
-        """Wait for a peer to reconnect, as it may already have if both sides dialled."""
+        """Wait for a peer to reconnect. It may be connected already if both sides dialled."""
         if peer in self._current:
             return True
         linked = self._awaited.setdefault(peer, asyncio.get_running_loop().create_future())
@@ -464,9 +464,9 @@ class PeerNetwork:
         return link
 
     def _secrets(self, dialled: str | None) -> tuple[Secret, Secret]:
-        """Return the two secrets for a handshake; old releases check only the first.
+        """Return both cluster secrets in the order to offer; old releases check only the first.
 
-        Such a member is assumed to still use the previous secret, until it rejects that secret.
+        A member is assumed to still use the previous secret until it rejects that secret.
         """
         previous = self._options.previous_secret
         if previous and dialled is not None and dialled not in self._changed_secret:
@@ -525,7 +525,7 @@ class PeerNetwork:
             link.close("this node is stopping", abort=True)
 
     def established(self, link: Link) -> None:
-        """Make ``link`` its peer's current link, unless a newer one exists; close the older."""
+        """Make ``link`` its peer's current link unless a newer one exists; close the older link."""
         assert link.info is not None
         self._unauthenticated.pop(link, None)
         peer = link.info.id
@@ -552,7 +552,7 @@ class PeerNetwork:
             self._handler.connected(peer, link.info)
 
     def received(self, link: Link, message: Message) -> None:
-        """Deliver a message to the handler or to formation, unless its link is superseded."""
+        """Deliver a message to the Raft or bootstrap handler, unless its link was superseded."""
         assert link.info is not None
         peer = link.info.id
         if self._current.get(peer) is not link or self._is_closing:
@@ -562,7 +562,7 @@ class PeerNetwork:
         listener.received(peer, message)
 
     def refused(self, link: Link, refused: LinkRefused) -> None:
-        """Log a refused link, and report the reason to formation or the handler."""
+        """Log a refused link, and report the reason to the Raft or bootstrap handler."""
         refusal = refused.refusal
         name = link.dialled or refused.peer_name or "?"
         if not refused.by_peer:
@@ -596,7 +596,7 @@ class PeerNetwork:
             self._handler.disconnected(peer)
 
     def _closed_after_formation(self, link: Link, why: str) -> bool:
-        """Return whether a formation link closed because both nodes will reconnect as members."""
+        """Return whether a bootstrap link closed so that both nodes can reconnect as members."""
         assert link.info is not None
         if not link.formation:
             return False
@@ -681,7 +681,7 @@ class PeerNetwork:
             dialer.wake()
 
     def _member_named(self, name: str) -> Member | None:
-        """Return the learner or the member of this name; a learner may replace its namesake."""
+        """Return the node with this name, preferring a learner, which may be replacing a member."""
         known = (*self._learners, *self._members())
         return next((member for member in known if member.name == name), None)
 

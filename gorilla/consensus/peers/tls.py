@@ -43,7 +43,7 @@ class PeerTls:
     """One node's TLS policy and certificates for peer connections."""
 
     def __init__(self, files: CertificateFiles, *, required: bool = False) -> None:
-        """Use these certificates.
+        """Configure the certificates and whether TLS is required.
 
         Args:
             files: This node's certificate, and the certificate authorities trusted for peers.
@@ -54,7 +54,8 @@ class PeerTls:
         self._required = required
         self._plaintext_next: set[str] = set()
         self._silent: set[str] = set()
-        """Members that have disconnected instead of starting TLS since they last used it."""
+        """Members that closed the connection instead of starting TLS, and have not used TLS
+        since."""
         self._refreshed_s = 0.0
 
     def reload_if_due(self, now_s: float) -> None:
@@ -183,7 +184,7 @@ class _TlsDetector(asyncio.Protocol):
 
 
 class SecureStream(asyncio.Transport, asyncio.Protocol):
-    """The TLS layer of one link: the link's transport, and the TCP connection's protocol.
+    """A TLS layer between a link, which uses it as its transport, and the TCP connection.
 
     The link opens before TLS starts, so the limit on unauthenticated connections and the handshake
     timeout cover TLS too. No ``close_notify`` is sent: a truncated frame is dropped in any case.
@@ -218,7 +219,7 @@ class SecureStream(asyncio.Transport, asyncio.Protocol):
         self._waiting: list[bytes] = []
 
     def take_over(self, connection: asyncio.Transport) -> None:
-        """Wrap an open connection, whose link is already registered, in TLS."""
+        """Start TLS on an open connection whose link is already registered."""
         self._connection = connection
         self._link.write_to(self)
 
@@ -327,7 +328,7 @@ class SecureStream(asyncio.Transport, asyncio.Protocol):
                 if link.is_closed:
                     return
         except ssl.SSLWantReadError:
-            return  # the rest of a record is to come
+            return  # the rest of the record has not arrived yet
         except ssl.SSLError as error:
             self._send()
             self._fail(error)

@@ -1,4 +1,4 @@
-"""A clock that excludes this process's pauses, so they aren't mistaken for peers' silence.
+"""A clock that skips pauses of this process, so that peers are not wrongly considered silent.
 
 A process may pause because its machine is overloaded, migrated, or waiting for a disk. Peers'
 messages queue in its sockets meanwhile, and a timer that kept running would report silence. A node

@@ -1,7 +1,7 @@
 """Log compaction: writes local snapshots incrementally, without forking.
 
 The state is frozen with shallow copies, encoded in small steps across engine iterations, and synced
-before the log drops any entry. :class:`Compactor` replaces the library's serializer, which loses
+before the log drops any entry. :class:`Compactor` replaces PySyncObj's serializer, which loses
 entries if the process is killed (H2, H10, H21, H38).
 """
 
@@ -123,13 +123,13 @@ class _SnapshotJob:
         self.outcome: int | None = None
 
     def finish(self) -> None:
-        """Make the file durable, and free the state. Both take time, so this runs in a thread."""
+        """Sync the snapshot file and free the state. Both are slow, so this runs in a thread."""
         self.state = None
         self.writer.commit_file()
 
 
 class Compactor:
-    """Makes local snapshots, in place of the serializer of the library."""
+    """Writes local snapshots for log compaction, replacing PySyncObj's serializer."""
 
     def __init__(
         self,
@@ -164,7 +164,7 @@ class Compactor:
         self.failures = 0
 
     def is_due(self, applied: int) -> bool:
-        """Return whether to make a new snapshot now, with the entry at ``applied`` as its last."""
+        """Return whether a snapshot up to the log index ``applied`` should be taken now."""
         settings = self._settings
         # What the journal retains behind a snapshot doesn't count towards the next one.
         fresh_bytes = self._journal.log.bytes_held - self._journal.retain_bytes
@@ -231,7 +231,7 @@ class Compactor:
             raise error
         try:
             job.writer.publish()
-        except OSError as failure:  # nobody knows whether the rename is durable
+        except OSError as failure:  # the rename may or may not be durable
             raise _snapshot_failed_error(job.index, failure) from failure
         self.snapshot_index = job.index
         self.commands -= job.commands
@@ -243,7 +243,7 @@ class Compactor:
         job.outcome = SERIALIZER_STATE.FAILED
 
     def _postpone(self, index: int, error: OSError) -> None:
-        """Retry later if the disk is full; any other error of the disk is raised.
+        """Retry the snapshot later if the disk is full; raise any other disk error.
 
         Nothing is lost: the journal still has every entry, and stops the node if it runs out of
         space too.
@@ -254,7 +254,7 @@ class Compactor:
         self.failures += 1
         self._not_before = self._monotonic() + RETRY_AFTER_S
 
-    # -- called by the library
+    # -- called by PySyncObj
 
     def prepare(self, position: SnapshotPosition) -> None:
         """Set the result of the next :meth:`deserialize`; the replica already holds that state."""
@@ -263,7 +263,7 @@ class Compactor:
         self.commands = 0
 
     def checkSerializing(self) -> tuple[int, int | None]:
-        """Return the state of the job, and the log position that it covers."""
+        """Return the state of the snapshot in progress, and the log position that it covers."""
         if self._job is None:
             return SERIALIZER_STATE.NOT_SERIALIZING, None
         outcome = self._job.outcome
@@ -293,14 +293,14 @@ class Compactor:
         self._job.commands = self.commands
 
     def deserialize(self) -> tuple[None, LogEntry, LogEntry, list[Node]]:
-        """Return the snapshot position set by :meth:`prepare`, in the library's format."""
+        """Return the snapshot position set by :meth:`prepare`, in PySyncObj's format."""
         prepared = self._prepared
         assert prepared is not None, "a snapshot is prepared before the library loads it"
         members: list[Node] = [MemberNode(member) for member in prepared.members]
         return None, prepared.last, prepared.previous, members
 
-    def getTransmissionData(self, peer: Node) -> None:  # noqa: ARG002  the library's signature
-        """Return None, because the ``shipping`` module sends snapshots instead of the library."""
+    def getTransmissionData(self, peer: Node) -> None:  # noqa: ARG002  PySyncObj's signature
+        """Return None, because the ``shipping`` module sends snapshots instead of PySyncObj."""
         return
 
     def cancelTransmisstion(self, peer: Node) -> None:

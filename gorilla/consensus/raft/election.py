@@ -1,4 +1,4 @@
-"""Control of elections: pre-vote and leader stickiness.
+"""Decides when elections may start: pre-vote and leader stickiness.
 
 A node that was partitioned or restarted must not depose a leader that has a quorum (H32). It first
 asks whether a majority would vote for it (pre-vote, Ongaro 9.6). A node that hears from a leader
@@ -87,7 +87,7 @@ class Election:
     # -- who leads
 
     def has_quorum(self, now: float, peers: Sequence[str]) -> bool:
-        """Return whether this leader heard a majority within the election timeout.
+        """Return whether this leader has heard from a majority within the election timeout.
 
         This uses real time, including pauses: after a pause, a leader accepts nothing until it has
         heard from a majority again.
@@ -103,13 +103,13 @@ class Election:
         return ahead > 0
 
     def is_leader_alive(self, now: float, peers: Sequence[str]) -> bool:
-        """Return whether there is a leader that must not be deposed."""
+        """Return whether a leader is known to be alive, in which case votes are denied."""
         if self._core.leads:
             return self._is_majority_since(self._acked_at, peers, now - self._timeout_s)
         return not self._leader_lost and now - self._leader_heard_at < self._timeout_s
 
     def became_leader(self, now: float, peers: Sequence[str]) -> None:
-        """Count all peers as heard now: a majority has just voted."""
+        """Reset every peer's last contact time to now, because a majority has just voted."""
         self._acked_at = dict.fromkeys(peers, now)
         self._acked_at_real_time = dict.fromkeys(peers, now + self._clock.missed)
         self._granted = None
@@ -119,7 +119,7 @@ class Election:
 
     @property
     def due(self) -> float:
-        """When the next pre-vote starts unless a leader is heard (this node's clock, seconds)."""
+        """The time of the next pre-vote if no leader makes contact (this node's clock, seconds)."""
         extra_delay_s = self.extra_delay_s + BACKLOG_ELECTION_DELAY_S * self._core.is_behind
         return min(self._core.election_deadline, self._retry_at) + extra_delay_s
 
@@ -132,7 +132,7 @@ class Election:
             self._retry_at = now + self._rng.uniform(*PRE_VOTE_RETRY_S)
 
     def before_tick(self, now: float, peers: Sequence[str]) -> None:
-        """Hold back the library's election until a majority has granted the pre-vote."""
+        """Hold back PySyncObj's election until a majority has granted the pre-vote."""
         core = self._core
         if core.leads:
             return

@@ -68,7 +68,7 @@ class Engine:
         found: LocalState | None = None,
         on_role: Callable[[Role, int], None] | None = None,
     ) -> None:
-        """Recover from journal and snapshot.
+        """Build the engine, and restore its state from the journal and the snapshot.
 
         Args:
             me: Member id of this node.
@@ -126,7 +126,7 @@ class Engine:
     # -- composition
 
     def _start_core(self, me: str, found: LocalState | None, joining: Member | None) -> None:
-        # Must come first: the library would discard a journal that doesn't match the snapshot (H2).
+        # Must come first: PySyncObj would discard a journal that doesn't match the snapshot (H2).
         position = load_local_snapshot(found, self._replica, self.journal, self._membership_log)
         committed = self._compactor.replays_to = self.journal.getRaftCommitIndex()
         self._voters = Voters(self._membership_log, me, joining, committed, self.journal.frames)
@@ -204,11 +204,11 @@ class Engine:
     # -- inputs
 
     def request_housekeeping(self) -> None:
-        """Make the next iteration include housekeeping, after an event other than replication."""
+        """Make the next iteration also handle elections, heartbeats, reads and snapshots."""
         self._is_steady = False
 
     def connected(self, peer: str, version: str | None = None, level: int = 1) -> None:
-        """Note a new connection to ``peer``, with its version and feature level."""
+        """Record a new connection to ``peer``, with its version and feature level."""
         self.request_housekeeping()
         self._links.up(peer, version, level)
         self._outbox.resend_stamps(peer)
@@ -226,7 +226,7 @@ class Engine:
         self._election.lost_link(peer, self._now())
 
     def unreachable(self, peer: str) -> None:
-        """Note that nobody listens at the address of ``peer``: its process is dead."""
+        """Record that ``peer`` refused a TCP connection, which means that its process is dead."""
         self.request_housekeeping()
         self._election.lost_link(peer, self._now())
 
@@ -261,11 +261,11 @@ class Engine:
         return True
 
     def can_defer_iteration(self) -> bool:
-        """Return whether the batch just accepted can wait without scheduling an iteration."""
+        """Return whether the batch just accepted can wait for an already scheduled iteration."""
         return not self._core.leads or self._leading.can_defer_iteration(self._now())
 
     def read(self, done: OnReadPoint, deadline: float) -> None:
-        """Request a linearizable read; ``done`` gets the read point, or None at the deadline."""
+        """Request a linearizable read; ``done`` receives the read index, or None on timeout."""
         self.request_housekeeping()
         self._reads.add(done, deadline)
 
@@ -275,7 +275,7 @@ class Engine:
         self._leading.is_leaving = True
 
     def stay(self) -> None:
-        """Accept batches again, after a leadership transfer that no member completed."""
+        """Accept command batches again after a leadership transfer has failed."""
         self._leading.is_leaving = False
 
     # -- one iteration
@@ -342,7 +342,7 @@ class Engine:
         return is_behind
 
     def _preview_newest_entry(self) -> None:
-        """Pass the newest uncommitted entry to the replica as a preview, once per entry."""
+        """Let the state machine preview the newest uncommitted entry, once per entry."""
         entry = self._core.log.entries[-1]
         if entry is not self._previewed_entry and entry[0][:2] == PAYLOAD_PREFIX:
             self._previewed_entry = entry
@@ -386,7 +386,7 @@ class Engine:
     # -- housekeeping
 
     def _begin_housekeeping(self, now: float) -> None:
-        """Before the library's tick, start any election, read round or compaction that is due."""
+        """Before PySyncObj's tick, start any election, read round or compaction that is due."""
         core = self._core
         self._handle_state_change()
         if self._voters.is_voter:
@@ -396,7 +396,7 @@ class Engine:
             core.forceLogCompaction()
 
     def _end_housekeeping(self, now: float) -> bool:
-        """Finish this housekeeping and schedule the next; return whether more work is ready."""
+        """Advance reads, snapshots and any handover; return whether more work is ready."""
         core, leading, settings = self._core, self._leading, self._settings
         self._election.forced = False
         self._complete_reads(now)
@@ -436,10 +436,10 @@ class Engine:
             self._reads.resolve(self._core.raftLastApplied)
             self._reads.expire(now)
 
-    # -- callbacks of the library
+    # -- callbacks of PySyncObj
 
     def _handle_library_send(self, peer: MemberNode, message: Message) -> None:
-        """Add Gorilla's fields to a message from the library, and queue it in the outbox."""
+        """Add Gorilla's fields to a message from PySyncObj, and queue it in the outbox."""
         kind = message["type"]
         if kind == "append_entries":
             stamped = self._leading.prepare_append(peer, message)
@@ -450,7 +450,7 @@ class Engine:
         elif kind in ("response_vote", "timeout_now"):
             stamped = message
         else:
-            return  # the library's own forwarding is not used (H17, H28)
+            return  # PySyncObj's own forwarding is not used (H17, H28)
         if stamped is not None:
             self._send(peer.id, stamped)
 
@@ -477,7 +477,7 @@ class Engine:
         return self._core.is_behind
 
     def known_leader(self, now: float) -> str | None:
-        """Return the id of a leader believed to have its majority, None if there is none."""
+        """Return the id of the leader if it is believed to have a quorum; otherwise None."""
         core, peers = self._core, self._voters.ids
         if core.leads:
             serves = self._leading.is_open and self._election.has_quorum(now, peers)

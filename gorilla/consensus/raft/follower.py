@@ -66,7 +66,7 @@ class FollowerSide:
 
     @property
     def committed(self) -> int:
-        """Largest index known to be committed here."""
+        """The highest log index that this node knows to be committed."""
         committed, applied = self._core.raftCommitIndex, self._core.raftLastApplied
         return max(applied, committed)
 
@@ -99,7 +99,7 @@ class FollowerSide:
             self._echo, self._ack_cap, self._is_gap, self._is_quiet = 0, None, False, False
 
     def _check_non_payload(self, command: bytes) -> None:
-        """Check a non-payload entry: stop on an unknown kind, and flag a membership change."""
+        """Check a control entry: stop the node if its kind is unknown; note membership changes."""
         try:
             check_command(command)
         except UnreadableEntryError as error:
@@ -108,7 +108,7 @@ class FollowerSide:
             self._membership.touch()
 
     def stamp_ack(self, message: Message) -> Message | None:
-        """Add the term and append number to an acknowledgement, and cap its index (H6).
+        """Add the term and the append's sequence number to an ack, and cap its index (H6).
 
         Returns None for a successful append that asked for no acknowledgement.
         """
@@ -126,13 +126,13 @@ class FollowerSide:
         return message
 
     def forget_leader(self) -> None:
-        """Forget the leader, which changed or is unknown: the next one starts a new catch-up."""
+        """Forget the current leader, so that catch-up is measured again against the next leader."""
         self._leader = None
         self._catch_up_to = None
 
     @property
     def caught_up(self) -> bool:
-        """Whether this node has applied the commit index that the current leader first sent."""
+        """Whether this node has applied the commit index of the current leader's first append."""
         return self._catch_up_to is not None and self._core.raftLastApplied >= self._catch_up_to
 
     def check_state_digest(self) -> None:
@@ -173,7 +173,7 @@ class FollowerSide:
         )
 
     def _install(self, meta: SnapshotMeta, receiver: SnapshotReceiver, state: object) -> None:
-        """Install a decoded snapshot in one short step, unless the log has passed it meanwhile."""
+        """Install a decoded snapshot, unless the log has meanwhile caught up with it."""
         is_known = self._log.term_at(meta.index) == meta.term
         if meta.index <= self.committed or is_known:
             receiver.abort()
@@ -194,7 +194,7 @@ class FollowerSide:
             self._send_position(leader, max(meta.index, self.committed))
 
     def abort_install(self) -> None:
-        """Discard a partly received snapshot: its sender is gone."""
+        """Discard a partly received snapshot, because its sender has disconnected."""
         self._installer.abort()
 
 

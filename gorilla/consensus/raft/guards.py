@@ -36,7 +36,7 @@ class LogView(Protocol):
 
 
 class Append(msgspec.Struct, frozen=True):
-    """An append for the library to handle, and a limit on what its acknowledgement may claim."""
+    """An append to pass to PySyncObj, and a cap on the index that the reply may acknowledge."""
 
     message: Message
     ack_cap: int | None = None
@@ -47,7 +47,7 @@ class Append(msgspec.Struct, frozen=True):
 
 
 class Conflict(msgspec.Struct, frozen=True):
-    """The leader contradicts an entry that is committed here: the node must stop."""
+    """The result for an append that contradicts a locally committed entry. The node must stop."""
 
     index: int
 
@@ -56,9 +56,9 @@ _EMPTY: Final[Sequence[LogEntry]] = ()
 
 
 def rewrite_append(message: Message, log: LogView, committed: int) -> Append | Conflict:
-    """Reduce an append to what is new, so that the library never drops entries that match (H5).
+    """Strip known entries from an append, so that PySyncObj never drops matching entries (H5).
 
-    The library truncates after ``prevLogIdx`` whenever its log is longer. Entries that are already
+    PySyncObj truncates after ``prevLogIdx`` whenever its log is longer. Entries that are already
     there are taken out of the message; an append that holds nothing new becomes an empty one at
     the end of the log, whose acknowledgement and commit index are capped to what it proves.
 
@@ -127,7 +127,7 @@ def _build_empty_append(message: Message, log: LogView, proven: int) -> Append:
 def heartbeat_only(message: Message) -> Message:
     """Reduce a leader's message to a heartbeat that only resets the election timer (H1).
 
-    An append without ``prevLogIdx`` makes the library adopt the commit index without a check of the
+    An append without ``prevLogIdx`` makes PySyncObj adopt the commit index without a check of the
     log; with commit index 0 it adopts nothing.
     """
     return {
@@ -139,7 +139,7 @@ def heartbeat_only(message: Message) -> Message:
 
 
 def find_conflict_start(log: LogView, next_index: int, committed: int) -> int:
-    """Return where a conflicting term starts, to skip it in a single round trip (H27)."""
+    """Return the first index of a conflicting term, so that one round trip skips the term (H27)."""
     term = log.term_at(next_index)
     if term is None:
         return next_index
@@ -173,13 +173,13 @@ class AckLedger:
         return self._match.get(peer, 0)
 
     def forget(self, peer: str) -> None:
-        """Discard the acknowledgements of ``peer``, because it has lost some of those entries."""
+        """Discard the acknowledgements of ``peer``, because it has lost acknowledged entries."""
         self._match.pop(peer, None)
         self._rewound_at.pop(peer, None)
         self._refused.discard(peer)
 
     def judge(self, peer: str, ack: Ack, last_index: int, sent: int) -> Ack | None:
-        """Validate an acknowledgement; return the version for the library, or None to drop it.
+        """Validate an acknowledgement; return the message for PySyncObj, or None to drop it.
 
         Args:
             peer: Id of the sender.
@@ -235,7 +235,7 @@ def is_up_to_date(log: LogView, last_term: int, last_index: int) -> bool:
 
 
 def build_term_update(term: int) -> Message:
-    """Make a message that moves the library to a later term without granting a vote (H33)."""
+    """Make a message that moves PySyncObj to a later term without granting a vote (H33)."""
     return {"type": "request_vote", "term": term, "last_log_index": 0, "last_log_term": -1}
 
 

@@ -1,4 +1,4 @@
-"""Dispatches peer messages by type, through the guards, to the library, leader or follower."""
+"""Dispatches peer messages by type, after safety checks, to PySyncObj or the role's handler."""
 
 import logging
 from collections.abc import Callable, Mapping
@@ -87,7 +87,7 @@ class Inbox:
             log.warning("%s sent a message of unknown type %r", peer.id, kind)
 
     def _merge_stamps(self, message: Message) -> None:
-        """Check the synced journal positions in a peer's message for data lost on this node."""
+        """Record the synced journal positions in a message; they may reveal local data loss."""
         self._frames.merge_stamps(message["stamps"], self._voters.members)
         if self._frames.is_missing_data and self._core.leads:
             raise FailStopError("a leader whose disk lost confirmed data can't continue")
@@ -116,7 +116,7 @@ class Inbox:
     def _on_append(self, peer: MemberNode, message: Message) -> None:
         if self._accept_leader_message(peer, message):
             if "vouched" in message and self._voters.is_voter and not self._frames.is_missing_data:
-                # Safe: the library adopts it only if the logs match, and an iteration syncs before
+                # Safe: PySyncObj adopts it only if the logs match, and an iteration syncs before
                 # it applies.
                 message["commit_index"] = message["prevLogIdx"]
             self._following.append(peer, message)
@@ -243,6 +243,6 @@ class Inbox:
             self._election.count_pre_vote(peer.id, message)
 
     def _adopt_later_term(self, peer: MemberNode, message: Message) -> None:
-        """Adopt a later term, voting for nobody (H33)."""
+        """Adopt a later term without casting a vote (H33)."""
         if message["term"] > self._core.raftCurrentTerm:
             self._to_library(peer, build_term_update(message["term"]))

@@ -29,7 +29,7 @@ COMMIT_NOTIFICATION_DELAY_S_MAX: Final = 0.005
 
 
 class _Follower(msgspec.Struct):
-    """One follower's commit notification state: what was sent, and what its callers wait for."""
+    """Per-follower state: the commit index last sent, and the entries that its clients wait for."""
 
     awaited: deque[int] = msgspec.field(default_factory=deque)
     """Ascending indexes of the entries that hold commands from this follower's callers."""
@@ -69,11 +69,11 @@ class CommitNotifier:
         self._update_due_time()
 
     def record_awaited(self, peer: str, index: int) -> None:
-        """Record that callers at ``peer`` wait for the entry at ``index``, or one soon after."""
+        """Record that clients of ``peer`` wait for the entry at ``index`` or one soon after."""
         self._followers[peer].awaited.append(index)
 
     def defer(self, peer: str, now: float) -> bool:
-        """Defer the append to ``peer`` briefly; return False if it has waiting callers."""
+        """Briefly defer the append to ``peer``; return False if its clients are waiting."""
         follower = self._followers[peer]
         if follower.awaited:
             return False
@@ -81,7 +81,7 @@ class CommitNotifier:
         return True
 
     def is_awaited(self, peer: str) -> bool:
-        """Return whether callers at ``peer`` wait for an entry."""
+        """Return whether clients of ``peer`` are waiting for an entry to commit."""
         return bool(self._followers[peer].awaited)
 
     def vouched(self, peer: str, index: int) -> None:
@@ -91,7 +91,7 @@ class CommitNotifier:
         follower.notified = index
 
     def mark_urgent(self, index: int) -> None:
-        """Mark the commit of ``index`` as urgent: a caller may be waiting at any follower."""
+        """Mark the commit of ``index`` as urgent, as any follower may have a waiting client."""
         self._urgent = index
 
     def should_send(
@@ -142,7 +142,7 @@ NodeLookup = Callable[[str], MemberNode]
 
 
 class LeaderSide:
-    """The leader's bookkeeping. Idle on a follower, and emptied when leadership is lost."""
+    """The state and logic of the leader role. Unused on a follower; reset when leadership ends."""
 
     def __init__(
         self,
@@ -233,7 +233,7 @@ class LeaderSide:
         self._replica.lead(term)
 
     def end(self, get_node: NodeLookup) -> None:
-        """Stop leading, and refuse the unwritten batches, which is a definite failure for them."""
+        """Stop leading, and reject the batches not yet in the log, which have definitely failed."""
         self.is_open = False
         self.successor = self._campaigning_member = None
         self._replica.follow()
@@ -267,7 +267,7 @@ class LeaderSide:
         self.sent += 1
         message["seq"] = self.sent
         message["chain"] = [applied, self._replica.chain_at(applied)]
-        if message["entries"][1:]:  # a single entry is small, and ends the library's loop
+        if message["entries"][1:]:  # a single entry is small, and ends PySyncObj's loop
             self._pause_if_over_limit(peer, message)
         return message
 
@@ -280,7 +280,7 @@ class LeaderSide:
             self._core.send_appends()
 
     def vouch(self) -> None:
-        """Tell followers with waiting callers that the leader has synced its newest entry.
+        """Tell followers with waiting clients that the leader has synced its newest entry.
 
         Where two voters are a majority, such a follower knows after its own sync that the entry is
         committed, one round trip before a commit notification
@@ -302,7 +302,7 @@ class LeaderSide:
                 self._send(peer.id, build_vouching_append(core.raftCurrentTerm, index, self.sent))
 
     def notify_all_on_commit(self, index: int) -> None:
-        """Notify all followers as soon as ``index`` commits: any may have a waiting caller."""
+        """Notify all followers as soon as ``index`` commits, as any may have a waiting client."""
         self._resume()
         self.notes.mark_urgent(index)
         self._sent_commit_index = 0
@@ -310,15 +310,15 @@ class LeaderSide:
     def _pause_if_over_limit(self, peer: MemberNode, message: Message) -> None:
         """Pause a follower that has reached its byte limit for this iteration.
 
-        The library would send its whole log at once, and start over when that overloads the link.
+        PySyncObj would send its whole log at once, and start over when that overloads the link.
         """
         size = sum(len(command) for command, _, _ in message["entries"])
         self._iteration_bytes[peer.id] = total = self._iteration_bytes.get(peer.id, 0) + size
         if total >= ITERATION_BYTES_MAX:
-            self._pause(peer)  # ends the library's loop
+            self._pause(peer)  # ends PySyncObj's loop
 
     def _defer_other_followers(self, sources: set[str | None], now: float) -> None:
-        """Defer replication to followers that the next entry needs neither for quorum nor callers.
+        """Defer replication to followers without waiting clients if the others form a quorum.
 
         A node responds to its callers only after it has written their entry. If all callers are at
         followers that form a majority with this node, replicating to the other followers speeds
@@ -352,7 +352,7 @@ class LeaderSide:
                     self._transport.linked(node)
 
     def switch_to_snapshot(self, peer: MemberNode) -> None:
-        """Start sending a snapshot to ``peer``; meanwhile the library sees it as disconnected."""
+        """Start sending a snapshot to ``peer``; meanwhile PySyncObj sees it as disconnected."""
         self._parked.add(peer.id)
         self.notes.forget(peer.id)
         self._transport.unlinked(peer)
@@ -367,7 +367,7 @@ class LeaderSide:
             self._transport.linked(peer)
 
     def lost_link(self, peer: str) -> None:
-        """Drop the state of a disconnected peer; the engine notifies the library separately."""
+        """Drop the state of a disconnected peer; the engine notifies PySyncObj separately."""
         self.shipper.drop(peer)
         self.notes.forget(peer)
         self._parked.discard(peer)
@@ -378,14 +378,14 @@ class LeaderSide:
         self._held = [held for held in self._held if held.offer.source != peer]
 
     def regained_link(self, peer: str) -> None:
-        """Refuse the batches dropped with the peer's last connection, so that it resends them."""
+        """Reject the batches dropped when the peer last disconnected, so that it resends them."""
         for offer in self._dropped.pop(peer, ()):
             self.refuse(offer)
 
     def forget(self, peer: MemberNode) -> None:
         """Discard the state of a peer that is no longer a member.
 
-        The library again sees the peer as connected, which it is: the removal may still be
+        PySyncObj again sees the peer as connected, which it is: the removal may still be
         overwritten.
         """
         self.resume_log_replication(peer)
@@ -404,7 +404,7 @@ class LeaderSide:
     def judge_ack(
         self, peer: MemberNode, ack: Message, now: float, *, counts: bool, lacks: bool = False
     ) -> Message | None:
-        """Process a follower's acknowledgement; return the version for the library, or None.
+        """Process a follower's acknowledgement; return the message for PySyncObj, or None.
 
         Unless ``counts`` is set, the acknowledgement only determines what the sender gets next. A
         learner still counts as heard from, since the next entry may make it a voter; a member that
@@ -435,7 +435,7 @@ class LeaderSide:
     def installing(
         self, peer: str, message: Message, now: float, *, counts: bool = True
     ) -> Message | None:
-        """Record a follower's snapshot progress; return a keepalive for the library, or None."""
+        """Record a follower's snapshot progress; return a keepalive for PySyncObj, or None."""
         if message["term"] != self.ledger.term:
             return None
         if counts:
@@ -473,7 +473,7 @@ class LeaderSide:
         return True
 
     def _queue_held_batches(self, now: float) -> None:
-        """Queue the held-back batches that are no longer early or whose delay has expired."""
+        """Queue each held-back batch whose delay has expired or that no longer needs to wait."""
         held, self._held = self._held, []
         for item in held:
             may_stay = now < item.until_s and not self._is_handing_over
@@ -489,7 +489,7 @@ class LeaderSide:
                 self.refuse(item.offer)
 
     def refuse(self, offer: Offer) -> None:
-        """Notify the node that offered a batch that none of it was written."""
+        """Notify the node that submitted a batch that it was rejected and is not in the log."""
         if offer.number is None:
             return
         if offer.source is None:
@@ -507,7 +507,7 @@ class LeaderSide:
         return self._batching.due_s(is_in_flight=committed < self._log.last_index)
 
     def can_defer_iteration(self, now: float) -> bool:
-        """Return whether the batch just queued can wait without scheduling an iteration.
+        """Return whether the batch just queued can wait for an already scheduled iteration.
 
         The iteration after the first queued batch has already scheduled the one that writes them
         all.
@@ -612,5 +612,5 @@ def build_vouching_append(term: int, index: int, number: int) -> Message:
 
 
 def build_keepalive_ack() -> Message:
-    """Build an acknowledgement that only tells the library that the follower is alive."""
+    """Build an acknowledgement that only tells PySyncObj that the follower is alive."""
     return {"type": "next_node_idx", "next_node_idx": 1, "reset": False, "success": False}

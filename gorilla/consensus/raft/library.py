@@ -1,8 +1,8 @@
 """The adapter to PySyncObj. All uses and overrides of its private names are in this module.
 
-The library is pinned, and its audited sources are identified by hash. The guards around it rely on
+PySyncObj is pinned, and its audited sources are identified by hash. The guards around it rely on
 the exact behaviour of its handlers, so another version needs a new audit, not just an upgrade
-(docs/adr/0004). The module-level names replaced below are the library's seams: its journal, its
+(docs/adr/0004). The module-level names replaced below are PySyncObj's seams: its journal, its
 snapshot serializer, its clock, its poller, its pickle.
 """
 
@@ -40,7 +40,7 @@ _LEADER: Final = 2
 
 
 class Timing(NamedTuple):
-    """Timing of the library (seconds)."""
+    """PySyncObj's heartbeat interval and timeouts (seconds)."""
 
     heartbeat: float
     election_min: float
@@ -49,14 +49,14 @@ class Timing(NamedTuple):
 
 
 class LibrarySnapshots(Protocol):
-    """Replacement for the library's ``Serializer`` (H10, H21, H22, H36, H38)."""
+    """Replacement for PySyncObj's ``Serializer`` (H10, H21, H22, H36, H38)."""
 
     def checkSerializing(self) -> tuple[int, int | None]:
-        """Return the state of the running job and the log position that it covers."""
+        """Return the state of the snapshot in progress, and the log position that it covers."""
         ...
 
     def serialize(self, data: tuple[Any, LogEntry, LogEntry, set[Node]], position: int) -> None:
-        """Start a snapshot of the last applied entry, and return at once."""
+        """Start a snapshot as of the last applied entry, without waiting for it to finish."""
         ...
 
     def deserialize(self) -> tuple[None, LogEntry, LogEntry, list[Node]]:
@@ -64,7 +64,7 @@ class LibrarySnapshots(Protocol):
         ...
 
     def getTransmissionData(self, peer: Node) -> None:
-        """Return None: snapshots are shipped outside the library."""
+        """Return None, because Gorilla transfers snapshots itself."""
         ...
 
     def cancelTransmisstion(self, peer: Node) -> None:
@@ -86,7 +86,7 @@ def build_library_conf(
         appendEntriesPeriod=timing.heartbeat,
         raftMinTimeout=timing.election_min,
         raftMaxTimeout=timing.election_max,
-        connectionTimeout=timing.election_max,  # unused, but the library checks it
+        connectionTimeout=timing.election_max,  # unused, but PySyncObj checks it
         leaderFallbackTimeout=timing.fallback,  # H43
         appendEntriesBatchSizeBytes=append_bytes_max,
         logCompactionMinEntries=NEVER,  # the engine decides when to compact
@@ -158,9 +158,9 @@ _JOURNAL_METHODS: Final = (
 
 
 def _adapt_journal(journal: Journal) -> Entries:
-    """Return the journal's list of entries, with the journal's methods attached for PySyncObj.
+    """Return the journal's entry list, with the methods that PySyncObj calls attached to it.
 
-    The library reads its log about forty times per entry; reading a list runs no Python code.
+    PySyncObj reads its log about forty times per entry; reading a list runs no Python code.
     """
     entries = journal.log.entries
     vars(entries).update({name: getattr(journal, name) for name in _JOURNAL_METHODS})
@@ -183,7 +183,7 @@ syncobj.PIPE_NOTIFIER_ENABLED = False
 
 
 class GuardedTransport(Transport):
-    """The library's transport: always ready, and every message goes through the guards."""
+    """PySyncObj's transport. It is always ready, and routes messages through Gorilla's checks."""
 
     ready = True
 
@@ -191,14 +191,14 @@ class GuardedTransport(Transport):
         super().__init__(None, None, [])
         self.send = send
         self.deliver: Callable[[Node, Message], None] = self._onMessageReceived
-        """Delivers a message that has passed the guards to the library."""
+        """Delivers a message that has passed the guards to PySyncObj."""
 
     def linked(self, node: Node) -> None:
-        """Report ``node`` as connected: the library may send to it."""
+        """Report ``node`` as connected, so that PySyncObj sends messages to it."""
         self._onNodeConnected(node)
 
     def unlinked(self, node: Node) -> None:
-        """Report ``node`` as disconnected: the library sends it nothing."""
+        """Report ``node`` as disconnected, so that PySyncObj stops sending to it."""
         self._onNodeDisconnected(node)
 
     def addNode(self, node: Node) -> None:
@@ -232,7 +232,7 @@ class RaftCore(SyncObj):
         """Whether this node believes that it leads its term."""
         self.log: Final = journal.log
         self.election_deadline = math.inf
-        """Time of the next election (this node's clock, seconds); the library sets it."""
+        """Time of the next election (this node's clock, seconds); PySyncObj sets it."""
         self._rng = rng
         self._on_apply = on_apply
         self._on_membership_change = on_membership_change
@@ -241,7 +241,7 @@ class RaftCore(SyncObj):
         self.is_changing_membership = False
         """Whether a membership change waits to be written at the next tick."""
         self.may_campaign = False
-        """Whether the library may start an election at this tick, as set by ``election`` (H32)."""
+        """Whether PySyncObj may start an election at this tick, as set by ``election`` (H32)."""
         self._timing = timing
         self._transport = transport
         self._snapshots = snapshots
@@ -260,7 +260,7 @@ class RaftCore(SyncObj):
         self.leads = state == _LEADER
 
     def tick(self) -> None:
-        """Run the library's tick: it campaigns, commits, sends heartbeats and compacts."""
+        """Run PySyncObj's tick: it campaigns, commits, sends heartbeats and compacts."""
         self._onTick(0.0)
         self.may_campaign = False
         self.is_changing_membership = False  # what was not written now is not written later
@@ -275,7 +275,7 @@ class RaftCore(SyncObj):
         self._SyncObj__sendAppendEntries()
 
     def take_ack(self, node: MemberNode, ack: Message) -> None:
-        """Pass an acknowledgement to the library without resending in-flight entries (H51)."""
+        """Pass an acknowledgement to PySyncObj without resending in-flight entries (H51)."""
         indices: dict[Node, int] = self._SyncObj__raftNextIndex
         sent_to = indices[node]
         self._transport.deliver(node, ack)
@@ -283,9 +283,9 @@ class RaftCore(SyncObj):
             indices[node] = sent_to
 
     def apply(self, commands_max: float) -> bool:
-        """Apply about ``commands_max`` committed commands at most; return whether more remain.
+        """Apply up to roughly ``commands_max`` committed commands; return whether more remain.
 
-        A membership change takes effect only once, when it enters the log (H13). The library would
+        A membership change takes effect only once, when it enters the log (H13). PySyncObj would
         apply it again, and so restore a member that a later entry has removed.
         """
         log, index = self.log, self.raftLastApplied + 1
@@ -329,7 +329,7 @@ class RaftCore(SyncObj):
             self._SyncObj__onNodeConnected(node)
 
     def write_no_op(self) -> None:
-        """Write an entry that does nothing, in this leader's term."""
+        """Append a no-op entry in this leader's term."""
         self._applyCommand(b"", None, NO_OP)
 
     def forget_match(self, node: MemberNode) -> None:
@@ -337,7 +337,7 @@ class RaftCore(SyncObj):
         self._SyncObj__raftMatchIndex[node] = 0
 
     def advance_next_index(self, node: MemberNode, index: int) -> None:
-        """Raise the next index for ``node`` to ``index``; it reports having all earlier entries."""
+        """Raise the next index of ``node`` to ``index``, as the node has all earlier entries."""
         indices: dict[Node, int] = self._SyncObj__raftNextIndex
         indices[node] = max(indices[node], index)
 
@@ -345,7 +345,7 @@ class RaftCore(SyncObj):
         """Return the ids of the other voters in PySyncObj's own membership."""
         return {node.id for node in self.otherNodes}
 
-    # -- the library's private methods, overridden
+    # -- PySyncObj's private methods, overridden
 
     def _SyncObj__generateRaftTimeout(self) -> float:
         """Draw an election timeout from the injected generator."""
@@ -354,7 +354,7 @@ class RaftCore(SyncObj):
 
     @property
     def _SyncObj__raftElectionDeadline(self) -> float:
-        """Return when the library may campaign: never, unless this tick allows it (H32)."""
+        """Return the election deadline, or infinity if this tick must not start one (H32)."""
         return self.election_deadline if self.may_campaign else math.inf
 
     @_SyncObj__raftElectionDeadline.setter
@@ -367,14 +367,14 @@ class RaftCore(SyncObj):
         return False
 
     def _SyncObj__changeCluster(self, request: list[Any]) -> bool:
-        """Accept a membership change only from our own admin path, one at a time (H12)."""
+        """Accept only changes proposed by :meth:`change_membership`, one at a time (H12)."""
         if not self.is_changing_membership:
             return False
         self.is_changing_membership = False
         self.on_change()
         kind, _, node = request
         if kind == "set":
-            return True  # the library knows no addresses
+            return True  # PySyncObj knows no addresses
         self._SyncObj__readonlyNodes.discard(node)  # a learner that becomes a voter
         return self._SyncObj__doChangeCluster(request)
 
@@ -384,12 +384,12 @@ class RaftCore(SyncObj):
             raise FailStopError("a membership change bypassed the membership procedure")
         super()._applyCommand(command, callback, commandType)
 
-    # -- accessors for the library's private state
+    # -- accessors for PySyncObj's private state
 
     def freeze_clock(self, clock: Callable[[], float]) -> float:
-        """Read ``clock``, and freeze the library's time at that value until the next call.
+        """Read ``clock``, and freeze PySyncObj's time at that value until the next call.
 
-        Call this before any other use of the library, whose clock is a module-level global.
+        Call this before any other use of PySyncObj, whose clock is a module-level global.
         """
         self.now = now = clock()
         syncobj.monotonicTime = now.__float__
@@ -427,7 +427,7 @@ class RaftCore(SyncObj):
         return self._SyncObj__newAppendEntriesTime
 
     def append_soon(self) -> None:
-        """Send append entries at the next tick, due or not."""
+        """Send AppendEntries messages at the next tick, even if they are not due."""
         self._SyncObj__newAppendEntriesTime = 0
 
     def load_at_start(self) -> None:
@@ -435,7 +435,7 @@ class RaftCore(SyncObj):
         self._load(clear=False)
 
     def install(self, index: int) -> None:
-        """Reset the library's log to a received snapshot that is already durable and applied."""
+        """Reset PySyncObj's log to a received snapshot that is already durable and applied."""
         self._load(clear=True)
         self._SyncObj__raftCommitIndex = max(index, self.raftCommitIndex)
         self._SyncObj__raftLog.setRaftCommitIndex(self.raftCommitIndex)
@@ -443,7 +443,7 @@ class RaftCore(SyncObj):
             raise FailStopError(f"snapshot {index} was not taken: applied {self.raftLastApplied}")
 
     def _load(self, *, clear: bool) -> None:
-        # The library swallows every exception while loading, so the result is checked afterwards.
+        # PySyncObj swallows every exception while loading, so the result is checked afterwards.
         expected = self._snapshots.deserialize()[1][1]
         self._SyncObj__loadDumpFile(clear)
         if self.raftLastApplied != expected:

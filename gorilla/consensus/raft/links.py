@@ -30,7 +30,7 @@ class Links:
             self._heard[peer] = now
 
     def heard_s(self, peer: str) -> float | None:
-        """Return how long ago (seconds) ``peer`` was heard, None when it isn't connected."""
+        """Return the seconds since the last message from ``peer``, or None if not connected."""
         heard = self._heard.get(peer)
         return None if heard is None else self._clock() - heard
 

@@ -53,7 +53,7 @@ def encode_members(members: Sequence[Member]) -> bytes:
 
 
 def encode_membership(membership: Membership) -> bytes:
-    """Encode a membership for a snapshot; without removed ids, like :func:`encode_members`."""
+    """Encode a membership for a snapshot, as a plain member list if no member was removed."""
     return _encoder.encode(membership) if membership.removed else encode_members(membership.members)
 
 
@@ -116,16 +116,16 @@ class MembershipLog:
         )
 
     def touch(self) -> None:
-        """Record that the log gained or lost a membership change."""
+        """Record that a membership change was appended to the log or truncated from it."""
         self.version += 1
 
     def rebase(self, index: int) -> Membership:
-        """Move the base to a new snapshot's index, and return the membership at that index."""
+        """Make the membership at a new snapshot's ``index`` the history's base, and return it."""
         self._membership, self.index = self.at(index), index
         return self._membership
 
     def replace(self, membership: Membership, index: int) -> None:
-        """Replace the base with the membership of an installed snapshot."""
+        """Make the membership of an installed snapshot the base of the history."""
         self._membership, self.index = membership, index
         self.touch()
 
@@ -212,7 +212,7 @@ def change_in_flight(entries: Iterable[LogEntry], committed: int) -> bool:
 log = logging.getLogger("gorilla.consensus.voters")
 
 _UNRECOVERABLE_MEMBERS_MAX: Final = 2
-"""Largest cluster size at which the other members are too few to recover a member's lost data."""
+"""Largest cluster size at which a member's lost data can't be recovered from the others."""
 
 
 class Voters:
@@ -289,14 +289,14 @@ class Voters:
 
     @property
     def is_stale(self) -> bool:
-        """Whether the membership or this node's data loss state may have changed since refresh."""
+        """Whether the membership or the data loss state may have changed since the last refresh."""
         return (
             self._version != self._membership.version
             or self._is_missing_data is not self.frames.is_missing_data
         )
 
     def get_node(self, peer: str) -> MemberNode:
-        """Return the library's node for a peer; a non-voter gets a node without addresses."""
+        """Return PySyncObj's node for a peer; a non-voter gets a node without addresses."""
         if peer in self._nodes:
             return self._nodes[peer]
         return MemberNode(Member(id=peer, name=peer, peer="", http=""))

@@ -1,4 +1,4 @@
-"""A node's part in membership changes: proposals, learners and removed members."""
+"""A node's handling of membership changes: proposals, learners and removed members."""
 
 from typing import Final
 
@@ -54,7 +54,7 @@ class MembershipManager:
     # -- on the leader
 
     def check(self, kind: str, member: Member) -> None:
-        """Refuse a change that must not be proposed now.
+        """Raise an error if this membership change can't be proposed now.
 
         Raises:
             MembershipChangeRefusedError: This node is not the leader, or the change is not allowed
@@ -80,7 +80,7 @@ class MembershipManager:
         self._core.change_membership(kind, member)
 
     def add_learner(self, member: Member) -> None:
-        """Add a learner: a node that gets the log and is not a member (yet).
+        """Add a learner: a node that receives the log but is not a member yet.
 
         Raises:
             MembershipChangeRefusedError: The node is or was a member, a change is in flight, or
@@ -98,7 +98,7 @@ class MembershipManager:
             self._core.add_learner(member, is_linked=member.id in self._links)
 
     def drop_learner(self, peer: str) -> None:
-        """Remove a learner; unless it is a member now, it gets no more of the log."""
+        """Remove a learner, and stop replicating to it unless it has become a member."""
         member = self.learners.pop(peer, None)
         if member is not None and peer not in self._voters.members:
             self._leading.lost_link(peer)
@@ -124,12 +124,12 @@ class MembershipManager:
 
     @property
     def leads(self) -> bool:
-        """Whether this node leads and serves."""
+        """Whether this node is the leader and is ready to serve requests."""
         return self._leading.is_open
 
     @property
     def is_changing(self) -> bool:
-        """Whether a change was proposed and is not committed."""
+        """Whether a membership change has been proposed but not yet committed."""
         committed = self._core.raftCommitIndex
         return self._core.is_changing_membership or change_in_flight(self._journal[:], committed)
 
@@ -137,7 +137,7 @@ class MembershipManager:
         return peer in self._links
 
     def is_in_force(self, kind: str, member: Member) -> bool:
-        """Return whether a change is committed."""
+        """Return whether the committed membership reflects this change."""
         members = self._membership.at(self._core.raftCommitIndex).members
         if kind == "rem":
             return all(other.id != member.id for other in members)
@@ -185,7 +185,7 @@ class MembershipManager:
                 self.drop_learner(peer)
 
     def committed(self, index: int, change: MembershipChange) -> None:
-        """Handle a committed change: a removed member is notified and must stop.
+        """Handle a committed membership change: notify a removed member, which must then stop.
 
         Raises:
             RemovedError: This node was removed.

@@ -1,4 +1,4 @@
-"""The leader's queue of offered command batches, and the delay before they are written."""
+"""The leader's queue of submitted command batches, and the delay before they are written."""
 
 from collections import deque
 from typing import Final
@@ -13,7 +13,7 @@ ENTRY_BATCH_BYTES: Final = 256 * 1024
 
 
 class Offer(msgspec.Struct, frozen=True):
-    """A batch of commands offered to the leader by member ``source`` (None for this node)."""
+    """A batch of commands submitted to the leader by member ``source`` (None for this node)."""
 
     source: str | None
     number: int | None
@@ -24,7 +24,7 @@ class Offer(msgspec.Struct, frozen=True):
 
 
 class OfferQueue(deque[Offer]):
-    """A FIFO queue of offered batches, bounded by their total size in bytes."""
+    """A FIFO queue of submitted command batches, bounded by their total size in bytes."""
 
     _bytes = 0
     weight = 0
@@ -68,7 +68,7 @@ HELD_OFFERS_MAX: Final = 64
 
 
 class HeldOffer(msgspec.Struct, frozen=True):
-    """A batch held outside the queue until a later batch arrives (``AFTER_LATER_BATCH``)."""
+    """A batch that the leader holds back until a later batch arrives or ``until_s`` passes."""
 
     offer: Offer
     until_s: float
@@ -108,7 +108,7 @@ class BatchingTimer:
         self._waiting += commands
 
     def record_dequeued(self, *, are_all: bool) -> None:
-        """Record that queued batches were taken for an entry: all, or as many as fit."""
+        """Record that batches left the queue for a log entry; ``are_all`` if it is now empty."""
         self._expected = self._waiting
         if are_all:
             self._waiting = 0

@@ -18,7 +18,7 @@ CARRY_ALL_STAMPS: Final = frozenset(
 disk lost data detects the loss before it votes."""
 
 APPENDS_BETWEEN_STAMPS: Final = 7
-"""Number of appends between two that carry the members' synced journal positions (stamps)."""
+"""Number of appends sent between two appends that carry the members' synced journal positions."""
 
 
 class Outbox:
@@ -31,7 +31,7 @@ class Outbox:
         self._until_stamps: dict[str, int] = {}
 
     def resend_stamps(self, peer: str) -> None:
-        """Send the synced journal positions in the next append to ``peer``, which reconnected."""
+        """Include the synced journal positions in the next append to a reconnected ``peer``."""
         self._until_stamps.pop(peer, None)
 
     def put(self, peer: str, message: Message) -> None:

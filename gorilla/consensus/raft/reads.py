@@ -40,7 +40,7 @@ class ReadIndexRounds:
         """The rounds that wait for acknowledgements."""
 
     def add_read(self, confirm: Confirm) -> None:
-        """Add a read to the next round.
+        """Add a read to the next ReadIndex round.
 
         ``confirm`` gets the read point, or None when leadership is lost or too many reads wait.
         """
@@ -50,7 +50,7 @@ class ReadIndexRounds:
             self.waiting.append(confirm)
 
     def open(self, term: int, sent: int, index: int) -> None:
-        """Start a round for all waiting reads; ``sent`` is the number of the newest append."""
+        """Start a ReadIndex round; ``sent`` is the sequence number of the latest append sent."""
         self.running.append(_Round(term, sent, index, self.waiting))
         self.waiting = []
 
@@ -94,7 +94,7 @@ class PendingReads:
     """One node's pending reads: each waits until the leader's read index is applied locally."""
 
     def __init__(self, first_number: int) -> None:
-        """Number requests from a random ``first_number``, so that no stale response matches."""
+        """Start request numbers at a random value, so that stale responses don't match."""
         self._unsent: list[_Request] = []
         self._sent: dict[int, tuple[float, list[_Request]]] = {}
         self._confirmed: list[tuple[ReadPoint, _Request]] = []
@@ -111,7 +111,7 @@ class PendingReads:
 
     @property
     def unsent(self) -> bool:
-        """Whether reads have yet to be sent to the leader."""
+        """Whether any reads have not been sent to the leader yet."""
         return bool(self._unsent)
 
     @property
@@ -120,7 +120,7 @@ class PendingReads:
         return bool(self._unsent or self._sent or self._confirmed)
 
     def mark_sent(self, now: float) -> int:
-        """Mark all unsent reads as sent, and return the number of their request."""
+        """Mark all unsent reads as sent, and return the request number that they share."""
         self._number += 1
         self._sent[self._number] = (now, self._unsent)
         self._unsent = []

@@ -1,4 +1,4 @@
-"""The leader's side of recovery from data loss: the member gets the log but joins no quorum.
+"""The leader's handling of a member that lost data: it gets the log, but counts in no quorum.
 
 The member's earlier acknowledgements are no longer valid, and its past votes and terms are unknown.
 It counts again once it has an entry that this leader wrote after learning of the loss, and that a
@@ -31,7 +31,7 @@ class LossRecovery:
         """By member: the term, journal incarnation and last log index when its recovery began."""
 
     def life(self, peer: MemberNode, message: Message) -> int | None:
-        """Return the journal incarnation in a peer's message, or None if it is outdated.
+        """Record the sender's synced position; return its journal's incarnation, None if stale.
 
         A release that sends no stamp is assumed never to have lost data.
         """
@@ -53,7 +53,7 @@ class LossRecovery:
         )
 
     def downgrade_ack(self, peer: MemberNode, ack: Message) -> Message | None:
-        """Use a recovering member's ack only to advance replication; None if fully handled."""
+        """Keep a recovering member's ack from counting towards a commit; None if fully handled."""
         self._finish_if_recovered(peer)
         if ack["success"] and not ack["reset"]:
             self._core.advance_next_index(peer, ack["next_node_idx"])

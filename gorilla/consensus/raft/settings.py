@@ -32,5 +32,5 @@ class EngineSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def timing(self) -> Timing:
-        """The timing that the library needs."""
+        """The heartbeat interval and timeouts, in the form that PySyncObj needs."""
         return Timing(self.heartbeat_s, self.election_s_min, self.election_s_max, self.fallback_s)

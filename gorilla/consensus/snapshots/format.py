@@ -41,11 +41,11 @@ BoundaryEntry = tuple[bytes, int, int]
 """A log entry: command, index, term."""
 
 Read = Callable[[int, int], bytes]
-"""Called with an offset and a size: returns up to that many bytes from there."""
+"""A function that takes an offset and a size, and reads up to that many bytes."""
 
 
 class SnapshotError(Exception):
-    """Base class of the errors of local snapshots, apart from the disk's own OSError."""
+    """Base class of local snapshot errors. Disk failures raise OSError instead."""
 
 
 class CorruptSnapshotError(SnapshotError):
@@ -104,17 +104,17 @@ class Encoder:
     """Encodes a snapshot file, piece by piece."""
 
     def __init__(self, meta: SnapshotMeta) -> None:
-        """Begin a file that holds ``meta``; :meth:`start` returns its first bytes."""
+        """Prepare to encode a file with metadata ``meta``; :meth:`start` returns its beginning."""
         self._meta = meta
         self._digest = hashlib.sha256()
         self._chunks = 0
         self._raw_bytes = 0
 
     def start(self) -> bytes:
-        """Return the bytes before the chunks.
+        """Return the start of the file: its magic number, version and metadata section.
 
         Raises:
-            ValueError: The meta data is too large.
+            ValueError: The metadata is too large.
         """
         meta = _meta_encoder.encode(self._meta)
         if len(meta) > META_BYTES_MAX:
@@ -123,10 +123,10 @@ class Encoder:
         return self._add_to_digest(_START.pack(_MAGIC, FORMAT_VERSION) + section)
 
     def chunk(self, raw: bytes) -> bytes:
-        """Return the section of a chunk.
+        """Compress a chunk of state, and return its encoded section.
 
         Raises:
-            ValueError: It is too large.
+            ValueError: The chunk is too large.
         """
         if len(raw) > CHUNK_BYTES_MAX:
             raise ValueError(f"a chunk of {len(raw)} bytes is too large")
@@ -136,7 +136,7 @@ class Encoder:
         return self._add_to_digest(_encode_section(KIND_CHUNK, len(raw), stored))
 
     def end(self) -> bytes:
-        """Return the bytes after the chunks."""
+        """Return the final section of the file, with the totals and the SHA-256 digest."""
         body = _END.pack(self._chunks, self._raw_bytes, self._digest.digest())
         return _encode_section(KIND_END, len(body), body)
 
@@ -158,7 +158,7 @@ class Reader:
         self._raw_bytes = 0
 
     def verify(self, size: int) -> SnapshotMeta:
-        """Check the whole file of ``size`` bytes, and that it can be read to its end."""
+        """Verify every section of the file, and that the sections end at byte ``size``."""
         meta, end = self._verify_sections()
         if end != size:
             self._raise_corrupt(end, "there is more data after the end")
@@ -184,7 +184,7 @@ class Reader:
         return meta, end
 
     def sections(self) -> Iterator[Section]:
-        """Yield the sections: META, CHUNKs, END. Once END is yielded, all checksums were right."""
+        """Yield the META, CHUNK and END sections. END is yielded only if all checksums match."""
         self._check_start()
         section = self._read_section(_START.size)
         if section.kind != KIND_META:

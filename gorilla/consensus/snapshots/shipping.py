@@ -1,8 +1,8 @@
 """Snapshot transfer to a follower that needs entries which the leader has compacted away.
 
-The transfer bypasses the library, which would send a whole snapshot in one tick, acknowledge a
+The transfer bypasses PySyncObj, which would send a whole snapshot in one tick, acknowledge a
 snapshot that it failed to load, and replace newer state with older (H1, H10, H11, H36). During a
-transfer, the library sees the follower as disconnected. Both sides count the transfer's messages as
+transfer, PySyncObj sees the follower as disconnected. Both sides count the transfer's messages as
 heartbeats.
 """
 
@@ -39,7 +39,7 @@ class SnapshotSender:
     def __init__(
         self, store: SnapshotStore, send: SendMessage, heartbeat_s: float, offload: Offload
     ) -> None:
-        """Send from ``store`` through ``send``, at least every ``heartbeat_s`` seconds.
+        """Send snapshots from ``store``, with a message at least every ``heartbeat_s`` seconds.
 
         ``offload`` runs the verification of a file that may be damaged.
         """
@@ -60,9 +60,9 @@ class SnapshotSender:
         return True
 
     def restart_if_outdated(self, peer: str, index: int) -> None:
-        """Handle a follower that has reached ``index`` while the log now starts later.
+        """Restart the transfer if the follower, at ``index``, is past the snapshot being sent.
 
-        A newer snapshot has replaced the one that it was sent, so that one is sent next.
+        The log was compacted again in the meantime, so the follower needs the newer snapshot.
         """
         transfer = self._transfers.get(peer)
         if transfer is not None and transfer.snapshot.meta.index <= index:
@@ -73,7 +73,7 @@ class SnapshotSender:
         self._transfers.pop(peer, None)
 
     def clear(self) -> None:
-        """End all transfers: this node no longer leads."""
+        """End all snapshot transfers, because this node is no longer the leader."""
         self._transfers.clear()
 
     def step(self, now: float, term: int) -> None:
@@ -142,7 +142,7 @@ class SnapshotSender:
 
 
 class Installer:
-    """The follower's side: receives a snapshot, verifies and decodes it, and has it installed.
+    """The follower's side of a snapshot transfer: receives, verifies, decodes and installs it.
 
     Verification and decoding run off the event loop, on a file that is not published yet, so the
     node continues with its current state in the meantime (H39).

@@ -64,7 +64,7 @@ class SnapshotFailedError(SnapshotError):
 
 
 class SnapshotGoneError(SnapshotError):
-    """The file was replaced by a newer snapshot while somebody was reading it."""
+    """The snapshot file was replaced by a newer snapshot while it was being read."""
 
 
 class StaleSnapshotError(SnapshotError):
@@ -84,7 +84,7 @@ class Snapshot:
         """Read raw bytes of the file, to send them to a follower.
 
         Raises:
-            SnapshotGoneError: A newer one has replaced it.
+            SnapshotGoneError: A newer snapshot has replaced this one.
         """
         try:
             return self._disk.read(self.name, offset, size)
@@ -92,11 +92,11 @@ class Snapshot:
             raise SnapshotGoneError(f"{self.name} was replaced by a newer snapshot") from error
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the state in the pieces that it was written in.
+        """Yield the snapshot's state, in the chunks in which it was written.
 
         Raises:
             CorruptSnapshotError: The file was damaged since it was verified.
-            SnapshotGoneError: A newer one has replaced it.
+            SnapshotGoneError: A newer snapshot has replaced this one.
         """
         return read_state_chunks(Reader(self.name, self.read))
 
@@ -123,7 +123,7 @@ class SnapshotStore:
         disk.sync_directory()
 
     def latest(self) -> Snapshot | None:
-        """Return the newest snapshot, verified once; None when there is none.
+        """Return the newest snapshot, or None. The file is verified on first use.
 
         Raises:
             CorruptSnapshotError: The snapshot is damaged, so the member can't start.
@@ -150,17 +150,17 @@ class SnapshotStore:
         """Start receiving a file of ``total_size`` bytes.
 
         Raises:
-            SnapshotTooLargeError: It would exceed the limit.
+            SnapshotTooLargeError: The file would exceed the size limit.
         """
         self.check_size(total_size)
         part = self._next_temporary_name()
         return SnapshotReceiver(self, part, self._disk.append(part), total_size)
 
     def check_size(self, size: int) -> None:
-        """Refuse a file that is too large.
+        """Raise an error if a snapshot file of ``size`` bytes would exceed the store's limit.
 
         Raises:
-            SnapshotTooLargeError: More than ``bytes_max``.
+            SnapshotTooLargeError: ``size`` exceeds ``bytes_max``.
         """
         if size > self.bytes_max:
             raise SnapshotTooLargeError(
@@ -168,10 +168,10 @@ class SnapshotStore:
             )
 
     def publish(self, part: str, meta: SnapshotMeta, size: int) -> Snapshot:
-        """Make a whole and synced file the newest snapshot, durably; remove the older ones.
+        """Durably make a complete, synced file the newest snapshot, and remove the older ones.
 
         Raises:
-            StaleSnapshotError: There is a newer one.
+            StaleSnapshotError: A newer snapshot exists.
         """
         older = self._names()
         name = f"snapshot-{meta.index:016d}.snap"
@@ -199,7 +199,7 @@ class SnapshotStore:
         )
 
     def discard(self, part: str) -> None:
-        """Remove an unfinished file; it may be gone already."""
+        """Remove an unfinished snapshot file, if it still exists."""
         with contextlib.suppress(FileNotFoundError):
             self._disk.remove(part)
 
@@ -231,7 +231,7 @@ class SnapshotWriter:
     def __init__(
         self, store: SnapshotStore, part: str, file: AppendFile, meta: SnapshotMeta
     ) -> None:
-        """Begin the file, named ``part`` until it is published."""
+        """Create the snapshot file under the temporary name ``part``."""
         self._store = store
         self._part = part
         self._file = file
@@ -244,7 +244,7 @@ class SnapshotWriter:
         file.write(self._encoder.start())
 
     def write(self, chunk: bytes) -> None:
-        """Add a piece of state of at most CHUNK_BYTES_MAX.
+        """Append a chunk of state of at most ``CHUNK_BYTES_MAX`` bytes.
 
         Raises:
             SnapshotTooLargeError: The file would exceed the store's limit.
@@ -260,7 +260,7 @@ class SnapshotWriter:
         self.unsynced = 0
 
     def commit_file(self) -> None:
-        """Finish the file and make it durable. It blocks; it may run in a worker thread."""
+        """Finish the file and sync it. This blocks, and may run in a worker thread."""
         self._file.write(self._encoder.end())
         self._file.sync()
         self._size = self._file.size()
@@ -270,7 +270,7 @@ class SnapshotWriter:
         """Durably make this file the newest snapshot, and remove the older ones.
 
         Raises:
-            StaleSnapshotError: A newer one came meanwhile.
+            StaleSnapshotError: A newer snapshot was published in the meantime.
         """
         assert self._size is not None, "commit_file() comes before publish()"
         return self._store.publish(self._part, self._meta, self._size)
@@ -281,10 +281,10 @@ class SnapshotWriter:
 
 
 class SnapshotReceiver:
-    """A snapshot file coming in from another member."""
+    """A snapshot file that is being received from another member."""
 
     def __init__(self, store: SnapshotStore, part: str, file: AppendFile, total_size: int) -> None:
-        """Expect ``total_size`` bytes, in a file named ``part`` until it is published."""
+        """Prepare to receive ``total_size`` bytes into a file with the temporary name ``part``."""
         self._store = store
         self._part = part
         self._file = file
@@ -294,10 +294,10 @@ class SnapshotReceiver:
         """Number of bytes received so far, which is the offset of the next chunk."""
 
     def write(self, offset: int, data: bytes) -> None:
-        """Add the next piece of the file.
+        """Append the next chunk of the snapshot file.
 
         Raises:
-            ValueError: It isn't the next piece, or reaches beyond the announced size.
+            ValueError: The chunk is out of order, or extends beyond the announced size.
         """
         if offset != self.received or offset + len(data) > self._total_size:
             raise ValueError(
@@ -308,7 +308,7 @@ class SnapshotReceiver:
         self.received += len(data)
 
     def verify(self) -> SnapshotMeta:
-        """Check that the file is complete and intact. It blocks; it may run in a worker thread.
+        """Check that the file is complete and intact. This blocks, and may run in a thread.
 
         Raises:
             CorruptSnapshotError: The file is incomplete or damaged, and has been discarded.
