@@ -53,7 +53,7 @@ class AcquireReader:
         self._schedule_lock = asyncio.Lock()
 
     async def complete_label(self, call: Call, parsed: ParsedAcquire, wall_ms: int) -> None:
-        """Add the period header, or the schedule's due time, to a run-once (labelled) acquire."""
+        """Add the period header or the schedule's due time to an acquire for run-once work."""
         if parsed.start is None:
             parsed.period_s = call.header(PERIOD.name, parse_period_header, 0)
             return
@@ -73,7 +73,7 @@ class AcquireReader:
             wait_ms = await self._heavy.admit(weight, _peek_wait_ms(body), call.request.hung_up)
             return replace(_parse_acquire(call, body, ()), wait_ms=wait_ms)
         locks = (call.path_value("resource"),)
-        # With a query, the same body may be refused.
+        # The cache is bypassed if there is a query, which can make the same body invalid.
         if call.buffered_body in self._parsed_bodies and not call.query_text:
             return replace(self._parsed_bodies[call.buffered_body], locks=locks, key=call.key())
         body = await call.body()
@@ -156,5 +156,5 @@ def _parse_label_fields(call: Call, body: Body, parsed: ParsedAcquire) -> None:
         name = "onceFor" if parsed.once_for else "schedule"
         call.errors.add(name, "needs an exclusive lock: leave out mode and limit")
     if parsed.reuse is None:
-        # Machines with the same crontab line often have the same owner name, too.
+        # Machines with the same crontab line often share an owner name, but must not share a hold.
         parsed.reuse = False

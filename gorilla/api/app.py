@@ -79,6 +79,6 @@ class Api:
 
 
 def _reject_idempotency_key(route: Route) -> NoReturn:
-    """Reject an idempotency key that the route ignores; the client would think retries are safe."""
+    """Reject an idempotency key on a route that ignores it, since retries would not be safe."""
     message = f"is not supported by this call: {route.instead_of_key}"
     raise InvalidFieldsError([FieldError(HEADER, message)])

@@ -44,7 +44,7 @@ class Call:
         headers: The request headers; an operation of a batch has its own.
         caller: The authenticated caller; ``UNRESTRICTED_CALLER`` while access is open.
         buffered_body: The body if it has arrived in full, or else None.
-        content: The body, once it was read.
+        content: The body, once it has been read.
         replayed: Whether the outcome is that of an earlier request with the same key.
         closes_connection: Whether to close the connection after a successful response with a body.
 
@@ -145,7 +145,7 @@ class Call:
             raise InvalidFieldsError(self.errors)
         return values
 
-    # For argument readers
+    # Methods for argument readers
 
     def path_value(self, name: str) -> str:
         parameter, segment = PATH_PARAMETERS[name], self.segments[self.route.path_places[name]]
@@ -235,7 +235,7 @@ class Call:
         )
         return IdempotencyKey(key, fingerprint)
 
-    # For handlers
+    # Methods for handlers
 
     def admit(self, *, waits: bool) -> None:
         """Apply admission control to a new acquire, before any work is done for it.

@@ -78,17 +78,17 @@ class RequiredPermission(msgspec.Struct, frozen=True):
     right: Right | None
     scope: Scope = Scope.SOME
     hint: str = ""
-    """Text that is put before the message of a 403 response, for callers who may have meant another
-    route."""
+    """A hint that is prepended to the message of a 403 response, for callers who may have meant
+    another route."""
     in_every_mode: bool = False
-    """Whether a credential is required even while access is not enforced. Without ``right``, a
-    credential is then checked only if one is sent."""
+    """Whether a credential is required even while access control is not enforced. If ``right`` is
+    None, the credential is optional in that case, but is checked if present."""
     rate_limited: bool = True
-    """Whether the caller's rate limit applies. It is False for routes that extend or release a
-    hold: a holder must always be able to do that."""
+    """Whether the caller's rate limit applies. False for routes that extend or release a lock,
+    which a holder must always be able to do."""
     in_grace: bool = False
-    """Whether an expired token is accepted in its grace period; only for routes that take a hold's
-    secret."""
+    """Whether an expired access token is still accepted during its grace period. Only for routes
+    that also require the secret of a held lock."""
     stores_identity: bool = False
     """Whether the route writes the caller's identity into the replicated state."""
     skips_revocation_check: bool = False
@@ -106,8 +106,8 @@ OPERATE: Final = RequiredPermission(Right.OPERATE, Scope.ALL)
 class Reader(msgspec.Struct, frozen=True):
     """``Annotated`` marker for a handler argument that a custom function parses from the call.
 
-    ``read`` is a coroutine function that takes the call, or such a method of the handler's class.
-    It adds its validation errors to ``call.errors``.
+    ``read`` is a coroutine function, or an async method of the handler's class, that takes the
+    call. It adds its validation errors to ``call.errors``.
     """
 
     read: Handler
@@ -163,7 +163,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     arguments: tuple[Argument, ...]
     path_names: tuple[str, ...]
     path_places: Mapping[str, int]
-    """The position of each path parameter, by its name."""
+    """The index of each path parameter in ``path_names``, by name."""
     query: Mapping[str, Parameter]
     headers: tuple[Parameter, ...]
     strict_query: bool
@@ -176,7 +176,8 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     instead_of_key: str
     writes: bool
     is_audited: bool
-    """Whether the audit trail records the call: a write that requires ``break`` or ``operate``."""
+    """Whether the audit trail records the call. True for writes that require the ``break`` or
+    ``operate`` right."""
     in_batch: bool
     while_starting: bool
     summary: str
@@ -195,7 +196,7 @@ class Routes:
 
     @classmethod
     def declared(cls) -> tuple[Route, ...]:
-        """Return the routes with unbound handlers, which is enough to describe them."""
+        """Return the routes with unbound handlers, which is enough for the API document."""
         return tuple(
             replace(one, tag=one.tag or cls.tag)
             for one in vars(cls).values()
@@ -251,37 +252,38 @@ def route(
     tag: str = "",
     common_rank: int = 0,
 ) -> Callable[[Handler], Route]:
-    """Declare a method of a :class:`Routes` as a call of the API.
+    """Declare a method of a :class:`Routes` subclass as an API endpoint.
 
     Args:
-        method: Its HTTP method.
-        template: Its path; a segment in braces is one of ``PATH_PARAMETERS``.
-        operation_id: Its name in the API document and the audit trail.
+        method: The HTTP method.
+        template: The path template; a segment in braces is one of ``PATH_PARAMETERS``.
+        operation_id: The route's name in the API document and the audit trail.
         permission: The right that the caller must have.
-        query: Its query parameters. A route without any ignores the query.
-        headers: The headers that its readers parse, for the API document.
+        query: The query parameters. A route without any ignores the query.
+        headers: The headers that the argument readers parse, for the API document.
         strict_query: Whether undeclared query parameters are rejected.
-        body: The type of its body, whose fields have their rules (``ReadBy``).
+        body: The type of the request body; each field's type carries its parser (``ReadBy``).
         body_required: Whether a body is required. If not, a missing body counts as an empty object.
         body_schema: Additions to the body's JSON schema that its type can't express.
         rules: Rules for body fields whose validation can't live in ``gorilla.wire``.
         example: An example of the body.
         takes_key: Whether a reader uses an idempotency key; an argument ``key`` implies it.
         instead_of_key: Advice for clients that send a key although the route accepts none.
-        only_reads: Whether it changes nothing, although its method is not GET.
-        in_batch: Whether it is allowed in a batch; its response must be small and immediate.
-        while_starting: Whether a node serves it before it has applied its own log.
+        only_reads: Whether the route is read-only although its method is not GET.
+        in_batch: Whether the route is allowed in a batch; its response must be small and immediate.
+        while_starting: Whether a starting node serves the route before it has applied its own log.
         status: The status of a successful response with a body.
         encoded: The body type of a pre-encoded ``Response``; the handler must filter that itself.
         media_type: The media type of any other ``Response``.
         events: The event types, if the response is a stream.
         links: The operations that can follow the response.
-        problems: Its problem codes, besides those implied by its permission, body and key.
-        tag: Its section in the API document, if that is not the one of its class.
-        common_rank: Its rank, from 1, among the common calls that the page ``/docs`` shows first.
+        problems: The problem codes, besides those implied by the permission, body and key.
+        tag: The section in the API document, if it differs from the class's ``tag``.
+        common_rank: The position, from 1, among the common calls that the ``/docs`` page shows
+            first.
 
     Raises:
-        DeclarationError: It has no permission, or its parts are inconsistent.
+        DeclarationError: The permission is missing, or the arguments are inconsistent.
 
     """
 

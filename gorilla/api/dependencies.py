@@ -49,7 +49,7 @@ class Page(Protocol):
 
 
 class ApiDependencies(msgspec.Struct, frozen=True, kw_only=True):
-    """The dependencies of the handlers. The composition root fills them in."""
+    """The services and settings that the handlers depend on, supplied when the node starts."""
 
     node: str
     """This node's name, for the ``X-Gorilla-Node`` header."""

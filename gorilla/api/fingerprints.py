@@ -10,8 +10,8 @@ import msgspec
 
 CACHED_BODY_BYTES_MAX: Final = 1_024
 CACHED_BODIES_MAX: Final = 1_024
-"""Maximum number of cached request bodies, each of at most ``CACHED_BODY_BYTES_MAX``. A job sends
-the same body again and again, so a node caches the results of parsing it."""
+"""Maximum number of request bodies whose parsed form is cached, each of at most
+``CACHED_BODY_BYTES_MAX``. The cache helps because a job sends the same body repeatedly."""
 
 _FINGERPRINT_BYTES: Final = 16
 

@@ -14,8 +14,8 @@ from gorilla.wire.jobs import JobBody, JobCountsBody, JobRunBody, ScheduleBody
 from gorilla.wire.times import seconds, timestamp
 
 REPLACED_SCHEDULE_LISTED_MS: Final = 30 * 24 * 3600 * 1000
-"""How long job lists still show a replaced schedule, which can't be told apart from a cron line
-that stopped running."""
+"""How long job lists still show a schedule that another has replaced. It is shown because it may
+really be a second cron entry that has stopped running."""
 
 
 def job_body(view: JobView, *, with_replaced: bool = False) -> JobBody:

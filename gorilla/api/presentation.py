@@ -62,13 +62,14 @@ def lock_body(
     may_be_over: bool = False,
     repeated: bool | UnsetType = UNSET,
 ) -> LockBody:
-    """Build the body of a lease for its holder, including the secret.
+    """Build the response body that a lease's holder receives, including the secret token.
 
     Args:
         lease: The lease.
         remaining_ms: Time for which its holder may rely on it.
         expires_wall_ms: The end of that time by the wall clock; default: the lease's expiry.
-        may_be_over: Whether the response is replayed; a live lease always shows some time left.
+        may_be_over: Whether the response is a replay, so the lease may have ended. Otherwise the
+            remaining time shown is never 0.
         repeated: For an acquire, whether the holder already had the lease.
 
     """
@@ -110,7 +111,7 @@ def with_checkpoint(body: LockBody, checkpoints: Mapping[str, Checkpoint]) -> Lo
 
 
 def with_label(body: LockBody, table: TableReader) -> LockBody:
-    """Add the hold's run-once label and due time to the body, if it is current and has them."""
+    """Add the run-once label and due time, if any, to the body of a hold that is still current."""
     work, lease = table.results.work.get(body.resource), table.lease(body.resource)
     if work is None or lease is None or lease.fencing_token != body.fencing_token:
         return body
@@ -157,7 +158,7 @@ def group_body(
     may_be_over: bool,
     repeated: bool | UnsetType = UNSET,
 ) -> GroupBody:
-    """Build a lock group's body for its holder; ``remaining_ms`` is until the first expiry."""
+    """Build the response body of a lock group; ``remaining_ms`` is the time to its first expiry."""
     locks = tuple(
         lock_body(lease, left_ms, may_be_over=may_be_over, repeated=repeated)
         for lease, left_ms in zip(
@@ -239,7 +240,7 @@ def _release_request_body(lease: Lease) -> ReleaseRequestBody | UnsetType:
 
 
 def truncate_requester(by: str) -> str:
-    """Truncate a requester's name to the length of an owner: 0.2.0 stored longer names."""
+    """Truncate a requester's name to the maximum owner length; release 0.2.0 stored longer ones."""
     return by[:NAME_CHARS_MAX]
 
 
@@ -386,7 +387,7 @@ def link_body(link: Link) -> LinkBody:
 
 
 def session_body(session: Session, remaining_ms: int, *, may_be_over: bool = False) -> SessionBody:
-    """Build the body of a session for its owner. Arguments as in :func:`lock_body`."""
+    """Build the response body for a session's owner. The arguments are as in :func:`lock_body`."""
     return SessionBody(
         id=session.id,
         number=session.number,

@@ -67,14 +67,14 @@ _NOT_SERVED_CODES: Final[tuple[tuple[type[NotServedError], ProblemCode], ...]] =
 )
 
 LIMIT_RETRY_AFTER_S: Final = 5.0
-"""The Retry-After value for refusals caused by a full cluster limit or a hold-off after a
+"""The Retry-After value when a cluster-wide limit is reached, or while grants are suspended after a
 restore."""
 
 _OVERLOAD_BOUNDS: Final = {"locks_max", "fencing_token_max"}
-"""Cluster-wide limits on leases, for which the published status is 503."""
+"""The cluster-wide limits on leases that are reported with status 503, as the API promises."""
 
 _PER_ITEM_BOUNDS: Final = {"waiters_per_lock_max", "session_leases_max", "deadlock_steps_max"}
-"""Limits per lock, session or request; all others are cluster-wide."""
+"""The limits that apply per lock, session or request; all other limits are cluster-wide."""
 
 _DELETE_CHECKPOINTS_HINT: Final = (
     " Delete checkpoints that are no longer needed (DELETE /api/v1/checkpoints/NAME)."
@@ -178,7 +178,7 @@ def refusal_problem(outcome: object) -> ProblemError:
 
 
 def token_refusal_problem(outcome: object, token: str) -> ProblemError:
-    """Like :func:`refusal_problem`, with a hint if ``token`` is too short to be a lock token."""
+    """Convert a refusal to a problem, with a hint if ``token`` is too short to be a lock token."""
     problem = refusal_problem(outcome)
     if not isinstance(outcome, NotFound) or len(token) >= SECRET_CHARS:
         return problem
@@ -268,7 +268,7 @@ def _limit_reached_problem(outcome: Full) -> ProblemError:
 
 @refusal_problem.register
 def _recovering_problem(outcome: Recovering) -> ProblemError:
-    # Clients pause for as long as they are told, and the hold-off may be ended early.
+    # Retry-After is capped: clients wait for all of it, but an operator may end the hold-off early.
     retry_after_s = min(outcome.remaining_ms / 1_000, LIMIT_RETRY_AFTER_S)
     return ProblemError(ProblemCode.RECOVERING, retry_after_s=retry_after_s)
 

@@ -63,11 +63,11 @@ async def parse_outcome(call: Call) -> Ending | None:
 
 
 async def parse_outcome_leniently(call: Call) -> Ending | None:
-    """Parse the work's outcome leniently: also from the body, or a name like ``exit_code``.
+    """Parse a release's reported outcome, also accepting it in the body or under alias names.
 
-    Returns None if no outcome is reported. A release accepts unknown parameters and any body.
-    Ignoring an outcome among them would leave the label undone, and refusing the release would
-    leave the lock held.
+    Returns None if no outcome is reported. A release accepts unknown parameters and any body, so an
+    outcome may be among them, such as ``exit_code``. Ignoring it would leave the run-once label not
+    done, and refusing the release would leave the lock held.
     """
     if not call.query_text and call.buffered_body == b"":
         return None
@@ -84,7 +84,7 @@ async def parse_outcome_leniently(call: Call) -> Ending | None:
 def _find_outcome_aliases(
     others: list[tuple[str, list[str]]], given: Mapping[str, object]
 ) -> dict[str, list[str]]:
-    """Return the outcome parameters in ``others`` by canonical name, or {} if any is invalid."""
+    """Return outcome parameters given under aliases, by canonical name; {} if any is invalid."""
     found = {
         exact: values
         for name, values in reversed(others)

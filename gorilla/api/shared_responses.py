@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable, Hashable
 from typing import Final
 
 PAUSE_FACTOR: Final = 50
-"""Pause after computing a response, as a multiple of the time that it took. So a hundred viewers of
-the same page cost little more than one."""
+"""The pause after computing a response, as a multiple of the computation time. With it, a hundred
+viewers of the same page cost little more than one."""
 
 PAUSE_S_MAX: Final = 0.25
 
@@ -15,7 +15,7 @@ TRACKED_KEYS_MAX: Final = 64
 
 
 class _Pause:
-    """The pause after a response, and the task for the next response if a caller is waiting."""
+    """The pause before a response may be recomputed, and the task that will then recompute it."""
 
     __slots__ = ("next_response", "until_s")
 

@@ -11,7 +11,7 @@ _INLINE_ELEMENT_PATTERN: Final = re.compile(r"<(style|script)>(.*?)</\1>", re.DO
 
 
 class DashboardPage(msgspec.Struct, frozen=True):
-    """The dashboard's HTML, with scripts and styles inlined, and the style sheet of its frame."""
+    """The dashboard's HTML, with scripts and styles inlined, and the CSS that other pages share."""
 
     html: bytes
     frame_style: str

@@ -159,7 +159,7 @@ class TrustedIssuers(CredentialVerifier):
         }
 
     def watch_keys(self, on_retired: Callable[[object], object]) -> None:
-        """Call ``on_retired`` with each key that its issuer does not use any more."""
+        """Register ``on_retired``, to be called with each key that an issuer withdraws."""
         for issuer in self._issuers.values():
             issuer.keys.on_retired = on_retired
 
@@ -170,7 +170,8 @@ class TrustedIssuers(CredentialVerifier):
     @override
     async def verify(self, credential: str) -> VerifiedCredential:
         try:
-            # Only to find the issuer: everything is checked again with its key.
+            # Decoded unverified only to find the issuer; the token is then verified with the
+            # issuer's key.
             unverified = jwt.decode_complete(credential, options={"verify_signature": False})
         except jwt.PyJWTError as error:
             raise UnauthenticatedError(f"The token can't be read: {error}.") from error

@@ -36,7 +36,7 @@ _PUBLIC_JWK_FIELDS: Final = ("kty", "alg", "kid", "crv", "n", "e", "x", "y")
 
 
 class IssuerKeys:
-    """The keys with which one issuer signs. Each belongs to one algorithm."""
+    """The public signing keys of one token issuer, each for one algorithm."""
 
     def __init__(self, keys: Iterable[PyJWK] = ()) -> None:
         self._keys = tuple(keys)
@@ -240,7 +240,7 @@ RETRY_S: Final = 30.0
 """Delay before the background refresh retries a failed load of the keys (seconds)."""
 
 FIRST_RETRY_S: Final = 5.0
-"""Minimum interval between loads triggered by a token while no keys are cached (seconds)."""
+"""Minimum interval between on-demand key loads while no keys are cached yet (seconds)."""
 
 WAIT_S_MAX: Final = 3.0
 """How long a request waits for keys to load (seconds); shorter than a client's timeout."""
@@ -286,7 +286,7 @@ class KeyCache:
 
     @property
     def is_up_to_date(self) -> bool:
-        """Whether the cached keys are current, so that an unknown key is not the issuer's."""
+        """Whether the cached keys are current, so a token with an unknown key can be rejected."""
         return bool(self._keys) and self.fault is None and self._reading is None
 
     @property
@@ -297,7 +297,7 @@ class KeyCache:
         return max(due_s, self._tried_s + RETRY_S) - now_s
 
     def retry_after_for_token(self, issued_s: object) -> float:
-        """Return the seconds until a reload could find the unknown key of a token.
+        """Return the seconds to wait before retrying a token whose signing key is unknown.
 
         Returns 0 if waiting won't help, such as when the keys were loaded after the token was
         issued (``issued_s``, its ``iat`` claim).

@@ -64,7 +64,7 @@ def listening_host(host: str) -> str:
 
 
 def describe_listen_error(address: Address, error: OSError) -> str:
-    """Return why ``address`` can't be bound, and the remedy, worded to follow the address."""
+    """Explain why ``address`` can't be bound and how to fix it; the text follows the address."""
     if isinstance(error, socket.gaierror):
         return (
             f"can't be resolved: {address.host} is unknown on this machine; correct the name, use "

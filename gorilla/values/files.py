@@ -8,7 +8,8 @@ from typing import Final
 from gorilla.text.unicode import TextError, decoded, trimmed
 
 FILE_BYTES_MAX: Final = 1 << 20
-"""Maximum size of a settings, secret or certificate file; four times a bundle of all public CAs."""
+"""Maximum size of a settings, secret or certificate file. It is four times the size of a bundle of
+all public CA certificates."""
 
 NOT_A_FILE_NAME_MESSAGE: Final = (
     "takes the name of a file, not its content; there is no such file, and the value is not shown"
@@ -68,7 +69,8 @@ def parse_path(written: str | os.PathLike[str]) -> str:
             " the full path"
         ) from None
     if os.path.lexists(text):
-        # Earlier releases took ~ literally, and a node that starts without its data loses it.
+        # Earlier releases took ~ literally, and a node must not silently start without the data
+        # that it stored there.
         raise ValueError(f"means {path}, but ./{text} exists too: move it there, or write ./{text}")
     return path
 
@@ -88,7 +90,7 @@ def parse_secret_path(written: str | os.PathLike[str]) -> str:
 def looks_like_secret(name: str | os.PathLike[str]) -> bool:
     """Return whether a supposed file name looks like a key, a secret or a token instead.
 
-    This is a heuristic, but it is never true for a file that exists.
+    This is a heuristic. It always returns False for a file that exists.
     """
     text = trimmed(os.fspath(name))
     if os.path.lexists(name) or os.path.lexists(text):

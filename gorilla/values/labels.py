@@ -14,7 +14,7 @@ _UNEXPANDED_VARIABLE: Final = (
     r"\$[({]|(?<!\w)\$[A-Za-z_]|`.+`|\{\{|%Y|%F(?![0-9A-Fa-f])|\A%[A-Z_]{3,}%"
 )
 _PERIOD: Final = (
-    # Few digits and no other letters, so that the commit id 123456d is not taken for a period.
+    # Allow only a few digits and a unit, so that the commit id 123456d is not taken for a period.
     r"(?i)(?:[1-9][0-9]{0,2} ?(?:[smhdw]|(?:sec|second|min|minute|hour|day|week|month)s?))"
     r"|@?(?:hour|dai|night|week|month|year)ly|hour|day|today|week|month"
     r"|(?=.*\*)(?:[0-9*][0-9*/,-]* +){2}\S+(?: +\S+){2,3}"
@@ -44,7 +44,7 @@ def find_label_warning(text: str) -> str | None:
 
 
 def _is_invisible(character: str) -> bool:
-    # Persian and emoji need the joiners.
+    # Persian text and emoji need the zero-width joiners.
     return not character.isprintable() and character not in "\u200c\u200d"
 
 
@@ -54,7 +54,7 @@ def is_pattern(text: str) -> bool:
 
 
 def find_lock_name_warning(text: str) -> str | None:
-    """Return a warning, with the remedy, if the name of one of several locks is probably wrong."""
+    """Return a warning, with the remedy, if a name in a list of locks is probably a mistake."""
     if re.search(_UNEXPANDED_VARIABLE, text):
         return (
             f"the lock name {text!r} has a variable or a command that nothing has expanded. Pass "

@@ -1,9 +1,9 @@
 """Reads certificates and private keys, even when mangled by YAML, JSON, chat tools or Windows.
 
-OpenSSL rejects or skips blocks that are indented or share a line, and never names the file. So it
-is given the normalized content instead of the file. But if a file also has a well-formed PEM block,
-such a block is still skipped: operators disable a certificate authority that way, and it must not
-be trusted again.
+OpenSSL rejects or skips blocks that are indented or share a line, and its errors never name the
+file. So it is given the normalized content instead of the file. But if a file also has a
+well-formed PEM block, such malformed blocks are still skipped: operators disable a certificate
+authority that way, and it must not be trusted again.
 """
 
 import base64
@@ -28,7 +28,8 @@ _PLAIN: Final = rb"""(?msx) (?: ^ | \A\xef\xbb\xbf ) (?:
     -----BEGIN\ [A-Z0-9 ]+-----[^\S\n]*\n .*? (?: -----END\ [A-Z0-9 ]+----- | \Z )
     [^\S\n]* (?: \n?\xef\xbb\xbf )?
 )+"""
-"""Matches a block whose first line OpenSSL accepts, with any blocks that ``cat`` has appended."""
+"""Matches a PEM block whose first line OpenSSL accepts, plus any blocks concatenated directly after
+it."""
 
 _SEQUENCE: Final = rb"\x30(?:[\x00-\x80]|\x81.|\x82..|\x83...)"
 _DER_SIGNATURES: Final = {
@@ -39,7 +40,7 @@ _DER_SIGNATURES: Final = {
     "RSA PRIVATE KEY": _SEQUENCE + rb"\x02\x01\x00\x02",
     "EC PRIVATE KEY": _SEQUENCE + rb"\x02\x01\x01\x04",
 }
-"""The leading bytes of a DER file, by the label that its content would have in PEM."""
+"""Maps each PEM label to the leading bytes that identify the same content in a DER file."""
 
 _WRONG_CONTENT_HINTS: Final = {
     "PKCS7": "is PKCS#7; convert it: openssl pkcs7 -print_certs -in FILE (.p7b: add -inform DER)",
@@ -169,7 +170,7 @@ def load_certificate_and_key(
 def _read_blocks(
     name: str | Path, wanted: str, what: str, *, skips: bool = True
 ) -> list[tuple[str, bytes]]:
-    """Return the label and DER content of each block that matches ``wanted``; raise if none."""
+    """Return the label and DER bytes of each PEM block matching ``wanted``; raise if none does."""
     data = read_small_file(name)
     text = _select_usable_text(data, wanted) if skips else _decode_uncommented(data)
     markers = list(re.finditer(_PEM_BOUNDARY_PATTERN, text))

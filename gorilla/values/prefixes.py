@@ -1,4 +1,4 @@
-"""Detects prefixes and owners that are written like a pattern or a list, and so match nothing.
+"""Detects lock prefixes and owners that were mistakenly written as a glob pattern or a list.
 
 Names may contain any character, and a permission must never be widened by a guess, so nothing is
 trimmed or split here. An *error* is almost never intended, and is rejected in new rules; a
@@ -20,7 +20,7 @@ def find_prefix_error(prefix: str) -> str | None:
         return "leave out the *: a prefix means all locks whose names begin with it"
     if re.search(r"/ ?[,;]|\A[^/=]*/[^,;=]*[,;][^/=]*/", prefix):
         return _LIST_HINT.format("prefix")
-    # After a word, a space may be the beginning of the next one.
+    # Allow one trailing space after a word: the prefix may end between two words of a name.
     return _find_padding_or_quotes(re.sub(r"(?<=[^\s/]) \Z", "", prefix))
 
 
@@ -34,7 +34,7 @@ def find_owner_error(owner: str) -> str | None:
 
 
 def find_list_warning(text: str, what: str) -> str | None:
-    """Return a warning if ``text`` looks like a list of ``what`` instead of one value, or None."""
+    """Return a warning if ``text`` looks like a list where a single value is expected, or None."""
     # The parts of a distinguished name, cn=a,dc=b, belong together.
     return _LIST_HINT.format(what) if re.search("[,;]", text) and "=" not in text else None
 

@@ -61,7 +61,7 @@ def describe_stray_text(secret: str) -> str:
     """Describe text that seems to be in a secret by mistake, such as a comment; empty if none."""
     if re.search(r"\A#.*\n|\s#", secret):
         return "a comment"
-    # The = at the end of base64 has no value after it.
+    # Base64 padding also contains =, but with no value after it.
     if re.match(r"(?:export )?[A-Za-z_][\w.-]*(?: *= *[^=\s]|: )", secret):
         return "the form name = value"
     if re.fullmatch(r"([\"']).*\1", secret):

@@ -140,7 +140,7 @@ class _UnvalidatedGrant(msgspec.Struct, frozen=True):
 
 
 def _validate_patterns(grants: Sequence[GrantBody | _UnvalidatedGrant]) -> None:
-    # Longer lists are rejected anyway because of their length.
+    # Only the allowed number of items is checked: longer lists are rejected anyway.
     for grant in grants[:GRANTS_MAX]:
         validate_each(grant.prefixes[:PATTERNS_MAX], validate_prefix_text)
         if grant.owners is not UNSET:
@@ -192,8 +192,9 @@ class TokenBody(WireBody, frozen=True, kw_only=True):
     """When the previous secret expires, if the token was rotated."""
     old_until_ms: Milliseconds | UnsetType = UNSET
     configured_on: str | UnsetType = UNSET
-    """The name of the responding member, if its configuration has a token of the same name. The
-    configured token works until it is removed from that configuration, regardless of this token."""
+    """The name of the responding member, if its configuration also defines a token with this name.
+    That configured token is independent of this one, and works until it is removed from the
+    configuration."""
 
 
 class ConfiguredRuleBody(WireBody, frozen=True, kw_only=True):
@@ -241,7 +242,7 @@ class CallerBody(WireBody, frozen=True, kw_only=True):
 
 
 def is_expiring(left_s: float, ttl_s: float) -> bool:
-    """Return whether a token is in its last week, and in the last quarter of its lifetime."""
+    """Return whether a token expires within a week, and within a quarter of its lifetime."""
     return 0 < left_s <= min(EXPIRY_WARNING_S, ttl_s / 4)
 
 

@@ -1,4 +1,4 @@
-"""Detects misplaced input in a query: body fields, or the rest of a lock name after a ``?``."""
+"""Rejects input sent in the query by mistake: body fields, or a lock name's part after ``?``."""
 
 import re
 from collections.abc import Callable
@@ -18,9 +18,10 @@ def body_parser_for_query(
 ) -> Callable[[bytes, Errors], Body]:
     """Return a body parser that rejects misplaced input in an otherwise ignored ``query``.
 
-    ``is_after_name`` says that the path ends with the name of a lock.
+    ``is_after_name`` is True if the path ends with the name of a lock.
     """
-    # Only a month, a date or a path counts: programs also send flags and cache-busting numbers.
+    # Only a month, a date or a path counts as part of a name, because programs also send flags and
+    # cache-busting numbers.
     is_name = is_after_name and bool(re.fullmatch(r"\d{4}(?:-\d\d){1,2}|[^=/]*/[^=]*", query))
     return partial(_BodyWithQuery, query, is_name=is_name)
 

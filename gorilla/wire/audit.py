@@ -9,16 +9,16 @@ from gorilla.wire.history import CompleteSince
 
 
 class AuditRecordBody(WireBody, frozen=True, kw_only=True):
-    """An audit record: one audited action, or all refusals of one kind at one node."""
+    """An audit record: one privileged action, or all access refusals of one kind at one node."""
 
     id: Annotated[int, Meta(ge=0)]
     """The record's unique id, the same on every node."""
     node: str
     """The node that received the requests."""
     kind: Literal["act", "refused", "warned"]
-    """The kind of record. act: a caller used the right break or operate, or tried to. refused:
-    requests without the required right. warned: such requests that were served, because access is
-    not enforced yet."""
+    """The kind of record. act: a caller used the break or operate right, or tried to. refused:
+    requests without the required right. warned: such requests that were served, because access
+    control is not enforced yet."""
     identity: str | None
     """The authenticated identity; null if there is none."""
     address: str | None
@@ -26,11 +26,11 @@ class AuditRecordBody(WireBody, frozen=True, kw_only=True):
     operation: str
     """The operation id of the audited request."""
     right: Literal["look", "lock", "break", "operate"] | UnsetType = UNSET
-    """The right that the caller lacked; absent if the caller had no valid token."""
+    """The access right that the caller lacked; absent if the caller had no valid token."""
     target: str | UnsetType = UNSET
     """The name of the affected lock, prefix, member or token. An empty prefix means all locks."""
     by: str | UnsetType = UNSET
-    """The name that the caller gave for itself."""
+    """The caller's self-reported name."""
     reason: str | UnsetType = UNSET
     """The caller's reason for an action; for refusals, the error message."""
     outcome: str | UnsetType = UNSET

@@ -14,7 +14,7 @@ from gorilla import keep_old_names
 from gorilla.wire.fields import NAME_CHARS_MAX, ReadBy, parse_free_text, parse_owner_field
 
 HOLDERS_MAX: Final = 1_024
-"""Largest ``limit`` of a lock."""
+"""The largest number of simultaneous holders that a lock's ``limit`` may allow."""
 
 NO_CONTROL_CHARACTERS = r"^[^\u0000-\u001f\u007f-\u009f]*$"
 
@@ -37,8 +37,8 @@ Timestamp = Annotated[
 Milliseconds = Annotated[
     int, Meta(ge=0, description="The same time in milliseconds since 1970 (UTC), exact.")
 ]
-"""A time in Unix milliseconds. Every :data:`Timestamp` field has such a companion, but nodes of
-0.1.0 omit most of them."""
+"""A time in Unix milliseconds. Every :data:`Timestamp` field has a matching field of this type, but
+nodes of release 0.1.0 omit most of them."""
 Metadata = Annotated[
     msgspec.Raw,
     Meta(
@@ -126,7 +126,7 @@ class ReleaseRequestBody(WireBody, frozen=True, kw_only=True):
 
 
 class CheckpointBody(WireBody, frozen=True, kw_only=True):
-    """A value that stays with a lock from one hold to the next."""
+    """A checkpoint: a value that a holder saves with a lock, and that later holders receive."""
 
     resource: Resource
     checkpoint: Checkpoint
@@ -143,7 +143,7 @@ class CheckpointBody(WireBody, frozen=True, kw_only=True):
 
 
 class RunBody(WireBody, frozen=True, kw_only=True):
-    """A run: one hold of a lock for a label (onceFor), and how that hold ended."""
+    """One execution of run-once work: a hold of a lock for a label (onceFor), and how it ended."""
 
     label: Label
     owner: Owner
@@ -194,12 +194,12 @@ class LockBody(WireBody, frozen=True, kw_only=True):
     checkpoint_saved_at_ms: Milliseconds | UnsetType = UNSET
     checkpoint_label: CheckpointLabel | UnsetType = UNSET
     once_for: Label | UnsetType = UNSET
-    """The label of the hold; not in the response to an extension."""
+    """The run-once label of the hold; absent in the response to an extension."""
     due_at: DueAt | UnsetType = UNSET
     due_at_ms: Milliseconds | UnsetType = UNSET
     failed_run: RunBody | UnsetType = UNSET
-    """The last run, if it failed in an earlier period and the request has the Gorilla-Period
-    header. This hold does not repeat that run."""
+    """The job's last run, if it failed in an earlier period; present only if the request has the
+    Gorilla-Period header. This hold is not a retry of that run."""
 
 
 class HeldLockBody(WireBody, frozen=True, kw_only=True):
@@ -274,7 +274,7 @@ class QueueBody(WireBody, frozen=True, kw_only=True):
     since: Timestamp
     since_ms: Milliseconds
     any_of: tuple[Resource, ...] | UnsetType = UNSET
-    """The locks of which these waiters accept any one, except for locks that the caller may not
+    """The locks that these waiters accept as alternatives, without those that the caller may not
     see. Present only in the queues of an overview."""
 
 
@@ -283,14 +283,14 @@ class ConcernBody(WireBody, frozen=True, kw_only=True):
 
     resource: Resource
     kind: Literal["silent", "overdue", "failed"]
-    """The kind of concern. silent: the lock has waiters, and the holder has long given no sign of
-    life. overdue: the lock has waiters, and is held far longer than usual. failed: its last run for
-    a label failed or was lost, and no other holder has taken over."""
+    """The kind of concern. silent: the lock has waiters, and the holder has shown no activity for a
+    long time. overdue: the lock has waiters, and has been held far longer than usual. failed: its
+    last run for a label failed or was lost, and no other holder has taken over."""
     owner: Owner
     fencing_token: FencingToken
     since: Timestamp
-    """When the concern began: the time of the holder's last sign of life, of the grant, or of the
-    end of the run."""
+    """When the concern began: the holder's last activity (silent), the grant (overdue), or the end
+    of the run (failed)."""
     since_ms: Milliseconds
     length: Seconds | UnsetType = UNSET
     """How many seconds the holder has been silent, or has held the lock."""

@@ -16,11 +16,11 @@ class AccessHealthBody(WireBody, frozen=True, kw_only=True):
     mode: Mode
     """The effective access control mode. In mode open, callers are not authenticated."""
     setting: Mode
-    """The configured access.mode. It differs from mode only on a node of 0.2.0 whose cluster has
-    version 1."""
+    """The configured access.mode. It differs from the effective mode only on a node of release
+    0.2.0 whose cluster is at version 1."""
     exposed: bool
-    """Whether other machines can reach the node's API although callers are not authenticated. This
-    is an alarm."""
+    """Whether other machines can reach the node's API although callers are not authenticated. If
+    true, an operator should act."""
 
 
 class MemberBody(WireBody, frozen=True, kw_only=True):
@@ -69,7 +69,8 @@ class SnapshotHealthBody(WireBody, frozen=True, kw_only=True):
     """When the newest known snapshot was taken; null if there is none."""
     stored_at_ms: Milliseconds | UnsetType | None = UNSET
     failing_since: Timestamp | None
-    """When storing snapshots began to fail, which is an alarm; null if storing works."""
+    """When storing snapshots began to fail; null if storing works. A failure needs an operator's
+    attention."""
     failing_since_ms: Milliseconds | UnsetType | None = UNSET
 
 
@@ -81,8 +82,8 @@ class HistoryHealthBody(WireBody, frozen=True, kw_only=True):
     behind: Annotated[int, Meta(ge=0)] | None
     """The number of events that are not in the history yet; null if unknown."""
     failing_since: Timestamp | None
-    """When this node's writes to the history began to fail, which is an alarm; null if writing
-    works, or is not needed."""
+    """When this node's writes to the history began to fail; null if writing works, or is not
+    needed. A failure needs an operator's attention."""
     failing_since_ms: Milliseconds | UnsetType | None = UNSET
 
 
@@ -94,8 +95,8 @@ class CertificateHealthBody(WireBody, frozen=True, kw_only=True):
     left: float
     """Seconds until the certificate expires, by the node's clock; negative if it has expired."""
     refused_since: Timestamp | None
-    """When the renewed certificate files became unusable, which is an alarm: the previous
-    certificate is still served. null while the files are usable."""
+    """When the renewed certificate files became unusable; null while they are usable. The previous
+    certificate is still served meanwhile, and an operator should act."""
     refused_since_ms: Milliseconds | None
 
 
@@ -125,8 +126,8 @@ class ClusterBody(WireBody, frozen=True, kw_only=True):
     caught_up: bool
     """Whether this node has caught up with the leader since it started."""
     starting: str | None = None
-    """Progress of this node in loading its own data, or what it is waiting for before it can join a
-    cluster; null if it can serve requests."""
+    """The node's startup status: its progress in loading its data, or what it is waiting for before
+    it can join a cluster. null once it can serve requests."""
     draining: bool
     """Whether the node should receive no requests."""
     held: Annotated[int, Meta(ge=0)]
@@ -144,10 +145,10 @@ class ClusterBody(WireBody, frozen=True, kw_only=True):
     version: str
     """The release of this node."""
     cluster_version: Annotated[int, Meta(ge=1)] = 1
-    """The feature level in use; it rises when an upgrade is finalised."""
+    """The feature level that the whole cluster uses; it rises when an upgrade is finalised."""
     hold_off: HoldOffBody | UnsetType | None = UNSET
-    """The remaining period after a restore in which no lock is granted, which is an alarm; null if
-    there is no such hold-off."""
+    """The remaining period after a restore in which no lock is granted; null if there is no such
+    hold-off. A hold-off needs an operator's attention."""
     snapshots: SnapshotHealthBody
     history: HistoryHealthBody
     certificate: CertificateHealthBody | None = None

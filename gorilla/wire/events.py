@@ -106,7 +106,7 @@ class ReleasedEventBody(
     held: Seconds
     """How many seconds the lock was held."""
     session: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
-    """The number of the session whose end released the lock, if any."""
+    """If the lock was released because its session was ended, the number of that session."""
     outcome: WorkOutcome | UnsetType = UNSET
     exit_code: ExitCode | UnsetType = UNSET
     signal: Signal | UnsetType = UNSET
@@ -119,7 +119,7 @@ class ExpiredEventBody(_HoldEventBase, frozen=True, kw_only=True, tag_field="typ
 
     held: Seconds
     session: Annotated[int, Meta(ge=1)] | UnsetType = UNSET
-    """The number of the session whose expiry ended the hold, if any."""
+    """If the hold ended because its session expired, the number of that session."""
 
 
 class ForcedEventBody(_HoldEventBase, frozen=True, kw_only=True, tag_field="type", tag="forced"):
@@ -152,8 +152,8 @@ class QueuedEventBody(_LockEventBase, frozen=True, kw_only=True, tag_field="type
     limit: Limit | UnsetType = UNSET
     position: Annotated[int, Meta(ge=1)]
     wait: Seconds
-    """The longest time that the owner will wait, including the time for which its place is
-    reserved."""
+    """The maximum number of seconds that the owner will wait, including the time for which its
+    place in the queue stays reserved."""
     blocked_by: tuple[str, ...]
     """The owners that block the waiter, because they hold the lock or are ahead in the queue; ten
     at most."""
@@ -161,8 +161,8 @@ class QueuedEventBody(_LockEventBase, frozen=True, kw_only=True, tag_field="type
     held: HeldBody | UnsetType = UNSET
     """The current hold that will end first; absent if the lock is free."""
     chain: tuple[LinkBody, ...] | UnsetType = UNSET
-    """The chain of locks that the first blocking owner is itself waiting for; absent if that owner
-    is not waiting."""
+    """The chain of waits behind the first blocking owner: the lock that it waits for, who blocks
+    that lock, and so on. Absent if that owner is not waiting."""
 
 
 class LeftEventBody(_LockEventBase, frozen=True, kw_only=True, tag_field="type", tag="left"):
@@ -181,8 +181,8 @@ class LeftEventBody(_LockEventBase, frozen=True, kw_only=True, tag_field="type",
         "got_another",
     ]
     already_done: bool | UnsetType = UNSET
-    """Whether the wait ended because another holder completed the awaited label or due time, which
-    is not a failure. The field why is then refused. From cluster version 4."""
+    """Whether the wait ended because another holder completed the same run-once work (label or due
+    time). This is not a failure, although the why field is then refused. From cluster version 4."""
 
 
 class ReleaseRequestedEventBody(
@@ -197,7 +197,7 @@ class ReleaseRequestedEventBody(
 class GapLiftedEventBody(
     _LockEventBase, frozen=True, kw_only=True, tag_field="type", tag="gap_lifted"
 ):
-    """A caller (``owner``) ended the ``minGap`` or the ``lockDelay`` of a lock early."""
+    """A caller (``owner``) ended a lock's grant delay (``minGap`` or ``lockDelay``) early."""
 
     reason: Reason
 
@@ -228,7 +228,7 @@ class CheckpointDeletedEventBody(
 class LabelForgottenEventBody(
     _DeletionEventBase, frozen=True, kw_only=True, tag_field="type", tag="label_forgotten"
 ):
-    """A lock's completed labels were deleted by an operator or by age; ``owner`` ran last."""
+    """A lock's completed run-once labels were deleted or aged out; ``owner`` did the last run."""
 
     once_for: Label | UnsetType = UNSET
     """The forgotten label; absent if all labels were forgotten."""
@@ -242,7 +242,7 @@ class MemberEventBody(_EventBase, frozen=True, kw_only=True, tag_field="type", t
 
 
 class GapEventBody(WireBody, frozen=True, kw_only=True, tag_field="type", tag="gap"):
-    """Events are missing here, so the reader's view of the locks may be out of date."""
+    """A marker for missing events: the reader's view of the locks may be out of date."""
 
     from_: Annotated[int, Meta(ge=0)] = msgspec.field(name="from")
     """The number of the first missing event."""
@@ -256,7 +256,7 @@ class GapEventBody(WireBody, frozen=True, kw_only=True, tag_field="type", tag="g
 
 
 class PositionEventBody(WireBody, frozen=True, kw_only=True, tag_field="type", tag="position"):
-    """A progress marker, sent when no event matched the request; its id says where to resume."""
+    """A progress marker, sent when no event matched the filter; its id is the resume position."""
 
     number: Annotated[int, Meta(ge=0)]
     """The number of the last event that was examined."""

@@ -31,10 +31,10 @@ TOKEN_CHARS_MAX: Final = 64
 BODY_BYTES_MAX: Final = 64 * 1024
 
 TIMEOUT_MS_MAX: Final = 10 * 365 * 24 * 3600 * 1000
-"""Longer timeouts are capped to this during parsing; the cluster's ``max_timeout`` is lower."""
+"""The cap applied to timeouts during parsing; the cluster's ``max_timeout`` is a lower cap."""
 
 WAIT_MS_MAX: Final = 24 * 3600 * 1000
-"""Longer waits are capped to this during parsing; the cluster's ``max_wait`` is lower."""
+"""The cap applied to waits during parsing; the cluster's ``max_wait`` is a lower cap."""
 
 KEPT_PLACE_S_MAX: Final = 5
 """Longest time for which ``keepPlace`` may reserve a place in the queue (seconds); a larger value
@@ -243,7 +243,7 @@ class Body:
 
     @property
     def is_empty(self) -> bool:
-        """Whether no field with a value is left."""
+        """Whether every non-null field has been consumed."""
         return all(raw == _NULL for raw in self.untaken.values())
 
     def has(self, field: str) -> bool:
@@ -291,7 +291,7 @@ def _parse_json_object(body: bytes) -> dict[str, msgspec.Raw]:
         raise ProblemError(ProblemCode.INVALID_JSON, "The body is empty; it must be a JSON object.")
     try:
         if not body.isascii():
-            # PowerShell and Windows editors put a byte order mark before what they send or save.
+            # PowerShell and Windows editors prepend a byte order mark.
             body = decoded(body).encode() if has_mark(body) else body
             body.decode()
         return _decode_object(body)

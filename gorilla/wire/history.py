@@ -1,4 +1,4 @@
-"""The history: the bodies of its entries, and parsers for its times and cursors."""
+"""Response bodies for the lock history, and parsers for its timestamps and cursors."""
 
 import re
 from datetime import UTC, datetime, timedelta
@@ -94,7 +94,7 @@ class HoldEntryBody(WireBody, frozen=True, kw_only=True, tag_field="kind", tag="
     held: Seconds | UnsetType = UNSET
     """How many seconds the lock was held, measured in cluster time."""
     last_seen_at: Timestamp | UnsetType = UNSET
-    """The time until which the lock was certainly held, if endedBy is unknown."""
+    """The last time at which the lock is known to have been held, if endedBy is unknown."""
     last_seen_at_ms: Milliseconds | UnsetType = UNSET
     uncertain: bool | UnsetType = UNSET
     """True if it is unknown whether the lock was held at the requested time."""
@@ -149,7 +149,7 @@ class HistoryGapBody(WireBody, frozen=True, kw_only=True):
 
 
 class CompleteUpToBody(WireBody, frozen=True, kw_only=True):
-    """How far the history is complete."""
+    """The last event and time up to which the history is complete."""
 
     event: Annotated[int, Meta(ge=0)]
     """Number of the last event that is in the history."""
@@ -179,8 +179,9 @@ class HistoryBody(WireBody, frozen=True, kw_only=True):
     gaps: tuple[HistoryGapBody, ...]
     """The gaps in the requested period, the latest first."""
     missing_migration: str | UnsetType | None = UNSET
-    """What is not recorded until you run gorillad migrate; null if the tables are up to date.
-    Absent up to 0.3.0, where since ignores deleted entries."""
+    """Describes what the history can't record until you run gorillad migrate; null if the tables
+    are up to date. Nodes up to release 0.3.0 omit this field, and their since field ignores deleted
+    entries."""
 
 
 def parse_timestamp_ms(text: str) -> int:

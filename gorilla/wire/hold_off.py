@@ -12,7 +12,7 @@ class HoldOffBody(WireBody, frozen=True, kw_only=True):
     remaining: Seconds
     """Seconds until endsAt."""
     sentence: str
-    """A human-readable explanation: the cause, the end and the remedy."""
+    """A human-readable explanation of the hold-off: its cause, when it ends, and what to do."""
 
 
 class EndHoldOffBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -1,4 +1,4 @@
-"""The Idempotency-Key header: its validation, and how a key identifies a job instance."""
+"""Validates Idempotency-Key headers, and handles the job instance id that a key may contain."""
 
 from typing import Final
 
@@ -23,11 +23,11 @@ def validate_idempotency_key(text: str) -> str:
 
 
 def key_with_instance(instance: str, key: str) -> str:
-    """Return ``key`` prefixed with the sending job's ``instance``, which has no semicolon.
+    """Prefix ``key`` with the sending job instance's id, which must not contain a semicolon.
 
-    When reuse is off, all keys of one instance count as the same job, so a request can resume the
-    wait of an earlier one. The instance is part of the key because nodes of every release accept
-    that.
+    With ``reuse`` false, requests whose keys name the same instance count as the same job, so a
+    request can resume the wait of an earlier one. The id is sent inside the key because nodes of
+    every release accept that.
     """
     return f"{INSTANCE_PREFIX}{instance};{key}"
 

@@ -52,12 +52,12 @@ class ScheduleBody(WireBody, frozen=True, kw_only=True):
     started_by: Owner
     """The owner that last started the job with this schedule."""
     replaced_by: str | UnsetType = UNSET
-    """The schedule that replaced this schedule: it was first used after this schedule's last start.
-    A replaced schedule no longer counts for the job's state."""
+    """The schedule that appears to have replaced this one, because it was first used after this
+    one's last start. A replaced schedule no longer affects the job's state."""
 
 
 class JobRunBody(WireBody, frozen=True, kw_only=True):
-    """A run of a job, or a due time without one."""
+    """A run of a job, or a due time at which the job did not run."""
 
     outcome: Literal["succeeded", "failed", "lost", "unknown", "running", "missed"]
     """The outcome of the run. lost: the hold expired, or was forced. unknown: the hold was released
@@ -78,7 +78,7 @@ class JobRunBody(WireBody, frozen=True, kw_only=True):
 
 
 class JobBody(WireBody, frozen=True, kw_only=True):
-    """A job: a lock with a schedule or a label. Its state is the worst state of its schedules."""
+    """A job: a lock with a schedule or a run-once label. It has its schedules' worst state."""
 
     resource: Resource
     state: State
@@ -107,11 +107,12 @@ class JobCountsBody(WireBody, frozen=True, kw_only=True):
     scheduled: _Count
     """The number of jobs that have a schedule, in any state."""
     on_time: _Count
-    """The number of scheduled jobs that are ok, or running without overrun."""
+    """The number of scheduled jobs that are ok, or that are running and not yet past their next due
+    time."""
 
 
 class JobListBody(WireBody, frozen=True, kw_only=True):
-    """Jobs, the worst first: in the order of the states, and then of their names."""
+    """A page of jobs, sorted by state (most severe first) and then by name."""
 
     jobs: tuple[JobBody, ...]
     counts: JobCountsBody
@@ -127,4 +128,5 @@ class JobSummaryBody(WireBody, frozen=True, kw_only=True):
 
     counts: JobCountsBody
     problems: tuple[JobBody, ...]
-    """The first jobs that are missed, failed or overrun, the worst first."""
+    """The jobs that were missed, have failed or are running past their next due time, most severe
+    first. The list may be truncated."""

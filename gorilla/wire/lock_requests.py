@@ -51,7 +51,7 @@ SHARED: Final = "shared"
 EXCLUSIVE: Final = "exclusive"
 
 _POSITIVE_NUMBER: Final = r"^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([eE][+-]?[0-9]{1,2})?$"
-"""Numeric strings that the API document allows: those certain to be finite and above 0."""
+"""The pattern of the numeric strings that the API document allows; each is finite and above 0."""
 
 _KEEP_PLACE_NUMBER: Final = rf"^([0-{KEPT_PLACE_S_MAX - 1}](\.[0-9]+)?|{KEPT_PLACE_S_MAX}(\.0+)?)$"
 """Numeric strings that the API document allows for ``keepPlace``, up to its maximum."""
@@ -99,7 +99,7 @@ def parse_resources(raw: bytes) -> tuple[str, ...]:
 
 
 def compute_slots(mode: str, limit: int, errors: Errors) -> int:
-    """Convert mode and limit to a command's ``slots``: the holder limit, or 0 for shared."""
+    """Convert a lock mode and limit to a slot count: the maximum holders, or 0 if shared."""
     if mode != SHARED:
         return limit
     if limit > 1:
@@ -241,7 +241,7 @@ class AcquireBody(_LockRequest, frozen=True, kw_only=True):
     grace: Grace | UnsetType = UNSET
 
 
-# Without kw_only, msgspec puts its own field before those that it inherits.
+# kw_only is omitted, so that msgspec puts the class's own field before the inherited ones.
 class AcquireAllBody(_LockRequest, frozen=True):
     """A request for several locks at once: all of them, or none."""
 
@@ -269,7 +269,7 @@ class ExtendBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class GroupBody(WireBody, frozen=True, kw_only=True):
-    """Locks that were granted together, as their owner sees them."""
+    """A group of locks that were granted together, as shown to their owner."""
 
     locks: tuple[LockBody, ...]
     """The group's remaining locks, in the order of the request."""

@@ -52,7 +52,7 @@ class ExplainedHolderBody(WireBody, frozen=True, kw_only=True):
 
 
 class LockDelayBody(WireBody, frozen=True, kw_only=True):
-    """A delay before the next grant after a lost hold, whose holder may still be running."""
+    """The delay before a lock is granted again, because the holder that lost it may still run."""
 
     owner: Owner
     """The owner that lost the lock."""
@@ -75,19 +75,21 @@ class ExplanationBody(WireBody, frozen=True, kw_only=True):
     ahead: Annotated[int, Meta(ge=0)]
     """The number of waiters ahead of the owner."""
     holders: tuple[ExplainedHolderBody, ...]
-    """The other holders, including the owner itself in another session."""
+    """The lock's holders other than the owner; a hold of the owner in another session is
+    included."""
     has_it_for: Seconds | UnsetType = UNSET
-    """The most seconds for which the owner itself still holds the lock; absent if the owner does
-    not hold it."""
+    """The maximum number of seconds for which the owner still holds the lock; absent if the owner
+    does not hold it."""
     first_waits_for: tuple[LinkBody, ...] | UnsetType = UNSET
-    """The chain of waits of the first waiter in the queue, at this lock or others."""
+    """What the first waiter in the queue is waiting for, at this lock or others, as a chain of
+    waits."""
     cooling: Seconds | UnsetType = UNSET
     """Seconds for which a policy still delays the next grant."""
     lock_delay: LockDelayBody | UnsetType = UNSET
     hold_off: HoldOffBody | UnsetType = UNSET
     estimate: Seconds | None
-    """Estimated seconds until the owner's turn, based on how long the lock was held recently; null
-    if too little is known, or if the current hold already exceeds all known ones."""
+    """Estimated seconds until the owner's turn, based on the lock's recent hold times. null if too
+    little is known, or if the current hold is already longer than all of them."""
     sentence: str
     """The explanation in human-readable form."""
 

@@ -37,8 +37,8 @@ _IPV6: Final = rf"\[({_IPV6_GROUP}:){{7}}{_IPV6_GROUP}\]"
 _SHORT_IPV6: Final = rf"\[({_IPV6_GROUP}:){{1,6}}:({_IPV6_GROUP})?\]"
 _ADDRESS_PATTERN: Final = rf"^({_HOST}|{_IPV6}|{_SHORT_IPV6}):{_PORT}$"
 _ADDRESS_CHARS_MAX: Final = 255
-"""Longest address in the API document. The document allows only clearly valid addresses, while
-nodes accept every address that is valid in a configuration."""
+"""The maximum length of an address in the API document. The document allows only clearly valid
+addresses, while nodes accept every address that is valid in a configuration."""
 
 _MEMBER_NAME: Final = re.compile(MEMBER_NAME_PATTERN)
 _SECONDS: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{1,20})?")

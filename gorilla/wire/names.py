@@ -5,7 +5,7 @@ from typing import Final
 from unicodedata import is_normalized, normalize
 
 ELECTIONS: Final = "elections/"
-"""The prefix of the locks that elected leaders hold."""
+"""The name prefix of the locks that are used for leader election."""
 
 NFC_COMPOSED_CHARS_MAX: Final = 4
 """The largest number of code points that NFC composes into one."""
@@ -17,13 +17,13 @@ def composed(name: str) -> str:
 
 
 def may_fit_in_nfc(text: str, chars_max: int) -> bool:
-    """Return whether a text may have at most ``chars_max`` characters in NFC, in linear time."""
+    """Check in linear time whether ``text`` could have at most ``chars_max`` characters in NFC."""
     most = NFC_COMPOSED_CHARS_MAX * chars_max
     return sum(len(normalize("NFD", character)) for character in text[: most + 1]) <= most
 
 
 def spellings(name: str) -> tuple[str, ...]:
-    """Return the forms in which a name may have been stored before names were compared in NFC.
+    """Return the Unicode forms under which earlier releases may have stored this name.
 
     These are the name as given, in NFC, and in NFD, which some file systems use; no duplicates.
     """
@@ -34,7 +34,7 @@ def spellings(name: str) -> tuple[str, ...]:
 
 @lru_cache(maxsize=1_024)
 def _normal_forms(name: str) -> tuple[str, str, str]:
-    """Return the name, its NFC and its NFD. Check its length first: sorting accents is quadratic.
+    """Return the name, its NFC and its NFD. Limit its length first: this can be quadratic.
 
     A request uses each name many times; with the cache, it is normalised only once.
     """

@@ -21,7 +21,7 @@ from gorilla.wire.idempotency import KEY_CHARS_MAX, KEY_PATTERN, validate_idempo
 from gorilla.wire.problems import ProblemError
 
 OPERATIONS_MAX: Final = 256
-"""Maximum number of operations per batch: together they block the event loop for milliseconds."""
+"""Maximum number of operations per batch; this many block the event loop for some milliseconds."""
 
 METHODS: Final = ("DELETE", "GET", "POST", "PUT")
 

@@ -1,4 +1,4 @@
-"""The header that lists outer holds: locks that enclosing processes hold for the requester.
+"""The request header that lists outer holds: locks held by the requester's parent processes.
 
 These holds end only after the requesting program has exited. So their holders wait for the request
 too, and deadlock detection must take that into account.
@@ -20,8 +20,8 @@ CHARS_MAX: Final = 3_072
 """Longest header value; load balancers commonly allow 8 KiB for all headers together."""
 
 NamedHold = tuple[str, int, str]
-"""The ``resource``, ``fencingToken`` and ``createdAt`` of a hold. The time distinguishes it from a
-hold with the same fencing token in another cluster."""
+"""Identifies a hold by its ``resource``, ``fencingToken`` and ``createdAt``. The time distinguishes
+it from a hold with the same fencing token in another cluster."""
 
 _HOLD: Final = re.compile(r"([!-:<-~]+);([1-9]\d{0,15});(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)", re.ASCII)
 

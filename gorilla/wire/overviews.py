@@ -40,25 +40,25 @@ class OverviewBody(WireBody, frozen=True, kw_only=True):
     as_of_ms: Milliseconds
     most_waited: tuple[HeldLockBody, ...]
     """The held locks with the most waiters, in descending order. If a lock has several holders, the
-    first one is shown. A lock is left out if all its waiters would also accept a lock that is
-    listed before it."""
+    first one is shown. A lock is omitted if all of its waiters would also accept a lock that is
+    listed earlier."""
     held_longest: tuple[HeldLockBody, ...]
     """The oldest holds, the oldest first."""
     prefixes: tuple[PrefixCountBody, ...]
     """The most common prefixes of lock names, in descending order of count."""
     queues: tuple[QueueBody, ...] | UnsetType = UNSET
-    """The queues of the locks in mostWaited. Waiters that accept any one of the same set of locks
-    form a separate queue, marked by anyOf, and are counted only there."""
+    """The queues of the locks in mostWaited. Waiters that accept any lock from the same set form a
+    separate queue, marked by anyOf, and are counted only there."""
     leaders: tuple[PrefixCountBody, ...] | UnsetType = UNSET
     """The prefixes whose locks are held by elected leaders."""
     concerns: tuple[ConcernBody, ...] | UnsetType = UNSET
-    """The locks that need attention: by the longest wait, then those whose last run failed. Absent
-    if the node has no leader or lags behind, and can't determine them."""
+    """The locks that need attention: first those with waiters, longest wait first, then those whose
+    last run failed. Absent if the node has no leader or lags behind, and can't determine them."""
     concern_count: Annotated[int, Meta(ge=0)] | UnsetType = UNSET
     """How many locks need attention."""
     mishaps: AbnormalEndBodies | UnsetType = UNSET
     """The latest holds that were force-released, expired or failed, as far as the node has seen
-    them; newest first, and up to limit of each kind."""
+    them. Newest first, with at most limit entries of each kind."""
     mishaps_since: Timestamp | UnsetType = UNSET
     """The time before which the mishaps list (holds that ended abnormally) may be incomplete."""
     mishaps_since_ms: Milliseconds | UnsetType = UNSET
@@ -91,12 +91,13 @@ class FreeLocksBody(PrefixUseBody, frozen=True, kw_only=True):
     """The locks with a prefix that were used recently and can be acquired now."""
 
     reserved: Annotated[int, Meta(ge=0)]
-    """The number of locks that are neither held nor free: reserved for a waiter, in a gap or a lock
-    delay, or blocked after a restore."""
+    """The number of locks that are neither held nor free: reserved for a waiter, delayed by a
+    policy (minGap or lockDelay), or blocked after a restore."""
     resources: tuple[Resource, ...]
     """The first free locks, in the order of their names."""
     prefixes: tuple[PrefixUseBody, ...]
-    """The next longer prefixes that have free locks, those with the most free locks first."""
+    """The sub-prefixes, one level down, that have free locks; those with the most free locks come
+    first."""
 
 
 class SearchBody(WireBody, frozen=True, kw_only=True):

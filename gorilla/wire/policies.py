@@ -30,7 +30,7 @@ LOCK_DELAY_S_MAX: Final = 3_600
 
 
 def parse_lock_delay_ms(raw: bytes) -> int:
-    """Parse a lock delay. An excessive one is rejected, since capping it would protect less."""
+    """Parse a lock delay. One that is too long is rejected, since capping it would be unsafe."""
     delay_ms = parse_timeout_ms(raw)
     if delay_ms > LOCK_DELAY_S_MAX * 1_000:
         raise FieldRuleError(f"must be at most {LOCK_DELAY_S_MAX} seconds")
@@ -106,11 +106,12 @@ class SetPolicyBody(WireBody, frozen=True, kw_only=True, forbid_unknown_fields=T
     min_gap: AskedSeconds | UnsetType = UNSET
     """The shortest time from one grant of a lock to the next (seconds)."""
     failed_runs_count: Annotated[bool, ReadBy(parse_json_bool)] | UnsetType = UNSET
-    """Whether a hold that was released as failed also starts a minGap; true by default. Allowed
-    only with minGap."""
+    """Whether a hold that was released with outcome failed also starts the minGap delay; true by
+    default. Allowed only with minGap."""
     owners: Owners | UnsetType = UNSET
     reuse: Annotated[bool, ReadBy(parse_json_bool)] | UnsetType = UNSET
-    """If false, every request is treated as if it had reuse false. Default: true."""
+    """Whether an owner that acquires a lock again gets its existing hold. If false, every request
+    is treated as if it had reuse false. Default: true."""
     lock_delay: (
         Annotated[
             Annotated[int, Meta(ge=1, le=LOCK_DELAY_S_MAX)]
@@ -134,7 +135,7 @@ class PolicyBody(WireBody, frozen=True, kw_only=True):
     max_holders: Holders | UnsetType = UNSET
     min_gap: Seconds | UnsetType = UNSET
     failed_runs_count: bool | UnsetType = UNSET
-    """Whether failed runs also start a minGap; absent means true."""
+    """Whether failed runs also start the minGap delay; absent means true."""
     owners: Owners | UnsetType = UNSET
     reuse: bool | UnsetType = UNSET
     """Whether an owner that acquires a lock again gets its existing hold; absent means true."""

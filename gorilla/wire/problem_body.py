@@ -1,4 +1,4 @@
-"""The body of every error response."""
+"""The body of error responses (RFC 9457 problems), and its parts."""
 
 from typing import Annotated, Literal
 
@@ -28,26 +28,27 @@ class ConflictBody(WireBody, frozen=True, kw_only=True):
     resource: Resource
     why: Literal["slots", "upgrade", "downgrade", "partly_held", "held_apart", "label"]
     mode: Mode
-    """The mode in which the lock is held or queued for."""
+    """The mode in which the lock is held, or requested by its waiters."""
     limit: Limit | UnsetType = UNSET
     """The maximum number of holders, if the mode is exclusive."""
 
 
 class BrokenRuleBody(WireBody, frozen=True, kw_only=True):
-    """The rule and the policy that refused the request."""
+    """The policy rule that the request violated."""
 
     prefix: str
     """The policy's prefix."""
     rule: Literal["owners", "maxHolders"]
     allowed: int | UnsetType = UNSET
-    """The limit that the rule allows."""
+    """The maximum value that the rule allows."""
 
 
 class PlaceBody(WireBody, frozen=True, kw_only=True):
     """The owner's place in the queue after a timed-out wait, and how long it stays reserved."""
 
     position: Annotated[int, Meta(ge=1)]
-    """The place in the queue, counted from 1; for several locks, the place furthest back."""
+    """The position in the queue, counted from 1; for several locks, the largest of the
+    positions."""
     kept_for: Seconds | UnsetType = UNSET
     """Seconds for which the place is reserved for the same owner; absent if it is not reserved."""
     kept_until: Timestamp | UnsetType = UNSET
@@ -56,7 +57,7 @@ class PlaceBody(WireBody, frozen=True, kw_only=True):
 
 
 class ProblemBody(WireBody, frozen=True, kw_only=True):
-    """An RFC 9457 problem; ``code`` is the part to switch on."""
+    """An error response in RFC 9457 format; clients should branch on ``code``."""
 
     type: Annotated[str, Meta(extra_json_schema={"format": "uri"})]
     title: str
@@ -82,8 +83,8 @@ class ProblemBody(WireBody, frozen=True, kw_only=True):
     explain: ExplanationBody | UnsetType = UNSET
     """The same explanation that /explain returns (for lock_held and wait_timeout)."""
     waited: Seconds | UnsetType = UNSET
-    """How many seconds the owner was in the queue, including earlier requests from the same place
-    (for wait_timeout)."""
+    """How many seconds the owner was in the queue, including earlier requests that kept the same
+    place (for wait_timeout)."""
     place: PlaceBody | UnsetType = UNSET
     """The owner's place in the queue (for wait_timeout, unless the response is replayed)."""
     cycle: tuple[LinkBody, ...] | UnsetType = UNSET

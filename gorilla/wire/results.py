@@ -1,4 +1,4 @@
-"""Bodies for the results that outlive a hold: checkpoints, and runs for labels."""
+"""Bodies for data that outlives a hold: checkpoints, and records of run-once work."""
 
 import re
 from typing import Annotated, Any, Final
@@ -70,13 +70,13 @@ class RunsBody(WireBody, frozen=True, kw_only=True):
     done: tuple[RunBody, ...] | UnsetType = UNSET
     """The labels that are done, the latest first; absent in lists."""
     kept_until: Timestamp
-    """When these records expire, unless a label is requested before then. The year 9999 for a job
-    with a schedule, which is retained until it is retired."""
+    """When these records expire, unless the lock is requested with a label before then. For a job
+    with a schedule this is the year 9999, because its records stay until it is retired."""
     kept_until_ms: Milliseconds
 
 
 class RunsListBody(WireBody, frozen=True, kw_only=True):
-    """Locks that were granted for labels, in the order of their names."""
+    """Locks that were granted for run-once labels, in the order of their names."""
 
     locks: tuple[RunsBody, ...]
     cursor: _Cursor

@@ -1,4 +1,4 @@
-"""The fields and the header with which an acquire request states the schedule of its job.
+"""The body fields and the header with which an acquire request declares its job's schedule.
 
 Only their form is validated here. The node evaluates the schedule, so clients need no cron library.
 """
@@ -44,7 +44,7 @@ def _parse_started_at_ms(raw: bytes) -> int:
         started_ms = round(moment.replace(tzinfo=moment.tzinfo or UTC).timestamp() * 1_000)
     except ValueError:
         started_ms = -1
-    # A date alone would mean midnight, and so the due time of the day before.
+    # A date alone would mean midnight, and so select the previous day's due time.
     if started_ms < 0 or len(text) > _TIME_CHARS_MAX or ":" not in text:
         raise FieldRuleError("must be a date and a time since 1970, like 2025-05-04T22:00:00Z")
     return started_ms

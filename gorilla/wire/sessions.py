@@ -61,7 +61,7 @@ class SessionWaitBody(WireBody, frozen=True, kw_only=True):
     any_one: bool | UnsetType = UNSET
     """Whether the session waits for any one of these locks instead of all of them."""
     position: Annotated[int, Meta(ge=1)]
-    """The place in the queue; for several locks, the place furthest back."""
+    """The position in the queue; for several locks, the largest of the positions."""
     since: Timestamp
     since_ms: Milliseconds | UnsetType = UNSET
     reason: Reason | UnsetType = UNSET

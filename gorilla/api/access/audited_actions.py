@@ -1,4 +1,4 @@
-"""Records audited actions: changes that require the right ``break`` or ``operate``."""
+"""Records audited actions: changes that require the ``break`` or ``operate`` access right."""
 
 from typing import Final
 
@@ -20,7 +20,8 @@ _CALLER_NAME_FIELDS: Final = ("by", "owner")
 """Fields in which the caller states its own name."""
 
 _SUBTARGET_PARAMETERS: Final = ("label", "schedule")
-"""Query parameters that limit an action to part of its target; recorded with the reason."""
+"""Query parameters that narrow an action, such as to one label of a lock. The audit record stores
+them with the reason."""
 
 
 async def run_audited(call: Call, trail: AuditTrail) -> Response:

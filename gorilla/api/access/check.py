@@ -1,4 +1,4 @@
-"""The access check: authenticates a caller, and checks the right that the route declares.
+"""Authenticates the caller of an API call, and checks the right that the route requires.
 
 A call about one lock is fully checked here. For other calls, this checks only that the caller has
 the right on some lock; the handler checks the rest.
@@ -86,7 +86,7 @@ class AccessCheck:
             self._control.require_identities()
 
     def recheck_after_read(self, call: Call) -> None:
-        """Recheck the caller after a read: meanwhile, this node may have applied a revocation.
+        """Check the caller's token again after a read, since it may have been revoked.
 
         Raises:
             UnauthenticatedError: The caller's token has expired or was revoked.
@@ -98,7 +98,7 @@ class AccessCheck:
     async def _admit_in_every_mode(self, call: Call) -> None:
         credential = read_unique_credential(call)
         if call.route.permission.right is None:
-            call.errors = Errors()  # here a duplicate header only means no credential
+            call.errors = Errors()  # here a duplicate header counts as a missing credential
             if credential is None and not self._is_enforced:
                 return
         identity, _ = await self._authenticate(call, credential, is_enforced=True)
@@ -110,7 +110,7 @@ class AccessCheck:
     async def _authenticate(
         self, call: Call, credential: Credential | None, *, is_enforced: bool
     ) -> tuple[Identity, str]:
-        """Return the caller's identity, and the message of any tolerated authentication error."""
+        """Return the caller's identity, and the error message if warn mode ignored a failure."""
         route, control = call.route, self._control
         try:
             if is_enforced and route.is_audited and not route.permission.skips_revocation_check:
@@ -148,7 +148,7 @@ class AccessCheck:
 
 
 def _require_right(call: Call) -> None:
-    """Check the route's required right: on the lock in the path, on some lock, or on all.
+    """Check that the caller has the route's access right: on the named lock, any lock, or all.
 
     Raises:
         ForbiddenError: The caller lacks the right.

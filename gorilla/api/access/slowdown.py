@@ -1,7 +1,7 @@
 """Brute-force protection: delays refusals to addresses that send many invalid tokens.
 
-Valid tokens never wait, whatever else comes from their address: all clients behind a load balancer
-have the same one.
+Valid tokens are never delayed, even from an address that sends invalid ones: all clients behind a
+load balancer share one address.
 """
 
 import asyncio

@@ -12,7 +12,7 @@ from itertools import pairwise
 
 
 def read_field_descriptions(struct: type) -> dict[str, str]:
-    """Return the description of each field that has one, including inherited fields.
+    """Return the description of each documented field, including inherited fields.
 
     A field that is declared again without a description does not inherit one.
     """

@@ -37,13 +37,14 @@ CHUNK_EVENTS_MAX: Final = 256
 """Maximum number of events examined for one watcher before the next watcher is served."""
 
 CACHED_CHUNKS_MAX: Final = 64
-"""Maximum number of chunks cached within a round, for other watchers at the same position."""
+"""Maximum number of encoded event chunks cached during one round of sending, for reuse by other
+watchers at the same position."""
 
 RETRY_MS_MIN: Final = 1_000
 RETRY_MS_STEP: Final = 373
 RETRY_MS_SPREAD: Final = 1_000
-"""The range over which the watchers' reconnection delays are spread, so that those of a stopped
-node don't all reconnect at once."""
+"""The range over which the watchers' reconnection delays are spread, so that the clients of a
+stopped node don't all reconnect at once."""
 
 
 class EventChunk(msgspec.Struct, frozen=True):
@@ -83,7 +84,7 @@ class Watcher:
 
 
 class FeedCounts(msgspec.Struct):
-    """Counters of watchers since the node started."""
+    """Counts of opened and ended event streams, and of bytes sent, since the node started."""
 
     opened: int = 0
     sent_bytes: int = 0
@@ -120,7 +121,7 @@ class EventFeed:
 
     @property
     def watching(self) -> int:
-        """Number of watchers."""
+        """The number of open event streams."""
         return len(self._watchers)
 
     def require_capacity(self) -> None:
@@ -137,7 +138,7 @@ class EventFeed:
             )
 
     def open(self, stream: StreamResponse, event_filter: EventFilter, start: StreamStart) -> None:
-        """Start a stream with a frame that gives its position, or reports the missed events."""
+        """Start a stream; its first frame gives the start position, or reports missed events."""
         first, number = self._source.first_number, start.number
         if start.unknown is not None:
             opening = unknown_gap_frame(start.unknown, number)
@@ -223,7 +224,7 @@ class EventFeed:
         self._schedule_round()
 
     def _schedule_round(self) -> None:
-        """Schedule the next round: soon if there are new events, or else at the next event."""
+        """Schedule the next round of sending: soon if events are pending, else on a new event."""
         if self._is_round_scheduled or not self._watchers:
             return
         if self._source.last_number > self._seen:
@@ -284,7 +285,7 @@ class EventFeed:
     # The sweep
 
     def _sweep(self) -> None:
-        """Drop slow watchers and schedule heartbeats; close all streams if the node is unready."""
+        """Drop slow watchers, schedule heartbeats, and close all streams if unready too long."""
         now_s = self._loop.time()
         if self._is_unready_too_long(now_s):
             self.close_all_streams()

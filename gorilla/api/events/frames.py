@@ -76,7 +76,7 @@ EVENT_TYPE_NAMES: Final[dict[type[msgspec.Struct], str]] = {
     LabelForgotten: "label_forgotten",
     MembersChanged: "member",
 }
-"""The stream's event type for each event class of the lock table."""
+"""Maps each event class of the lock table to its type name in the event stream."""
 
 _HISTORY_GAP_MESSAGE: Final = (
     "Events {from_} to {to} are no longer available on this node. List the locks again: GET "
@@ -90,7 +90,7 @@ _UNKNOWN_ID_MESSAGE: Final = (
 
 
 class EventFilter(msgspec.Struct, frozen=True):
-    """Selects the events that a watcher requested and may see."""
+    """Selects the events that a watcher has requested and is allowed to see."""
 
     prefix: str | tuple[str, ...] = ""
     """A prefix of the lock's name, or several alternative prefixes."""
@@ -151,7 +151,8 @@ class FrameEncoder:
 
     def _encode_visible(self, event: Event, event_filter: EventFilter) -> bytes:
         seen = event_filter.seen
-        # Only a chain of waits names other locks; all other frames are shared by their watchers.
+        # Only a queued event with a wait chain names other locks, and so needs filtering. All other
+        # frames are shared between watchers.
         if seen is None or not (isinstance(event, QueuedEvent) and event.chain):
             return self.encode_event(event)
         body = hide_invisible_locks(event_body(event), lambda lock: lock.startswith(seen))
@@ -167,7 +168,7 @@ def encode_event_frame(number: int, name: str, body: msgspec.Struct) -> bytes:
 def position_frame(number: int) -> bytes:
     """Return a frame that only advances the client's last event id.
 
-    By the standard an ``id`` without ``data`` does that too, but not every reader supports it.
+    The standard allows an ``id`` without ``data`` for this, but not every client supports it.
     """
     return encode_event_frame(number, "position", PositionEventBody(number=number))
 
@@ -180,7 +181,7 @@ def history_gap_frame(after: int, first: int) -> bytes:
 
 
 def unknown_gap_frame(after: int, last: int) -> bytes:
-    """Return the gap frame for a resume id ``after`` that is beyond the newest event, ``last``."""
+    """Return the gap frame for a client that resumes from an id beyond the newest event."""
     detail = _UNKNOWN_ID_MESSAGE.format(to=after)
     body = GapEventBody(from_=last + 1, to=after, reason="unknown_id", detail=detail)
     return encode_event_frame(last, "gap", body)
@@ -218,7 +219,7 @@ def _result_body(event: CheckpointSaved | CheckpointDeleted | LabelForgotten) ->
 
 def _wait_body(event: QueuedEvent | LeftEvent) -> EventBody:
     if isinstance(event, LeftEvent):
-        # Released clients know no other values of why.
+        # Earlier clients don't know the reason already_done, so it is reported as refused.
         is_done = event.why is WaitEndReason.ALREADY_DONE
         why = WaitEndReason.REFUSED if is_done else event.why
         return LeftEventBody(

@@ -57,7 +57,7 @@ class Channel(asyncio.Protocol):
 
     @override
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # Cast, not checked: the transports of uvloop are no subclass of asyncio's.
+        # Cast without a check: uvloop's transports do not subclass asyncio's.
         self.transport = cast("asyncio.Transport", transport)
         connected = transport.get_extra_info("socket")
         if connected is not None:

@@ -1,6 +1,6 @@
-"""Connections: each serves one request after the other, and their number is bounded.
+"""HTTP connections, and the limit on their number. Each serves its requests sequentially.
 
-An idle connection has no task and no timer. A sweep once a second checks the deadlines of all.
+An idle connection has no task and no timer. A sweep checks all deadlines once a second.
 """
 
 import asyncio
@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     import socket
 
 BODY_WAIT_S_MAX: Final = 0.5
-"""How long the handler of a plain (fast-path) request is deferred until the body arrives. Many
-clients send the body separately, and a handler that waits for it costs more."""
+"""Maximum time for which starting a fast-path request's handler is postponed until the body
+arrives. Many clients send the body separately, and waiting inside the handler costs more."""
 
 
 class Connections:
@@ -58,7 +58,7 @@ class Connections:
         self.is_closing = False
         self.open: set[Connection] = set()
         self.unopened: set[socket.socket] = set()
-        """Accepted sockets without a protocol yet: parked under overload, or still in TLS setup.
+        """Accepted sockets that have no protocol yet, because of overload or unfinished TLS setup.
         They count towards the connection limit."""
         self.refused: dict[RefusedConnection, float] = {}
         """Connections that are being refused, with the time at which each was opened."""
@@ -74,7 +74,7 @@ class Connections:
     def new_protocol(self, *, is_reserved: bool = False) -> asyncio.Protocol:
         """Create the protocol of a new connection, which is counted until ``connection_lost``.
 
-        With ``is_reserved``, the connection takes over capacity from :meth:`LoadShedder.reserve`.
+        With ``is_reserved``, the connection owns a reservation made by :meth:`LoadShedder.reserve`.
         """
         if self.count >= self.limits.connections_max:
             if is_reserved:
@@ -142,7 +142,8 @@ class Connection(Channel):
         self._shared = connections
         self._is_reserved = is_reserved
         self._is_new = True
-        """Whether no request was served yet, so that the header timeout counts from connecting."""
+        """Whether no request has been served yet; the header timeout then counts from the time of
+        connecting."""
         self._is_last = self.limits.keep_alive_s <= 0
         """Whether the connection is closed after the next response."""
         self._is_waiting_for_body = False
@@ -222,11 +223,12 @@ class Connection(Channel):
             self.deadline_s = self.loop.time() + BODY_WAIT_S_MAX
 
     def _shed_if_overloaded(self) -> bool:
-        """Refuse an acquire unparsed if the node is at capacity; return True if refused."""
+        """At capacity, refuse an acquire without parsing it; return True if it was refused."""
         if self._is_reserved or self.is_full:
             return False
         shedding = self._shared.shedding
-        # A reservation lasts only until the handler starts, so other requests do no harm.
+        # Reserving for a request that is not an acquire is harmless: the reservation ends when the
+        # handler starts.
         self._is_reserved = shedding.reserve()
         refusal = None if self._is_reserved else shedding.refusal(self.buffer)
         if refusal is None:
@@ -292,7 +294,7 @@ class Connection(Channel):
         return await self._parser.read_head(deadline_s)
 
     def _send(self, response: Response, head: Head, common: str) -> bytes:
-        """Write a response; return a long body unsent, for the caller to send with flow control."""
+        """Write a response. A long body is returned instead, to be sent with flow control."""
         if self._is_last or response.is_last or not head.keep_alive:
             data = response.head(common, CLOSE_HEADER)
         else:
@@ -327,7 +329,7 @@ class Connection(Channel):
 
 
 class RefusedConnection(asyncio.Protocol):
-    """A connection that gets one response to its unparsed first request, and is then closed.
+    """A connection whose first request gets a response without being parsed; it is then closed.
 
     Further data is read and dropped for a moment: closing with unread bytes would reset the
     connection, and the client might lose the response.

@@ -21,8 +21,8 @@ UNREAD_BYTES_MAX: Final = 64 * 1024
 """Amount of unsent data above which a client counts as a slow reader."""
 
 REFUSED_CONNECTIONS_MAX: Final = 1_024
-"""Maximum number of connections over the limit that are sent an error response; further ones are
-just closed. It equals the number that can arrive in one iteration of the event loop."""
+"""Maximum number of excess connections that are sent an error response; further ones are just
+closed. It equals the number of connections that can be accepted in one event loop iteration."""
 
 
 class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,7 +31,8 @@ class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
     connections_max: int = 10_000
     """Maximum number of simultaneous connections; further ones get a 503."""
     head_s_max: float = 10.0
-    """Timeout for a request's headers, counted from the connect or from their first byte."""
+    """Timeout for receiving a request's headers, counted from connecting or from their first
+    byte."""
     body_s_max: float = 10.0
     """Timeout for a request's body, counted from the end of the headers."""
     reader_s_max: float = 10.0
@@ -48,5 +49,5 @@ class HttpLimits(msgspec.Struct, frozen=True, kw_only=True):
     heartbeat_s: float = 10.0
     """Time without an event after which a stream sends a heartbeat."""
     unserved_s_max: float = 3.0
-    """How long a node that is not ready keeps its event streams open: longer than a failover
-    takes."""
+    """How long a node keeps its event streams open while it is not ready. This is longer than a
+    failover takes."""

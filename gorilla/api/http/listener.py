@@ -39,24 +39,26 @@ OPENS_PER_ITERATION_MAX: Final = 128
 """Maximum number of connections opened in one iteration; more would block the loop too long."""
 
 OPEN_OLDEST_EVERY: Final = 4
-"""Every Nth connection opened is the one that has waited longest; the others are the newest."""
+"""Every Nth pending connection to be opened is the oldest one, so that none starves; otherwise the
+newest is opened first."""
 
 DISCONNECT_CHECK_THRESHOLD: Final = 8
-"""With more pending connections than this, disconnected clients are dropped before opening."""
+"""Number of pending connections above which each is checked for a client disconnect before it is
+opened."""
 
 ACCEPT_PAUSE_S: Final = 0.1
 """Pause in accepting when the process lacks the resources for another connection."""
 
 PARKED_IDLE_S_MAX: Final = 5.0
-"""Idle time after which a parked socket (one left unopened under overload) becomes an ordinary
-connection."""
+"""Idle time after which a parked socket (accepted under overload, but not yet served) is turned
+into an ordinary connection."""
 
 
 class Listener:
     """Listens on all addresses of a host."""
 
     def __init__(self, connections: Connections, bound: asyncio.Server, tls: Tls | None) -> None:
-        """Listen at the addresses of a server that does not accept connections itself.
+        """Accept connections on the sockets of a server that does not accept them itself.
 
         Raises:
             OSError: The address is in use.
@@ -80,7 +82,7 @@ class Listener:
             connections.limits.sweep_s,
             lambda: self._parked,
         )
-        # Duplicates, because the event loop manages the server's own sockets.
+        # The sockets are duplicated, because the event loop manages the server's own.
         self._sockets = [socket.socket(fileno=os.dup(one.fileno())) for one in bound.sockets]
         self.port: int = self._sockets[0].getsockname()[1]
         for listening in self._sockets:
@@ -107,7 +109,7 @@ class Listener:
             self._accepted.pop().close()
 
     def _accept(self, listening: socket.socket) -> None:
-        """Drain the backlog into our own queue, since the kernel hands out the oldest first."""
+        """Move the kernel's backlog into our own queue, so that the newest can be served first."""
         for _ in range(ACCEPTS_PER_ITERATION_MAX):
             try:
                 connected, _address = listening.accept()
@@ -152,7 +154,7 @@ class Listener:
             self._shedding.admission.record_unread_hang_ups(self._loop.time(), gone)
 
     def _park_or_open(self, connected: socket.socket) -> bool:
-        """Open a non-TLS socket and return True; under overload, park it (leave it unopened)."""
+        """Open a non-TLS socket and return True; under overload, defer opening (park it)."""
         connections = self._connections
         has_room = connections.count < connections.limits.connections_max
         if not (has_room and self._shedding.admission.is_limiting):
@@ -182,7 +184,7 @@ class Listener:
     # Parked sockets.
 
     def _handle_parked_request(self, parked: "_ParkedSocket") -> None:
-        """Respond to the next request on the raw socket, or open a connection to serve it."""
+        """Reply directly on a socket parked under overload, or open a connection to serve it."""
         shedding = self._shedding
         try:
             data = parked.socket.recv(PLAIN_REQUEST_BYTES_MAX + 1, socket.MSG_PEEK)
@@ -247,13 +249,13 @@ class _ParkedSocket:
         self._close = close
 
     def consume(self, request: bytes) -> None:
-        """Remove a request from the socket, which has only been peeked at."""
+        """Read and discard a request that has so far only been peeked at."""
         with contextlib.suppress(OSError):
             # If the client disconnects at this moment, sending the response fails and shows it.
             self.socket.recv(len(request))
 
     def write(self, data: bytes) -> None:
-        """Send a response; close the socket if unread responses leave no room for it."""
+        """Send a response; close the socket if its send buffer is full of unread responses."""
         try:
             is_sent = self.socket.send(data) == len(data)
         except OSError:

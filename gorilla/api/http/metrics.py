@@ -1,4 +1,4 @@
-"""Request counts and latencies, at the cost of a few additions per request.
+"""HTTP request counts and latencies, recorded with minimal overhead.
 
 There are no locks and no label lookups, as everything runs on one event loop, which also serves
 ``/metrics``.

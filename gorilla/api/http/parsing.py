@@ -1,12 +1,12 @@
 """The two parsers of a request's head: a regular expression for plain ones, aiohttp for others.
 
-A *plain* head concerns locks, sessions, a batch or what monitors poll, has arrived in full and has
-nothing unusual about it. It needs neither aiohttp's parser nor its tasks, which take five times as
-long as the system needs for HTTP.
+A *plain* head is one for locks, sessions, a batch or a monitoring route that has arrived in full
+and uses no unusual feature. It needs neither aiohttp's parser nor its tasks, which take five times
+as long as the system needs for HTTP.
 
-aiohttp gets every other request in a handler of its own, and never a byte beyond the request's end.
-So neither parser can start in the middle of what the other has read, and the next request of the
-connection may be plain again. Only this file uses aiohttp.
+Every other request goes to an aiohttp handler of its own, which never gets a byte beyond the
+request's end. So neither parser can start in the middle of the other's input, and the connection's
+next request may be plain again. Only this file uses aiohttp.
 """
 
 import asyncio
@@ -124,7 +124,8 @@ def _parse_plain_headers(lines: bytes) -> tuple[Headers, int, str | None] | None
 
 _BARE_LINE_FEED: Final = re.compile(rb"[^\r]\n")
 _HEAD_IGNORED_BY_AIOHTTP: Final = re.compile(rb"PRI |[^ ]+ *\r\n")
-"""Heads that aiohttp neither passes on nor refuses: HTTP/2's preface, and one without a target."""
+"""Matches the request heads that aiohttp neither delivers nor rejects: the HTTP/2 preface, and a
+request line without a target."""
 
 _PARSE_S_MAX: Final = 10.0
 """Timeout for aiohttp to parse a complete head. It is needed because certain host names in a
@@ -204,7 +205,7 @@ class Parser(asyncio.Transport):
         )
 
     def decode(self, chunks: bytes, content_size: int, *, is_last: bool) -> bytes:
-        """Decode the next part of a chunked body; the part must have content or be the last.
+        """Decode the next part of a chunked body, which must contain data or be the final part.
 
         aiohttp may fail silently, and then buffers all further input. Only the missing content or
         end of body reveals that.
@@ -283,7 +284,7 @@ class Parser(asyncio.Transport):
 
     @override
     def pause_reading(self) -> None:
-        """Do nothing: aiohttp's input is always read back immediately."""
+        """Do nothing: everything that is fed to aiohttp is consumed immediately."""
 
     @override
     def resume_reading(self) -> None:

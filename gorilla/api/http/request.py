@@ -101,11 +101,11 @@ class BodyReader:
         self._next_line = _CHUNK_SIZE if head.body_size is None else None
         """The pattern of the next framing line of a chunked body; None at the end of the body."""
         self._undecoded = bytearray()
-        """Framing lines of a chunked body that no content has followed yet."""
+        """Chunk framing lines that are held back until body content follows them."""
         self._is_broken = False
 
     def _is_complete(self) -> bool:
-        """Return whether the whole body is consumed, so that the next request follows."""
+        """Return whether the whole body has been consumed from the buffer."""
         return not (self._left or self._next_line or self._is_broken)
 
     async def read(self, *, is_any_type: bool = False) -> bytes:

@@ -26,9 +26,9 @@ RETRY_AFTER_S_DEFAULT: Final = 1.0
 _CONNECTION_CLOSING_PROBLEMS: Final = frozenset(
     (ProblemCode.NO_QUORUM, ProblemCode.STARTING, ProblemCode.DRAINING, ProblemCode.OUTCOME_UNKNOWN)
 )
-"""Problems that close the connection, because another node may be able to serve. Some balancers
-choose a node per connection, so a retry on the same connection would reach this node again.
-``overloaded`` is not among them: new connections would add to the load."""
+"""Problem codes after which the connection is closed, so that the client's retry can reach another
+node: some load balancers choose a node per connection. ``overloaded`` is not among them, because
+new connections would add to the load."""
 
 _NO_CONTENT: Final = HTTPStatus.NO_CONTENT.value
 _STATUS_LINES: Final = {
@@ -39,7 +39,7 @@ encode_json = msgspec.json.Encoder().encode
 
 
 class BrokenRequestError(ProblemError):
-    """A request can't be read to its end, so the connection is closed after the response."""
+    """A request could not be read completely; the connection is closed after the response."""
 
     def __init__(
         self, detail: str | None = None, code: ProblemCode = ProblemCode.INVALID_REQUEST
@@ -153,7 +153,7 @@ class CommonHeaders:
         self._constant += CLOSE_HEADER
 
     def refusal(self, problem: ProblemError) -> bytes:
-        """Serialise a problem response for an unread request, after which the connection closes."""
+        """Serialise an error response, with ``Connection: close``, for an unread request."""
         request_id = self.new_request_id()
         response = problem_response(problem, request_id)
         return response.head(self.lines(request_id), CLOSE_HEADER) + response.content

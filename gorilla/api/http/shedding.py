@@ -33,18 +33,19 @@ from gorilla.wire.cluster import HealthBody
 from gorilla.wire.problems import ProblemCode, ProblemError
 
 STALE_ACQUIRE_S: Final = 0.25
-"""The age above which an acquire is refused while clients are timing out, because its client is
-likely to time out too."""
+"""While clients are timing out, an acquire that has already waited longer than this is refused,
+because its client is likely to time out too."""
 
 DELAY_STEP_S: Final = 1 / 4_000
-"""Interval between delayed refusals, so that they take a fifth of a processor at most."""
+"""Minimum spacing of delayed 503 responses, which limits sending them to a fifth of one
+processor."""
 
 DELAY_S_MAX: Final = 0.2
-"""Longest delay of a refusal: clients with short timeouts would reconnect, which costs more than a
-response."""
+"""Longest delay of a 503 response. With a longer one, clients with short timeouts would reconnect,
+which costs more than responding."""
 
 DELAY_TICK_S: Final = 0.01
-"""Refusals that are due within this time are sent together."""
+"""Delayed 503 responses that are due within this interval are sent together."""
 
 _OVERLOADED_MESSAGE: Final = "this node is overloaded and can't answer in time; nothing was done"
 
@@ -74,7 +75,7 @@ _REQUEST_ID_PLACEHOLDER: Final = "@request-id@"
 
 
 class RefusableClient(Protocol):
-    """A connection, or a socket left unopened under overload, that can be sent a 503.
+    """A connection or raw socket to which the load shedder can send a 503 response.
 
     Attributes:
         delayed: The pending delayed refusal; set to None if it must no longer be sent.
@@ -149,8 +150,8 @@ class LoadShedder:
         """Serialise the 503 response for the request in ``data``, and count it in the metrics.
 
         Returns:
-            None unless ``data`` is exactly one complete, plain acquire. Also None if the acquire
-            has ``wait``: such a client can tolerate a delay here too.
+            Returns None unless ``data`` is exactly one complete, plain acquire. Also returns None
+            if the acquire has ``wait``, since such a client can tolerate a delay.
 
         """
         found = _PLAIN_ACQUIRE.match(data) if len(data) <= PLAIN_REQUEST_BYTES_MAX else None
@@ -175,7 +176,7 @@ class LoadShedder:
         return True
 
     def health(self, connection: str = "") -> bytes:
-        """Serialise the response to ``GET /_health``: a busy node must not be restarted."""
+        """Serialise the ``GET /_health`` response, so that monitors don't restart a busy node."""
         common = self._headers.lines(self._headers.new_request_id())
         return self._health.head(common, connection) + self._health.content
 

@@ -14,7 +14,8 @@ from gorilla.api.http.responses import CLOSE_HEADER, Response
 EVENT_STREAM: Final = "text/event-stream"
 
 UNACKNOWLEDGED_S_MAX: Final = 30
-"""Timeout for TCP to acknowledge sent data. It detects vanished machines, which send no FIN."""
+"""How long sent data may stay unacknowledged by TCP. This detects machines that vanish without
+closing the connection."""
 
 
 class StreamEndReason(StrEnum):
@@ -62,7 +63,7 @@ class StreamResponse(Response):
 
     @property
     def is_full(self) -> bool:
-        """Whether the reader has left so much unread that nothing more should be written."""
+        """Whether the send buffer is full of unread data, so that writing should pause."""
         return self._channel is not None and self._channel.is_full
 
     def on_writable(self, callback: Callable[[], None]) -> None:

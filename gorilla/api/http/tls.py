@@ -132,7 +132,7 @@ class TlsAcceptor:
         return first[0] if first else None
 
     async def _do_handshake(self, connected: socket.socket) -> bool:
-        """Wait for a slot, do the handshake and start serving; return whether that worked."""
+        """Wait for a free handshake slot, do the handshake and start serving; return success."""
         address = _peer_address(connected)
         slot = self._loop.create_future()
         self._queue.append(slot)

@@ -1,4 +1,4 @@
-"""The API's routes, one module per subject; see ``gorilla.api.declaration`` for the form."""
+"""The API's routes, one module per subject; ``gorilla.api.declaration`` explains their form."""
 
 from gorilla.api.access.check import AccessCheck
 from gorilla.api.declaration import Route, Routes

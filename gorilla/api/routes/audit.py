@@ -52,7 +52,7 @@ def _kind_parameter(description: str, kinds: tuple[AuditKind, ...]) -> Parameter
 
 
 async def _parse_audit_query(kinds: tuple[AuditKind, ...], call: Call) -> AuditQuery:
-    """Parse the query parameters that both routes share; ``kinds`` is the default filter."""
+    """Parse the query of the audit and incident routes; ``kinds`` is the default filter."""
     kind, from_ms, to_ms = call.parameter("kind"), call.parameter("from"), call.parameter("to")
     if from_ms is not None and to_ms is not None and from_ms > to_ms:
         call.errors.add("from", "must not be after to")
@@ -96,8 +96,8 @@ class AuditRoutes(Routes):
     ) -> AuditBody:
         """Read the audit trail.
 
-        Lists who used the rights break and operate, and whose requests were refused, or would be if
-        access were enforced. Without a database, each node knows only its own records.
+        Lists who used the break and operate rights, and whose requests were refused, or would be if
+        access control were enforced. Without a database, each node knows only its own records.
 
         Returns:
             A page of records.

@@ -75,7 +75,8 @@ class BatchRoutes(Routes):
         "POST",
         "/api/v1/batch",
         "runBatch",
-        # Clients extend in batches, too. Each operation is authorised and rate-limited separately.
+        # A batch may contain extensions, so it is checked as leniently as they are. Each operation
+        # is authorised and rate-limited separately.
         RequiredPermission(Right.LOOK, in_grace=True, rate_limited=False),
         body=BatchBody,
         example={

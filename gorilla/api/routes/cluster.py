@@ -109,9 +109,9 @@ class ClusterRoutes(Routes):
     async def list_findings(self, call: Call) -> FindingsBody:
         """Run the health checks.
 
-        The findings of gorilla doctor that the responding node can determine alone: about itself,
-        and about the cluster as it sees it. The command also queries the other nodes, and compares
-        them.
+        Returns the findings of gorilla doctor that the responding node can determine by itself,
+        about its own state and its view of the cluster. The gorilla doctor command also queries the
+        other nodes, and compares them.
 
         Returns:
             The findings.

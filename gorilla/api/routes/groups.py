@@ -87,7 +87,7 @@ class GroupRoutes(Routes):
         call.expect(_require_group_found(call, outcome), ReleasedAll)
 
     async def _authorise_group(self, caller: Caller, group: str) -> None:
-        """Check that the caller has the right ``lock`` on all remaining locks of the group."""
+        """Check that the caller has the ``lock`` right for every lock still in the group."""
         if caller is not UNRESTRICTED_CALLER:
             caller.require_each(Right.LOCK, await self._locks.group_locks(group))
 

@@ -1,4 +1,4 @@
-"""The route that cuts short the hold-off, the period without grants after a restore."""
+"""The route that ends the hold-off (the period without grants after a restore) early."""
 
 import logging
 
@@ -36,10 +36,10 @@ class HoldOffRoutes(Routes):
     ) -> HoldOffReportBody:
         """End the hold-off after a restore.
 
-        Locks are granted again, including those that the lost cluster granted after its snapshot:
-        if such a holder is still running, its lock has two holders. Restored sessions get no
-        further keepalive, and the hold-off lasts until their last one has expired. The request is
-        safe to repeat.
+        Locks are granted again, including any that the lost cluster granted after its snapshot. If
+        such a holder is still running, its lock then has two holders. Restored sessions get no
+        further keepalive, and the hold-off lasts until their last keepalive has expired. The
+        request is safe to repeat.
 
         Returns:
             The remaining hold-off.

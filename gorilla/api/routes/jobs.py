@@ -178,8 +178,8 @@ class JobRoutes(Routes):
         """Retire a job.
 
         Deletes the job's schedules, runs and labels, so it is no longer reported as missed. Its
-        checkpoint stays. The next start registers the job again, and runs even if its due time was
-        done. An event records who retired it and why.
+        checkpoint stays. The next start registers the job again, and runs even if a run for that
+        due time has already succeeded. An event records who retired the job and why.
 
         Returns:
             The job is retired.

@@ -354,8 +354,8 @@ class LockRoutes(Routes):
     async def get_lock(self, _call: Call, resource: str, token: str) -> LockBody:
         """Get a lock that you hold.
 
-        Shows how much longer the hold that the token belongs to lasts; the token of its group works
-        too. The read is linearizable.
+        Shows the remaining time of the hold that the token belongs to; the token of the lock's
+        group works too. The read is linearizable.
 
         Returns:
             You hold the lock.
@@ -496,7 +496,8 @@ class LockRoutes(Routes):
         for lock in parsed.locks:
             caller.require(Right.LOCK, lock, holders.owner_of(parsed.holder))
         if parsed.wait_ms:
-            # A token name can be reused with other rights, so the same identity is not enough.
+            # A token's name can be reused with other rights, so check the right on each outer hold,
+            # not only the identity.
             parsed.outer = tuple(hold for hold in parsed.outer if caller.may(Right.LOCK, hold[0]))
             # The grant may come much later, so these locks are not counted as pending for the
             # quota.
@@ -561,7 +562,7 @@ class LockRoutes(Routes):
         )
 
     def _mention_slots_limit(self, problem: ProblemError, lock: str) -> ProblemError:
-        """Name ``slots_max`` in the problem if that is why a shared lock has no free slot."""
+        """Mention the ``slots_max`` limit in the error if it is why a shared lock is full."""
         table = self._locks.replica.table
         holding = table.holders(stored_name(table, lock))
         if len(holding) < table.bounds.slots or holding[0].slots != SHARED:
@@ -587,7 +588,7 @@ class LockRoutes(Routes):
 
 
 def _repeated_field(granted: Granted | GrantedAll, parsed: ParsedAcquire) -> bool | UnsetType:
-    """Return the response's ``repeated`` field; omit a false value for clients that predate it."""
+    """Return the response's ``repeated`` field; a false value is omitted for older clients."""
     if not granted.is_new:
         return True
     key = parsed.key
@@ -600,7 +601,7 @@ def _repeated_field(granted: Granted | GrantedAll, parsed: ParsedAcquire) -> boo
 def _clarify_same_owner(
     problem: ProblemError, outcome: Held | Reserved, holder: str
 ) -> ProblemError:
-    """Clarify the problem's detail if the blocking owner has the caller's own name."""
+    """Reword the error message if the lock is blocked by an owner with the caller's own name."""
     owner = holders.owner_of(holder)
     if outcome.holder != owner:
         return problem
@@ -619,7 +620,7 @@ def _clarify_same_owner(
 
 
 def _attach_explanation(problem: ProblemError, shown: ExplanationBody) -> None:
-    """Add an explanation to a problem, and also the first holder if the problem names none."""
+    """Add a lock explanation to an error response, and the first holder if none is named yet."""
     problem.extra["explain"] = shown
     if "holder" not in problem.extra and shown.holders:
         first = shown.holders[0]

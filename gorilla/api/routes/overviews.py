@@ -37,7 +37,8 @@ from gorilla.wire.problems import ProblemCode as Code
 from gorilla.wire.times import timestamp
 
 FREE_LOCKS_PAUSE_S_MAX: Final = 4.0
-"""Longest pause between two computations of the same free-lock list; 100,000 names take 0.2 s."""
+"""Longest pause between two computations of the same list of free locks. Computing it for 100,000
+names takes 0.2 s."""
 
 
 class OverviewRoutes(Routes):

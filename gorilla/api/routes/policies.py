@@ -125,9 +125,9 @@ class PolicyRoutes(Routes):
         """Set a policy.
 
         Applies to all locks with this prefix from now on, and replaces an earlier policy with
-        exactly this prefix. A held lock keeps the time that it has, but maxTimeout and maxLifetime
-        limit its extensions, which can end a running job. A gap that has begun follows the new
-        minGap, and a lockDelay that has begun keeps its length. A policy without rules exempts its
+        exactly this prefix. A held lock keeps its remaining time, but maxTimeout and maxLifetime
+        limit its extensions, which can end a running job. A minGap delay in progress takes the new
+        length; a lockDelay in progress keeps its old length. A policy without rules exempts its
         locks from the policies of shorter prefixes.
 
         Returns:
@@ -149,7 +149,8 @@ class PolicyRoutes(Routes):
     async def drop_policy(self, call: Call, prefix: str, key: IdempotencyKey | None) -> None:
         """Drop a policy.
 
-        Removes the policy with exactly this prefix, and ends the gaps that it caused.
+        Removes the policy with exactly this prefix, and ends the grant delays (gaps) that it
+        caused.
 
         Returns:
             The policy no longer applies.

@@ -1,4 +1,4 @@
-"""Routes for other owners' locks: force or request a release, lift a gap, check a fencing token."""
+"""Routes to force or request a release, end a policy's grant delay, or check a fencing token."""
 
 from typing import Annotated, Any, Final
 
@@ -157,7 +157,7 @@ class RepairRoutes(Routes):
     async def lift_gap(
         self, call: Call, resource: str, owner: str, reason: str, key: IdempotencyKey | None
     ) -> None:
-        """Lift the gap of a lock.
+        """End the delay (gap) before a lock's next grant.
 
         If the minGap or the lockDelay of its policy delays the next grant of the lock
         (cooling_down), the lock can be granted again at once. The policy stays as it is: the next

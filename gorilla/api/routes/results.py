@@ -1,4 +1,4 @@
-"""Routes for the data that outlives a hold: checkpoints, and the runs of ``onceFor`` labels."""
+"""Routes for data that outlives a hold: checkpoints, and records of run-once work."""
 
 from functools import partial
 from itertools import chain, islice
@@ -235,7 +235,7 @@ class ResultRoutes(Routes):
     async def list_runs(
         self, call: Call, prefix: str, failed: bool, limit: int, cursor: str | None, stale: bool
     ) -> RunsListBody:
-        """List the locks that have labels.
+        """List the locks that have run-once labels.
 
         Locks that were granted with onceFor, in the order of their names, each with its last run.
 
@@ -258,7 +258,7 @@ class ResultRoutes(Routes):
         problems=(Code.NOT_FOUND, *READ_PROBLEMS),
     )
     async def show_runs(self, call: Call, resource: str, stale: bool) -> RunsBody:
-        """Get the labels of a lock.
+        """Get the run-once labels of a lock.
 
         Shows which labels (onceFor) are done, by whom and when, and how the last run ended.
 
@@ -291,8 +291,8 @@ class ResultRoutes(Routes):
     ) -> None:
         """Forget one or all labels of a lock.
 
-        The lock can then be granted for the label again, and a failed run for it no longer shows.
-        A schedule of the lock stays. An event records who did it and why.
+        The lock can then be granted for the label again, and a failed run for that label is no
+        longer shown. The lock's schedule, if any, stays. An event records who did it and why.
 
         Returns:
             The labels are forgotten.

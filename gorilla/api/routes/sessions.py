@@ -139,7 +139,7 @@ class SessionRoutes(Routes):
         "GET",
         _SESSION_PATH,
         "showSession",
-        _HOLDER_PERMISSION,  # only this confirms the locks of a session, as an extension does
+        _HOLDER_PERMISSION,  # like an extension, this call confirms the session's locks
         problems=(Code.SESSION_NOT_FOUND, *READ_PROBLEMS),
     )
     async def show_session(self, call: Call, session: str) -> SessionStateBody:

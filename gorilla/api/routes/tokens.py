@@ -141,9 +141,9 @@ class TokenRoutes(Routes):
     async def list_tokens(self, call: Call, cursor: str, limit: int | None) -> TokenListBody:
         """List access tokens.
 
-        The tokens that you may manage: those for whose locks you have the right operate, and those
-        that allow no more than yours. Rules in the responding node's configuration are listed by
-        the same criteria.
+        Lists the tokens that you may manage: tokens for locks on which you have the operate right,
+        and tokens that allow no more than your own. Rules in the responding node's configuration
+        are listed by the same criteria.
 
         Returns:
             Tokens.
@@ -330,7 +330,7 @@ def _to_access_grant(body: GrantBody) -> AccessGrant:
 
 
 def _validate_new_grants(grants: tuple[AccessGrant, ...], errors: Errors) -> None:
-    """Reject new grants whose prefixes or owners match nothing; stored grants are not checked."""
+    """Reject new grants with a prefix or owner that can't match; stored grants are not checked."""
     for grant in grants:
         for texts, find_error in (
             (grant.prefixes, find_new_prefix_error),
