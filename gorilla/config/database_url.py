@@ -1,4 +1,4 @@
-"""Parses PostgreSQL URLs as libpq does, and as hosting services write them.
+"""Parses PostgreSQL URLs as libpq does, including the variants that hosting providers use.
 
 No error message includes anything that may be part of a password, even an unescaped one.
 """
@@ -71,7 +71,7 @@ _URL_FORMS: Final = (
     re.compile(
         rf"(?:(?P<user>[^:/?@]*)(?::(?P<password>[^/?@]*))?@)?{_AFTER_CREDENTIALS}", re.DOTALL
     ),
-    # Not properly escaped, but there is only one way to read it.
+    # This form accepts credentials that are not properly escaped, if they are unambiguous.
     re.compile(rf"(?P<user>[^:/]*)(?::(?P<password>[^@]*))?@{_AFTER_CREDENTIALS}", re.DOTALL),
 )
 _STRICT_SSLMODE: Final = "verify-full"

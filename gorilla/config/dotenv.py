@@ -19,8 +19,9 @@ _ASSIGNMENT_START: Final = re.compile(
 )
 _REST_OF_LINE: Final = re.compile(r"[^\n]*")
 _AFTER_CLOSING_QUOTE: Final = r"[^\S\n]*(?:#[^\n]*)?(?=\n|\Z)"
-# In the first line, a quote ends the value only if nothing but a comment follows: a password may
-# contain one. Over several lines, the first quote ends it, so that no later setting is swallowed.
+# On the value's first line, a quote ends it only if nothing but a comment follows, because a
+# password may contain a quote. A multi-line value ends at the first quote, so that it can't swallow
+# a later setting.
 _QUOTED: Final = {
     quote: (
         re.compile(rf"{quote}((?:\\[^\n]|[^\\\n])*?){quote}{_AFTER_CLOSING_QUOTE}"),
@@ -55,7 +56,7 @@ class EnvFile(dict[str, str]):
 
     Attributes:
         altered: The variables in whose value a ``$NAME`` or a backslash was expanded. A password
-            may contain one by accident.
+            may contain such a sequence by accident.
 
     """
 
@@ -200,5 +201,5 @@ class _EnvFileParser:
 
     def _lookup_variable(self, name: str) -> str | None:
         if name == "_":
-            return None  # shells set it to the last command that they ran
+            return None  # shells set $_ to the last command that they ran
         return self.environ.get(name, self.values.get(name))

@@ -84,7 +84,8 @@ def load_config(
 ) -> ClusterConfig:
     """Load and validate the configuration; :func:`load_with_sources` also returns the sources.
 
-    ``is_new`` means that no node uses it yet, so two spellings of one address are rejected.
+    ``is_new`` means that no node uses the configuration yet, so two spellings of one address are
+    rejected.
     """
     config = load_with_sources(path, environ).config
     if is_new and (problems := list(find_equivalent_addresses(config))):
@@ -145,7 +146,7 @@ def _find_section_overrides(
 ) -> Iterator[Override]:
     for setting in list_settings(where, type(values)):
         value, key = getattr(values, setting.name), f"{where}.{setting.name}"
-        # The name of a table is already part of the key, and its rules have keys of their own.
+        # A table's name is already part of the key, and its rules are listed under their own keys.
         if (
             value != setting.default
             and setting.name != "rule"
@@ -345,7 +346,7 @@ class _Loader:
         if any(s.default is msgspec.NODEFAULT and s.name not in values for s in settings):
             return None
         member = msgspec.convert(values, MemberConfig)
-        # Its name may have come from a variable.
+        # The member's name may have come from an environment variable.
         old, new = f"member {label}.", f"member {member.name}."
         self.sources = {
             new + key.removeprefix(old) if key.startswith(old) else key: source

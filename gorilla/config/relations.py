@@ -89,8 +89,8 @@ def _check_members_unique(config: ClusterConfig) -> Iterator[Problem]:
 def find_equivalent_addresses(config: ClusterConfig) -> Iterator[Problem]:
     """Yield a problem for each address that duplicates an earlier one written differently.
 
-    Only a new configuration is rejected for them: a node that already ran with them must still
-    start.
+    Only a new configuration is rejected for such duplicates: a node that already ran with them must
+    still start.
     """
     addresses = [
         (member.name, key, text)
@@ -220,7 +220,8 @@ PUBLIC_ISSUER_OWNER_CLAIMS: Final[Mapping[str, tuple[str, ...]]] = MappingProxyT
         ),
     }
 )
-"""Public issuers, from which anyone can get a token, with the claims that identify its owner."""
+"""Public OIDC issuers, from which anyone can get a token, each with the claims that identify a
+token's owner."""
 
 
 def find_rule_problems(rules: AccessRules) -> Iterator[Problem]:
@@ -301,7 +302,7 @@ def is_loopback(url: str) -> bool:
 
 
 def is_fetchable(url: str) -> bool:
-    """Return whether keys may be fetched from a URL: by TLS, or from this machine."""
+    """Return whether it is safe to fetch keys from a URL: it uses TLS, or a loopback address."""
     try:
         parts = urlsplit(url)
     except ValueError:

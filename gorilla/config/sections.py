@@ -56,8 +56,8 @@ class ClusterSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw
 class MemberConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """One node of the cluster. List all nodes, in the same order in the file of every node.
 
-    The first node in the list forms a new cluster together with the others. To restore a snapshot,
-    do it on this node.
+    The first node in the list initiates the formation of a new cluster. It is also the node on
+    which you restore a snapshot.
     """
 
     name: Annotated[str, Meta(pattern=NAME_PATTERN)]
@@ -155,8 +155,8 @@ class LocksSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
     """A lock with waiters is not flagged as needing attention until it has been held, or its holder
     has been silent, for this long."""
     leader_prefixes: str = ""
-    """Prefixes of the locks that are meant to be held for ever while others wait, besides
-    elections/; separated by commas. Their holds are never overdue."""
+    """Comma-separated prefixes of locks that, like elections/, are meant to be held indefinitely
+    while others wait. Their holds are never reported as overdue."""
 
 
 class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
@@ -172,18 +172,18 @@ class HttpSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     """An idle connection is closed after this time. The value must exceed the load balancer's idle
     timeout."""
     page_actions: bool = True
-    """Whether the web page offers to request or force the release of locks. The API allows it in
-    any case, to callers with the right."""
+    """Whether the web page offers to request or force the release of locks. The API always allows
+    both to callers that have the permission."""
     metrics_named_jobs: Annotated[int, Meta(ge=0, le=500)] = 0
-    """How many jobs, the worst first, get metrics with their names. /metrics needs no token, so
-    anyone who can reach the node sees these names."""
+    """How many jobs get metrics labelled with their names, starting with those in the worst state.
+    /metrics needs no token, so anyone who can reach the node sees these names."""
 
 
 class AccessSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Who may use the API (docs/operations/access.md).
 
-    Tokens that are part of the configuration, identity providers and client certificates are
-    tables of their own: [[access.token]], [[access.issuer]], [[access.certificate]].
+    Static tokens, identity providers and client certificates are configured in separate tables:
+    [[access.token]], [[access.issuer]], [[access.certificate]].
     """
 
     mode: Literal["open", "warn", "enforce"] = "open"
@@ -212,7 +212,7 @@ class GrantConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
 
 
 class IssuerRule(GrantConfig, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The rights of tokens with certain claims."""
+    """The permissions granted to JSON Web Tokens that have the given claims."""
 
     claims: Annotated[dict[str, str | int | bool], Meta(min_length=1)]
     """Every claim must have exactly this value; a string may end in the wildcard ``*``."""
@@ -239,7 +239,7 @@ class IssuerConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
 
 
 class CertificateConfig(GrantConfig, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The rights of a client certificate."""
+    """The permissions granted to clients that present a matching certificate."""
 
     name: Annotated[str, Meta(min_length=1, max_length=255)]
     """Common name, or a DNS name, e-mail address or URI of the certificate; may end in ``*``, or
@@ -333,11 +333,11 @@ class LogSection(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_onl
     """Lowest severity that is logged. SIGUSR1 makes a running node log everything, and a second
     SIGUSR1 restores this level."""
     format: Literal["text", "json"] = "text"
-    """text is for people, json for programs."""
+    """Format of the log lines: text for people, or json for programs."""
 
 
 class ClusterConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """The whole configuration of a node; made by :func:`gorilla.config.load_config`."""
+    """The whole configuration of a node, as returned by :func:`gorilla.config.load_config`."""
 
     members: tuple[MemberConfig, ...]
     """The cluster's members in the order of the file; the first member forms the cluster."""
@@ -360,7 +360,7 @@ class ClusterConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_
         """Return the member of this name.
 
         Raises:
-            KeyError: There is none.
+            KeyError: No member has this name.
 
         """
         for member in self.members:

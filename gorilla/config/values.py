@@ -1,4 +1,4 @@
-"""Single settings: their declaration, parsing of their values, secrets, and validation errors."""
+"""Individual settings: their declaration, value parsing, secrets and validation errors."""
 
 import contextlib
 import difflib
@@ -33,7 +33,7 @@ _UNITS_S: Final = {"s": 1, "ms": 0.001, "days": 86_400}
 
 @final
 class Secret:
-    """A string that prints as stars. An empty one means "not set" and is false."""
+    """A string that prints as asterisks. An empty secret means "not set" and is falsy."""
 
     __slots__ = ("_value",)
 
@@ -96,7 +96,7 @@ class ConfigError(Exception):
 
 
 def unknown_key_problem(key: str, name: str, known: Iterable[str]) -> Problem:
-    """Return the problem of an unknown key, with the most similar known key."""
+    """Return the error for an unknown key, suggesting the most similar known key."""
     candidates = sorted(known)
     near = difflib.get_close_matches(name, candidates, n=1, cutoff=0.6)
     hint = f"did you mean {near[0]}?" if near else f"the known keys are {', '.join(candidates)}"
@@ -198,7 +198,7 @@ def _normalise_value(setting: Setting, raw: object) -> object:
     if get_origin(setting.type) is Literal:
         return raw.lower() if raw.lower() in get_args(setting.type) else raw
     if setting.unit_s is not None:
-        # A bare number has the unit in the setting's name.
+        # A number without a unit is in the unit that the setting's name ends with.
         has_unit = re.search(r"[a-df-z:]", raw, re.IGNORECASE)
         length = round(seconds_of(raw) / (setting.unit_s if has_unit else 1), 9)
         return int(length) if length.is_integer() else length
@@ -234,7 +234,7 @@ def has_surrounding_whitespace(raw: object) -> bool:
 
 
 def is_url(text: str) -> bool:
-    """Return whether this is a URL and not the name of a file."""
+    """Return whether ``text`` is a URL rather than a file name."""
     return "://" in text
 
 

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 GC_THRESHOLD_OBJECTS = 10_000
 """The garbage collector's threshold: net allocations between two collections.
 
-With Python's default of 700, collection took 7 % of the time of a busy node, which leaves hardly
-any garbage, and a larger share at startup. Scanning this many objects takes a millisecond."""
+With Python's default of 700, collection took 7 % of a busy node's time, although a node produces
+hardly any garbage, and even more at startup. Scanning this many objects takes a millisecond."""
 
 
 def main(argv: "Sequence[str] | None" = None) -> int:

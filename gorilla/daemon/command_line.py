@@ -77,8 +77,8 @@ COMMANDS: Final = {
         "create a token with all permissions, on the machine of a running member",
     ),
 }
-"""For each command: the function in ``commands/`` that declares its arguments and its handler (None
-for a group of commands), and its summary."""
+"""Maps each command to its summary and to the function in ``commands/`` that declares its arguments
+and handler. A group of commands has None instead of a function."""
 
 _SERVER_PACKAGES: Final = ("aiohttp", "cryptography")
 """Packages whose absence shows that the ``server`` extra is not installed."""

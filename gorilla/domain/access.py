@@ -72,7 +72,8 @@ class AccessToken(Record, frozen=True, gc=True):
     """Lifetime of the token from its creation or rotation, or 0 if it never expires."""
     ends_wall_ms: int = 0
     old_digest: bytes = b""
-    """SHA-256 of the token before the last rotation, which is valid until ``old_ends_wall_ms``."""
+    """SHA-256 of the token's secret before the last rotation; that secret is valid until
+    ``old_ends_wall_ms``."""
     old_ends_wall_ms: int = 0
     used_wall_ms: int = 0
     """Approximate time of the token's last use."""
@@ -172,7 +173,7 @@ class AccessTokens:
         self.changes += 1
 
     def update_usage(self, token: AccessToken) -> None:
-        """Replace a token by one with the same permissions, without counting a change."""
+        """Store a token whose last-use time has changed, without incrementing ``changes``."""
         self._tokens[token.name] = token
 
     def first_expired(self, wall_ms: int) -> AccessToken | None:

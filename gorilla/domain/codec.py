@@ -1,7 +1,7 @@
 """The encoding of the log: batches, which nodes send to the leader, and entries.
 
-Both are msgpack arrays. A batch has no version of its own: the cluster's version says which
-commands may be proposed, and an entry says which version wrote it.
+Both are msgpack arrays. A batch has no version field, because the cluster version determines which
+commands may be proposed. An entry records its format version.
 """
 
 from collections.abc import Sequence
@@ -67,7 +67,7 @@ def encode_entry(stamp: Stamp, batches: Sequence[bytes], raises_to: int = 0) -> 
     """Return an encoded entry with the given encoded batches.
 
     Args:
-        stamp: Term and times, as the leader stamps them.
+        stamp: The term and timestamps that the leader assigned to the entry.
         batches: Batches that have passed :func:`decode_batch`; anything else would produce an entry
             that no node can decode.
         raises_to: The cluster version from this entry on. With 0 the version is unchanged and the

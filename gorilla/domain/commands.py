@@ -37,7 +37,7 @@ from gorilla.domain.structs import (
 )
 
 SHARED: Final = 0
-"""The ``slots`` value for shared mode: any number of holders, provided that all of them share."""
+"""The ``slots`` value for shared mode: any number of holders, provided that all use shared mode."""
 
 ENTRY_VERSION: Final = 1
 """Version of the log entry format; an entry of a later version stops the node (never skipped)."""
@@ -50,7 +50,7 @@ class Acquire(Record, frozen=True, tag=1):
     holder: Holder
     ttl_ms: DurationMs
     secret: Secret
-    """The secret that the grant will carry if it is new; 128 random bits or more."""
+    """The lease's secret if a new lease is granted; at least 128 random bits."""
     metadata: Metadata = b"[]"
     """A JSON list, already encoded."""
     slots: Slots = 1
@@ -132,8 +132,8 @@ class AcquireV3(Record, frozen=True, tag=50):
     """Whether all of the locks are requested, as in :class:`AcquireAll`, or only the first that is
     free."""
     outer: Annotated[tuple[tuple[LockName, int, int], ...], Within(0, limits.OUTER_HOLDS_MAX)] = ()
-    """The enclosing holds that the caller declares, each as (lock, fencing token, wall-clock time
-    of the grant in seconds)."""
+    """The locks that the caller declares it already holds (its outer holds), each as (lock, fencing
+    token, wall-clock time of the grant in seconds)."""
     once_for: Label = ""
     """A label that identifies the work; the request is refused if a run with this label has
     succeeded. Not allowed for shared or counted locks, or for any one of several locks."""
@@ -146,7 +146,7 @@ class AcquireV3(Record, frozen=True, tag=50):
 
 
 class Due(Record, frozen=True):
-    """The scheduled time to which a job's start is attributed, computed by the proposing node."""
+    """The scheduled (cron) time that a job's start belongs to, computed by the proposing node."""
 
     expression: Annotated[str, Within(1)]
     """The cron expression, in its canonical form."""
@@ -156,11 +156,11 @@ class Due(Record, frozen=True):
     started_wall_ms: Annotated[int, Within(1)]
     wall_ms: Annotated[int, Within(1, limits.WALL_MS_MAX)]
     previous_wall_ms: int
-    """The due time before this one."""
+    """The schedule's previous due time."""
 
 
 class AcquireV4(AcquireV3, frozen=True, tag=60, gc=False):
-    """An acquire whose label is derived from a period or a schedule."""
+    """An acquire for a recurring job, whose run label is derived from a period or a schedule."""
 
     feature_level: ClassVar[int] = 4
 
@@ -221,19 +221,19 @@ class OpenSession(Record, frozen=True, tag=7):
 
 
 class KeepSession(Record, frozen=True, tag=8):
-    """Extend a session by its ttl from now on."""
+    """A keepalive: restart the session's ttl."""
 
     session: Secret
 
 
 class EndSession(Record, frozen=True, tag=9):
-    """End a session: its leases are released, its waiters leave."""
+    """Close a session, releasing its leases and cancelling its waits."""
 
     session: Secret
 
 
 class Force(Record, frozen=True, tag=10):
-    """End every lease of ``lock``, whoever holds it."""
+    """Force-release every lease of ``lock``, regardless of its holder."""
 
     lock: LockName
     reason: Reason
@@ -250,7 +250,7 @@ class AskRelease(Record, frozen=True, tag=11):
 
 
 class ReleaseAll(Record, frozen=True, tag=12):
-    """End the remaining leases that :class:`AcquireAll` granted under ``secret``."""
+    """Release the remaining leases that :class:`AcquireAll` granted under ``secret``."""
 
     secret: Secret
 
@@ -280,9 +280,9 @@ class Policy(Record, frozen=True):
     holders_max: Slots = 0
     """Maximum number of simultaneous holders of a shared or counted lock."""
     gap_ms: Annotated[int, Within(-limits.TTL_MS_MAX, limits.TTL_MS_MAX)] = 0
-    """Minimum time between two grants of a lock. A negative value means the same duration, except
-    that a failed run does not count. The sign serves as the flag so that an older release can still
-    decode the whole snapshot, and then reject it for its cluster version."""
+    """Minimum time between two grants of a lock. A negative value means the same duration, but no
+    gap follows a failed run. The sign serves as the flag so that an older release can still decode
+    the whole snapshot, and then reject it because of its cluster version."""
     owners: Annotated[tuple[Name, ...], Within(0, limits.POLICY_OWNERS_MAX)] = ()
     """The owners that may take the locks: names, or prefixes of names that end in ``*``."""
 
@@ -293,12 +293,12 @@ class Policy(Record, frozen=True):
 
     @property
     def lock_delay_ms(self) -> int:
-        """Time without a grant after a lease has expired or was forced to end."""
+        """How long the lock is not granted after a lease has expired or was force-released."""
         return 0
 
     @property
     def least_gap_ms(self) -> int:
-        """Minimum time between two grants of a lock, whether or not a failed run counts."""
+        """Minimum time between two grants of a lock: the absolute value of ``gap_ms``."""
         return abs(self.gap_ms)
 
     @property
@@ -321,7 +321,7 @@ class PolicyV3(Policy, frozen=True, gc=False):
 
 
 class SetPolicyV3(SetPolicy, frozen=True, tag=40, gc=False):
-    """As :class:`SetPolicy`; the tag records the type of the policy."""
+    """Like :class:`SetPolicy`, but for a :class:`PolicyV3`, which needs a separate tag."""
 
     feature_level: ClassVar[int] = 3
 
@@ -347,7 +347,7 @@ class NoteMembers(Record, frozen=True, tag=16):
 class TakeBack(Record, frozen=True, tag=18):
     """Undo a grant whose caller has disconnected, unless its owner has acquired it again since.
 
-    In that case the owner knows of the lease, so it remains.
+    An owner that has reacquired the lease knows about it, so the lease remains.
     """
 
     lock: LockNameOrEmpty
@@ -356,7 +356,7 @@ class TakeBack(Record, frozen=True, tag=18):
 
 
 class ReleaseFailed(Record, frozen=True, tag=19):
-    """End a lease after work that failed; under some policies the run then does not count."""
+    """Release a lease after failed work; some policies then waive the gap before the next grant."""
 
     feature_level: ClassVar[int] = 2
 
@@ -366,7 +366,7 @@ class ReleaseFailed(Record, frozen=True, tag=19):
 
 
 class ForceOne(Record, frozen=True, tag=20):
-    """End the lease of ``lock`` that carries ``fencing_token``, and no other."""
+    """Force-release only the lease of ``lock`` that has ``fencing_token``."""
 
     feature_level: ClassVar[int] = 2
 
@@ -378,7 +378,7 @@ class ForceOne(Record, frozen=True, tag=20):
 
 
 class LiftGap(Record, frozen=True, tag=21):
-    """End the gap and the lock delay of ``lock`` early, so that it can be granted again."""
+    """End the gap between grants, and any lock delay, so that ``lock`` can be granted now."""
 
     feature_level: ClassVar[int] = 2
 
@@ -389,7 +389,7 @@ class LiftGap(Record, frozen=True, tag=21):
 
 
 class EndHoldOff(Record, frozen=True, tag=70):
-    """End the pause in grants after a restore as early as the confirmed keepalives allow."""
+    """End the hold-off (no grants after a restore) as early as acknowledged keepalives allow."""
 
     feature_level: ClassVar[int] = 4
 
@@ -441,7 +441,7 @@ class DeleteCheckpoint(Record, frozen=True, tag=43):
 
 
 class ForgetRuns(Record, frozen=True, tag=44):
-    """Forget the runs of ``lock`` for ``label``, so that the work can run again."""
+    """Delete the recorded runs of ``lock`` for ``label``, so that the work can run again."""
 
     feature_level: ClassVar[int] = 3
 
@@ -453,7 +453,7 @@ class ForgetRuns(Record, frozen=True, tag=44):
 
 
 class RetireJob(ForgetRuns, frozen=True, tag=61, gc=False):
-    """Forget the schedule whose expression is ``label``; without one, all schedules and runs."""
+    """Delete the schedule whose cron expression is ``label``; if empty, all schedules and runs."""
 
     feature_level: ClassVar[int] = 4
 
@@ -517,7 +517,7 @@ Command = Plain | Once
 
 
 class Stamp(Record, frozen=True):
-    """The leader's stamp on an entry. ``now_ms`` is cluster time; ``wall_ms`` is for display."""
+    """The term and timestamps that the leader assigns to an entry; ``now_ms`` is cluster time."""
 
     term: int
     now_ms: int
@@ -526,7 +526,7 @@ class Stamp(Record, frozen=True):
 
 
 class Batch(Record, frozen=True, gc=True):
-    """Commands of one origin (a node process), each with its number.
+    """The numbered commands of one origin (a proposing node process).
 
     An origin numbers its commands 1, 2, 3, … and may propose one again after a failover: the
     table applies each number once and remembers its outcome until the origin confirms it
@@ -535,7 +535,8 @@ class Batch(Record, frozen=True, gc=True):
 
     origin: Annotated[str, Within(1, limits.ORIGIN_CHARS_MAX)]
     confirmed: Annotated[int, Within(0)]
-    """All numbers up to this one are resolved at the origin, so their outcomes may be forgotten."""
+    """The origin has resolved all commands up to this number, so their outcomes may be
+    discarded."""
     opens: bool
     """Whether this batch may register the origin; true only for an origin's first batches."""
     commands: Annotated[
@@ -552,7 +553,7 @@ class Batch(Record, frozen=True, gc=True):
 
 
 class Entry(Record, frozen=True, gc=True):
-    """A log entry: a stamp and the origins' batches. Without batches, it only advances time."""
+    """A log entry: the leader's timestamps and command batches. An empty entry advances time."""
 
     version: int
     stamp: Stamp

@@ -118,7 +118,7 @@ class Forced(_LockEventBase, frozen=True, tag=5, gc=False):
 
 
 class HoldRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A hold that blocks a waiter."""
+    """A description of the hold that blocks a waiter."""
 
     holder: str
     since_wall_ms: int
@@ -171,7 +171,7 @@ class MembersChanged(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=Fal
 
 
 class GapLifted(_LockEventBase, frozen=True, tag=10, gc=False):
-    """An operator, named in ``holder``, ended the gap or the delay of a lock early."""
+    """An operator, named in ``holder``, ended a gap between grants or a lock delay early."""
 
     fencing_token: int
     """Identifies this event among the holds in the history; no lease has this token."""
@@ -179,15 +179,15 @@ class GapLifted(_LockEventBase, frozen=True, tag=10, gc=False):
 
 
 class AcquiredOnce(Acquired, frozen=True, tag=40, gc=False):
-    """A new lease for a label. A subclass, so that :class:`Acquired` is encoded as before."""
+    """A new lease with a run-once label; a subclass, so ``Acquired`` is encoded as before."""
 
     label: str = ""
 
 
 class AcquiredJob(AcquiredOnce, frozen=True, tag=60, gc=False):
-    """A new lease for the label of a period or of a due time, from cluster version 4 on.
+    """A new lease for a periodic or scheduled job, from cluster version 4 on.
 
-    The history keeps these fields, so that a restore can carry the run over.
+    The history stores these fields, so that a restore can carry the run over.
     """
 
     period_s: int = 0
@@ -221,7 +221,7 @@ class CheckpointDeleted(_LockEventBase, frozen=True, tag=43, gc=False):
 
 
 class LabelForgotten(_LockEventBase, frozen=True, tag=44, gc=False):
-    """The runs of a lock for a label were forgotten; ``holder`` did the last of them."""
+    """A lock's recorded runs for a label were deleted; ``holder`` performed the last of them."""
 
     label: str
     """The label whose runs were forgotten, or empty for all labels."""
@@ -246,6 +246,6 @@ LockEvent = (
     | CheckpointDeleted
     | LabelForgotten
 )
-"""An event of one lock and one owner (``lock``, ``holder``)."""
+"""Any event that concerns one lock and one owner, and so has ``lock`` and ``holder``."""
 
 Event = LockEvent | MembersChanged

@@ -67,10 +67,10 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     delay_ms: int = 0
     """The remaining lock delay after a lost hold."""
     lost_by: str = ""
-    """The owner of the lost hold."""
+    """The owner whose lost hold started the lock delay."""
     choices: int = 1
-    """The number of alternative locks that the owner waits for; if the owner is not queued, the
-    number for the first waiter."""
+    """The number of alternative locks that the owner waits for, or that the first waiter does if
+    the owner is not queued."""
     estimate_ms: int | None = None
     """Estimated time until the owner gets the lock, or None if there is too little data."""
     sentence: str = ""
@@ -188,7 +188,7 @@ def _format_explanation(explanation: Explanation) -> str:
             f"Its policy allows the next grant in {duration(explanation.cooling_ms / 1_000)}."
         )
     chains = [holder.waits_for for holder in explanation.holders]
-    # The chain of the first waiter counts only if no holder of this lock explains the wait.
+    # Mention the first waiter's blockers only if no holder of this lock explains the wait.
     chains += [explanation.first_waits_for] if not explanation.holders else []
     words += [_format_link(chain[0]) for chain in chains if chain]
     return " ".join(words)

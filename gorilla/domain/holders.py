@@ -14,7 +14,7 @@ SEPARATOR: Final = "\x1f"
 """Separates the parts of a holder. Hot paths test for it before they call :func:`owner_of`."""
 
 INSTANCE_CHARS: Final = 24
-"""Length of an instance."""
+"""Length of a holder's instance id, the optional third part."""
 
 
 def make_holder(owner: str, identity: str, instance: str = "") -> str:
@@ -34,12 +34,12 @@ def identity_of(holder: str) -> str:
 
 
 def instance_of(holder: str) -> str:
-    """Return the instance of a holder; empty if it has none."""
+    """Return the instance id of a holder, or an empty string if it has none."""
     return holder.partition(SEPARATOR)[2].partition(SEPARATOR)[2]
 
 
 def with_instance(holder: str, instance: str) -> str:
-    """Return the holder with its instance replaced; an empty ``instance`` removes it."""
+    """Return the holder with its instance id replaced; an empty ``instance`` removes it."""
     return make_holder(*split_holder(holder), instance)
 
 

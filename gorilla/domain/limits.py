@@ -1,4 +1,4 @@
-"""All limits of the replicated state. A command that exceeds one is refused with its name."""
+"""All limits of the replicated state. The refusal of a command names the limit that it exceeds."""
 
 from typing import Final
 
@@ -28,8 +28,8 @@ ORIGINS_MAX: Final = 1_024
 """Maximum number of origins (proposing node processes) tracked for exactly-once execution."""
 
 OUTCOMES_PER_ORIGIN_MAX: Final = 65_536
-"""Maximum unconfirmed outcomes of one origin (proposing process), which refuses a batch beyond
-this."""
+"""Maximum number of unconfirmed outcomes per origin (proposing process); a batch beyond this is
+refused."""
 
 ORIGIN_IDLE_MS_MAX: Final = 600_000
 """Cluster time after which an idle origin (proposing process) is forgotten."""
@@ -39,13 +39,13 @@ ORIGIN_CHARS_MAX: Final = 128
 COMMANDS_PER_BATCH_MAX: Final = 4_096
 
 FENCING_EPOCH: Final = 1 << 40
-"""More fencing tokens than a cluster issues between two snapshots; a restore skips this many."""
+"""How many fencing tokens a restore skips: more than a cluster issues between two snapshots."""
 
 FENCING_TOKEN_MAX: Final = (1 << 53) - 1
 """The largest integer that every JSON parser represents exactly."""
 
 TTL_MS_MAX: Final = 10 * 365 * 24 * 3600 * 1000
-"""Upper bound of any lease whatever the configured ``max_timeout`` says (milliseconds)."""
+"""Upper bound of a lease's ttl, regardless of the configured ``max_timeout``."""
 
 REASON_CHARS_MAX: Final = 255
 """Maximum length of the reason for a hold, a forced release or a release request."""
@@ -57,7 +57,7 @@ LOCKS_AT_ONCE_MAX: Final = 64
 """Maximum number of locks in one command."""
 
 WAIT_MS_MAX: Final = 24 * 3600 * 1000
-"""Longest wait, whatever the configured ``max_wait`` says (milliseconds)."""
+"""Upper bound of a wait, regardless of the configured ``max_wait``."""
 
 WAITERS_MAX: Final = 200_000
 """Maximum number of simultaneous waits in the whole cluster."""
@@ -76,8 +76,8 @@ WAITER_ORIGIN_IDLE_MS_MAX: Final = 5_000
 """Cluster time without a heartbeat from a node after which its waiters leave their queues."""
 
 DEADLOCK_STEPS_MAX: Final = 50_000
-"""Waiters and holders examined to decide whether a wait closes a cycle (some 20 ms). A wait that
-would take more is refused with :class:`~gorilla.domain.outcomes.Full`."""
+"""Maximum number of waiters and holders that deadlock detection examines for one wait (about 20
+ms). A wait that needs more is refused with :class:`~gorilla.domain.outcomes.Full`."""
 
 ENTRY_DEADLOCK_STEPS_MAX: Final = 200_000
 """Maximum deadlock search steps for all waits of one entry together (some 50 ms), from cluster
@@ -89,11 +89,13 @@ applies to waits, gaps and leases of sessions (about 5 ms each). From version 3 
 the idempotency keys forgotten and the gaps adjusted to a changed policy."""
 
 ENTRY_DEQUEUES_MAX: Final = 2_048
-"""Maximum number of queue places that one entry removes for multi-lock waits that end without a
-command, from cluster version 4 on (about 20 ms). It is at least ``LOCKS_AT_ONCE_MAX``."""
+"""Maximum number of queue positions that one log entry removes when multi-lock waits end without a
+command, as by timeout (about 20 ms). It applies from cluster version 4 on, and is at least
+``LOCKS_AT_ONCE_MAX``."""
 
 ENTRY_WEIGHT_MAX: Final = 1_024
-"""Weight up to which the leader fills an entry (see ``weights``). It decides no outcome."""
+"""The estimated work (see ``weights``) up to which the leader fills an entry. No outcome depends on
+it."""
 
 SESSIONS_MAX: Final = 200_000
 
@@ -104,8 +106,8 @@ KEYS_MAX: Final = 500_000
 """Maximum idempotency keys stored. A new key is refused with ``Full``; none is evicted early."""
 
 KEYS_BYTES_MAX: Final = 128 * 1024 * 1024
-"""Encoded size of the outcomes that are remembered with the keys. A waiting request counts with the
-largest size of its grant. In memory they take up to about twice that."""
+"""Maximum total encoded size of the outcomes stored with idempotency keys. A waiting request counts
+as its largest possible grant. In memory, the outcomes take up to about twice this size."""
 
 KEY_RETENTION_MS: Final = 660_000
 """Cluster time for which an idempotency key is retained: ten minutes, plus a minute's margin."""
@@ -121,26 +123,29 @@ POLICIES_MAX: Final = 256
 POLICY_OWNERS_MAX: Final = 64
 
 GAPS_MAX: Final = 1_000_000
-"""Maximum active gaps, from cluster version 3 on. None is ever dropped: a grant that would begin
-another is refused with ``Full``."""
+"""Maximum number of locks in a gap (a policy's minimum time between grants), from cluster version 3
+on. No gap is ever dropped: a grant that would begin another is refused with ``Full``."""
 
 GAP_CHANGES_MAX: Final = POLICIES_MAX
-"""Maximum policy changes not yet applied to all gaps, which takes seconds with very many gaps."""
+"""Maximum number of policy changes still being applied to active gaps between grants. With very
+many gaps, applying a change takes seconds."""
 
 CHECKPOINT_BYTES_MAX: Final = 4 * 1024
 
 CHECKPOINTS_MAX: Final = 100_000
-"""Maximum locks with a checkpoint. None is evicted: another lock's first checkpoint is refused."""
+"""Maximum number of locks with a checkpoint. Checkpoints are never evicted; at the limit, a lock
+can't save its first one."""
 
 CHECKPOINTS_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Total size of checkpoints beyond which a lock's first one is refused; existing ones may grow."""
+"""Total size of all checkpoints above which no new checkpoint is accepted; existing ones may still
+grow."""
 
 LABEL_CHARS_MAX: Final = 255
 SIGNAL_CHARS_MAX: Final = 32
 EXIT_CODE_MAX: Final = (1 << 32) - 1
 
 LABELS_PER_LOCK_MAX: Final = 100
-"""Maximum number of completed labels that a lock remembers."""
+"""Maximum number of successfully completed run-once labels that are recorded per lock."""
 
 UNSUCCESSFUL_RUNS_MAX: Final = 20
 """Maximum number of unsuccessful runs that a lock remembers."""
@@ -149,11 +154,12 @@ SCHEDULES_PER_LOCK_MAX: Final = 16
 """Maximum schedules of one lock; a new schedule replaces the least recently started."""
 
 LABELLED_LOCKS_MAX: Final = 20_000
-"""Maximum number of locks that remember labels; a labelled grant of a further lock is refused."""
+"""Maximum number of locks with recorded run-once labels; at the limit, a labelled grant of any
+other lock is refused."""
 
 RUNS_RETENTION_MS: Final = 90 * 24 * 3600 * 1000
-"""Cluster time for which a lock retains its labels after one was last requested or held. A lock
-with a schedule retains them until it is retired."""
+"""How long (cluster time) a lock's recorded runs are retained after a label was last requested or
+held. A lock with a schedule retains them until its job is retired."""
 
 LOCK_DELAY_MS_MAX: Final = 3_600_000
 
@@ -162,7 +168,7 @@ LOCK_DELAYS_MAX: Final = 1_000_000
 lead to another delay is refused with ``Full``."""
 
 OUTER_HOLDS_MAX: Final = 64
-"""Maximum number of enclosing holds that one request may declare."""
+"""Maximum number of already held locks (outer holds) that one request may declare."""
 
 RECORDED_MEMBERS_MAX: Final = 64
 
@@ -188,7 +194,8 @@ them to watchers that resume."""
 CLOCK_RATE_PPM: Final = 1_000
 """Rate at which two clocks may drift apart (parts per million: 500 each, what NTP slewing allows).
 
-A lease lasts this much longer than its holder counts, so it never ends early on a slow clock.
+A lease lasts this much longer than its holder assumes, so it never ends early for a holder with a
+slow clock.
 """
 
 CLUSTER_MS_MAX: Final = 1 << 52
@@ -202,7 +209,7 @@ WALL_MS_MAX: Final = 200_000_000_000_000
 
 
 class Bounds(msgspec.Struct, frozen=True, kw_only=True):
-    """The limits that affect outcomes. Nodes run with the defaults; tests use smaller ones."""
+    """The limits that affect outcomes. Nodes run with the defaults; tests use smaller values."""
 
     locks: int = LOCKS_MAX
     remembered_fencing_tokens: int = REMEMBERED_FENCING_TOKENS_MAX

@@ -72,7 +72,8 @@ class Lease(Record, frozen=True):
     release_request: ReleaseRequest | None = None
     """The latest request that the holder release the lock."""
     is_known: bool = False
-    """Whether the holder has reacquired or extended the lease, and so certainly received it."""
+    """Whether the holder has reacquired or extended the lease, which proves that it received the
+    grant."""
 
 
 class Granted(Record, frozen=True, tag=1):
@@ -128,7 +129,7 @@ class Full(Record, frozen=True, tag=8):
 
 
 class Recovering(Record, frozen=True, tag=9):
-    """Refused: after a restore, nothing is granted until every lost grant must have expired."""
+    """Refused: after a restore, nothing is granted until all lost grants must have expired."""
 
     remaining_ms: int
 
@@ -183,7 +184,7 @@ class PolicyRefused(Record, frozen=True, tag=15):
 
 
 class Cooling(Record, frozen=True, tag=16):
-    """Refused: the lock is within the gap that its policy sets before the next grant."""
+    """Refused: the policy's minimum time between two grants of the lock has not elapsed."""
 
     lock: str
     remaining_ms: int
@@ -248,7 +249,7 @@ class KeyConflict(Record, frozen=True, tag=22):
 
 
 class Gone(Record, frozen=True, tag=23):
-    """The wait with this ticket is over."""
+    """The wait with this ticket has already ended."""
 
 
 class ReleasedAll(Record, frozen=True, tag=24):
@@ -293,11 +294,11 @@ class Saved(Record, frozen=True, tag=40):
 
 
 class Outdated(Record, frozen=True, tag=41):
-    """Refused: the lease has saved a checkpoint with a larger sequence."""
+    """Refused: the lease has already saved a checkpoint with a higher sequence number."""
 
 
 class RunEnd(StrEnum):
-    """How a run for a label ended."""
+    """How a run (work under a run-once label) ended."""
 
     SUCCEEDED = "succeeded"
     FAILED = "failed"
@@ -308,7 +309,7 @@ class RunEnd(StrEnum):
 
 
 class Run(Record, frozen=True):
-    """The record of a finished hold for a label."""
+    """The record of a finished run: a hold of a lock under a run-once label."""
 
     label: str
     holder: str

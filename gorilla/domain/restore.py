@@ -1,4 +1,4 @@
-"""Builds a new cluster's initial state from a lost cluster's snapshot, and guards its leases.
+"""Builds a new cluster's initial state from a lost cluster's snapshot, and guards lease reuse.
 
 The checks here run in the node, before it proposes a command, so they hold at every cluster
 version (docs/adr/0008-postgresql-restores-never-answers.md).
@@ -89,11 +89,12 @@ def build_restored_state(
 def reuse_delay_ms(
     table: TableReader, locks: Iterable[str], holder: str, session_id: str, now_ms: int
 ) -> int:
-    """Return for how long an acquire must be refused because it would return a restored lease.
+    """Return how long an acquire must be refused because it would reuse a restored lease.
 
-    The owner may have released that lease in the lost cluster. During the hold-off, the next holder
-    may still rely on the lock. Afterwards the fencing token may be lower than that holder's, so
-    only a lease that was extended by its token can be reused.
+    The owner may have released that lease in the lost cluster. During the hold-off after the
+    restore, a later holder may still rely on the lock. Afterwards, the lease's fencing token may be
+    lower than that holder's. So a restored lease can be reused only after it was extended with its
+    token.
     """
     session = table.session(session_id)
     party = (holder, 0 if session is None else session.number)
@@ -156,7 +157,7 @@ def _revoke_secret(secret: str) -> str:
 
 
 def _next_epoch(number: int) -> int:
-    """Return the smallest multiple of the epoch beyond ``number``."""
+    """Return the smallest multiple of ``FENCING_EPOCH`` above ``number``."""
     jumped = (number // limits.FENCING_EPOCH + 1) * limits.FENCING_EPOCH
     if jumped > limits.FENCING_TOKEN_MAX:
         raise ValueError("no fencing tokens are left for a restored cluster")

@@ -85,12 +85,13 @@ class TableReader:
     """The read-only interface of :class:`~gorilla.domain.table.LockTable`."""
 
     wall_offset_ms: int
-    """Wall time minus cluster time, as last stamped; for display only."""
+    """Wall time minus cluster time, according to the last entry; for display only."""
 
     def __init__(self, state: WorkingState) -> None:
         self._state = state
         self.was_restored = state.fencing_counter >= limits.FENCING_EPOCH
-        """Whether the cluster began with a restore; an attribute, as every acquire reads it."""
+        """Whether the cluster was created by a restore. A plain attribute for speed: every acquire
+        reads it."""
         self.access = state.access
         """The access tokens; for reading only."""
         self.waiters = state.waiters
@@ -100,11 +101,11 @@ class TableReader:
         self.policy_index = state.policies
         """The policies by prefix; for reading only."""
         self.results = state.results
-        """The checkpoints, and the runs for labels; for reading only."""
+        """The checkpoints and recorded runs; read-only."""
 
     @property
     def term(self) -> int:
-        """The largest term that stamped an entry."""
+        """The highest Raft term of any applied entry."""
         return self._state.term
 
     @property
@@ -114,7 +115,7 @@ class TableReader:
 
     @property
     def is_new(self) -> bool:
-        """Whether no leader has stamped an entry yet, and the state was not restored."""
+        """Whether no leader's entry has been applied yet, and the state was not restored."""
         return not (self._state.term or self._state.now_ms)
 
     @property
@@ -249,7 +250,7 @@ class TableReader:
         return None if waiter is None or waiter.secret != secret else waiter
 
     def has_turn(self, waiter: Waiter, lock: str) -> bool:
-        """Return whether a claim of ``waiter`` would get ``lock``: no new policy prevents it."""
+        """Return whether ``waiter`` would get ``lock`` by claiming now, under current policies."""
         return waiter.wants(lock) and bool(waiter.claim_by_ms) and self._state.is_next(waiter)
 
     def leases(self, prefix: str = "", after: str = "", limit: int = 100) -> list[Lease]:
@@ -313,22 +314,23 @@ class Applied(msgspec.Struct, frozen=True):
     """The effects of one entry."""
 
     outcomes: list[tuple[str, int, Outcome]]
-    """(origin, number, outcome) in the order of the entry; numbers confirmed before are absent."""
+    """(origin, command number, outcome) in entry order; commands that were already confirmed are
+    omitted."""
     events: list[Event]
     turns: list[Turn] = []
-    """Turns and ends of waits, for the nodes of their callers; in order."""
+    """Notifications, in order, for the nodes whose waiters have their turn or whose waits ended."""
 
 
 class LockTable(TableReader):
     """The replicated state. Only :meth:`apply` changes it, and it depends on nothing else.
 
-    Cluster time comes from the leaders' stamps and never decreases. A lease whose deadline has
-    passed expires before any command that concerns it is applied.
+    Cluster time comes from the leaders' timestamps in the entries, and never decreases. A lease
+    whose deadline has passed expires before any command that concerns it is applied.
 
     Attributes:
         now_ms: Cluster time of the last entry.
-        term: The largest term that stamped an entry.
-        wall_offset_ms: Wall time minus cluster time, as last stamped; for display only.
+        term: The highest Raft term of any applied entry.
+        wall_offset_ms: Wall time minus cluster time, according to the last entry; for display only.
         fencing_counter: The largest fencing token ever issued.
         event_counter: The number of the last event.
         hold_until_ms: Cluster time before which no new grant is made after a restore.
@@ -342,7 +344,7 @@ class LockTable(TableReader):
         """Build the table from ``frozen``, which is empty by default.
 
         Args:
-            frozen: The first state. Its origins become part of this table, so it must not be used
+            frozen: The initial state. Its origins become part of this table, so it must not be used
                 again.
             bounds: The same on every node; only tests change them.
 
@@ -420,7 +422,7 @@ class LockTable(TableReader):
         return None if due_ms == limits.NEVER_MS else due_ms
 
     def next_cleanup_ms(self) -> int | None:
-        """Return the cluster time at which an entry has gaps to adjust or keys to forget, or None.
+        """Return the cluster time when gaps must next be adjusted or keys removed, or None.
 
         Unlike an expiry, this changes no response, so reads don't wait for it.
         """
@@ -453,7 +455,8 @@ class LockTable(TableReader):
         if state.waiters.queues:
             self._drop_waits_of_lost_nodes()
         events = state.take_events()
-        # Unless the version is raised, the digest matches releases from before cluster versions.
+        # Unless the version is raised, the digest equals that of releases that predate cluster
+        # versions.
         raised = (self.cluster_version,) if entry.raises_to else ()
         caused = _encoder.encode((self.chain, state.term, state.now_ms, outcomes, events, *raised))
         self.chain = blake2b(caused, digest_size=_CHAIN_BYTES).digest()
@@ -484,7 +487,7 @@ class LockTable(TableReader):
     def _drop_waits_of_lost_nodes(self) -> None:
         """End the waits of nodes without a heartbeat for too long, as they may be dead."""
         state = self._state
-        # If any waits remain, the next entry is due immediately.
+        # If the entry's limit leaves some waits behind, the next entry is due immediately.
         most = self.bounds.entry_ends if self.cluster_version >= BOUNDED_LEVEL else None
         for origin in state.waiters.origins():
             if self._heartbeat_deadline_ms(origin) <= state.now_ms:
@@ -526,7 +529,7 @@ class LockTable(TableReader):
             outcomes.append((name, number, outcome))
 
     def _execute(self, command: Command, origin: str) -> Outcome:
-        # Almost every command is one of these two.
+        # Fast path: almost every command is one of these two kinds.
         if type(command) is Acquire:
             return acquire.acquire(self._state, command, origin)
         if type(command) is Release:

@@ -19,17 +19,18 @@ from gorilla.domain.commands import (
 )
 
 FIRST_LEVEL: Final = 1
-"""The level of a new cluster, of a state that names no level, and of a node that reports none."""
+"""The feature level of a new cluster, and the default for a state or a node that reports no
+level."""
 
 REPAIR_LEVEL: Final = 2
-"""From this level on, gaps follow the current policies and can be lifted, and a single lease of a
-lock can be force-released."""
+"""From this level on, gaps between grants follow the current policies and can be ended early, and a
+single lease of a lock can be force-released."""
 
 BOUNDED_LEVEL: Final = 2
 """From this level on, applying one entry takes bounded time, however many items wait or are due."""
 
 SHARED_HISTORY_LEVEL: Final = 2
-"""From this level on, any member may write the history, and every member allows for that."""
+"""From this level on, any member may write the history, and all members expect that."""
 
 ACCESS_LEVEL: Final = 2
 """From this level on, the state has access tokens, and holders may have an identity."""
@@ -56,11 +57,12 @@ RESULTS_LEVEL: Final = 3
 """From this level on, locks have checkpoints and labels, and a release may report an outcome."""
 
 CHOICE_LEVEL: Final = 3
-"""From this level on, a request may take any one of several locks, and declare its outer holds."""
+"""From this level on, a request may take any one of several locks, and declare the locks that its
+caller already holds."""
 
 JOBS_LEVEL: Final = 4
-"""From this level on, a label may have a period or a schedule, and belongs only to the first lock
-of a group. Runs record their length, and checkpoints their label."""
+"""From this level on, a run-once label may have a period or a schedule, and belongs only to the
+first lock of a group. Runs record their duration, and checkpoints their label."""
 
 HOLD_OFF_LEVEL: Final = 4
 """From this level on, an operator can end the pause in grants after a restore early."""
@@ -70,8 +72,9 @@ BOUNDED_LEAVES_LEVEL: Final = 4
 entries."""
 
 SHORTCUTS_LEVEL: Final = 4
-"""From this level on, the leader defers early claims, and a follower may commit an entry that the
-leader has synced. Neither changes the effect of an entry."""
+"""From this level on, two latency optimisations apply: the leader holds back claims that arrive
+before their turn, and a follower may commit an entry that the leader has synced. Neither changes
+the effect of an entry."""
 
 FEATURE_LEVEL: Final = 4
 """The highest level that this software supports."""
@@ -119,7 +122,7 @@ def batch_level(batch: Batch, levels: Mapping[type[Command], int] = COMMAND_LEVE
     needed = FIRST_LEVEL
     for _, command in batch.commands:
         kind = type(command)
-        # Almost every command is of the first level, and its type alone shows that.
+        # Fast path: almost every command is of the first level, which its type alone shows.
         if kind in levels or kind is Once or kind is SetPolicy:
             needed = max(needed, command_level(command, levels))
     return needed

@@ -1,7 +1,7 @@
 """The weight of a command: an estimate of its work, as the number of locks that it touches.
 
-The leader fills entries by weight, so that no node is busy with one entry for long. A weight
-decides no outcome, so nodes need not agree on it.
+The leader fills entries by weight, so that no node is busy with one entry for long. No outcome
+depends on a weight, so nodes need not agree on it.
 """
 
 from typing import Final
@@ -26,8 +26,8 @@ from gorilla.domain.state.waiters import EXCLUSIVE, Waiter
 from gorilla.domain.table import TableReader
 
 _PLACES_PER_WEIGHT: Final = 128
-"""Number of holders and waiters that can be scanned in the time that one lock of a command
-takes."""
+"""How many holders and waiters can be scanned in the time of one unit of weight (processing one
+lock)."""
 
 
 def estimate_weight(table: TableReader, command: Command) -> int:
@@ -59,7 +59,7 @@ def _locks_freed_by(table: TableReader, command: Command) -> list[str]:
 
 
 def _wake_weight(table: TableReader, lock: str) -> int:
-    """Return the weight of freeing ``lock``: the next turn touches all locks of its waiter."""
+    """Return the weight of freeing ``lock``: waking the next waiter touches all of its locks."""
     first = next(iter(table.waiters.queue(lock).values()), None)
     return _holders_weight(table, lock) if first is None else _weight_in_queues(table, first)
 
@@ -70,7 +70,7 @@ def _holders_weight(table: TableReader, lock: str) -> int:
 
 
 def _weight_in_queues(table: TableReader, request: AcquireAll | AcquireV3 | Waiter) -> int:
-    """Return the weight of a request: its number of locks, more if they have many sharers."""
+    """Return the weight of a request: its number of locks, more if they have many holders."""
     if request.slots == EXCLUSIVE or len(request.locks) <= 1:
         return len(request.locks)
     lines = (len(table.holders(lock)) + len(table.waiters.queue(lock)) for lock in request.locks)

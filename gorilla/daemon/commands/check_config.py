@@ -126,7 +126,7 @@ def _format_value(value: object) -> str:
 
 
 def _mask_secrets(override: Override) -> object:
-    """Return a setting's value with secrets masked; the length is shown to reveal stray text."""
+    """Return a setting's value with secrets masked; their length helps to spot paste errors."""
     if override.key.endswith(".sha256"):
         return f"{str(override.value)[:8]}…"
     if override.key.endswith(".keys") and is_url(str(override.value)):

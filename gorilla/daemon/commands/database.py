@@ -62,8 +62,8 @@ def database_url(config: ClusterConfig, *, make: bool = False) -> Iterator[str]:
         raise CommandError(NO_DATABASE_MESSAGE)
     server = EmbeddedPostgres(directory)
     try:
-        # Start before trying running_url: a server whose supervisor was killed still responds, but
-        # must be stopped.
+        # Try to start the server before calling running_url: an orphaned server, whose supervisor
+        # was killed, still responds but must be stopped.
         url = server.start()
     except EmbeddedPostgresInUseError:
         running = running_url(directory)

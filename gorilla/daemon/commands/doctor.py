@@ -99,7 +99,7 @@ def doctor(arguments: argparse.Namespace) -> int:
 
 
 def _resolve_target(arguments: argparse.Namespace) -> tuple[Settings | None, Path, str | None]:
-    """Return the settings, data directory and node name; a DIRECTORY argument has only a path."""
+    """Return the settings, data directory and node name; with DIRECTORY, only the path is known."""
     if arguments.directory is not None:
         return None, arguments.directory, None
     settings = Settings(arguments, local=LocalFallback.IF_CREATED)
@@ -220,7 +220,7 @@ def _find_permission_problems(path: Path, owner: int) -> Iterator[tuple[str, str
     except FileNotFoundError:
         return  # a running node has removed it
     if stat.S_ISLNK(found.st_mode):
-        return  # a node reads plain files only, and the mode of a link means nothing
+        return  # a node reads only regular files, and a symlink's mode is meaningless
     mode = stat.S_IMODE(found.st_mode)
     is_directory = stat.S_ISDIR(found.st_mode)
     needed, allowed = (0o700, 0o755) if is_directory else (0o600, 0o600)
@@ -331,7 +331,7 @@ def _read_cluster_id(directory: Readable) -> str:
 
 
 async def _fetch_history_state(url: str, cluster_id: str) -> tuple[HistoryState | None, str | None]:
-    """Return the history's state, and a description of what a missing migration disables."""
+    """Return the history's state, and a description of the features that lack a migration."""
     from gorilla.storage.history import PostgresHistory  # noqa: PLC0415 - SQLAlchemy
 
     history = PostgresHistory(url)

@@ -108,7 +108,7 @@ def restore(arguments: argparse.Namespace) -> int:
     """Plan a restore, prompt for the hold-off and confirmation, and write the initial state."""
     settings = Settings(arguments, local=LocalFallback.IF_CREATED)
     if settings.is_local and not is_in_use(settings.config.data_dir(LOCAL_NODES[0])):
-        settings = Settings(arguments)  # without a waiting node, don't assume the local cluster
+        settings = Settings(arguments)  # no local node is running, so don't assume that cluster
     _check_source_options(arguments)
     if arguments.above + FENCING_EPOCH >= FENCING_TOKEN_MAX:
         raise CommandError(

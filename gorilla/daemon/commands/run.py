@@ -15,7 +15,7 @@ from gorilla.logs import set_up_logging
 def declare(command: argparse.ArgumentParser) -> None:
     add_config_options(command)
     add_node_option(command, "name of the member to run")
-    # For the supervisor: when it dies, our stdin closes, and this node stops.
+    # Used by the supervisor: when it dies, this node's stdin closes and the node stops.
     command.add_argument("--stop-with-stdin", action="store_true", help=argparse.SUPPRESS)
     command.set_defaults(run=run)
 

@@ -55,7 +55,7 @@ def add_node_option(command: argparse.ArgumentParser, text: str) -> None:
 
 
 class LocalFallback(Enum):
-    """When a command without a configuration falls back to that of the local cluster."""
+    """When a command that finds no configuration falls back to the built-in local cluster."""
 
     NEVER = auto()
     """Never fall back: commands that create or run a single node must not join the wrong
@@ -74,8 +74,8 @@ class Settings:
         environment: The variables of the process, which override those of the ``--env-file``.
         overrides: The settings that are not the default.
         notes: Warnings about unusual but valid values.
-        altered: Warnings about secrets that expansion changed in the env file; only this process
-            can report them.
+        altered: Warnings about secrets in the env file that were changed by variable or backslash
+            expansion; only this process can report them.
         has_members: Whether the cluster's members are known.
         is_local: Whether the built-in local cluster is used, because no members are configured.
 

@@ -22,8 +22,8 @@ from gorilla.service.snapshots.archive import SURVIVOR_ID, StoredSnapshot
 from gorilla.service.snapshots.restore import VerifiedSnapshot, longest_ttl_ms
 
 _RESPONSE_DELAY_MS: Final = 1_000
-"""Approximate upper bound on the time from an action's log entry to its response, which is when the
-audit trail dates the action."""
+"""Approximate upper bound on the delay between an audited action's log entry and its response. The
+audit trail records the time of the response."""
 
 _ALTERNATIVES_HINT: Final = (
     "Use another member's directory, or leave out --from to restore a snapshot"
@@ -48,7 +48,7 @@ def read_survivor(directory: Path) -> VerifiedSnapshot:
         log = read_journal(disk, identity.node_id, must_exist=True).log
         table, index = _replay(disk, log)
     except (IdentityError, CorruptJournalError, CorruptSnapshotError, FormatError) as error:
-        problem = getattr(error, "problem", error)  # its remedy is for a cluster that still works
+        problem = getattr(error, "problem", error)  # omit the remedy: it assumes a live cluster
         raise CommandError(f"{directory} can't be read: {problem}. {_ALTERNATIVES_HINT}") from error
     if table.is_new:
         raise CommandError(f"{identity.name} had not received any state yet. {_ALTERNATIVES_HINT}")

@@ -40,7 +40,7 @@ from gorilla.text.shell import quoted
 
 SUPERVISOR_NAME: Final = "gorilla"
 STOP_MARGIN_S: Final = 5.0
-"""How long after its ``node.stop_deadline_s`` a node that has not stopped is killed."""
+"""Extra time beyond ``node.stop_deadline_s`` that a stopping node gets before it is killed."""
 
 LEADER_POLL_INTERVAL_S: Final = 0.5
 STATUS_TIMEOUT_S: Final = 2.0
@@ -358,8 +358,8 @@ def print_ready(
     for member, url in zip(members, urls, strict=True):
         process = f"   pid {pids[member.name]}" if pids and member.name in pids else ""
         say(f"  {member.name:<{width}}   {url}/{process}")
-    # By default, clients use only the first node: they can't know that the others are in its
-    # cluster.
+    # By default, clients use only the first node, because they can't know that the other local
+    # nodes belong to the same cluster.
     say(f"in other terminals: export GORILLA_ENDPOINTS={quoted(','.join(urls))}")
     if config.tls.required:
         say("and GORILLA_CA_FILE, if this machine does not trust the nodes' certificates")

@@ -36,8 +36,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("gorilla.daemon.access_notice")
 
 READY_POLL_INTERVAL_S: Final = 5.0
-"""Interval between checks of whether the node is ready, after which the cluster version can be
-read."""
+"""Interval at which to poll the node's readiness; the cluster version is known only once it is
+ready."""
 
 TOKEN_USE_TIMEOUT_S: Final = 5.0
 """Timeout of the Raft proposal that records when access tokens were last used."""

@@ -199,7 +199,7 @@ class NodeProcess:
         register_metrics(self._registry, sources)
         start_log = log_progress(services.cluster.starting)
         try:
-            # The journal is created before the cluster is formed, so a formed node without one has
+            # The journal is created before the cluster is formed, so a member without a journal has
             # lost it.
             journal = await asyncio.to_thread(
                 open_journal, reading, self._config, identity, self._raft_counts.syncs.observe
@@ -212,7 +212,8 @@ class NodeProcess:
             driver, changes = await self._start_consensus(
                 identity, reading, journal, services, network
             )
-            # Only now, so that a rejected data directory is left unchanged.
+            # Create the key only after validation, so that a rejected data directory is left
+            # unchanged.
             operator.ensure_key()
             gate.open(driver)
             membership_gate.open(changes)
@@ -393,7 +394,7 @@ class NodeProcess:
 
 
 def _other_directory_hint(directory: Path, error: OSError) -> str:
-    """Return a hint to use another data directory, unless the disk is full or it may hold data."""
+    """Suggest another data directory, unless the disk is full or this directory may hold data."""
     if is_full(error) or _may_have_data(directory):
         return ""
     return (

@@ -66,7 +66,7 @@ class Services:
         loop = asyncio.get_running_loop()
         self.spans = start_tracing(node, version, lambda: consensus.view().term)
 
-        # The lock table, and the ways to change and to read it.
+        # The lock table, with its write and read paths.
         origin = uuid.uuid4().hex
         limits = ProposalLimits(
             pending_max=config.locks.pending_max, leader_grace_s=config.locks.leader_grace_s
@@ -76,7 +76,8 @@ class Services:
         self.proposals = proposals = make_proposals(
             consensus, FailStopLoop(loop, fail), origin, limits
         )
-        # Holders that a rule identified keep their identity if access is opened again.
+        # Holders that an access rule identified retain their identity if the mode is set back to
+        # open.
         has_rules = bool(config.rules.token or config.rules.issuer or config.rules.certificate)
         self.replica = replica = make_replica(
             clock, proposals.resolve, proposals.refused, origin, expects_identities=has_rules
@@ -262,7 +263,7 @@ def http_limits(config: ClusterConfig) -> HttpLimits:
     )
 
 
-# The stores are imported on use: SQLAlchemy takes half of a node's start time.
+# The stores are imported lazily: importing SQLAlchemy takes half of a node's startup time.
 
 
 def _archive(config: ClusterConfig) -> "PostgresSnapshots | None":

@@ -42,7 +42,7 @@ class StartProgress:
         self.disk: Final = disk
         self._is_stopped = is_stopped
         self._done = 0
-        # A snapshot is read twice: first to verify it as a whole.
+        # A snapshot is read twice: once to verify it, and once to load it.
         self._total = sum(
             (disk.directory / name).stat().st_size * (1 + name.startswith("snapshot-"))
             for name in disk.names()
@@ -128,7 +128,7 @@ def open_snapshots(
 def gc_paused_then_frozen() -> Iterator[None]:
     """Pause garbage collection during the block, then freeze all existing objects.
 
-    These objects are long-lived, and scanning them all takes longer than a client should wait.
+    These objects are long-lived, and scanning them all would stall requests for too long.
     """
     gc.collect()
     gc.disable()

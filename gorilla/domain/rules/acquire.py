@@ -99,7 +99,7 @@ def acquire_all(
 def acquire_v3(
     state: WorkingState, command: AcquireV3, origin: str, request_key: RequestKey = NO_REQUEST_KEY
 ) -> FreshOutcome:
-    """Like :func:`acquire_all`, but also for any one lock, inside outer holds, or for a label."""
+    """Like :func:`acquire_all`, but also for any-of requests, outer holds and run-once labels."""
     return _handle_request(state, command, command.locks, origin, request_key)
 
 
@@ -160,7 +160,7 @@ def _handle_request(
 
 
 def _start_job(state: WorkingState, command: AcquireV4, request: Waiter) -> Waiter:
-    """Return the request with its period or due time, and record the start."""
+    """Return the request with the job's period or due time added, and record the job's start."""
     due_wall_ms = 0 if command.due is None else command.due.wall_ms
     request = replace(request, period_s=command.period_s, due_wall_ms=due_wall_ms)
     if request.once_for and not policy_refusal(state, request):
@@ -186,10 +186,11 @@ def _verified_outer_holds(state: WorkingState, command: AcquireV3) -> tuple[tupl
 
 
 def _eligible_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
-    """Return the locks among which a request for any one can choose.
+    """Return the candidate locks of a request for any one of several locks.
 
-    That is the lock which the caller already holds, or else all locks that would not be refused
-    individually. If there are none, it is the first lock, whose refusal becomes the outcome.
+    The result is the lock that the caller already holds, or else all locks that would not be
+    refused individually. If there are none, it is the first lock, whose refusal becomes the
+    outcome.
     """
     usable = []
     for lock in request.locks:
@@ -225,7 +226,7 @@ def _regrant_own_leases(state: WorkingState, request: Waiter) -> FreshOutcome | 
 
 
 def _reuse_refusal(state: WorkingState, request: Waiter, own: list[Lease]) -> Held | None:
-    """Refuse reuse of a hold under a policy that the proposing node had not applied yet."""
+    """Refuse a reacquire that a policy forbids, which the proposing node may not have known yet."""
     if state.policies.forbid_reuse and not instance_of(request.holder):
         for lease in own:
             if not state.policies.of(lease.lock).reuse:
@@ -234,7 +235,7 @@ def _reuse_refusal(state: WorkingState, request: Waiter, own: list[Lease]) -> He
 
 
 def _find_own_mismatch(state: WorkingState, request: Waiter, own: list[Lease]) -> Mismatch | None:
-    """Return the difference between the caller's own leases and its request, or None."""
+    """Return how the request conflicts with the leases that the caller already holds, or None."""
     for lease in own:
         if lease.slots != request.slots:
             return Mismatch(
@@ -290,7 +291,7 @@ def _mark_known(state: WorkingState, own: Lease) -> Lease:
 
 
 def _find_slot_mismatch(state: WorkingState, request: Waiter) -> Mismatch | None:
-    """Return a mismatch if other holders or waiters use different slots, or None."""
+    """Return a refusal if other holders or waiters use a different lock mode or limit, or None."""
     for lock in request.locks:
         holders = state.records.holders(lock)
         slots = holders[0].slots if holders else None
@@ -348,7 +349,7 @@ def _find_first_obstacle(state: WorkingState, request: Waiter) -> _BlockedRefusa
 
 
 def _choose_free_lock(state: WorkingState, request: Waiter) -> Waiter | _BlockedRefusal:
-    """Return the request narrowed to its first free lock, or else the refusal that ends first."""
+    """Return the request narrowed to its first free lock, or else the shortest-lived refusal."""
     blocks = []
     for lock in request.locks:
         blocked = _find_obstacle(state, request, lock)
@@ -359,11 +360,12 @@ def _choose_free_lock(state: WorkingState, request: Waiter) -> Waiter | _Blocked
 
 
 def _take_over_wait(state: WorkingState, wait: Waiter, request: Waiter) -> FreshOutcome:
-    """Give a repeated request the place of its owner's earlier wait, even at another node."""
+    """Give a repeated request the queue position of its owner's earlier wait, from any node."""
     state.turns.append(Turn(wait.origin, wait.ticket, wait.secret, WaitEndReason.REPLACED))
     if wait.key and wait.key != request.key:
-        # The place now belongs to the newer request. A late copy of the earlier one must neither
-        # take it back, nor be granted the locks after their owner has released them.
+        # The queue position now belongs to the newer request. A delayed duplicate of the earlier
+        # request must neither reclaim it, nor be granted the locks after their owner has released
+        # them.
         outcome = TimedOut(state.now_ms - wait.since_ms)
         state.keys.finish_wait(wait.key, wait.fingerprint, wait.ticket, outcome, state.now_ms)
     taken = replace(
@@ -447,14 +449,15 @@ def _enqueue_unless_deadlock(state: WorkingState, waiter: Waiter) -> tuple[Link,
     wait_for = state.wait_for
     before = wait_for.direct_blockers(waiter)
     if waiter.outer and _is_outer_hold_contended(state, waiter):
-        # Waiters for its outer holds now wait for this waiter; the graph lacks those edges.
+        # Waiters for this waiter's outer holds now wait for it too; the graph lacks those edges.
         wait_for.clear_edges()
         cycle: tuple[Link, ...] | None = ()
     else:
         cycle = wait_for.find_cycle(waiter, before) if is_waited_for else None
     if cycle is not None and state.overdue is not None:
         if not cycle:
-            # The search does not see which waits and leases are overdue, so it can't decide.
+            # The search can't see which waits and leases are overdue, so its result is
+            # inconclusive.
             raise SearchTooLargeError
         if state.overdue.expire_at_locks(link.lock for link in cycle):
             return _enqueue_unless_deadlock(state, waiter)
@@ -500,12 +503,13 @@ def _describe_earliest_hold(state: WorkingState, holders: Sequence[Lease]) -> Ho
 
 
 def claim(state: WorkingState, command: Claim) -> FreshOutcome:
-    """Grant the locks of a waiter whose turn has come, unless the turn has passed."""
+    """Grant the locks to a waiter whose turn has come, unless its claim deadline has passed."""
     waiter = state.waiters.get(command.ticket)
     if waiter is None or waiter.secret != command.secret:
         return Gone()
     if not state.is_next(waiter) or (waiter.is_any and not waiter.turn_at):
-        # After its turn came, only a policy or an earlier waiter that lost its turn can block it.
+        # Once a waiter's turn has come, only a policy or an earlier waiter that lost its turn can
+        # block it.
         state.update(replace(waiter, claim_by_ms=0, turn_at=""))
         for lock in waiter.locks if waiter.turn_at else ():
             state.touch(lock)

@@ -64,7 +64,7 @@ def record_members(state: WorkingState, command: NoteMembers) -> FreshOutcome:
     state.members_index = command.index
     state.members = command.members
     if is_first:
-        # The cluster has just been formed, or restored: nothing changed.
+        # The cluster has just been formed or restored, so this is not a membership change.
         return Done()
     state.event_counter += 1
     fields = (state.event_counter, state.now_ms, state.wall_ms)
@@ -150,7 +150,7 @@ def record_token_use(state: WorkingState, command: NoteAccessTokens) -> FreshOut
 def _former_secrets(
     state: WorkingState, replaced: AccessToken, *, but: bytes
 ) -> tuple[tuple[bytes, int], ...]:
-    """Return a replaced token's secrets that are still in their grace period, except ``but``."""
+    """Return a rotated token's old secrets that are in their grace period, minus ``but``."""
     if state.cluster_version < FORMER_SECRETS_LEVEL:
         return ()
     now_ms = state.wall_ms

@@ -4,9 +4,9 @@ From cluster version 2 on, one entry ends only a bounded number of them, so that
 very many are due at once. Later entries end the rest. Even so, whatever is due counts as expired:
 before a command is applied, everything overdue at its locks and in its session is ended.
 
-The exception, from cluster version 4 on, is waits for several locks: one entry removes only
-``entry_leaves`` of their queue places. The remaining waits are granted nothing, but stay in their
-queues briefly.
+From cluster version 4 on, multi-lock waits are an exception: one entry removes at most
+``entry_leaves`` of their queue positions. The remaining waits stay in their queues briefly, but are
+granted nothing.
 """
 
 from collections.abc import Callable, Iterable
@@ -131,7 +131,7 @@ def _end_next_delay(state: WorkingState) -> bool:
 
 
 def _wait_end_reason(state: WorkingState, waiter: Waiter) -> WaitEndReason:
-    """Return why a due wait ends; an earlier entry may have dismissed it."""
+    """Return why a due wait ends; an earlier entry may have ended it but deferred its removal."""
     if waiter.session and not state.sessions.has(waiter.session):
         return WaitEndReason.SESSION_ENDED
     is_standby = waiter.once_for and state.cluster_version >= BOUNDED_LEAVES_LEVEL
@@ -150,7 +150,7 @@ class _Overdue:
         self._state = state
         self._examined_locks: set[str] = set()
         self._examined: set[int] = set()
-        """Tickets of waiters that were already examined at another of their locks."""
+        """Tickets of multi-lock waiters that were already examined in another queue."""
         self._expiries_left = state.bounds.entry_ends
         """Number of items that this entry may still end to make room."""
 

@@ -61,9 +61,9 @@ def policy_change_refusal(state: WorkingState) -> Full | None:
 
 
 def shorten_legacy_gaps(state: WorkingState) -> None:
-    """Shorten gaps that began at cluster version 1 to the length that the policies set now.
+    """Shorten gaps that began at cluster version 1 to the length that the current policies set.
 
-    If the policy has changed since, the start of a gap is unknown, so none gets longer.
+    The start of such a gap is unknown if the policy has changed since, so no gap is lengthened.
     """
     for lock, until_ms in sorted(state.gaps.current.due_ms.items()):
         state.cool(lock, min(until_ms, state.now_ms + state.policies.of(lock).least_gap_ms))
@@ -84,7 +84,7 @@ def lift_gap(state: WorkingState, command: LiftGap) -> FreshOutcome:
 
 
 def forgive_failed_run(state: WorkingState, lease: Lease) -> None:
-    """End the gap that ``lease`` began, if its policy does not count failed work."""
+    """Cancel the gap that followed the grant of ``lease``, if its policy exempts failed runs."""
     is_latest = state.records.largest_fencing_token(lease.lock) == lease.fencing_token
     if is_latest and not state.policies.of(lease.lock).failures_count:
         state.cool(lease.lock, state.now_ms)

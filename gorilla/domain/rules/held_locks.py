@@ -68,7 +68,7 @@ def release_failed(state: WorkingState, command: ReleaseFailed) -> FreshOutcome:
 
 
 def take_back(state: WorkingState, command: TakeBack) -> FreshOutcome:
-    """Undo a grant whose caller has disconnected, except for leases that their owner knows of."""
+    """Undo a grant whose caller has disconnected, except leases since reacquired or extended."""
     if command.lock:
         lease = state.records.find(command.lock, command.secret)
         leases = [] if lease is None else [lease]
@@ -207,7 +207,7 @@ def extend_lease(
         old.waited_ms,
         old.reason,
         old.release_request,
-        # A holder that extends a lease knows of it.
+        # An extension proves that the holder received the grant.
         True,  # noqa: FBT003
     )
     state.replace(old, lease)
@@ -246,7 +246,7 @@ def _renewal_refusal(
 
 
 def _effective_ttl(state: WorkingState, lease: Lease, ttl_ms: int) -> int:
-    """Return the time for which a lease with a timeout would run from now if it were extended."""
+    """Return the ttl that a lease with a timeout would have after this extension."""
     asked_ms = _allowed_ttl(state, lease, max(1, min(ttl_ms, limits.TTL_MS_MAX)))
     return max(asked_ms, remaining_ms(state.now_ms, lease.expires_at_ms))
 

@@ -2,7 +2,7 @@
 
 A keepalive confirms to the owner of a restored session that all its locks are safe, including those
 lost in the restore. So no keepalive extends a session beyond the hold-off, and the hold-off does
-not end before the last keepalive has expired.
+not end before the time promised by the last keepalive.
 """
 
 from gorilla.domain.lease_clock import deadline_ms
@@ -41,5 +41,5 @@ def refuses_keepalive(state: WorkingState, session: Session) -> bool:
 
 
 def is_restored(session: Session, session_counter: int) -> bool:
-    """Return whether ``session`` was opened in a lost cluster: a restore begins a new epoch."""
+    """Return whether ``session`` predates a restore, which moves session numbers to a new epoch."""
     return session.number // FENCING_EPOCH < session_counter // FENCING_EPOCH

@@ -81,7 +81,7 @@ def _identity_scoped_key(key: str, fingerprint: bytes) -> str:
 
 
 def _choose_storage_key(state: WorkingState, command: Once) -> str:
-    """Return the key under which the request of an identity is remembered.
+    """Return the key under which an authenticated caller's request is stored.
 
     This is the client's key unless another identity already uses it. So a retry still finds its
     first attempt if that was made before cluster version 3, or if one of the two went to a node
@@ -97,7 +97,7 @@ def _choose_storage_key(state: WorkingState, command: Once) -> str:
 
 
 def _end_wait(state: WorkingState, known: KeyRecord) -> None:
-    """End the wait of a request that was refused when repeated: a key has only one outcome."""
+    """End the wait of a request whose retry was refused, since a key has only one outcome."""
     assert isinstance(known.outcome, Queued)
     wait = state.waiters.get(known.outcome.ticket)
     if wait is not None and wait.key == known.key:

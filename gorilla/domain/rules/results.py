@@ -1,4 +1,4 @@
-"""The rules for the results of holds: checkpoints, outcomes of runs, and completed labels."""
+"""The rules for the results of work under a lock: checkpoints, run outcomes and run-once labels."""
 
 from itertools import filterfalse
 from typing import Final
@@ -159,7 +159,7 @@ def _release(state: WorkingState, lease: Lease, ending: Ending | None) -> None:
 
 
 def _dismiss_standbys(state: WorkingState, lock: str, label: str) -> None:
-    """End the waits for a label whose work has just succeeded."""
+    """End the waits that request a run-once label whose work has just succeeded."""
     has_jobs = state.cluster_version >= JOBS_LEVEL
     for waiter in [one for one in state.waiters.queue(lock).values() if one.once_for == label]:
         is_done = state.results.find_successful_run(lock, label, waiter.period_s) is not None
@@ -171,7 +171,7 @@ def _dismiss_standbys(state: WorkingState, lock: str, label: str) -> None:
 
 
 def labelled_locks(state: WorkingState, request: Waiter) -> tuple[str, ...]:
-    """Return the locks at which the label of a request is checked and recorded.
+    """Return the locks at which a request's run-once label is checked and recorded.
 
     From cluster version 4 on this is only the first lock, because the other locks of a group may be
     shared with other jobs.
@@ -193,20 +193,20 @@ def record_start(state: WorkingState, request: Waiter, due: Due | None) -> None:
 
 def with_period(runs: Runs, period_s: int) -> Runs:
     longest_first = sorted({period_s, *runs.shortest_periods_s} - {0}, reverse=True)
-    # A label is a date, a time on the wall clock, or a time in UTC.
+    # A label has one of three forms, depending on the period: a date, a local time, or a UTC time.
     by_form = {(one >= _DAY_S, one > _HOUR_S): one for one in longest_first}
     return replace(runs, shortest_periods_s=tuple(by_form.values()))
 
 
 def schedules_after_start(runs: Runs, due: Due, holder: str) -> tuple[Schedule, ...]:
-    """Return the schedules of a lock after a start, in the order of their last starts."""
+    """Return a lock's schedules updated for a job's start, least recently started first."""
     start = (due.started_wall_ms, due.wall_ms)
     first, others = start, []
     for known in runs.schedules:
         if known.expression != due.expression:
             others.append(known)
         elif due.started_wall_ms < known.last_start_wall_ms:
-            return runs.schedules  # repeating an earlier run changes no setting
+            return runs.schedules  # a rerun of an earlier start changes no setting
         # A schedule that returns after being replaced counts as new, and replaces its successor.
         elif known.last_due_wall_ms >= due.previous_wall_ms or not runs.successors_of(known):
             first = (known.first_start_wall_ms, known.first_due_wall_ms)
@@ -216,7 +216,7 @@ def schedules_after_start(runs: Runs, due: Due, holder: str) -> tuple[Schedule, 
 
 
 def already_done(state: WorkingState, request: Waiter) -> AlreadyDone | None:
-    """Refuse a request whose label is done. Any request renews the retention of the labels."""
+    """Refuse a request whose run-once label has succeeded; always renew the labels' retention."""
     results, found = state.results, None
     for lock in labelled_locks(state, request):
         if lock in results.runs.items:
@@ -229,14 +229,14 @@ def already_done(state: WorkingState, request: Waiter) -> AlreadyDone | None:
 
 
 def label_capacity_refusal(state: WorkingState, request: Waiter) -> Full | None:
-    """Refuse a grant whose label can't be recorded, as a success must never be refused later."""
+    """Refuse a grant if there is no room to record its label, as recording must not fail later."""
     known = state.results.runs.items
     new = sum(lock not in known for lock in labelled_locks(state, request))
     return Full("labelled_locks_max") if len(known) + new > state.bounds.labelled_locks else None
 
 
 def begin_run(state: WorkingState, lock: str, request: Waiter) -> None:
-    """Record that the new hold of ``lock`` is for the label of ``request``."""
+    """Record that the new hold of ``lock`` is a run for the run-once label of ``request``."""
     results = state.results
     results.work[lock] = Work(lock, request.once_for, 0, request.period_s, request.due_wall_ms)
     results.set_runs(
@@ -252,7 +252,7 @@ def schedule_settings(state: WorkingState, lock: str, request: Waiter) -> tuple[
 
 
 def forget_runs(state: WorkingState, command: ForgetRuns) -> FreshOutcome:
-    """Forget runs, or retire a job or one schedule; a current hold retains its label."""
+    """Delete recorded runs, or retire a job or one schedule; a current hold retains its label."""
     gone = remove_runs(state.results, command)
     if not gone:
         return NotFound()
@@ -286,7 +286,7 @@ def remove_runs(results: Results, command: ForgetRuns) -> list[Run | Schedule]:
         schedules=tuple(filterfalse(is_gone, runs.schedules)),
     )
     if not command.label:
-        # Earlier due times would otherwise all count as missed.
+        # Otherwise, all earlier due times would count as missed runs.
         restarted = (replace(one, first_due_wall_ms=one.last_due_wall_ms) for one in rest.schedules)
         rest = replace(rest, schedules=tuple(restarted))
     is_needed = rest.done or rest.last or rest.undone or rest.schedules or results.label_of(lock)
@@ -295,13 +295,13 @@ def remove_runs(results: Results, command: ForgetRuns) -> list[Run | Schedule]:
 
 
 def forget_unused(state: WorkingState) -> None:
-    """Forget the runs of a bounded number of locks whose retention time has passed."""
+    """Delete the recorded runs of a bounded number of locks whose retention time has passed."""
     results = state.results
     for _ in range(state.bounds.entry_ends):
         lock = results.unused.pop_due(state.now_ms)
         if lock is None:
             return
-        # A job that is no longer started must stay missed until somebody retires it.
+        # A scheduled job that has stopped running must be reported as missed until it is retired.
         if results.label_of(lock) or results.runs.items[lock].schedules:
             results.renew_retention(lock, state.now_ms)
         elif isinstance(

@@ -57,24 +57,26 @@ class Blockers:
         self._front: list[Waiter] | None = None
         """The front of the queue that was examined last."""
         self._turns: set[str] = set()
-        """The locks that are reserved for waiters in that queue whose turn has come."""
+        """The locks that are reserved for waiters in the last examined queue whose turn has
+        come."""
         self._ahead: list[Waiter] = []
         self._has_exclusive = False
         self._owners: dict[bool, dict[str, Blocker]] = {}
-        """The first owners in that queue, among all waiters (True) and among exclusive ones
-        (False)."""
+        """The first blocker of each owner in the last examined queue: among all waiters (key True),
+        and among exclusive waiters (key False)."""
         self._chains: dict[tuple[Party, str], tuple[Link, ...]] = {}
 
     def at(self, lock: str) -> dict[str, Blocker]:
         """Return the first blockers at ``lock`` by owner, the holders first.
 
-        There are none when there is room: for a sharer beside sharers, and for a counted holder
-        below the limit. So not every holder or earlier waiter blocks all later ones.
+        There are no blockers if the lock has room: for a shared request among shared holders, or
+        for a counted lock below its limit. So a holder or earlier waiter does not always block
+        later waiters.
         """
         self._examine_queue(lock)
         slots, holders, most = self._waiter.slots, self._graph.holders(lock), self._graph.most(lock)
         before = len(holders) + len(self._ahead)
-        # An exclusive holder is the only one.
+        # An exclusive holder is the lock's only holder.
         alone = self._has_exclusive or (bool(holders) and holders[0].slots == EXCLUSIVE)
         if not is_blocked(slots, before, most, before_alone=alone):
             return {}
@@ -102,7 +104,7 @@ class Blockers:
             return
         earlier = front[: bisect_left(front, self._waiter.ticket, key=_GET_TICKET)]
         self._turns = {other.turn_at for other in earlier}
-        # A waiter that has its turn at this lock counts in no other queue.
+        # A waiter whose turn has come at this lock blocks nobody in its other queues.
         self._front = None if lock in self._turns else front
         self._ahead = [other for other in earlier if not other.turn_at or other.turn_at == lock]
         self._has_exclusive = EXCLUSIVE in {other.slots for other in self._ahead}
@@ -111,7 +113,7 @@ class Blockers:
     def _first_per_owner(
         self, line: Iterable[Lease | Waiter], *, by_all: bool
     ) -> dict[str, Blocker]:
-        """Return a blocker for each of the first owners; only exclusive ones unless ``by_all``."""
+        """Return one blocker per owner, up to the limit; optionally only exclusive blockers."""
         found: dict[str, Blocker] = {}
         room = self._owners_max
         for one in line:
@@ -124,7 +126,7 @@ class Blockers:
 
 
 def _waits_blocking_release(graph: WaitGraph, party: Party, lock: str) -> Iterator[Waiter]:
-    """Yield the waits of ``party``, and those inside its hold of ``lock``."""
+    """Yield the waits of ``party``, and the waits nested inside its hold of ``lock``."""
     yield from graph.waiters.iter_party_waits(party)
     for lease in graph.holders(lock):
         if (lease.holder, lease.session) == party:

@@ -31,7 +31,7 @@ HoldersMaxLookup = Callable[[str], int]
 """Returns the maximum number of holders of a lock, regardless of the slots that they request."""
 
 _HOLDER_TICKET: Final = 0
-"""The ticket used for a holder in a lock's line: smaller than that of any waiter."""
+"""The pseudo-ticket of a holder, which sorts before the ticket of any waiter."""
 
 
 class SearchTooLargeError(Exception):
@@ -66,7 +66,7 @@ class WaitGraph(msgspec.Struct, frozen=True):
     most: HoldersMaxLookup
 
     def retaining_parties(self, lock: str) -> Iterator[Party]:
-        """Yield the holders of ``lock``, and the parties that wait inside their holds."""
+        """Yield the holders of ``lock``, and the parties whose waits are nested in those holds."""
         for lease in self.holders(lock):
             yield (lease.holder, lease.session)
             for inner in self.waiters.waits_inside(lease):
@@ -104,8 +104,8 @@ class _Search:
         """For each ticket of a reachable wait: the number of locks that it still needs."""
         self._lines: dict[str, list[_QueuePlace]] = {}
         self._looked: dict[tuple[str, bool], int] = {}
-        """How far each lock's line has been examined, for waits that everybody ahead blocks (True)
-        and for waits that only exclusive parties block (False)."""
+        """How many of each lock's holders and waiters have been examined: for waits that everybody
+        ahead blocks (True), and for waits that only exclusive parties block (False)."""
 
     def cycle(self, start: Party) -> tuple[Link, ...] | None:
         stuck = self._find_stuck_parties(self._collect_reachable(start))
@@ -168,8 +168,9 @@ class _Search:
                 if not open_waits[waiter.party]:
                     del stuck[waiter.party]
                     unseen.update(self._touching[waiter.party])
-            # A party that stopped being stuck in this loop queues at this lock and does not hold
-            # it. That helps nobody ahead of it, and those behind it were examined after it.
+            # A party that this loop unblocked only waits for this lock, so no second pass is
+            # needed: the waiters ahead of it gain nothing, and those behind it were examined
+            # afterwards.
             del unseen[lock]
             unseen.update(dict.fromkeys(freed))
         return stuck
@@ -177,7 +178,7 @@ class _Search:
     def _find_release_blockers(
         self, lease: Lease, stuck: Mapping[Party, None]
     ) -> list[_DeadlockedNode]:
-        """Return the stuck parties and inner waits that prevent the release of ``lease``."""
+        """Return the deadlocked parties and nested waits that prevent the release of ``lease``."""
         party, inside = (lease.holder, lease.session), self._graph.waiters.waits_inside(lease)
         if not inside:
             return [party] if party in stuck else []
@@ -216,8 +217,8 @@ class _Search:
         """Return the shortest cycle from the last wait of ``start`` through the stuck parties.
 
         Return None if there is no such cycle: then ``start`` waits for parties that were already
-        stuck, or was already stuck itself. Waits alone can't cause that, but a policy that allows
-        fewer holders than there are can.
+        stuck, or was already stuck itself. Waits alone can't cause that, but a policy that lowers
+        the holder limit below the current number of holders can.
         """
         last = self._waits[start][-1]
         came_by: dict[_DeadlockedNode, tuple[_DeadlockedNode, Link]] = {}
@@ -250,7 +251,7 @@ class _Search:
             node, link = came_by[node]
             links.append(link)
         links.reverse()
-        # The holder of an outer hold is shown as the one that waits.
+        # A nested wait is attributed to the holder of its outer hold.
         return tuple(replace(link, waiter=links[n - 1].holder) for n, link in enumerate(links))
 
     def _stuck_blockers(
@@ -303,7 +304,7 @@ class _Search:
 
 
 class _QueuePlace(msgspec.Struct, frozen=True, gc=False):
-    """A stuck holder or waiter in the line of a lock."""
+    """A deadlocked holder or waiter of one lock."""
 
     ticket: int
     """The waiter's ticket, or ``_HOLDER_TICKET`` for a holder."""

@@ -51,8 +51,8 @@ class IdempotencyKeyStore:
     """The idempotency keys in order of use. Keys expire by age, and are never evicted for room.
 
     Attributes:
-        expires_incrementally: Whether :meth:`remove_expired` removes expired keys a few at a time,
-            and they are ignored until then. Otherwise :meth:`find` removes all of them.
+        expires_incrementally: If true, expired keys are ignored until :meth:`remove_expired`
+            removes them, a few at a time. Otherwise :meth:`find` removes all of them.
 
     """
 
@@ -129,7 +129,8 @@ class IdempotencyKeyStore:
     ) -> None:
         """Store the outcome of a request, unless the outcome allows a retry.
 
-        Nor is it stored if a wait that this request ended has taken the last free slot.
+        The outcome is also dropped if the store is full, because a wait that this request ended
+        took the last free slot.
 
         Args:
             key: The idempotency key, for which there was room before the request was executed.

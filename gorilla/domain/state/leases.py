@@ -156,7 +156,8 @@ _PARTITION_MASK: Final = PARTS - 1
 
 
 _Partition = dict[str, LockRecord]
-"""The records whose names' hashes end in the same bits; nothing else depends on the hash."""
+"""One hash partition: the records whose lock names have the same low hash bits. Nothing else
+depends on the hash."""
 
 
 class FrozenRecords(Collection[LockRecord]):
@@ -238,7 +239,7 @@ class LockRecords:
         return () if record is None else record.holders
 
     def is_full(self) -> bool:
-        """Return whether the bound of held locks is reached."""
+        """Return whether the maximum number of held locks is reached."""
         return self.held >= self._bounds.locks
 
     def grant(self, lease: Lease) -> None:
@@ -262,7 +263,7 @@ class LockRecords:
         part[lease.lock] = LockRecord(lease.lock, record.largest_fencing_token, holders)
 
     def end(self, lease: Lease) -> None:
-        """Remove ``lease``; the largest token of a free lock is remembered within a bound."""
+        """Remove ``lease``; the fencing tokens of a bounded number of free locks are remembered."""
         lock, at = lease.lock, hash(lease.lock) & _PARTITION_MASK
         part = self._parts[at] if self._is_own[at] else self._writable_part(at)
         record = part[lock]
@@ -354,8 +355,8 @@ class _Bucket:
             if lease is not None and lease.expires_at_ms == expires_at_ms:
                 return lease
             if len(self.heap) > 2 * len(self.leases) + _STALE_ENTRIES_MAX:
-                # Most of a large bucket was extended: dropping entries one by one would be a long
-                # pause.
+                # Most leases of a large bucket were extended; popping their stale entries one by
+                # one would cause a long pause.
                 self.heap = self._build_heap()
             else:
                 heappop(self.heap)
@@ -369,14 +370,15 @@ class _Bucket:
 class ExpiryIndex:
     """Every live lease, ordered by (deadline, fencing token).
 
-    It is a calendar queue: leases are in buckets by deadline, and only the first bucket is ever
-    sorted. The index is no state of its own; it is rebuilt from the leases.
+    This is a calendar queue: leases are in buckets by deadline, and only the first bucket is ever
+    sorted. The index is not part of the replicated state; it is rebuilt from the leases.
     """
 
     def __init__(self) -> None:
         self._buckets: dict[int, _Bucket] = {}
         self._order: list[int] = []
-        """Heap of bucket numbers; numbers of former buckets are dropped when they surface."""
+        """Heap of bucket numbers; numbers of deleted buckets are dropped when they reach the
+        top."""
 
     def add(self, lease: Lease) -> None:
         """Add a lease that is not in the index."""

@@ -47,8 +47,8 @@ class OriginStore:
         self._bounds = bounds
         self._origins = OrderedDict(origins)
         self._idle_from_ms = 0
-        """Cluster time before which no origin can be idle for too long; until then no check is
-        needed."""
+        """Cluster time before which no origin can exceed the idle limit, so the check can be
+        skipped."""
 
     def forget_idle(self, now_ms: int) -> None:
         """Forget the origins that proposed nothing for longer than the bound."""

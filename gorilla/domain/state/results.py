@@ -1,4 +1,4 @@
-"""The results of holds: each lock's checkpoint, and its runs for labels.
+"""The results of work under locks: each lock's checkpoint, and its recorded runs.
 
 Neither is stored in leases or outcomes, so a lock without them has no overhead, and a checkpoint's
 value is in memory only once (docs/adr/0028-what-holds-leave-behind.md).
@@ -29,7 +29,7 @@ class Checkpoint(Record, frozen=True):
 
 
 def scheduled_label(due: str, expression: str) -> str:
-    """Return the label of a due time. It names the schedule, so no two schedules share a label."""
+    """Return the run label for a due time; the cron expression makes it unique per schedule."""
     return f"{due} [{expression}]"
 
 
@@ -79,13 +79,14 @@ class Runs(Record, frozen=True):
     """The runs that did not succeed, oldest first."""
     schedules: tuple[Schedule, ...] = ()
     shortest_periods_s: tuple[int, ...] = ()
-    """For each form of label, the shortest period that a request has stated."""
+    """For each form of run label (date, local time, UTC time), the shortest period that a request
+    has declared."""
 
     def find_successful_run(self, label: str, period_s: int = 0) -> JobRun | None:
         """Return the successful run for ``label``; a day and a week may have the same label.
 
-        Clients of 0.3.0 declare no period. Their runs count for the shortest period with labels of
-        this form, because that period's job used the shared label first.
+        Clients of 0.3.0 declare no period. Their runs are attributed to the shortest period with
+        the same label format, because the job with that period used the shared label first.
         """
         counted = {period_s, 0} if period_s in self.shortest_periods_s else {period_s}
         for run in reversed(self.done):
@@ -94,13 +95,13 @@ class Runs(Record, frozen=True):
         return None
 
     def successors_of(self, schedule: Schedule) -> list[Schedule]:
-        """Return the schedules that appeared after the last start of ``schedule``, in order."""
+        """Return the schedules first started after the last start of ``schedule``, in order."""
         later = (x for x in self.schedules if x.first_start_wall_ms > schedule.last_start_wall_ms)
         return sorted(later, key=lambda one: one.first_start_wall_ms)
 
 
 class Work(Record, frozen=True):
-    """The label and checkpoint sequence of a lock's current exclusive hold."""
+    """The run-once label and checkpoint sequence number of a lock's current exclusive hold."""
 
     lock: str
     label: str = ""
@@ -168,7 +169,7 @@ class Results:
         checkpoint_bytes: The size of all values.
         work: The current holds that have a label or a checkpoint sequence, by lock.
         failed: The locks whose last run failed or was lost.
-        unused: When the runs of each lock are forgotten.
+        unused: The time at which each lock's recorded runs expire.
 
     """
 
@@ -251,8 +252,9 @@ class Results:
 def _append_run(runs: tuple[JobRun, ...], new: JobRun, most: int) -> tuple[JobRun, ...]:
     """Append a run; at the limit, drop the oldest run of the largest series.
 
-    So a job that runs every minute does not make its lock forget a monthly one. The run for the
-    latest due time stays too, however many earlier ones are caught up after it.
+    This prevents a job that runs every minute from evicting the runs of a monthly job on the same
+    lock. The run for the latest due time is retained too, however many earlier due times are caught
+    up afterwards.
     """
     runs = (*runs, new)
     if len(runs) <= most:
@@ -269,6 +271,7 @@ def _last_failure(runs: Runs | None) -> JobRun | None:
     last = None if runs is None else runs.last
     if runs is None or last is None or last.end not in {RunEnd.FAILED, RunEnd.LOST}:
         return None
-    # A failed catch-up for an earlier due time is ignored if the job has succeeded for a later one.
+    # A failed catch-up run for an earlier due time is ignored if a run for a later due time
+    # succeeded.
     later = (run for run in runs.done if run.due_wall_ms > last.due_wall_ms > 0)
     return None if any(run.series == last.series for run in later) else last

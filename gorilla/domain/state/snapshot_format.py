@@ -150,13 +150,13 @@ class FrozenTable(msgspec.Struct, frozen=True, kw_only=True):
     keys: list[KeyRecord] = []
     policies: list[Policy] = []
     cooling: GapEnds = ()
-    """For each lock in a gap: the cluster time until which it is not granted again."""
+    """For each lock in a gap between grants: the cluster time at which the gap ends."""
     events: list[Event] = []
     """The latest events, the oldest first."""
     access: list[AccessToken] = []
     """The access tokens in order of their names."""
     gap_changes: list[tuple[GapChange, GapEnds]] = []
-    """Pending policy changes, each with the gaps that still need it and all later changes
+    """Pending policy changes, each with the gaps to which it and all later changes have yet to be
     applied."""
     delays: Collection[LockDelay] = ()
     checkpoints: Collection[Checkpoint] = ()
@@ -437,7 +437,7 @@ def _deduplicate_values(records: list[LockRecord]) -> None:
 
 
 def _to_stored_event(event: Event) -> Event:
-    """Make an event decodable at level 1: a lifted gap becomes a release request to nobody."""
+    """Make an event decodable at level 1: store ``GapLifted`` as a holderless release request."""
     if not isinstance(event, GapLifted):
         return event
     fields = (event.number, event.now_ms, event.wall_ms, event.lock)

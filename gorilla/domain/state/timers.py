@@ -31,7 +31,7 @@ class Timers(Generic[Key]):
         self._rebuild()
 
     def set(self, key: Key, due_ms: int) -> None:
-        """Set the deadline of ``key`` to ``due_ms`` (cluster time), in place of a former one."""
+        """Set or replace the deadline of ``key``; ``due_ms`` is cluster time."""
         self.due_ms[key] = due_ms
         heappush(self._heap, (due_ms, key))
         if len(self._heap) > 2 * len(self.due_ms) + _STALE_ENTRIES_MAX:
@@ -91,7 +91,7 @@ class GapChange(Record, frozen=True, gc=True):
 
 
 class ActiveGaps:
-    """The active gaps by lock. Each is either *current* or *aside*, awaiting adjustment.
+    """The active gaps between grants, by lock. Each is up to date, or set aside for adjustment.
 
     A policy change must not visit a million gaps in one entry. So it sets all of them aside
     unchanged, and later entries adjust them and move them back, a bounded number at a time.
@@ -99,7 +99,7 @@ class ActiveGaps:
     immediately.
 
     Attributes:
-        current: The gaps to which every change has been applied; only these expire on time.
+        current: The gaps to which every policy change has been applied; only these expire on time.
         aside: Each pending change, oldest first, with the gaps that were current until then. That
             change and all later ones have yet to be applied to them.
 
@@ -159,7 +159,7 @@ LockDelay = tuple[str, int, str]
 
 
 class LockDelays:
-    """The delays after lost holds, by lock. Unlike a gap, a delay does not follow its policy.
+    """The lock delays that follow lost holds. Unlike gaps, they ignore later policy changes.
 
     Attributes:
         ends: The deadlines of the delays; read-only.
@@ -177,7 +177,7 @@ class LockDelays:
         return self._delays.get(lock)
 
     def begin(self, lock: str, until_ms: int, owner: str) -> None:
-        """Begin a delay, unless the lock has one that lasts longer."""
+        """Begin a lock delay, unless the lock already has a longer delay."""
         if until_ms > self.ends.due_ms.get(lock, 0):
             self._delays[lock] = (lock, until_ms, owner)
             self.ends.set(lock, until_ms)

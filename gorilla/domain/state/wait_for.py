@@ -1,4 +1,4 @@
-"""The wait-for graph, which finds the cycles that the waits of one entry would close.
+"""The wait-for graph, which detects the deadlocks that the new waits of one log entry would cause.
 
 Its nodes are owners. There is an edge from each waiter to the one directly ahead in a queue, and
 from the first waiter to each holder. So there is a path from every waiter to everybody that it
@@ -35,9 +35,9 @@ def _find_direct_link(graph: WaitGraph, party: Party, other: Party) -> Link | No
     """Return a link by which ``party`` directly waits for ``other``; None if none is found.
 
     This quick check examines only the latest waits. Owners that queue for many of the same locks
-    soon stand behind each other somewhere. If an owner already waits for another, a further wait
-    for the same owner closes no new cycle. If the other owner waits for it, the wait closes a cycle
-    of two. Most new waits are one of these cases.
+    soon end up behind each other in some queue. If owner A already waits for B, another wait for B
+    closes no new cycle. If B waits for A, the new wait closes a two-party cycle. Most new waits
+    fall into one of these cases.
     """
     for before, is_alone, lock, holds in islice(
         _parties_ahead(graph, party), QUICK_CHECK_PLACES_MAX
@@ -148,7 +148,7 @@ class WaitForGraph:
             links = self._verify_cycle(waiter, path)
             if links is not None:
                 return links
-            # The path contains a party that has left since.
+            # The path is stale: it contains a party that has since left its queue.
             self.clear_edges()
         return ()
 
@@ -250,7 +250,7 @@ class WaitForGraph:
         for party, lock in before:
             came_by.setdefault(party, (start, lock))
         unseen = deque(came_by)
-        # A party outside the closed set can't be reached from within it.
+        # A party outside ``_closed`` can't be reached from a party inside it.
         passed = set() if start in self._closed else self._closed
         while unseen and start not in came_by:
             party = unseen.popleft()

@@ -46,11 +46,11 @@ class QueuePositionIndex:
             del self._of_holder[holder]
 
     def ahead(self, ticket: int) -> int:
-        """Return the number of tickets before a ticket, which may have left already."""
+        """Return the number of tickets ahead of ``ticket``, which may itself have been removed."""
         return bisect_left(self._tickets, ticket)
 
     def first_of(self, holder: str) -> int | None:
-        """Return the first ticket of an owner; None when it does not queue."""
+        """Return the first ticket of an owner, or None if the owner is not queued."""
         own = self._of_holder.get(holder)
         return None if own is None else next(iter(own))
 
@@ -115,7 +115,7 @@ class Waiter(Record, frozen=True):
         return not self.is_group and len(self.locks) > 1
 
     def wants(self, lock: str) -> bool:
-        """Return whether the waiter competes for ``lock``: not while another is reserved for it."""
+        """Return whether the waiter competes for ``lock``, i.e. has no other lock reserved."""
         return not self.turn_at or self.turn_at == lock
 
     @property
@@ -149,7 +149,8 @@ class Waiters:
         self._places: dict[str, QueuePositionIndex] = {}
         """Position indexes of the long queues that have been queried."""
         self._ahead: dict[Party, int] = {}
-        """For each party: the number of its places in queues that have somebody behind them."""
+        """For each party: the number of its queue positions that have another waiter behind
+        them."""
         for waiter in waiters:
             self.add(waiter)
 
@@ -194,7 +195,7 @@ class Waiters:
         return [self._waiters[ticket] for ticket in sorted(found)]
 
     def of_session(self, number: int) -> list[Waiter]:
-        """Return the waits in a session, of whatever instance, in order of tickets."""
+        """Return the waits in a session, of all holder instances, in order of tickets."""
         return [self._waiters[ticket] for ticket in self._of_session.get(number, ())]
 
     def of_origin(self, origin: str, most: int | None = None) -> list[Waiter]:
@@ -233,7 +234,7 @@ class Waiters:
             self._inside.setdefault(token, {})[ticket] = None
 
     def replace(self, waiter: Waiter) -> None:
-        """Replace the waiter that has the same ticket, party and locks; no outer hold is new."""
+        """Replace the waiter with the same ticket, party and locks; no outer hold may be added."""
         ticket = waiter.ticket
         old = self._waiters[ticket]
         self._waiters[ticket] = waiter
@@ -294,7 +295,7 @@ class Waiters:
         return 1 + sum(1 for each in queue if each < ticket)
 
     def place(self, ticket: int, locks: Iterable[str], *, is_group: bool) -> int:
-        """Return a wait's overall position: the worst for a group, the best for any one lock."""
+        """Return a wait's queue position: the worst for a group, the best for an any-of wait."""
         positions = [self.position(lock, ticket) for lock in locks]
         return max(positions) if is_group else min(positions)
 
@@ -355,6 +356,7 @@ def unblocked_waiters(
             yield waiter
         before += 1
         alone = alone or waiter.slots == EXCLUSIVE
-        # Nobody behind can be next: this one wants the lock exclusively, or every slot is taken.
+        # Nobody further back can be next: this waiter wants the lock exclusively, or every slot is
+        # taken.
         if alone or before >= (min(waiter.slots, most) if waiter.slots != SHARED else most):
             return

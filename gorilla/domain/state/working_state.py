@@ -114,8 +114,8 @@ class WorkingState:
         self.overdue: Overdue | None = None
         """The due items that the current entry could not expire within its limit, if any."""
         self._leaves_left = bounds.entry_leaves
-        """Queue places that this entry may still remove; negative once it has deferred a wait's
-        removal."""
+        """The number of queue positions that this entry may still remove; negative once a wait's
+        removal was deferred."""
         self._wait_for: WaitForGraph | None = None
         self._contended: dict[Party, int] = {}
         """For each party: the number of its locks that have waiters."""
@@ -159,7 +159,7 @@ class WorkingState:
         return self.policies.of(lock).holders_max or self.bounds.slots
 
     def is_cooling(self, lock: str) -> bool:
-        """Return whether ``lock`` is within the gap or the delay before its next grant."""
+        """Return whether a gap between grants or a lock delay prevents a grant of ``lock``."""
         gaps = self.gaps
         if gaps.current.due_ms or gaps.aside or self.delays.ends.due_ms:
             return self.cooling_until_ms(lock) > self.now_ms
@@ -252,7 +252,7 @@ class WorkingState:
     def end_work(
         self, lease: Lease, end: RunEnd, exit_code: int | None = None, signal: str = ""
     ) -> str:
-        """Record how the work of a lease ended, if it was for a label; return that label."""
+        """Record the outcome of a lease's run if it has a run-once label, and return that label."""
         work = self.results.work.pop(lease.lock, None)
         if work is None or not work.label:
             return ""
@@ -361,14 +361,14 @@ class WorkingState:
         self.turns.append(Turn(waiter.origin, waiter.ticket, waiter.secret, why))
 
     def may_leave(self, waiter: Waiter) -> bool:
-        """Charge an ended wait to the entry's limit; return whether it may be removed now."""
+        """Count an ended wait against the entry's removal limit; return whether it fits."""
         if len(waiter.locks) == 1 or self.cluster_version < BOUNDED_LEAVES_LEVEL:
             return True
         self._leaves_left -= len(waiter.locks)
         return self._leaves_left >= 0
 
     def dismiss(self, waiter: Waiter, why: WaitEndReason) -> None:
-        """End a wait now if the entry's limit allows, or else make it due for a later entry."""
+        """End a wait now if the entry's removal limit allows, or else defer it to a later entry."""
         if self.may_leave(waiter):
             self.leave(waiter, why)
         else:
@@ -384,7 +384,7 @@ class WorkingState:
             self.touched[lock] = None
 
     def wake(self) -> None:
-        """Give a turn to each waiter that is now next at a touched lock."""
+        """Notify each waiter that can now be granted a lock marked by :meth:`touch`."""
         while self.touched:
             locks, self.touched = self.touched, {}
             for lock in locks:
@@ -397,10 +397,10 @@ class WorkingState:
             if self.overdue.expire_at_locks((lock,)):
                 self._is_next_group = None
             if self.is_cooling(lock):
-                return  # a lease has ended, and its delay has begun
+                return  # a lease has ended, and the lock delay has begun
         holders, queue = self.records.holders(lock), self.waiters.queue(lock)
         if self.waiters.multi_lock_count and all(map(_GET_CLAIM_DEADLINE, queue.values())):
-            return  # avoids a scan for each of many claims that touch the same locks
+            return  # avoids one scan per claim when many claims touch the same locks
         ready = [
             waiter
             for waiter in unblocked_waiters(lock, holders, queue, self.holders_max(lock))
@@ -414,7 +414,7 @@ class WorkingState:
     def _group_readiness_test(self) -> Callable[[int], bool]:
         """Return a cached :meth:`is_next` for group tickets, which scans each queue only once.
 
-        A thousand sharers can be next at once, each at the same 64 locks.
+        A thousand shared waiters can become ready at once, each for the same 64 locks.
         """
         if self._is_next_group is None:
 
@@ -443,7 +443,8 @@ class WorkingState:
             return False
         holders, queue = self.records.holders(lock), self.waiters.queue(lock)
         most = self.holders_max(lock)
-        # Without this, each full lock of a pool costs a walk past all waiters that have a turn.
+        # Without this shortcut, each full lock of a pool needs a scan of all waiters whose turn has
+        # come.
         if waiter.locks[1:] and is_blocked(waiter.slots, len(holders), most, before_alone=False):
             return False
         for first in unblocked_waiters(lock, holders, queue, most):
@@ -456,7 +457,7 @@ class WorkingState:
         turn_at = ""
         if waiter.is_any:
             turn_at = next(lock for lock in waiter.locks if self._is_next_at(waiter, lock))
-            # The waiters behind it can get the other locks without waiting for its claim.
+            # The waiters behind this waiter can get the other locks without waiting for its claim.
             self.touched.update(dict.fromkeys(waiter.locks))
             self._is_next_group = None
         claim_by_ms = self.now_ms + self.bounds.claim_ms

@@ -1,4 +1,4 @@
-"""The restore drill: restores a snapshot into a scratch cluster, and compares the two.
+"""The restore drill: restores a snapshot into a scratch cluster, and verifies the result.
 
 It only reads from the database and from the real cluster.
 """
@@ -102,7 +102,7 @@ class _ClusterStatus(msgspec.Struct, frozen=True, rename="camel"):
     snapshots: _SnapshotStatus
 
     def is_idle_since(self, snapshot: StoredSnapshot) -> bool:
-        """Return whether snapshots work and no lock was granted since ``snapshot`` was taken."""
+        """Return whether snapshots are succeeding and no lock was granted since ``snapshot``."""
         are_stored = self.snapshots.configured and self.snapshots.failing_since is None
         return are_stored and self.fencing_counter == snapshot.fencing_counter
 
@@ -211,13 +211,13 @@ def _run_drill(arguments: argparse.Namespace) -> Report:
 
 
 def _print_progress(step: str) -> None:
-    """Print a progress line if stderr is a terminal; a log gets only the result."""
+    """Print a progress line if stderr is a terminal; redirected output gets only the result."""
     if sys.stderr.isatty():
         sys.stderr.write(f"gorillad: {step}\n")
 
 
 def _lower_priority() -> None:
-    """Yield the CPU to a real node on this machine, and be killed first if memory runs out."""
+    """Lower the CPU priority in favour of real nodes, and become the OOM killer's first choice."""
     os.nice(NICENESS)
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
@@ -318,8 +318,7 @@ def _restore_and_compare(
             asyncio.run(cluster.wait_until_ready())
             ready_s = time.monotonic()
             _print_progress("comparing the locks")
-            # The last node received its state from the first, as the other nodes of a real cluster
-            # do.
+            # The last node received its state by replication from the first, as in a real cluster.
             locks = cluster.locks(cluster.names[-1])
             count = asyncio.run(compare_locks(snapshot.table, locks))
         state = _compare_other_state(snapshot.table, cluster)
@@ -352,7 +351,7 @@ def _restore_and_compare(
 
 
 def _compare_other_state(table: LockTable, cluster: ScratchCluster) -> FrozenTable:
-    """Compare the snapshot's state other than locks with the last node's; return that state.
+    """Compare the snapshot's non-lock state with the last node's, and return the snapshot's.
 
     Raises:
         CommandError: There is a difference.

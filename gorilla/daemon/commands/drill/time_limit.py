@@ -1,4 +1,4 @@
-"""Interrupts a command at a time limit or a signal with an exception, so that cleanup runs."""
+"""Turns a timeout or a stop signal into an exception, so that a command's cleanup code runs."""
 
 import logging
 import signal

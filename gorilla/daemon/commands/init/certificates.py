@@ -57,7 +57,7 @@ class CertificateIssuer:
         self._issue(member.name, (member.http_address.host, *hosts), stem, f"{stem}.key")
 
     def issue_for_load_balancer(self, hosts: Sequence[str]) -> None:
-        # HAProxy finds the key by this name.
+        # HAProxy looks for the key under this file name.
         self._issue("load-balancer", hosts or ("localhost",), "haproxy", "haproxy.pem.key")
 
     @property
@@ -96,7 +96,7 @@ def unfinished_rotation_error(directory: ClusterDirectory) -> CommandError:
 
 
 def common_hosts(directory: ClusterDirectory, members: Sequence[MemberConfig]) -> list[str]:
-    """Return the names that ``--host`` gave to the certificates of all members."""
+    """Return the ``--host`` names that the certificates of all members have in common."""
     found = []
     for member in members:
         files = directory.folder(member.name)

@@ -135,8 +135,8 @@ def init(arguments: argparse.Namespace) -> int:
         )
     )
     added, removed = _change_members(directory, config, arguments)
-    # Only these options switch to the running release: a new member or certificate must not start
-    # an upgrade.
+    # Only these options switch the directory to the running release: adding a member or renewing
+    # certificates must not start an upgrade.
     is_upgrade = arguments.member or arguments.refresh or arguments.wheel
     url = _database_url(arguments, may_use_variable=is_upgrade and not config.database.url)
     for name in directory.folders if url else ():
@@ -237,7 +237,7 @@ def _database_url(arguments: argparse.Namespace, *, may_use_variable: bool) -> s
         read_database_url(trimmed(url))
     except ValueError as error:
         raise CommandError(str(error), Exit.USAGE) from None
-    # Percent-encoded, quotes, spaces, $, # and \ mean the same to systemd and to --env-file.
+    # Percent-encode quotes, spaces, $, # and \, so that systemd and --env-file read them alike.
     return quote(trimmed(url), safe="%/:@?&=,+[]", errors="surrogateescape")
 
 
@@ -264,7 +264,7 @@ def _issue_certificates(
 
 
 def _default_wheel(directory: ClusterDirectory, *, is_upgrade: bool) -> Path | None:
-    """Return the wheel already in the folders, or None to use the running release."""
+    """Return the wheel that the machines' folders contain, or None to use the running release."""
     wheel = directory.wheel
     if is_upgrade:
         if wheel:

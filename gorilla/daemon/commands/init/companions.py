@@ -30,7 +30,8 @@ def render_proxy_and_monitoring_files(members: Sequence[MemberConfig]) -> dict[s
 
 
 def _render_haproxy_config(members: Sequence[MemberConfig]) -> bytes:
-    # The rule for Gorilla-Denials finds servers by these numbers, whatever the members' names.
+    # The HAProxy rule for the Gorilla-Denials header refers to servers by number, not by member
+    # name.
     checked, unchecked = (
         "".join(
             f"    server n{number}{suffix} {member.http} verifyhost {member.name}{option}\n"

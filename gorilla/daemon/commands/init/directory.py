@@ -1,8 +1,8 @@
 """The directory of ``gorillad init``, which is read, changed in memory, and then saved.
 
-The operator may edit ``cluster.toml``, ``cluster.secret*`` and ``ca.pem`` at the top, and a
-folder's ``env``, certificate and added files. The other files are generated, and their digests
-recorded, so that an edit of them is noticed instead of overwritten.
+The operator may edit ``cluster.toml``, ``cluster.secret*`` and ``ca.pem`` at the top level, and
+each machine folder's ``env``, certificate and added files. The other files are generated, and their
+digests are recorded, so that a manual edit is detected instead of overwritten.
 """
 
 import json

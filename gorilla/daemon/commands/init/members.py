@@ -15,7 +15,7 @@ HTTP_PORT: Final = 4_000
 PEER_PORT: Final = 4_100
 
 CA_FOLDER: Final = "authority"
-"""The folder of the certificate authority, beside those of the members."""
+"""The name of the certificate authority's folder, which is next to the members' folders."""
 
 # A table ends with its last setting: the comments after that belong to the next table.
 _MEMBER_TABLE_PATTERN: Final = re.compile(

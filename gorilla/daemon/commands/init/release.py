@@ -54,7 +54,7 @@ def refuse_downgrade(present: Path) -> None:
 
 
 def _read_lock_file(wheel: Path, content: bytes) -> bytes:
-    """Return the lock file of the wheel's own release; another release's may be incompatible."""
+    """Return the dependency lock file of the wheel's release; any other may be incompatible."""
     if not _WHEEL_NAME.fullmatch(wheel.name):
         raise CommandError(f"{wheel}: name a file like gorilla_lock-VERSION-py3-none-any.whl")
     try:
