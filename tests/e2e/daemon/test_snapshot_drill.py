@@ -243,5 +243,5 @@ def test_drill_exits_with_17_at_its_timeout(stored, scratch):
     ran = drill(scratch, "--timeout", "2", GORILLA_DATABASE_URL=stored)
 
     assert ran.returncode == 17
-    assert "not done after 2s" in ran.stderr
+    assert "did not finish within 2s" in ran.stderr
     assert list(scratch.iterdir()) == []

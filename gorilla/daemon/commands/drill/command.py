@@ -74,12 +74,12 @@ DEFAULT_MAX_AGE_S: Final = 24 * 3600.0
 
 TIMEOUT_S_MAX: Final = 86_400.0
 EPILOG: Final = """\
-It changes nothing in the database and in the real cluster, and removes the scratch cluster at the
-end. The only setting that it needs is GORILLA_DATABASE_URL.
+The drill changes nothing in the database or the real cluster, and removes the scratch cluster
+afterwards. The only setting that it needs is GORILLA_DATABASE_URL.
 
 exit codes, besides those of gorillad: 10 the database can't be used, 11 there is no snapshot,
 12 it is damaged, 13 a later release stored it, 14 it is too old, 15 the restored cluster does not
-work or differs from it, 16 too little room on this machine, 17 the time was up
+work or differs from it, 16 not enough disk space or free ports, 17 the drill timed out
 """
 
 _EXIT_CODES: Final = (
@@ -156,8 +156,8 @@ def declare(command: argparse.ArgumentParser) -> None:
         "--scratch",
         type=directory_path,
         metavar="DIR",
-        help="where the scratch cluster keeps its data until the end (default: the directory for "
-        "temporary files)",
+        help="where the scratch cluster stores its data during the drill (default: the "
+        "directory for temporary files)",
     )
     command.add_argument(
         "--timeout",
@@ -200,8 +200,8 @@ def _run_drill(arguments: argparse.Namespace) -> Report:
             return _restore_and_compare(arguments, settings.config, backup)
     except TimeLimitError:
         raise CommandError(
-            f"the drill was not done after {duration(arguments.timeout)}, and was stopped; set "
-            "another limit with --timeout",
+            f"the drill did not finish within {duration(arguments.timeout)}, and was stopped; set "
+            "a longer limit with --timeout",
             Exit.OVERDUE,
         ) from None
     except ArchiveError as error:
@@ -240,7 +240,7 @@ def _read_backup(arguments: argparse.Namespace, settings: Settings) -> _Backup:
     if backup.age_s > limit_s and not is_idle:
         raise CommandError(
             f"snapshot {meta.id} is {duration(backup.age_s)} old, which is more than "
-            f"{duration(limit_s)}: gorilla doctor says whether snapshots fail; to allow "
+            f"{duration(limit_s)}: gorilla doctor shows whether snapshots are failing; to allow "
             "this age, set --max-age",
             Exit.TOO_OLD,
         )

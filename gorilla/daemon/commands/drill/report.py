@@ -105,7 +105,7 @@ def format_text(report: Report) -> str:
 def _report_paragraphs(report: Report) -> Iterator[str | list[str]]:
     snapshot, restore, missing = report.snapshot, report.restore, report.missing
     yield (
-        f"Snapshot {snapshot.id} can be restored. It is of cluster "
+        f"Snapshot {snapshot.id} can be restored. It belongs to cluster "
         f"{format_cluster_name(snapshot.cluster_id, snapshot.cluster_name)}. "
         f"It was taken at {_format_time(snapshot.taken_at)}, {duration(snapshot.age_seconds)} ago. "
         f"{_format_count(restore.nodes, 'scratch node')} started from it, and "
@@ -129,10 +129,10 @@ def _report_paragraphs(report: Report) -> Iterator[str | list[str]]:
         more = (missing.held_locks or 0) - len(shown)
         yield lines + ([f"  and {more} more"] if more > 0 else [])
     yield (
-        "Sessions, policies and access tokens would be as they were then, but for tokens that the "
-        "audit trail shows as revoked or rotated since. Runs that the history shows as done since "
-        "would be carried over. Requests that wait for a lock are in no snapshot: their clients "
-        "must ask again."
+        "Sessions, policies and access tokens would be as they were then, except for tokens that "
+        "the audit trail shows as revoked or rotated since. Runs that the history shows as done "
+        "since would be carried over. Snapshots do not include waiting requests: their clients "
+        "must retry."
     )
 
 
@@ -154,7 +154,7 @@ def _describe_missing(snapshot: SnapshotPart, missing: MissingPart) -> str:
     if missing.known_from is None:
         return (
             f"What happened in the last {duration(snapshot.age_seconds)} would be missing. Neither "
-            "the history nor the cluster could be asked what that is."
+            "the history nor the cluster was available to say what that includes."
         )
     until = "" if missing.until is None else f" (as of {_format_time(missing.until)})"
     if missing.held_locks is None:

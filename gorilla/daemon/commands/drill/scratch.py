@@ -262,7 +262,7 @@ class ScratchCluster:
         with DirectoryDisk(self.config.data_dir(name)) as disk:
             snapshot = SnapshotStore(disk).latest()
             if snapshot is None:
-                raise CommandError(f"{name} did not keep the restored state", Exit.NOT_RESTORED)
+                raise CommandError(f"{name} did not store the restored state", Exit.NOT_RESTORED)
             return read(snapshot.chunks())
 
     def _client(self, name: str) -> LocalClient:

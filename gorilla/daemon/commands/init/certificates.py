@@ -79,7 +79,7 @@ class CertificateIssuer:
             self.chain = self._authority.certificates
         trusted = x509.load_pem_x509_certificates(files.get(NEW_CA_FILE, files["ca.pem"]))
         if not set(trusted) & set(x509.load_pem_x509_certificates(self.chain)):
-            raise CommandError("the cluster does not trust this CA: change to it with --new-ca")
+            raise CommandError("the cluster does not trust this CA: switch to it with --new-ca")
         for outdated in (f"{stem}.pem", f"{stem}.csr"):
             files.pop(outdated, None)
         if self._authority:
@@ -91,7 +91,7 @@ class CertificateIssuer:
 
 def unfinished_rotation_error(directory: ClusterDirectory) -> CommandError:
     return CommandError(
-        f"the change to a new CA is not finished: follow {directory.path / 'README.md'} first"
+        f"the switch to a new CA is not finished: follow {directory.path / 'README.md'} first"
     )
 
 

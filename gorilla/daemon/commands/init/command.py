@@ -57,7 +57,7 @@ def declare(command: argparse.ArgumentParser) -> None:
         "member",
         nargs="*",
         metavar="NAME=HOST",
-        help="a node of a new cluster and its machine, like n1=10.0.0.1; three or five of them",
+        help="a node of a new cluster and its machine, like n1=10.0.0.1; list three or five",
     )
     command.add_argument("--name", default="gorilla", help="name of the cluster (default gorilla)")
     command.add_argument(
@@ -71,7 +71,7 @@ def declare(command: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="HOST",
-        help="another name for the certificates, such as the load balancer's; repeat it",
+        help="another name for the certificates, such as the load balancer's; repeatable",
     )
     database = command.add_mutually_exclusive_group()
     database.add_argument(
@@ -104,7 +104,7 @@ def declare(command: argparse.ArgumentParser) -> None:
     add_ca_options(command, text, required=False)
     for option, text in {
         "--refresh": "update an existing directory with this release and its cluster.toml",
-        "--renew": "update it with new certificates",
+        "--renew": "update it with renewed certificates",
         "--new-ca": "update it with a new certificate authority, or that of --ca-cert",
     }.items():
         command.add_argument(option, action="store_true", help=text)
@@ -196,7 +196,9 @@ def _change_members(
     if not (arguments.add or arguments.remove):
         return None, None
     if len(arguments.add) > 1 or len(arguments.remove) > 1 or arguments.new_ca:
-        raise CommandError("make one change at a time, and run its lines first", Exit.USAGE)
+        raise CommandError(
+            "make one change at a time, and first run the commands that it prints", Exit.USAGE
+        )
     if NEW_CA_FILE in directory.files:
         raise unfinished_rotation_error(directory)
     members = {member.name: member for member in config.members}
@@ -272,7 +274,7 @@ def _default_wheel(directory: ClusterDirectory, *, is_upgrade: bool) -> Path | N
         return None
     if not wheel:
         raise CommandError(
-            f"{directory.path} has no wheel yet: first use --refresh, and run its lines"
+            f"{directory.path} has no wheel yet: first use --refresh, and run the printed commands"
         )
     return wheel
 

@@ -18,14 +18,14 @@ _REMOTE_INSTALL_COMMAND: Final = (
 )
 
 _SIGNING_STEPS: Final = """\
-Let your CA sign these requests, for servers and clients. Save each certificate beside its request,
-with .pem instead of .csr, followed by the certificates between it and the root:
+Have your CA sign these requests for server and client use. Save each certificate beside its
+request, with .pem instead of .csr, followed by the certificates between it and the root:
 
 {requests}
 """
 
 _INSTALL_STEPS: Final = """\
-Run these lines one after the other, and stop at an error. Those with install.sh are safe to repeat.
+Run these commands in order, and stop if one fails. The install.sh commands are safe to repeat.
 
 {lines}
 """
@@ -35,7 +35,7 @@ If {host} still runs, disable gorillad there, and delete /etc/gorilla and /var/l
 """
 
 _CA_ROTATION_STEPS: Final = """\
-Change to the new CA in three steps; no node restarts for it. Finish each step before the next.
+Switch to the new CA in three steps; no node restarts for it. Finish each step before the next.
 
 1. Trust both CAs. Give every client, HAProxy and Prometheus this file, which now has both:
    {here}/ca.pem
@@ -62,20 +62,20 @@ To use the cluster from this machine:
     export GORILLA_CA_FILE={here}/ca.pem
     export GORILLA_TOKEN=$(cat {here}/operator.token)
 
-`operator.token` may do everything. Create tokens for people and programs with it:
+`operator.token` has all permissions. Create tokens for people and programs with it:
 
     gorilla token create anna --may operate --may break --may lock
     gorilla token create ci-shop --may lock --prefix deploy/
 
 To retire the first token, save one with all these rights, like anna's, as `operator.token`. Then
-remove the table `[[access.token]]` from `cluster.toml`, refresh, and repeat the lines.
+remove the table `[[access.token]]` from `cluster.toml`, refresh, and rerun the commands.
 
 `haproxy.cfg` (port 4080) and `prometheus.yml` are ready to use; each names the files that it needs.
 
-These commands update this directory, and print the lines to run:
+These commands update this directory, and print the commands to run next:
 
     {init} --refresh    # after an upgrade or an edit
-    {init} --renew      # new certificates; the doctor says when
+    {init} --renew      # new certificates; gorilla doctor says when
     {init} --add NAME=HOST
     {init} --remove NAME
     {init} --new-ca

@@ -27,7 +27,7 @@ _WHEEL_NAME: Final = re.compile(r"gorilla_lock-\d[\w.+]*-py3-none-any\.whl")
 _INSTALLER_ADDED_PATHS: Final = re.compile(
     r"\.\./.*bin/[^/]+|.*\.pyc|.*\.dist-info/(RECORD|INSTALLER|REQUESTED|[^/]+\.json)"
 )
-_WHEEL_REMEDY: Final = "name a wheel with --wheel FILE"
+_WHEEL_REMEDY: Final = "specify a wheel with --wheel FILE"
 
 
 def release_files(wheel: Path | None) -> dict[str, bytes]:

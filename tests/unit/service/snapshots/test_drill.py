@@ -199,5 +199,5 @@ def test_report_states_which_locks_would_be_missing(missing, sentence):
 def test_report_states_what_a_restore_never_recovers():
     told = " ".join(format_text(REPORT).split())
 
-    assert "but for tokens that the audit trail shows as revoked or rotated since" in told
-    assert "Requests that wait for a lock are in no snapshot" in told
+    assert "except for tokens that the audit trail shows as revoked or rotated since" in told
+    assert "Snapshots do not include waiting requests" in told
