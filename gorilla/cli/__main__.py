@@ -1,4 +1,4 @@
-"""The entry point of ``gorilla``, the command line for people and scripts."""
+"""The entry point of the ``gorilla`` command-line tool."""
 
 import gc
 import os
@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 
 EXIT_INTERNAL_ERROR = 70
-"""The exit code of an internal failure, ``Exit.SOFTWARE``. The interpreter's 1 would mean that a
-lock is held."""
+"""The exit code of an internal failure, ``Exit.SOFTWARE``. Python's default exit code of 1 is not
+used, because ``gorilla`` exits with 1 when a lock is held."""
 
 GC_THRESHOLD_OBJECTS = 100_000
 """Threshold of the garbage collector: more objects than startup allocates. Almost none of them are
@@ -22,7 +22,7 @@ garbage, so collections would only slow the startup."""
 
 
 def main() -> "NoReturn":
-    """Run ``gorilla``, or say which package to install first."""
+    """Run ``gorilla``, or tell the user which missing package to install."""
     if sys.platform == "win32":
         sys.stderr.write(f"gorilla: {NO_WINDOWS}\n")
         sys.exit(2)  # Exit.USAGE
@@ -32,7 +32,7 @@ def main() -> "NoReturn":
         _run_app()
     except (SystemExit, KeyboardInterrupt):
         raise
-    except BaseException as error:  # the interpreter would exit with code 1
+    except BaseException as error:  # left uncaught, it would give exit code 1
         try:
             _report_internal_error(error)
         except Exception:  # reporting may fail too, for lack of memory

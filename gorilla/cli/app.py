@@ -57,7 +57,7 @@ NOUNS: Final[dict[str, _LazyCommand]] = {
 
 
 class RootCommand(Noun):
-    """The root command: imports its subcommands lazily, and always exits with an exit code."""
+    """The root command: imports its subcommands lazily, and turns errors into exit codes."""
 
     @override
     def list_commands(self, ctx: click.Context) -> list[str]:

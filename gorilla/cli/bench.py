@@ -1,4 +1,4 @@
-"""``gorilla bench``: loads a cluster with its own locks, and measures the latencies."""
+"""``gorilla bench``: generates load on a cluster with test locks, and measures the latencies."""
 
 import asyncio
 import ipaddress
@@ -178,7 +178,7 @@ class Workload(ABC):
     """The operation that one benchmark client repeats, and the lock that the client holds."""
 
     def __init__(self, run: str, number: int) -> None:
-        """Create client ``number`` of the run with the unique name ``run``."""
+        """Create the workload of client ``number``; ``run`` is the benchmark run's unique name."""
         self.resource = f"{LOCK_PREFIX}{run}/{number}"
         self.owner = f"bench-{run}-{number}"
         self._token = ""
@@ -340,7 +340,7 @@ class _BenchRun:
         return Requester(io, Endpoints(self._settings.endpoints, rng), self._settings)
 
     async def client(self, client: Workload, io: Io) -> None:
-        """Repeat the operation until the run is over, then release everything."""
+        """Repeat one client's operation until the run is over, then release its lock or session."""
         requester = self.requester(io)
         try:
             while not self.is_over:

@@ -1,4 +1,4 @@
-"""``gorilla checkpoint``: a small value that stays with a lock, so that a job can resume."""
+"""``gorilla checkpoint``: manages small values stored with locks, from which jobs can resume."""
 
 import os
 import re
@@ -60,7 +60,7 @@ _COLUMNS: Final = (
 
 
 class _SaveCommand(Verb):
-    """The ``save`` command. Its value may be any text, so only exact option names are options."""
+    """The ``save`` command; a word counts as an option only if it matches an option exactly."""
 
     @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -1,4 +1,4 @@
-"""``gorilla completion``: completion in bash, zsh and fish, for names with any characters.
+"""``gorilla completion``: shell completion in bash, zsh and fish, safe for any lock name.
 
 Click's own scripts break names with colons and spaces, which are common in lock names.
 """

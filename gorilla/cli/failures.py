@@ -108,7 +108,7 @@ class Failure(NamedTuple):
 
 
 def explain_error(error: BaseException) -> Failure:
-    """Return a sentence or two on what went wrong and what to do, with the exit code."""
+    """Return the error message, including advice, and the exit code for an exception."""
     # Client errors come last, so that a command that fails before any request does not import the
     # client.
     if isinstance(error, CommandError):
@@ -201,7 +201,7 @@ def _describe_plain_error(error: "GorillaError") -> str:
 
 
 def describe_label(label: str) -> str:
-    """Format a run-once label for a message; a scheduled run's label is shown as its due time."""
+    """Format the label of a run-once job for a message; for a schedule, show the due time."""
     found = re.fullmatch(r"([0-9-]{10})T([0-9:+-]+)(Z?) \[.+]", label)
     return f"the run due {found[1]} {found[2]}{found[3] and ' UTC'}" if found else repr(label)
 

@@ -1,4 +1,4 @@
-"""``gorilla history``: who held what, when, and why it ended."""
+"""``gorilla history``: shows past holds of locks: who held them, when, and how they ended."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
@@ -133,8 +133,8 @@ def _resolve_time_range(
     """Return the query's time bounds by name; ``--at`` with a whole day becomes a range."""
     given = {"at": at, "since": since, "until": until}
     found = {name: moment.begins for name, moment in given.items() if moment is not None}
-    # Times are shown to the second, so a query for a shown time must include all of that second.
-    # From a day up to the same day means the whole day.
+    # Times are displayed in whole seconds, so a query for a displayed time must include all of that
+    # second. If --since and --until name the same day, the range is that whole day.
     if until is not None and until.ends is not None and (until == since or not until.is_day):
         found["until"] = until.ends
     if at is not None and at.ends is not None:
@@ -327,7 +327,7 @@ _INCIDENT_STYLES: Final = {
 def _show_incidents(
     cli: Cli, times: Mapping[str, datetime], prefix: str | None, limit: int
 ) -> None:
-    """Show the incidents of a period; for a single instant, show the latest election."""
+    """Show the cluster incidents of a period, or the last election before the ``--at`` time."""
     query = {name: wire_time(moment) for name, moment in times.items() if name != "at"}
     at = times.get("at")
     if at is not None:

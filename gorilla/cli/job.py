@@ -141,7 +141,7 @@ def show(cli: Cli, /, resource: str) -> None:
 
 
 def _warn_of_hold_off(cli: Cli) -> None:
-    """Warn if the cluster grants no locks after a restore, which explains all missed jobs."""
+    """Warn if grants are paused after a restore (the hold-off), which explains missed jobs."""
     with suppress(GorillaError):  # the listing and its exit code matter more
         if hold_off := cli.client().cluster.status().hold_off:
             cli.out.warn(f"no job can start. {hold_off.sentence}")
@@ -253,7 +253,7 @@ def _format_run_row(run: JobRunBody) -> Sequence[Cell]:
 
 
 def _suggest_remedies(body: JobBody) -> Iterator[str]:
-    """Yield commands that repeat failed runs, and catch up or retire missed schedules."""
+    """Yield suggested commands to repeat failed or missed runs, or to retire a schedule."""
     live = [schedule for schedule in body.schedules if not schedule.replaced_by]
     repeats = [
         _build_rerun_options(body, schedule)

@@ -70,7 +70,7 @@ def list_(cli: Cli, /, prefix: str | None, limit: int, *, failed: bool, everythi
 
 
 def _warn_of_problem_jobs(cli: Cli, prefix: str | None, listed: int) -> None:
-    """Warn about jobs that are missed, or have failed although the lock's last run succeeded."""
+    """Warn about missed or failed jobs that a list of each lock's last run does not reveal."""
     with suppress(RequestRefused):  # release 0.3.0 does not support schedules
         counts = cli.client().jobs.page(prefix, limit=1).counts
         if counts.missed or (counts.scheduled and counts.failed > listed):

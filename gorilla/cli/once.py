@@ -1,4 +1,4 @@
-"""The options of ``run`` and ``lock acquire`` that do work once for a due time or a label."""
+"""The run-once options of ``run`` and ``lock acquire``, which skip work that is already done."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -31,7 +31,7 @@ _OPTION_DEPENDENCIES: Final = {
 def _validate_cron_expression(
     ctx: click.Context, _option: click.Parameter, text: str | None
 ) -> str | None:
-    """Reject a one-word cron expression: it was unquoted, so the shell split and expanded it."""
+    """Reject a one-word cron expression, which results from forgetting the shell quotes."""
     if text is None or ctx.resilient_parsing or len(text.split()) > 1 or "@" in text:
         return text
     raise click.BadParameter(
@@ -97,9 +97,9 @@ def pop_once_options(
 ) -> dict[str, Any]:
     """Remove the run-once options from ``given``, and return them as arguments for the client.
 
-    Call this before any wait: a job that waits past midnight still belongs to the previous day.
-    With ``is_keyed``, a repeated command must send an identical request, so the node supplies the
-    start time.
+    Call this before waiting for the lock, so that a job that waits past midnight still counts for
+    the day on which it started. ``is_keyed`` means that the request has an idempotency key: it must
+    then be identical when repeated, so the node supplies the start time.
 
     Raises:
         CommandError: The options contradict each other.
@@ -157,7 +157,8 @@ def _check_label(label: str) -> None:
 
 def _parse_started_at(text: str, zone: tzinfo | None) -> datetime:
     """Parse ``--started-at``; a time without an offset is in the job's time zone."""
-    # A date alone would mean midnight, and so the due time of the day before.
+    # A date without a time is rejected: it would mean midnight, and so select the due time of the
+    # day before.
     with suppress(ValueError, OverflowError):
         moment = datetime.fromisoformat(text.strip() if ":" in text else "")
         return moment.replace(tzinfo=moment.tzinfo or zone).astimezone(UTC)

@@ -145,7 +145,7 @@ DIRECTORY: Final = _Path(parse_path)
 
 
 class _LockSelectorType(_TextType):
-    """Option type for a lock prefix or owner pattern, which is validated but never corrected."""
+    """Option type for a lock prefix or owner pattern; the value is validated, but not changed."""
 
     def __init__(self, name: str, fault: Callable[[str], str | None], *, is_rule: bool) -> None:
         self.name = name
@@ -176,7 +176,7 @@ still match it."""
 
 
 class MultiChoice(_ChoiceType):
-    """Option type for several choices, listed or repeated; see :func:`split_choices`."""
+    """Option type for multiple choices, given as a list or by repeating the option."""
 
     @override
     def convert(
@@ -205,7 +205,7 @@ class _Secret(_TextType):
 
 
 SECRET: Final = _Secret()
-"""Argument type for the secret of a hold or session. Its command must be a :class:`SecretVerb`."""
+"""Argument type for a lock token or a session id. The command must be a :class:`SecretVerb`."""
 
 
 def read_secret(given: str | None, variable: str, what: str) -> str:
@@ -355,7 +355,7 @@ YES_OPTION: Final = flag("-y, --yes", "Do not ask for confirmation.")
 
 
 def check_lock_names(out: Output, names: Sequence[str], *, added: Sequence[str]) -> None:
-    """Warn about lock names that look like lists or patterns; reject patterns in ``added``."""
+    """Warn about lock names that look like lists or patterns; fail if ``added`` has a pattern."""
     for name in names:
         # A single name may be any words, such as "nightly backup".
         problem = find_lock_name_warning(name) if len(names) > 1 or is_pattern(name) else None
@@ -433,7 +433,7 @@ class _CommandWithGlobalOptions(click.Command):
 
     @override
     def get_help_option_names(self, ctx: click.Context) -> list[str]:
-        # click builds the help option once, so it must not depend on the first caller's context.
+        # click caches the help option, so its names must not depend on the context.
         return ["-h", "--help"]
 
     @override
@@ -502,7 +502,7 @@ class Verb(_CommandWithGlobalOptions):
 
     @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Reject a missing value, a typographic dash, and a name that click would read as -h."""
+        """Reject missing values, typographic dashes, and words that click would misread as -h."""
         own = list(itertools.takewhile("--".__ne__, () if ctx.resilient_parsing else args))
         _reject_missing_values(own, self.get_params(ctx), ctx)
         for before, arg in zip(["", *own], own, strict=False):

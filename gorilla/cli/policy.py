@@ -133,7 +133,7 @@ def _warn_of_limited_holds(cli: Cli, prefix: str) -> None:
 
 
 def _list_limited_holds(cli: Cli, prefix: str) -> None:
-    """Warn about the current holds under ``prefix`` that its effective policy limits."""
+    """Warn about current holds under ``prefix`` that the applicable policy will shorten."""
     client = cli.client()
     policies = client.policies.list().policies
     matching = [one for one in policies if prefix.startswith(one.prefix)]
@@ -162,7 +162,7 @@ def _list_limited_holds(cli: Cli, prefix: str) -> None:
 
 
 def _describe_policy_effect(made: PolicyBody, held: HeldLockBody) -> str | None:
-    """Describe how a policy limits the listed hold; the lock's other holds may last longer."""
+    """Describe how a policy will shorten this hold; other holders of the lock may last longer."""
     # The list does not say whether a hold in a session has a timeout of its own.
     unless = ", unless it lasts as long as its session" if held.session else ""
     if made.max_lifetime:

@@ -1,4 +1,4 @@
-"""``gorilla session``: keeps many locks alive with one request."""
+"""``gorilla session``: manages sessions, which keep many locks alive with a single heartbeat."""
 
 import threading
 from typing import Final

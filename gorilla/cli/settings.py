@@ -1,4 +1,4 @@
-"""Selects the cluster and the identity of the caller: options, environment, config file, defaults.
+"""Resolves the CLI's settings from options, the environment, the config file and defaults.
 
 Each value comes from the first of these sources that has it. ``~/.config/gorilla/config.toml``::
 
@@ -215,8 +215,8 @@ def _validate_context(path: Path, name: str, context: Context) -> None:
 def resolve_settings(given: GlobalOptions, environ: Mapping[str, str]) -> Settings:
     """Resolve each setting from the options, environment, context and defaults, in that order.
 
-    If a context was selected only by ``current``, its token and key are not used for other
-    endpoints than its own: another cluster, given by ``--endpoint``, must not receive them.
+    If a context was selected only by ``current``, its token and key are used only for its own
+    endpoints: another cluster, given by ``--endpoint``, must not receive them.
 
     Raises:
         CommandError: The config file, a token file or a variable is invalid.
@@ -349,7 +349,7 @@ def _read_token_file(file: str) -> str:
 
 def _check_token_file_permissions(secret: Path | None) -> tuple[str, ...]:
     """Return a warning if others can read the file that the token comes from."""
-    # On a read-only volume, as Kubernetes mounts tokens, nobody could follow the advice.
+    # No warning on a read-only volume, such as a Kubernetes secret: chmod would fail there.
     if (
         secret is None
         or not is_readable_by_others(secret)

@@ -1,4 +1,4 @@
-"""``gorilla snapshot``: lists, creates, verifies, drills and restores snapshots in PostgreSQL.
+"""``gorilla snapshot``: lists, creates, verifies, tests and restores snapshots in PostgreSQL.
 
 Listing and creating use the API. The other commands need the database and a disk, which only
 ``gorillad`` can reach, so they exec ``gorillad`` if it is installed.

@@ -183,7 +183,7 @@ def parse_grant_options(
 
 
 def _try_list_tokens(cli: Cli) -> TokenListBody | None:
-    """Return the list of tokens, or None on an error, which must not fail a revocation."""
+    """Return the list of tokens, or None on an error, so that a revocation still succeeds."""
     try:
         return cli.client().tokens.list()
     except GorillaError:
@@ -214,7 +214,7 @@ def _show_new_token(cli: Cli, made: TokenBody) -> None:
 
 
 def _warn_of_configured_token(cli: Cli, one: TokenBody) -> None:
-    """Warn if a node's configuration has a token of the same name, which no command can change."""
+    """Warn if a node's config file defines a token of the same name, which remains valid."""
     if one.configured_on is not UNSET:
         cli.out.warn(
             f"Another token {one.name!r} still works: that in the configuration of"
@@ -268,7 +268,7 @@ def _format_grant_row(grant: GrantBody) -> list[Cell]:
 
 
 def _format_grants(grants: Iterable[GrantBody]) -> str:
-    """Return grants in a form that can be entered again: ``lock:deploy/ as ci-*``."""
+    """Format grants in the syntax of the options, such as ``lock:deploy/ as ci-*``."""
     texts = []
     for grant in grants:
         owners = "" if grant.owners is UNSET else f" as {', '.join(grant.owners)}"

@@ -1,4 +1,4 @@
-"""``gorilla token audit``: lists callers that lack a right, and the tokens that they need."""
+"""``gorilla token audit``: lists callers that lack a permission, and suggests tokens for them."""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
@@ -98,7 +98,7 @@ def _show_refused_callers(cli: Cli, found: list[AuditRecordBody], limit: int) ->
 def _collect_records(
     cli: Cli, query: AuditQuery, *, acts: bool
 ) -> tuple[list[AuditRecordBody], list[str], str | UnsetType | None]:
-    """Return all members' audit records, warnings about gaps, and when complete records begin."""
+    """Return the members' audit records, warnings, and the time since which they are complete."""
     probe = open_probe(cli)
     survey = query_members(probe, cli.out.progress)
     if survey.best is None:

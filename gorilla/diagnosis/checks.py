@@ -62,8 +62,8 @@ class LimitUsage(msgspec.Struct, frozen=True, kw_only=True):
     used: int
     most: int
     prefix: str | None
-    """The lock prefix that uses most of the limit. It is empty if the names have no prefix, and
-    None if the caller may not see the prefix."""
+    """The lock name prefix with the largest share of the usage. It is empty if the names have no
+    prefix, and None if the caller may not see the prefix."""
     prefix_share: float
 
 
@@ -105,7 +105,7 @@ def check_ready(report: NodeReport) -> Iterator[Finding]:
 
 
 def check_machine(report: NodeReport) -> Iterator[Finding]:
-    """Yield the findings about the disk, the other resources and the background work."""
+    """Yield findings on a node's disk, open files and background tasks."""
     yield from _check_disk(report.about, report.figures)
     yield from _check_open_files(report.about, report.figures)
     if report.figures.get("gorilla_background_failing"):
@@ -212,13 +212,13 @@ def _check_open_files(about: str, figures: Mapping[str, float]) -> Iterator[Find
 
 
 def check_view(view: ClusterBody) -> Iterator[Finding]:
-    """Yield the findings on the hold-off, the members' versions and disks, and the database."""
+    """Yield findings on paused grants after a restore, versions, disk losses and the database."""
     if view.hold_off:
         remedy = "Wait, or first stop the old holders: docs/operations/backup-and-restore.md."
         yield bad_finding(Check.HOLD_OFF, view.name, view.hold_off.sentence, remedy)
     yield from _check_versions(view)
     yield from _check_disk_losses(view)
-    if view.cluster_id:  # before that, nothing is stored
+    if view.cluster_id:  # a node outside a cluster stores nothing
         yield from _check_database(view)
 
 
@@ -272,7 +272,7 @@ def _check_connections(view: ClusterBody) -> Iterator[Finding]:
 
 
 def member_down_remedy(member: str, view: ClusterBody | None) -> str:
-    """Return the remedy for a member that is down. Only a majority can replace a member."""
+    """Return advice for a member that is down; replacing it is suggested only with a quorum."""
     start = "Start it, or check its log: its process may be hanging."
     if view is None or not view.cluster_id or Quorum.of(view.members).spare < 0:
         return start
@@ -280,7 +280,7 @@ def member_down_remedy(member: str, view: ClusterBody | None) -> str:
 
 
 def check_lag(view: ClusterBody, reports: Iterable[NodeReport]) -> Iterator[Finding]:
-    """Yield findings on replication lag, from the best view and from each node's report."""
+    """Yield findings on replication lag, from the cluster view and from each node's report."""
     connected = [member for member in view.members if member.connected]
     found = [finding for member in connected for finding in _check_member_lag(member, view)]
     found += [finding for report in reports for finding in _check_caught_up(report)]

@@ -1,4 +1,4 @@
-"""The findings of the doctor, each with a remedy, and the overall verdict."""
+"""The result types of ``gorilla doctor``: findings with their remedies, and the verdict."""
 
 from collections.abc import Sequence
 from enum import StrEnum

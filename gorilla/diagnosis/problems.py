@@ -1,4 +1,4 @@
-"""Cluster problems: each is detected and described here, in one place. No I/O.
+"""Detects cluster problems and defines their wording, for alarms and findings alike. No I/O.
 
 A function returns a description without a full stop, or an empty string if there is no problem.
 Most leave out the subject: an alarm names the node, and a finding says "It". Scripts may read the
@@ -36,14 +36,14 @@ RESCUE_REMEDY: Final = (
     "keep the data directory of a surviving member, and restore from it with gorillad restore"
     " --from (docs/operations/backup-and-restore.md)"
 )
-"""The remedy if a majority of the members has lost its disks."""
+"""The advice to show if a majority of the members have lost their disks."""
 
 
 # -- members, as the reporting node sees them
 
 
 def is_up(member: MemberBody) -> bool:
-    """Return whether a member is connected to the reporting node and was heard recently."""
+    """Return whether the reporting node is connected to a member and heard from it recently."""
     return member.connected and (member.heard is None or member.heard <= SILENT_S_MAX)
 
 
@@ -104,7 +104,7 @@ def finalisable_level(view: ClusterBody) -> int | None:
 
 
 def how_to_finalise(level: int) -> str:
-    """Return how to raise the cluster version: the command, or a setting in older releases."""
+    """Return the instruction for finalising an upgrade: a command, or a setting in old releases."""
     is_old = level < FINALISE_COMMAND_LEVEL
     return f"set cluster.finalise_level to {level}" if is_old else "gorilla cluster finalise"
 
@@ -150,8 +150,8 @@ def describe_refused_renewal(health: CertificateHealthBody) -> str:
 
 
 def describe_unfinished_access(health: AccessHealthBody, cluster_version: int) -> str:
-    """Describe access control that awaits a higher cluster version; empty if there is none."""
-    if health.mode != health.setting:  # 0.2.0
+    """Describe how access control is limited until the upgrade is finalised, or return ""."""
+    if health.mode != health.setting:  # only a node of release 0.2.0 reports this
         return f"does not check callers yet, although access.mode is {health.setting}"
     if health.mode == "enforce" and cluster_version == 1:
         return "enforces access, and grants no locks at cluster version 1"

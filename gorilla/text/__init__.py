@@ -1,1 +1,1 @@
-"""Text for people: decoding and escaping, quantities, and commands to paste into a shell."""
+"""Text utilities: decoding and escaping, formatting of quantities, and shell quoting."""

@@ -1,4 +1,4 @@
-"""The command that adds an extra to this installation, for messages about missing packages.
+"""Builds the shell command that installs an optional extra, for missing-package messages.
 
 Gorilla is not on PyPI, so a command that names it would fail, or fetch whatever somebody else
 publishes under its name. The command names the extra's requirements instead.

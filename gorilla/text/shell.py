@@ -17,7 +17,7 @@ def quoted(value: object) -> str:
     text = str(value)
     if re.fullmatch(_PLAIN, text):
         return text
-    # A command substitution would drop a line break.
+    # A newline is quoted literally, because a command substitution would drop it.
     runs = groupby(text, lambda one: one.isprintable() or one == "\n")
     return (
         "".join(

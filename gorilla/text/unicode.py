@@ -55,7 +55,7 @@ def decoded(data: bytes) -> str:
     if "\0" in text:
         raise TextError("UTF-16 without a byte-order mark, or not text at all; save it as UTF-8")
     text = text.replace("\r\n", "\n").replace("\r", "\n")
-    # Concatenated files have a mark before a later line.
+    # Concatenated files can have a byte-order mark at the start of a later line.
     return text.lstrip(_MARK).replace(f"\n{_MARK}", "\n")
 
 

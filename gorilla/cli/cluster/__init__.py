@@ -1,1 +1,1 @@
-"""``gorilla cluster`` and ``gorilla doctor``: the state of a cluster, its findings, its members."""
+"""``gorilla cluster`` and ``gorilla doctor``: inspect, diagnose and reconfigure a cluster."""

@@ -31,8 +31,8 @@ _UNKNOWN_OUTCOME_ADVICE: Final = (
 )
 
 _NO_QUORUM_REASON: Final = "no_quorum"
-"""The refusal reason for a change that would lose the quorum. Only after this refusal is the
-change's effect on the quorum shown."""
+"""The reason code with which the cluster refuses a change that would lose the quorum. For other
+refusals, the change's effect on the quorum is not shown."""
 
 
 def make_change(

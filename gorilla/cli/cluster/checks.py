@@ -235,7 +235,7 @@ def _check_certificate(about: str, certificate: Certificate, now: datetime) -> F
 
 
 def _check_reported_certificate(address: AddressResult, now: datetime) -> Iterator[Finding]:
-    """Yield findings on the certificate that a node reports and presents to its peers."""
+    """Yield findings on a node's own report of the certificate that its peers see."""
     health = None if address.view is None else address.view.certificate
     if health is None:
         return
@@ -342,7 +342,8 @@ def _access_denied_finding(address: AddressResult, *, is_accepted_elsewhere: boo
     remedy = "Give a valid token with --token, GORILLA_TOKEN or a context."
     if is_accepted_elsewhere:
         remedy = "Other nodes accept it: compare their time of day and their access settings."
-    # Clients may be meant to use only the endpoints, such as a balancer that adds the credential.
+    # Only a warning for a member's own address: clients may be meant to use only the configured
+    # endpoints, such as a load balancer that adds the credential.
     grade = bad_finding if address.given else warning_finding
     text = f"It answers, but refuses this client with {address.failure}."
     return grade(Check.ACCESS, address.label, text, remedy)
@@ -358,7 +359,7 @@ def _member_down_finding(address: AddressResult, view: ClusterBody | None) -> Fi
 
 
 def _unreachable_remedy(address: AddressResult, otherwise: str) -> str:
-    """Return a remedy that points to the certificate if it was rejected, or else ``otherwise``."""
+    """Return advice to check the certificate if it was rejected, or else ``otherwise``."""
     if address.certificate is not None and address.certificate.failure:
         return "Something answers there: see the finding on its certificate."
     return otherwise
@@ -445,11 +446,11 @@ def _check_same_state(views: list[ClusterBody]) -> Iterator[Finding]:
 # -- the machines of the nodes
 
 CLOCK_RATE_ERROR_MAX: Final = 0.001
-"""Largest allowed relative difference between the rates of two clocks. The cluster holds leases
-longer than promised by this fraction."""
+"""Largest allowed relative difference between the rates of two clocks. To allow for it, the cluster
+holds each lease this fraction longer than it promised."""
 
 CLOCK_RATE_PRECISION: Final = 0.003
-"""If the measured clock rate has a larger relative error than this, the finding states that
+"""Relative measurement error of a clock rate above which the doctor's finding mentions the
 error."""
 
 UPTIME_RESOLUTION_S: Final = 0.001
@@ -600,7 +601,7 @@ def check_tokens(evidence: Evidence) -> Iterator[Finding]:
 
 
 def check_jobs(evidence: Evidence) -> Iterator[Finding]:
-    """Yield a summary of the jobs that this client may see, and the first jobs with a problem."""
+    """Yield a summary finding on the visible jobs, and one for each listed job with a problem."""
     page = evidence.jobs
     if isinstance(page, GorillaError):
         text = "Can't tell whether scheduled jobs ran"

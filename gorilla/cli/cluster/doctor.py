@@ -1,4 +1,4 @@
-"""``gorilla doctor``: examines the whole cluster and says what to do."""
+"""``gorilla doctor``: checks the whole cluster and suggests a remedy for each problem."""
 
 import secrets
 import socket
@@ -127,8 +127,8 @@ def _collect_evidence(cli: Cli, seconds: float, wait_s: float, *, no_lock: bool)
     cli.out.remark(f"Asking {counted(len(client.settings.endpoints), 'endpoint')}…")
     addresses = examination.sample_all()
     responding = [address for address in addresses if address.samples]
-    # The hold-off after a restore has its own finding. It blocks all grants, so a round trip would
-    # only time out.
+    # After a restore, the cluster grants no locks for a while (the hold-off), so a round trip would
+    # only time out. The hold-off is reported in its own finding.
     best = Survey(addresses=tuple(addresses)).best
     is_held_off = best is not None and best.hold_off
     trips = (
@@ -312,7 +312,7 @@ class EvidenceCollector:
         ]
 
     def resample(self, addresses: list[AddressResult]) -> list[AddressResult]:
-        """Sample the reachable addresses again, adding readiness, metrics and serving nodes."""
+        """Query the reachable addresses again, also for readiness, metrics and the nodes behind."""
         return map_in_parallel(addresses, self._resample_address)
 
     def tokens(
@@ -425,7 +425,7 @@ class EvidenceCollector:
         )
 
     def _discover_nodes(self, url: str) -> tuple[str, ...]:
-        """Return the nodes that serve a series of requests, each on its own connection."""
+        """Return the names of the nodes that answer at ``url``, with one connection per request."""
         call = msgspec.structs.replace(ready(), headers=_CONNECTION_CLOSE_HEADER)
         found = []
         for _ in range(BALANCER_PROBE_REQUESTS):
@@ -473,7 +473,7 @@ _SocketAddresses = frozenset[tuple[str, int]]
 
 
 def _resolve_url(url: str) -> _SocketAddresses:
-    """Return every address of a URL's host with its port, so that two names of one host match."""
+    """Resolve a URL to its (host, port) pairs, so that aliases of one host can be matched."""
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     host = parts.hostname or ""
@@ -515,7 +515,7 @@ def time_round_trips(client: Client, count: int = ROUND_TRIP_COUNT) -> RoundTrip
 
 
 def time_single_round_trip(settings: ClientSettings, url: str) -> RoundTrips:
-    """Time one round trip without retries, since a node itself waits for a missing leader."""
+    """Time one acquire and release without retries; the node already waits for a leader."""
     probe = ClusterProbe(settings)
     resource, started_s = _new_lock_name(), time.monotonic()
     acquiring = locks.acquire(

@@ -77,7 +77,8 @@ class AddressResult(msgspec.Struct, frozen=True, kw_only=True):
     metrics: Mapping[str, float] | None = None
     """The node's metrics that have no labels, or None if they are not available."""
     nodes: tuple[str, ...] = ()
-    """The nodes that served a series of requests, each on its own connection."""
+    """The names of the nodes that answered repeated requests to this address. Several different
+    names indicate a load balancer."""
     certificate: Certificate | None = None
     waited: WaitResult | None = None
 
@@ -93,7 +94,7 @@ class AddressResult(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def starting(self) -> str | None:
-        """The node's startup progress, if it is starting, even before it can check tokens."""
+        """The node's startup progress if it is starting, from its status or its error response."""
         if isinstance(self.error, RequestRefused) and self.error.code == ProblemCode.STARTING:
             # The progress has no field of its own, so it is taken from the detail.
             return self.error.detail.removeprefix("this node is starting: ").rstrip(".")
@@ -111,12 +112,12 @@ class AddressResult(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def label(self) -> str:
-        """The subject of findings about this address: the node's name, or else the host."""
+        """The name under which findings list this address: the node's name, or else the host."""
         return self.node_name or self.host
 
     @property
     def report(self) -> NodeReport:
-        """The report of the node behind this address; valid only if it responded."""
+        """The report of the node at this address; available only if the node responded."""
         return NodeReport(
             about=self.label,
             view=self.samples[-1].view,
@@ -215,12 +216,13 @@ class Evidence(Survey, frozen=True, kw_only=True):
     now: datetime
     """The time on this machine's wall clock."""
     caller: CallerBody | None = None
-    """A node's description of this client's token, or None if there is no token or no response."""
+    """This client's identity and permissions as a node reports them, or None if there is no token
+    or no response."""
     tokens: tuple[TokenBody, ...] = ()
     """The access tokens that this client may list."""
     jobs: JobListBody | GorillaError | None = None
-    """The first page of jobs with a problem, or the error of that request, or None if no node was
-    queried."""
+    """The first page of the jobs that are missed, failed or overrun. It is the error if that
+    request failed, and None if no node was queried."""
     limits: tuple[FindingBody, ...] = ()
     """A node's findings on the cluster-wide limits, such as those on labels and checkpoints."""
     missing_migration: str | GorillaError | None = None

@@ -53,7 +53,7 @@ def compute_impact(
     Args:
         view: The cluster before the change, preferably as its leader sees it.
         change: The change.
-        The result of the dry run, or None if the dry run was refused.
+        report: The result of the dry run, or None if the dry run was refused.
 
     """
     now = Quorum.of(view.members)
@@ -74,7 +74,7 @@ def compute_impact(
 def _quorum_with_new_member(staying: Quorum, name: str, report: ChangeReportBody | None) -> Quorum:
     if report is not None and len(report.members) == len(staying.members):
         return staying  # the node is already a member, so nothing changes
-    # A new member receives the data before it counts, so it is up.
+    # A new member catches up before it joins the quorum, so it is counted as up.
     return Quorum(members=tuple(sorted((*staying.members, name))), up=staying.up + 1)
 
 

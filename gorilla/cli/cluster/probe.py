@@ -272,9 +272,9 @@ _CREDENTIAL_WITHHELD_MESSAGE: Final = (
 
 
 class _MemberTransport:
-    """Sends single requests to members, whose URLs begin with ``http:`` even if they use TLS.
+    """Sends single requests to members' own addresses, detecting whether each one uses TLS.
 
-    A running cluster moves to TLS node by node, so the protocol is detected for each member. A
+    Members' URLs always begin with ``http:``, and a running cluster moves to TLS node by node. A
     token is sent to a member without TLS only if that member has responded to a TLS handshake in
     plain text, and neither an endpoint nor any node is known to have TLS.
 
@@ -361,7 +361,7 @@ class ParallelMap(Generic[T, R]):
 
     Attributes:
         left: The number of unfinished items.
-        The results in the order of the items, with None for each unfinished item.
+        found: The results in the order of the items, with None for each unfinished item.
 
     """
 

@@ -1,4 +1,4 @@
-"""``gorilla cluster status``: the state of a cluster, for people and for programs."""
+"""``gorilla cluster status``: shows the state of a cluster as a table, JSON or YAML."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -30,8 +30,8 @@ from gorilla.wire.cluster import ClusterBody, MemberBody
 
 HEALTH_POLL_INTERVAL_S: Final = 1.0
 RESTORED_FENCING_TOKEN_MIN: Final = 1 << 40
-"""Fencing tokens at or above this value show that the cluster was restored. It is used for old
-releases, which don't report the hold-off after a restore."""
+"""Fencing tokens at or above this value show that the cluster was restored from a backup. This is
+needed for old releases, which don't report the pause in grants (the hold-off) after a restore."""
 
 HEALTH_WAIT_S_MAX: Final = 300.0
 """Seconds for which ``--watch`` waits for the cluster to become healthy after a change."""
@@ -262,7 +262,7 @@ _NO_RESPONSE_REMEDY: Final = (
 
 
 def no_leader_remedy(survey: Survey) -> str:
-    """Return the remedy for a cluster without a leader, or "" if it has a leader."""
+    """Return advice on how to repair a cluster without a leader, or "" if it has a leader."""
     best = survey.best
     if best is None:
         is_starting = any(address.starting for address in survey.addresses)

@@ -258,7 +258,7 @@ def _retry_during_outage(cli: Cli, call: Callable[[], T], until_s: float) -> T:
 
 
 def _warn_of_max_lifetime(cli: Cli, granted: LockBody | GroupBody, keep_alive_s: float) -> None:
-    """Warn if a policy's maximum lifetime, which no grant shows, is below ``--keep-alive``."""
+    """Warn if a policy's maximum lifetime will end the lock before ``--keep-alive`` runs out."""
     try:
         policies = cli.client().policies.list().policies
     except GorillaError as error:
@@ -314,7 +314,7 @@ def _acquire_and_show(
     try:
         _show_granted(cli, granted, quiet=quiet, with_name=is_any)
         cli.out.flush()
-    except (OutputClosed, CommandError):  # nobody gets the token
+    except (OutputClosed, CommandError):  # the token could not be printed
         # Another job with the same owner, session or key may share this grant, even if it is new.
         if not (is_new_owner or is_kept or (reuse is False and not options["idempotency_key"])):
             cli.out.warn(f"The lock is not released: another job of {owner!r} may be using it.")
@@ -336,7 +336,7 @@ def _acquire_locks(
     is_any: bool,
     quiet: bool,
 ) -> LockBody | GroupBody:
-    """Acquire one lock or several with the client's ``options``, and report on the wait."""
+    """Acquire one or more locks with the given ``options``, and log why the request is waiting."""
     client, wait_s, has_key = cli.client(), options["wait"], options["idempotency_key"] is not None
 
     def request(seconds: float) -> LockBody | GroupBody:
@@ -355,7 +355,7 @@ def _acquire_locks(
             _retry_during_outage(cli, refuse, until_s)
         except HeldOutside:
             with suppress(LockHeld, CoolingDown):
-                return request(0)  # the same owner may get that hold again
+                return request(0)  # the owner may be granted its existing hold again
             raise
     log = WaitLog(client, cli.out, resources, options["owner"], is_any=is_any)
     cli.out.remark(f"Waiting for {log.name}, up to {duration(wait_s)}.")
@@ -540,7 +540,7 @@ def show(cli: Cli, /, resource: str, *, stale: bool) -> None:
     body = cli.client().show(resource, stale=stale)
     job = None
     if body.last_run and not stale and cli.out.form == "table":
-        with suppress(RequestRefused):  # release 0.3.0, or the job was just retired
+        with suppress(RequestRefused):  # release 0.3.0, or the job was just removed
             job = cli.client().jobs.show(resource)
     cli.out.show(body, *views.format_lock_state(body, job))
 

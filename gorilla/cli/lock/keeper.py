@@ -96,7 +96,7 @@ def _send_to_keeper(keeper: BinaryIO, message: bytes) -> None:
 
 
 def _make_liveness_check(pid: int) -> Callable[[], bool]:
-    """Return a function that tells whether a process still runs."""
+    """Return a function that checks whether the process ``pid`` is still running."""
     with contextlib.suppress(AttributeError, OSError):
         # A pidfd also detects a zombie, and is not fooled by a reused process id.
         file = os.pidfd_open(pid)  # type: ignore[attr-defined,unused-ignore]
@@ -132,7 +132,7 @@ def _run_keeper(cli: Cli, read_end: int, for_s: float, while_pid: int | None) ->
 
 
 def _close_inherited_files(read_end: int) -> None:
-    """Close all inherited files but the pipe, since a CI step waits until its output is closed."""
+    """Close all inherited files except the pipe; a CI step waits until its output is closed."""
     os.dup2(read_end, 0)
     nowhere = os.open(os.devnull, os.O_WRONLY)
     for file in (1, 2):

@@ -73,7 +73,8 @@ class ContendedLock(WireBody, frozen=True, kw_only=True):
     held: float
     left: float
     any_of: tuple[str, ...] | UnsetType = UNSET
-    """The alternative locks, if every waiter would accept any one lock from the same set."""
+    """The names of the alternative locks, if all waiters are waiting for any one of the same set of
+    locks (``--or``)."""
 
 
 class WaitEntry(WireBody, frozen=True, kw_only=True):
@@ -201,7 +202,7 @@ def build_top_content(
 
     Args:
         cluster: The cluster status, as one node reports it.
-        locks: The locks that are held longest, or all.
+        locks: The longest-held locks, or all locks.
         states: The states of the most contended locks.
         samples: The recent hold and wait durations.
         now: The current time, used for locks without a holder. For held locks, the time is derived
@@ -224,7 +225,7 @@ def build_top_content(
 
 
 def _without_repeated_waits(states: Iterable[LockStateBody]) -> Iterator[LockStateBody]:
-    """Yield the lock states, listing a waiter for alternative locks only in its first queue."""
+    """Yield the lock states, keeping a waiter for several alternative locks in only one queue."""
     listed: set[object] = set()
     for state in states:
         waiters = [
@@ -479,7 +480,8 @@ PAGE_TIMEOUT_S: Final = 3.0
 
 
 LOCKS_MAX: Final = 5_000
-"""Maximum number of locks that are listed for a page if the node provides no overview."""
+"""Maximum number of locks that are listed per refresh if the node's overview endpoint is
+unavailable."""
 
 HOLDS_MAX: Final = 100
 """The largest number of holds on a page."""
@@ -493,7 +495,7 @@ HEIGHT_DEFAULT: Final = 24
 
 
 class TopCollector:
-    """Requests the content of a page from the cluster."""
+    """Fetches the data that ``lock top`` displays from the cluster."""
 
     def __init__(self, client: Client, prefix: str | None) -> None:
         self._client = client

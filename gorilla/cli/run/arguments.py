@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 END_OF_OPTIONS: Final = "--"
 GORILLA_ONLY_OPTIONS: Final = frozenset({"--no-wait", "--pass-token", "--wait-all"})
-"""Options that only ``gorilla`` has. If the wrapped command gets one of them, and no option unknown
-to ``gorilla``, its options were probably meant for ``gorilla``."""
+"""Options that are distinctive of ``gorilla``. If one of them follows the wrapped command, and all
+other options there are valid for ``gorilla`` too, the user probably misplaced them."""
 
 SAFETY_OPTIONS: Final = frozenset({"--max-runtime", "--once-for", "--once-per", "--schedule"})
-"""Options that only ``gorilla`` has, and that would cause unnoticed harm if they were silently
-passed to the wrapped command."""
+"""Options of ``gorilla`` that protect a job. Passing one to the wrapped command by mistake would
+silently disable that protection, so it causes a warning."""
 
 _FREE_TEXT_OPTIONS: Final = frozenset({"--reason", "--owner"})
 """Options whose value may be ``--``."""
@@ -32,7 +32,7 @@ _ORIGINAL_ARGS_KEY: Final = f"{__name__}.typed"
 
 
 class _Word(msgspec.Struct, frozen=True):
-    """A word of a command line, read as if options could be anywhere.
+    """One word of a command line, parsed as if options were allowed in any position.
 
     Attributes:
         at: The word's index in the command line.
@@ -71,7 +71,7 @@ def _parse_words(args: Sequence[str], options: Mapping[str, click.Option]) -> It
 
 
 class CommandVerb(Verb):
-    """A subcommand that takes one argument and then a command line, which gets all further words.
+    """A subcommand that takes one argument, and treats all later words as a command to run.
 
     ``flock``, ``timeout``, ``nice`` and ``sudo`` do the same. Release 0.1.0 also accepted its own
     options after the command, unless ``--`` preceded it. A user who clearly expects that gets a
@@ -147,7 +147,7 @@ class CommandVerb(Verb):
 
     @override
     def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
-        # The options of the command are unknown here.
+        # The wrapped command's own options can't be completed.
         return [] if ctx.params.get("command") else super().shell_complete(ctx, incomplete)
 
 

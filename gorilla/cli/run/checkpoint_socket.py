@@ -21,12 +21,12 @@ from gorilla.cli.run.processes import is_descendant
 from gorilla.client.outer_holds import HOLDS_MAX
 
 SOCKETS_VARIABLE: Final = "GORILLA_RUN_SOCKETS"
-"""The environment variable that maps each lock of the enclosing runs to a socket address, as a JSON
-object."""
+"""The environment variable with a JSON object that maps each lock held by an enclosing ``gorilla
+run`` to that run's socket address."""
 
 CHECKPOINT_LOCK_VARIABLE: Final = "GORILLA_CHECKPOINT_LOCK"
-"""The variable that names the lock of the command's checkpoint, if that is not the lock of the
-innermost run."""
+"""The environment variable that names the lock in which the command's checkpoint is stored, if that
+is not the lock of the innermost ``gorilla run``."""
 
 MESSAGE_BYTES_MAX: Final = 256 * 1024
 REQUEST_TIMEOUT_S: Final = 5.0
@@ -50,7 +50,7 @@ class _SaveResponse(msgspec.Struct, frozen=True):
 
 
 def socket_addresses(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
-    """Return the socket address for each lock of the enclosing runs."""
+    """Return the socket address for each lock that an enclosing ``gorilla run`` holds."""
     try:
         return msgspec.json.decode(environment.get(SOCKETS_VARIABLE, "{}"), type=dict[str, str])
     except msgspec.MsgspecError:
@@ -118,7 +118,7 @@ SaveCallback = Callable[[str, msgspec.Raw], object]
 
 @contextlib.contextmanager
 def serve_saves(resources: Iterable[str], save_one: SaveCallback) -> Iterator[dict[str, str]]:
-    """Serve checkpoint saves one at a time; yield the environment variable for the command."""
+    """Serve requests to save checkpoints; yield the environment variable with the address."""
     with contextlib.ExitStack() as stack:
         try:
             address = _listen(stack, save_one)

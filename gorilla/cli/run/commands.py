@@ -36,7 +36,7 @@ EXIT_CODE_MAX: Final = 255
 CAMPAIGN_PAUSE_S_MIN: Final = 1.0
 CAMPAIGN_PAUSE_S_MAX: Final = 30.0
 """Bounds in seconds of the pause before the next election campaign. The pause doubles each time,
-and is reset after a term that lasts longer than the maximum."""
+and is reset after a leadership term that outlasts the maximum pause."""
 
 _COMMAND_ARGUMENT: Final = click.argument(
     "command", metavar="[--] COMMAND...", nargs=-1, required=True, type=click.UNPROCESSED

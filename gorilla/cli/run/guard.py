@@ -1,10 +1,11 @@
-"""The guard: a small process between ``gorilla run`` and its command.
+"""The guard: a small supervisor process between ``gorilla run`` and the command that it runs.
 
-The guard is the command's parent. The wrapper sends it the time until which the lock is certainly
-held. Before that time, the guard terminates the command and all its descendants, whatever has
-become of the wrapper. It makes no requests, never blocks on another process, and uses a clock that
-includes the time that the machine is suspended. If the guard itself is killed, the kernel kills the
-command, and the wrapper inherits the command's descendants.
+The guard is the command's parent. The wrapper (the ``gorilla run`` process, which holds the lock)
+sends it the time until which the lock is certainly held. Before that time, the guard terminates the
+command and all its descendants, even if the wrapper has died or hangs. The guard makes no requests,
+never blocks on another process, and uses a clock that keeps running while the machine is suspended.
+If the guard itself is killed, the kernel kills the command, and the wrapper inherits the command's
+descendants.
 """
 
 import contextlib
@@ -170,7 +171,7 @@ class _GuardLoop:
             return now_s() + KILL_RETRY_S
         wake_s = self._plan.wake_s()
         if self._tree.code is not None and not self._tree.is_listed:
-            wake_s = min(wake_s, now_s() + POLL_INTERVAL_S)  # no signal reports an empty group
+            wake_s = min(wake_s, now_s() + POLL_INTERVAL_S)  # no signal announces an empty group
         return wake_s if self._plan.why is not None else min(wake_s, self._leftovers.wake_s())
 
     # -- messages
@@ -257,7 +258,7 @@ class _GuardLoop:
         if tree.code is None:
             return False
         self._leftovers.end(now_s(), tree.code)
-        # Only the absence of children is certain: lists of processes change while they are read.
+        # Only "no children left" is reliable, because process lists change while they are read.
         if tree.is_only_command_left() and tree.reap_command():
             rest: tuple[Process, ...] = ()
         elif self._plan.why is None and self._leftovers.stops_waiting(now_s()):

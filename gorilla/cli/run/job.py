@@ -43,10 +43,10 @@ _EXIT_CODES_BY_REASON: Final[dict[TerminationReason | None, Exit]] = {
     TerminationReason.OVERDUE: Exit.OVERDUE,
     TerminationReason.INTERRUPTED: Exit.INTERRUPTED,
 }
-"""Exit codes for commands that the guard terminated, by reason."""
+"""Exit codes for the reasons why the guard process terminated the command."""
 
 _UNREPORTED_SIGNALS: Final = (signal.SIGINT, signal.SIGPIPE)
-"""Signals that are not reported, as in shells: they come from Ctrl-C, and from ``| head``."""
+"""Fatal signals that cause no message, as in shells: they come from Ctrl-C and from ``| head``."""
 
 _NOT_FOUND_ERRNOS: Final = frozenset({errno.ENOENT, errno.ENOTDIR})
 
@@ -98,7 +98,7 @@ class Job:
         self.wrapper = Wrapper(guard, has_terminal=has_terminal, say=self.say)
 
     def __enter__(self) -> Self:
-        """Return this job; its guard exits when the block ends."""
+        """Return this job; its guard process exits when the ``with`` block ends."""
         return self
 
     def __exit__(self, *_error: object) -> None:
@@ -168,7 +168,7 @@ class Job:
         return self._report_outcome(ended, lock.held.resource, lost_later, trouble)
 
     def _watch_revocation(self, lock: AcquiredLock) -> RevocationWatcher:
-        """Watch for a revocation of the lock, if that is faster than the next extension."""
+        """Watch for a forced release, unless frequent extensions would detect it as fast."""
         holds = {hold.resource: hold.fencing_token for hold in lock.holds}
         watcher = RevocationWatcher(self._cli.client().settings, self._options.owner, holds)
         if lock.timeout_s >= WATCHED_LEASE_S_MIN:
@@ -176,10 +176,10 @@ class Job:
         return watcher
 
     def _build_command_result(self, ended: Ended | NotStarted) -> CommandResult:
-        """Return the result to send with the release, claiming success only if it is certain."""
+        """Return the command's result for the release; success is reported only if certain."""
         code = int(_exit_code(ended))
         if code == Exit.OK and self.wrapper.termination_signal is not None:
-            return CommandResult()  # a command that stops on request may have left work undone
+            return CommandResult()  # a command that was asked to stop may be unfinished
         if isinstance(ended, Ended) and ended.is_killed and ended.why is None:
             name = signal_name(code - 128)
             if name.isalnum():

@@ -1,4 +1,4 @@
-"""Features of Linux beyond POSIX, with substitutes for other systems.
+"""Linux-specific kernel features, with fallbacks for other systems.
 
 A process can die with its parent and adopt orphaned descendants. A timer includes the time that the
 machine is suspended. Signals are read from a file descriptor, which also shows whether the kernel
@@ -53,7 +53,7 @@ def set_process_name(name: str) -> None:
 
 
 class Selector:
-    """Waits until a file descriptor is readable, or until a deadline on the client's clock."""
+    """Waits until a file descriptor is readable, or until a deadline on the ``now_s`` clock."""
 
     def __init__(self) -> None:
         self._poll = select.poll()
@@ -68,7 +68,7 @@ class Selector:
         self._poll.unregister(file)
 
     def wait_until(self, at_s: float) -> set[int]:
-        """Return the readable or broken descriptors, waiting for one until ``at_s`` at most."""
+        """Wait until ``at_s`` at most, and return the descriptors that are readable or closed."""
         while True:
             left_s = at_s - now_s()
             ready = {file for file, _ in self._poll.poll(self._poll_timeout_ms(left_s))} - {
@@ -111,8 +111,8 @@ class ReceivedSignal(NamedTuple):
 
     number: int
     from_terminal: bool
-    """Whether the kernel sent the signal, as after Ctrl-C. The whole foreground group then gets
-    it."""
+    """Whether the kernel sent the signal on behalf of the terminal, as for Ctrl-C. Such a signal
+    goes to the whole foreground process group."""
 
 
 class SignalReader:
@@ -182,7 +182,7 @@ def _create_signalfd(numbers: Iterable[int]) -> int:
 
 
 def raise_priority(niceness: int) -> None:
-    """Raise this process's priority above processes with this niceness, where permitted.
+    """Give this process a higher priority than ``niceness``, if that is permitted.
 
     Linux may share CPU time among sessions first (autogroup), and niceness then counts only within
     a session: a command that starts hundreds of sessions would starve this process. Real-time

@@ -1,4 +1,4 @@
-"""Acquires and releases the lock of ``gorilla run``, with or without a session of its own."""
+"""Acquires and releases the lock of ``gorilla run``, optionally within a dedicated session."""
 
 import contextlib
 import os
@@ -90,7 +90,8 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
     session: bool = False
     """Whether to acquire the lock in a session of its own."""
     outlives_outages: bool = False
-    """Whether to keep trying, until the wait is over, if no node serves the first request."""
+    """Whether to keep retrying until the wait times out if the cluster is unavailable at the
+    start."""
     is_election: bool = False
     kill_after: float | None = None
     max_runtime: float | None = None
@@ -113,7 +114,7 @@ class JobOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class CommandResult(TypedDict, total=False):
-    """The command's result as sent with the release. It is empty if the work may be unfinished."""
+    """The command's result, sent with the release; empty if the work may be unfinished."""
 
     exit_code: int
     signal: str
@@ -215,7 +216,7 @@ class Acquirer:
         on_lost: Callable[[LockLost], object],
         out: Output,
     ) -> None:
-        """``out`` receives messages about who blocks the lock, and about lowered timeouts."""
+        """Store the arguments; ``out`` receives notices about waits and lowered timeouts."""
         self._client = client
         self._options = options
         self._on_lost = on_lost
@@ -225,8 +226,8 @@ class Acquirer:
         self._aborted = threading.Event()
         self._until_s = inf if options.wait is None else now_s() + options.wait
         self._instance = ""
-        """The instance id of the acquiring thread. Under a policy without reuse, only a request
-        with this id gets the same hold again."""
+        """The instance id of the acquiring thread. If a policy forbids an owner to reuse its hold,
+        only a request with this id is granted the same hold again."""
 
     def acquire(self) -> AcquiredLock:
         """Acquire the lock, and wait for it as long as requested.
@@ -245,7 +246,7 @@ class Acquirer:
             try:
                 return self._try_to_acquire()
             except (Unavailable, OutcomeUnknown, LockLost) as error:
-                # An outage may also outlast the session, or a grant whose response it delays.
+                # LockLost too: during an outage, the session or a delayed grant may expire.
                 unknown = error if isinstance(error, OutcomeUnknown) else unknown
                 if not options.outlives_outages or now_s() + ACQUIRE_RETRY_S >= self._until_s:
                     if unknown is None:
@@ -321,7 +322,7 @@ class Acquirer:
         return True
 
     def _prepare_granted_lock(self, held: HeldLock) -> AcquiredLock:
-        """Adapt the timing to the granted lease; release the lock if that fails."""
+        """Compute the signal timing for the granted lease; release the lock if that fails."""
         options = self._options
         try:
             holds = _list_holds(held)
@@ -346,7 +347,7 @@ class Acquirer:
         return AcquiredLock(held, self._session, holds, timeout_s, timing)
 
     def _refresh_lease(self, held: HeldLock) -> float:
-        """Extend the lease if part of it has passed, and return its length."""
+        """Extend the lease if it is no longer fresh, and return its length in seconds."""
         wanted_s = self._options.timeout
         fresh_s = max(FRESH_LEASE_FRACTION * wanted_s, wanted_s - FRESH_LEASE_AGE_S)
         session = self._session
@@ -358,8 +359,8 @@ class Acquirer:
                 raise OutcomeUnknown(detail, error.refusal, error.attempts) from error
         granted_s = held.remaining()
         if session is not None and granted_s >= FRESH_LEASE_FRACTION * session.remaining():
-            # A session is kept alive while its lock is waited for, so its initial length counts,
-            # unless a policy ends the lock sooner.
+            # A session is renewed during the wait for its lock, so the lease length is the
+            # session's initial length, unless a policy ends the lock sooner.
             granted_s = self._session_s
         return granted_s if granted_s < fresh_s else wanted_s
 

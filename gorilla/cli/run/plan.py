@@ -1,7 +1,7 @@
 """Decides when the guard process terminates the command, and which of its descendants to wait for.
 
-This is pure code, which is given the time and the events. All times are on the client's own clock.
-A lease ends at ``deadline_s`` at the earliest, counted from when the request was sent.
+This module does no I/O: the caller passes in the time and the events. All times are on the client's
+own clock. A lease ends at ``deadline_s`` at the earliest, counted from when the request was sent.
 """
 
 import enum
@@ -25,11 +25,12 @@ covers the different rates of two clocks, and the delay until a process wakes up
 
 KILL_AFTER_S_MAX: Final = 10.0
 KILL_AFTER_FRACTION: Final = 1 / 4
-"""Default time between SIGTERM and SIGKILL: a share of the lease, with a maximum."""
+"""The default time between SIGTERM and SIGKILL is ``KILL_AFTER_FRACTION`` of the lease, but at most
+``KILL_AFTER_S_MAX`` seconds."""
 
 EXTENSION_TIME_S_MIN: Final = 0.5
-"""Minimum number of seconds that a lease extension has to complete before the command would get
-SIGTERM."""
+"""Minimum time in seconds that must be left for a lease extension to complete before the command
+would get SIGTERM."""
 
 
 class TerminationTiming(msgspec.Struct, frozen=True):
@@ -208,7 +209,7 @@ def signal_name(number: int) -> str:
 
 
 class LeftoverTracker:
-    """Decides whether a run ends with its command, or with the command's last descendant.
+    """Decides whether to keep the lock until the command's leftover processes have exited too.
 
     If a command exits by itself, it may leave a daemon, which is not waited for. If a command was
     terminated, its descendants may still work on the protected resource, so the lock is held until
@@ -216,7 +217,7 @@ class LeftoverTracker:
     """
 
     def __init__(self, *, waits_for_all: bool) -> None:
-        """With ``waits_for_all``, all processes are waited for, however the command ends."""
+        """With ``waits_for_all``, always wait for all descendants, however the command ends."""
         self._waits_for_all = waits_for_all
         self._is_signalled = False
         self._code: int | None = None
@@ -252,12 +253,12 @@ class LeftoverTracker:
         return not self._waits and now_s >= self._ended_s + SETTLE_S
 
     def is_report_due(self, now_s: float) -> bool:
-        """Return whether to report the remaining processes: once before the exit, once after."""
+        """Return whether to list the remaining processes now; true at most twice per run."""
         if now_s < self._report_at_s:
             return False
         self._report_at_s, self._is_reported = inf, True
         return True
 
     def wake_s(self) -> float:
-        """Return the time of the next check, unless an event comes first."""
+        """Return when the tracker must be checked next, unless an event comes first."""
         return min(self._report_at_s, inf if self._waits else self._ended_s + SETTLE_S)

@@ -24,7 +24,8 @@ IGNORED_BY_GUARD: Final = frozenset({
 _IGNORED_BY_PYTHON: Final = frozenset({signal.SIGPIPE, signal.SIGXFSZ})
 """Signals that Python ignores; a command expects their default action."""
 _CHANGED_SIGNALS: Final = IGNORED_BY_GUARD | _IGNORED_BY_PYTHON | {signal.SIGCHLD}
-"""The signals whose handling in the guard process differs from that inherited from the caller."""
+"""The signals that the guard process handles differently from its caller, and that must be reset
+for the command."""
 
 _SYSTEMD_PID_VARIABLES: Final = ("LISTEN_PID", "WATCHDOG_PID")
 """Environment variables in which systemd names the process that owns its sockets or its
@@ -380,7 +381,7 @@ class ProcessTree:
         if self._has_own_group():
             self._signal_own_group(number)
             everyone = [pid for pid in everyone if not _is_in_group(pid, self._group)]
-        elif not everyone:  # the system has no list of processes
+        elif not everyone:  # /proc is unavailable
             self.signal_command(number)
         for pid in everyone:
             _signal_descendant(pid, number, self._root)
@@ -458,7 +459,7 @@ class ProcessTree:
         return self.code is not None and set(list_children(self._root)) <= {self.command}
 
     def rest(self) -> tuple[Process, ...]:
-        """Return the living processes other than the command, truncated for use in a message."""
+        """Return the living processes other than the command, as many as a message can list."""
         living = iter_living_descendants(self._root)
         return tuple(
             islice(
@@ -487,7 +488,7 @@ def iter_living_descendants(root: int) -> Iterator[Process]:
 
 
 def sample_descendants(root: int) -> tuple[Process, ...]:
-    """Return as many living descendants of ``root`` as a message can list, plus one."""
+    """Return up to ``PROCESSES_LISTED_MAX`` + 1 living descendants of ``root``, for a message."""
     return tuple(islice(iter_living_descendants(root), PROCESSES_LISTED_MAX + 1))
 
 

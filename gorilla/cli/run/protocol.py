@@ -1,4 +1,4 @@
-"""The messages between the wrapper of a command and its guard: lines of JSON over a socket."""
+"""Messages between ``gorilla run`` (the wrapper) and its guard process, sent as JSON lines."""
 
 import contextlib
 import socket
@@ -47,7 +47,7 @@ class End(Message, frozen=True):
 
 
 class Forward(Message, frozen=True):
-    """To the guard: a signal for the command or, after its exit, for its descendants."""
+    """To the guard: forward a signal to the command or, after its exit, to its descendants."""
 
     number: int
     to_group: bool

@@ -1,4 +1,4 @@
-"""Background watchers of a run: for a revocation of its lock, and for its token's expiry.
+"""Background threads of ``gorilla run`` that detect a revoked lock or an expiring token.
 
 No guarantee of ``gorilla run`` depends on either watcher. If a stream breaks, no node accepts the
 stream, or no node reports the token's expiry, the hold continues.
@@ -28,19 +28,19 @@ WATCH_DELAY_S: Final = 0.1
 """Seconds before the watch starts, so that a short command opens no event stream."""
 
 WATCHED_LEASE_S_MIN: Final = 6.0
-"""Shortest lease, in seconds, for which revocations are watched. Shorter leases are extended so
-often that an event stream would not be faster."""
+"""Shortest lease, in seconds, for which the event stream is watched for revocations. Shorter leases
+are extended so often that an extension detects a revocation just as quickly."""
 
 STREAM_RETRY_S: Final = 5.0
 """Seconds before another attempt if no node could serve the event stream."""
 
 _HOLD_END_EVENT_TYPES: Final = ("forced", "released")
-"""The event types that show that somebody else ended a hold. Ending the hold's session produces
-``released``."""
+"""The event types that indicate that another client ended a hold. Ending the session that owns the
+hold produces ``released``."""
 
 
 class RevocationWatcher:
-    """Notices, in a thread, that a hold was revoked before the next extension would show it.
+    """Detects a revoked lock from the event stream, sooner than the next extension would.
 
     Attributes:
         message: A message about the revocation, or None if there is nothing to report.
@@ -97,7 +97,7 @@ class RevocationWatcher:
                         return
                     # A stream does not report what happened before its start, or in a gap.
                     if (is_first or _event_type(event) == "gap") and self._has_hold_ended(client):
-                        self._report(None, on_lost)  # the reason may still follow
+                        self._report(None, on_lost)  # an event with the reason may still follow
                     is_first = False
             except Unavailable as error:
                 if error.code == ProblemCode.OVERLOADED:
@@ -144,8 +144,8 @@ def _describe_revocation(event: "StreamBody") -> str | None:
 
 
 TOKEN_CHECK_INTERVAL_S: Final = 300.0
-"""Seconds between two checks of the access token. A rotation can set an expiry on a token that had
-none."""
+"""Seconds between two checks of the access token. Even a token without an expiry is checked,
+because rotating it gives it one."""
 
 FIRST_TOKEN_CHECK_TIMEOUT_S: Final = 2.0
 """Seconds that a short command waits for the first token check before it exits."""

@@ -58,10 +58,11 @@ STUCK_AFTER_S: Final = 1.0
 
 CTRL_C_PRESSES_TO_KILL: Final = 3
 PRESSES_WITHIN_S: Final = 5.0
-"""``CTRL_C_PRESSES_TO_KILL`` presses within this many seconds kill all processes at once."""
+"""Time window in seconds: pressing Ctrl-C ``CTRL_C_PRESSES_TO_KILL`` times within it kills all the
+command's processes at once."""
 GUARD_GRACE_S: Final = 5.0
-"""Seconds after the maximum runtime within which the guard must have begun to terminate the
-command."""
+"""Seconds after the maximum runtime by which the guard process must have begun to terminate the
+command; otherwise the wrapper kills the command itself."""
 
 GROUP_SIGNALS: Final = TERMINATION_SIGNALS | {signal.SIGTSTP, signal.SIGCONT, signal.SIGWINCH}
 """Signals for the whole process group, as a terminal sends them. Others go only to the command."""
@@ -120,7 +121,7 @@ class Wrapper:
         Args:
             guard: The guard of the command.
             has_terminal: Whether there is a terminal, so that the command is in our process group.
-            say: Shows a message to people.
+            say: A function that shows a message to the user.
 
         """
         self._guard = guard
@@ -284,12 +285,12 @@ class Wrapper:
         with contextlib.suppress(OSError):
             os.kill(self._guard.pid, signal.SIGKILL)
         if not IS_LINUX and self._command:
-            # Elsewhere nobody adopts orphans, and the command outlives its guard.
+            # Outside Linux, the command survives its guard and its orphans can't be adopted.
             with contextlib.suppress(OSError):
                 (os.kill if self._has_terminal else os.killpg)(self._command, signal.SIGKILL)
         self._selector.remove(self._guard.link.fileno())
-        # Print nothing before the kill: a write that nobody reads would block, with the command
-        # alive.
+        # Print nothing before the kill: a write to a full pipe could block while the command is
+        # still running.
         waiting, began_s, is_reported = Selector(), now_s(), False
         for pause_s in kill_all_descendants(KILL_RETRY_S):
             waiting.wait_until(now_s() + pause_s)
@@ -422,8 +423,8 @@ def has_controlling_terminal() -> bool:
 def has_job_control_shell() -> bool:
     """Return whether a shell in our session manages our process group as a job.
 
-    The kernel makes the same check before it stops a group, but mistakes the guard for such a
-    shell.
+    The kernel makes the same check before it stops a process group, but it mistakes the guard
+    process for such a shell.
     """
     group, session = os.getpgrp(), os.getsid(0)
     for parent in {os.getppid(), parent_pid(group)}:

@@ -1,1 +1,1 @@
-"""Output for people and programs: tables, live pages, durations, signals."""
+"""Terminal input and output: tables, live displays, time formats and signal handling."""

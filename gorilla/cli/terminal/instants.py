@@ -1,4 +1,4 @@
-"""Parses the points in time that people type."""
+"""Parses dates and times that users enter on the command line."""
 
 import re
 from datetime import UTC, date, datetime, timedelta, timezone
@@ -16,8 +16,8 @@ _DAY: Final = timedelta(days=1)
 _SECOND: Final = timedelta(seconds=1)
 _NOON_H: Final = 12
 _RESOLUTION: Final = timedelta(milliseconds=1)
-"""The time resolution of the API. The last instant of a day or second lies this far before the
-start of the next."""
+"""The time resolution of the API. The last instant of a day or second is this much earlier than the
+start of the next one."""
 
 _REGEX_FLAGS: Final = re.ASCII | re.IGNORECASE
 _DATE_PATTERN: Final = r"(?P<date>[0-9]{4}([-/.])[0-9]{1,2}\2[0-9]{1,2}|today|yesterday)"
@@ -65,7 +65,7 @@ _NAMED_ZONE_PATTERN: Final = re.compile(
 
 
 class Moment(NamedTuple):
-    """A point in time, or a whole second or day, in UTC."""
+    """A point in time, or a period of one whole second or day, in UTC."""
 
     begins: datetime
     ends: datetime | None = None

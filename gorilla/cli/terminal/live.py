@@ -1,4 +1,4 @@
-"""Live pages, which are refreshed until Ctrl-C."""
+"""Full-screen displays that are refreshed periodically until Ctrl-C."""
 
 import queue
 import re

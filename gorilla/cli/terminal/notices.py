@@ -97,7 +97,7 @@ class WaitLog:
         is_any: bool = False,
         only_changes: bool = False,
     ) -> None:
-        """With ``only_changes``, log only changes of holder, as election candidates wait long."""
+        """With ``only_changes``, log only when the holder changes, to keep long waits quiet."""
         self.name = (" or " if is_any else ", ").join(resources)
         self._client = client
         self._out = out
@@ -129,7 +129,7 @@ class WaitLog:
             else:
                 why = " ".join(_describe_blocker(one) for one in found if _is_blocked(one))
             if not self._out.is_stderr_redirected:
-                return  # the request only checked that a node responds
+                return  # on a terminal, the request only checked that a node responds
             holders = [holder.fencing_token for each in found for holder in each.holders]
             if why and not (self._only_changes and holders == before):
                 self._announce(why)
@@ -183,7 +183,8 @@ def warn_if_lowered(client: Client, out: Output, requested_s: float | None, lock
     """Warn if the timeout of a lock was lowered when it was acquired or extended."""
     if requested_s is None:
         return
-    # A replayed response has only the remaining time; the timestamps still show the full timeout.
+    # In a response replayed for a retry, ``timeout`` is only the remaining time; the timestamps
+    # still give the full timeout.
     given_s = max(lock.timeout, seconds_between(lock.updated_at, lock.expire_at))
     if is_timeout_lowered(requested_s, given_s):
         held_s = seconds_between(lock.created_at, lock.updated_at)

@@ -110,7 +110,7 @@ class Output:
         """Show a result: ``views`` for table output, or the complete ``data`` as JSON or YAML.
 
         Args:
-            data: An API body, or lists and dictionaries of such bodies.
+            data: An API response body, or lists and dictionaries of such bodies.
             views: The output of ``-o table``, separated by empty lines.
 
         """
@@ -130,7 +130,7 @@ class Output:
         """Show a possibly long list as its items arrive, and return the number of items.
 
         Args:
-            items: Bodies of the API.
+            items: The API response bodies to show.
             columns: The columns of ``-o table``.
             row_of: Returns the cells of one item.
 
@@ -154,7 +154,7 @@ class Output:
         """Show one item of a stream, such as an event, and flush it immediately.
 
         Args:
-            data: A body of the API: one line of JSON, or one document of YAML.
+            data: An API response body, shown as one line of JSON or one YAML document.
             line: The output of ``-o table``, already laid out.
 
         """
@@ -167,7 +167,7 @@ class Output:
         self.flush()
 
     def say(self, text: str, style: str = "") -> None:
-        """Write a message, which is not data, to stderr."""
+        """Write a message for the user to stderr, optionally in a colour style."""
         stream = self._stderr or sys.stderr
         if stream is None or self._is_stderr_closed:
             return
@@ -224,7 +224,7 @@ class Output:
         return render_view(view, width, color=self.color)
 
     def write(self, text: str) -> None:
-        """Write data unchanged.
+        """Write text to stdout without any formatting.
 
         Raises:
             OutputClosed: The reader has closed the output.
@@ -310,7 +310,7 @@ def discard_stdout() -> None:
 
 
 class _VerbatimFloat(float):
-    """A number that keeps its original text, because 4.10 may be a version."""
+    """A float that keeps its original text, so that a version such as 4.10 does not become 4.1."""
 
     text = ""
 

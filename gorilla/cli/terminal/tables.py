@@ -82,7 +82,7 @@ def render_view(view: View, width: int | None, *, color: bool = False) -> list[s
     """Return the lines of a view.
 
     Args:
-        view: The text, the table or the facts.
+        view: A text, a table, or a list of name-value pairs.
         width: The line width in cells, or None to put every row on one line, however long.
         color: Whether cells are coloured.
 
@@ -139,7 +139,7 @@ def _column_widths(
 
 
 def fair_shares(wanted: Sequence[int], room: int) -> list[int]:
-    """Divide ``room`` max-min fairly: small demands are met, and the others share the rest."""
+    """Split ``room`` by max-min fairness: small demands are met, and large ones share the rest."""
     shares = [0] * len(wanted)
     order = sorted(range(len(wanted)), key=lambda place: wanted[place])
     for done, place in enumerate(order):
@@ -212,7 +212,7 @@ def _wrap_paragraphs(text: str, width: int | None) -> list[str]:
 
 
 def _wrap_cell(cell: Styled, width: int | None) -> list[str]:
-    """Wrap a cell. Commands in ``remedy`` cells are not wrapped, so use the last column."""
+    """Wrap a cell, except for a shell command in a ``remedy`` cell, which must be the last cell."""
     return (_wrap_prose if cell.style == "remedy" else wrap_text)(cell.text, width)
 
 
@@ -247,7 +247,7 @@ def wrap_text(text: str, width: int | None) -> list[str]:
 
 
 def _find_break(text: str, end: int) -> int:
-    """Return a line break index up to ``end``: between words, or else after punctuation."""
+    """Return where to break a line, at most at ``end``: at a space, or else after punctuation."""
     if text[end : end + 1] == " ":
         return end
     for good in (" ", _BREAK_AFTER_CHARS):
